@@ -7,45 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use cargo_metadata::Metadata;
 
-/// Dependencies that close a circle today, as crate, module and used module. Only ever remove entries.
-const CIRCLES: &[(&str, &str, &str)] = &[
-    ("skep", "args", "swarm"),
-    ("skep-agent", "template", "spec"),
-    ("skep-api", "container", "go_json"),
-    ("skep-consensus", "types", "machine"),
-    ("skep-engine", "container", "logs"),
-    ("skep-engine", "spec", "cgroup"),
-    ("skep-engine", "spec", "supervisor"),
-    ("skep-image", "store", "builtin"),
-    ("skep-image", "store", "registry"),
-    ("skep-image", "types", "registry"),
-    ("skep-model", "sandbox", "network"),
-    ("skep-model", "service", "task"),
-    ("skep-model", "validate", "task"),
-    ("skep-model", "validate", "traffic"),
-    ("skep-net", "bridge", "sandbox"),
-    ("skep-net", "error", "dataplane"),
-    ("skep-net", "host", "sandbox"),
-    ("skep-net", "ingress", "dataplane"),
-    ("skep-net", "overlay", "ingress"),
-    ("skep-net", "probe", "net"),
-    ("skep-node", "facade", "lifecycle"),
-    ("skep-node", "facade", "manager"),
-    ("skep-node", "host", "attachments"),
-    ("skep-node", "host", "lifecycle"),
-    ("skep-node", "member", "attachments"),
-    ("skep-node", "member", "lifecycle"),
-    ("skep-sim", "invariants", "client"),
-    ("skep-sim", "places", "world"),
-    ("skep-sim", "wire", "world"),
-    ("skep-sim", "world", "agent"),
-    ("skep-sim", "world", "client"),
-    ("skep-sim", "world", "host"),
-    ("skep-sim", "world", "invariants"),
-    ("skep-sim", "world", "roles"),
-    ("skep-store", "format", "view"),
-];
-
 /// Top-level modules of a crate, each with the modules that it uses.
 type Uses = BTreeMap<String, BTreeSet<String>>;
 
@@ -54,9 +15,7 @@ pub(super) fn check(metadata: &Metadata, table: &[(&str, &[&str])], faults: &mut
         let folder = package.manifest_path.parent().context("manifest without a folder")?.join("src");
         let files = sources(folder.as_std_path())?;
         let name = package.name.as_str();
-        let allowed: Vec<(&str, &str)> =
-            CIRCLES.iter().filter(|(krate, ..)| *krate == name).map(|(_, from, to)| (*from, *to)).collect();
-        faults.extend(circles(&uses(&files), &allowed).into_iter().map(|fault| format!("{name}: {fault}")));
+        faults.extend(circles(&uses(&files)).into_iter().map(|fault| format!("{name}: {fault}")));
         faults.extend(files.values().flat_map(|text| detours(name, text, table)));
     }
     Ok(())
@@ -142,10 +101,9 @@ fn heads(text: &str) -> Vec<&str> {
     parts.into_iter().filter_map(|part| words(part).next()).collect()
 }
 
-/// Returns a fault for each circle that `allowed` does not open, and for each needless entry of it.
-fn circles(uses: &Uses, allowed: &[(&str, &str)]) -> Vec<String> {
-    let is_allowed = |from: &str, to: &str| allowed.contains(&(from, to));
-    // Shortest way by dependencies that are not exceptions.
+/// Returns a fault for each circle.
+fn circles(uses: &Uses) -> Vec<String> {
+    // Shortest path along dependencies.
     let way = |from: &str, to: &str| {
         let mut ways = vec![vec![from.to_owned()]];
         let mut seen = BTreeSet::new();
@@ -153,7 +111,7 @@ fn circles(uses: &Uses, allowed: &[(&str, &str)]) -> Vec<String> {
             let mut longer = Vec::new();
             for way in ways {
                 let Some(last) = way.last().cloned() else { continue };
-                for next in uses.get(&last).into_iter().flatten().filter(|next| !is_allowed(&last, next)) {
+                for next in uses.get(&last).into_iter().flatten() {
                     let way = [way.as_slice(), std::slice::from_ref(next)].concat();
                     if next == to {
                         return Some(way);
@@ -175,11 +133,6 @@ fn circles(uses: &Uses, allowed: &[(&str, &str)]) -> Vec<String> {
         {
             faults.push(format!("modules use each other in a circle: {}", circle.join(" -> ")));
             reported.extend(circle);
-        }
-    }
-    for (from, to) in allowed {
-        if !uses.get(*from).is_some_and(|used| used.contains(*to)) || way(to, from).is_none() {
-            faults.push(format!("{from} -> {to} closes no circle any more: remove it from CIRCLES"));
         }
     }
     faults
@@ -208,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_between_modules_is_a_fault_unless_it_is_an_exception() {
+    fn a_circle_between_modules_is_a_fault() {
         let files = [
             ("lib.rs", "mod a;\npub mod b;\nmod c;\npub use c::Item;\n"),
             ("a.rs", "use crate::b::{X, Y};"),
@@ -216,11 +169,8 @@ mod tests {
             ("b/deep.rs", "use crate::{Item, c::Other};"),
             ("c.rs", "fn f() { crate::a::g() }\n#[cfg(test)]\nmod tests {\n use crate::b;\n}"),
         ];
-        let uses = crate_of(&files);
-        assert_eq!(circles(&uses, &[]), ["modules use each other in a circle: a -> b -> c -> a"]);
-        assert_eq!(circles(&uses, &[("c", "a")]), [""; 0]);
-        let needless = circles(&uses, &[("c", "a"), ("a", "c")]);
-        assert_eq!(needless, ["a -> c closes no circle any more: remove it from CIRCLES"]);
+        assert_eq!(circles(&crate_of(&files)), ["modules use each other in a circle: a -> b -> c -> a"]);
+        assert_eq!(circles(&crate_of(&files[..4])), [""; 0]);
     }
 
     #[test]

@@ -15,7 +15,7 @@
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
-//! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places` follows `attachments.rs`, `host.rs` and
+//! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places` follows `attachments.rs`, `sandboxes.rs` and
 //! `manager/attach.rs`.
 //!
 //! **Not simulated**: TLS, certificates (a node gets its role after a while) and join tokens; gRPC and its framing (a
@@ -30,33 +30,20 @@
 //! in the same time. Start with `world`; then read `leader`, `faults`, and one file of `invariants`.
 #![forbid(unsafe_code)]
 
-mod agent;
-mod client;
 mod dice;
-mod dispatch;
-mod engine;
-mod faults;
-mod host;
-pub mod invariants;
-mod joining;
-mod leader;
 mod log;
 mod net;
 mod node_ids;
-mod places;
-mod roles;
 mod run;
 mod script;
-mod session;
 mod trace;
-mod wire;
 mod world;
 
 use std::fmt;
 
 pub use run::{Options, Outcome, run};
 pub use script::play;
-pub use world::LogKind;
+pub use world::{LogKind, invariants};
 
 /// Index of a host. Managers come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,11 +5,11 @@ use std::time::Duration;
 use skep_store::View;
 
 use crate::HostId;
-use crate::client::any_wish;
 use crate::dice::Dice;
-use crate::faults::any_fault;
-use crate::places::container;
 use crate::trace::Detail;
+use crate::world::client::any_wish;
+use crate::world::faults::any_fault;
+use crate::world::places::container;
 use crate::world::{LogKind, Setup, World};
 
 /// Time limit for reaching the users' desired state after the last fault.

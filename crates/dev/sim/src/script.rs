@@ -22,11 +22,11 @@ use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateConfig};
 use skep_model::validate::STOP_AFTER_LABEL;
 
 use crate::HostId;
-use crate::client::{Wish, spec};
-use crate::faults::Fault;
 use crate::log::{Crash, Disk};
 use crate::run::settle;
 use crate::trace::Detail;
+use crate::world::client::{Wish, spec};
+use crate::world::faults::Fault;
 use crate::world::{LogKind, Setup, World};
 
 /// Plays a script with the real consensus. It executes every line that begins with `> `, and writes the events that
@@ -74,7 +74,7 @@ fn time(word: &str) -> Result<Duration, String> {
 
 fn host(world: &World, word: &str) -> Result<HostId, String> {
     if word == "leader" {
-        let leads = |h: &&crate::host::Host| h.daemon.as_ref().is_some_and(|d| d.leader.is_some());
+        let leads = |h: &&crate::world::host::Host| h.daemon.as_ref().is_some_and(|d| d.leader.is_some());
         return world.hosts.iter().rfind(leads).map(|h| h.id).ok_or_else(|| "nobody leads".into());
     }
     let count: usize = number(word.trim_start_matches('n'))?;

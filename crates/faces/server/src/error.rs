@@ -7,6 +7,7 @@ use skep_engine::EngineError;
 use skep_engine::volume::VolumeError;
 use skep_image::ImageError;
 use skep_model::ErrorKind;
+use skep_model::error::sentence;
 use skep_net::NetError;
 use skep_node::NodeError;
 
@@ -48,20 +49,6 @@ impl IntoResponse for ApiError {
         }
         (self.status, axum::Json(ErrorResponse { message: self.message })).into_response()
     }
-}
-
-/// Joins an error and its sources in one line, without repetition.
-fn sentence(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let part = cause.to_string();
-        if !text.contains(&part) {
-            text = format!("{text}: {part}");
-        }
-        source = cause.source();
-    }
-    text
 }
 
 fn status(kind: ErrorKind) -> StatusCode {

@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use http_body_util::BodyExt;
 use skep_api::Filters;
-use skep_api::go_json::Body as JsonBody;
+use skep_api::body::Body as JsonBody;
 use skep_image::RegistryAuth;
 
 use crate::error::{ApiError, Result};

@@ -21,6 +21,7 @@ pub mod supervisor;
 pub mod volume;
 
 mod cgroup;
+mod handle;
 mod kernel;
 mod logs;
 mod rootfs;

@@ -20,20 +20,13 @@ use super::id::{DiffId, ImageId};
 use super::layer::Source;
 use super::registry::manifest::host_platform;
 use super::state::{Kept, tag_key};
-use super::store::parse_reference;
+use super::store::{Builtin, parse_reference};
 use super::{ImageError, ImageStore, Result};
 use crate::boxed;
 
 const FILE: &str = "skep";
 /// Always the same, so that the id does not depend on the time.
 const CREATED: &str = "1970-01-01T00:00:00Z";
-
-/// The binary, and the name of its image.
-#[derive(Debug)]
-pub(super) struct Builtin {
-    name: Reference,
-    exe: PathBuf,
-}
 
 /// File from which the layer was last created, so that it need not be hashed at every start.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

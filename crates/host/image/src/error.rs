@@ -70,17 +70,6 @@ impl ImageError {
 
     /// Returns the error and its sources in one line, for clients that only show text.
     pub fn sentence(&self) -> String {
-        let mut text = self.to_string();
-        let mut source = std::error::Error::source(self);
-        while let Some(error) = source {
-            // Transparent variants already show their source.
-            let part = error.to_string();
-            if !text.ends_with(&part) {
-                text.push_str(": ");
-                text.push_str(&part);
-            }
-            source = error.source();
-        }
-        text
+        skep_model::error::sentence(self)
     }
 }

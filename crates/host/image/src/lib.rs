@@ -50,6 +50,7 @@ mod load;
 mod save;
 
 mod registry;
+mod transfer;
 
 #[cfg(test)]
 mod tests;
@@ -69,10 +70,10 @@ pub use pack::{is_incomplete, tree as pack_tree};
 pub use platform::check_platform;
 pub use progress::{Progress, ProgressDetail, ProgressSender};
 pub use registry::{Proxies, RegistryConfig};
-pub use store::ImageStore;
+pub use store::{ImageStore, ImageStoreConfig};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,
-    ImageStoreConfig, ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem,
+    ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem,
 };
 pub use unpack::{Placement, files as unpack_files};
 

@@ -1,10 +1,10 @@
 //! The image store: opens and saves the state, and removes layers that are no longer needed.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, fs};
 
 use skep_model::reference::Reference;
 use skep_os::clock::now;
@@ -13,14 +13,40 @@ use skep_os::try_blocking;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::config::ImageFile;
-use super::event::{ObjectEvent, ObjectKind};
+use super::event::{EventSink, ObjectEvent, ObjectKind};
 use super::id::{DiffId, Digest, ImageId};
 use super::layer::{Layer, Layers};
-use super::registry::Registries;
+use super::registry::{Registries, RegistryConfig};
 use super::state::{Image, Kept, Lookup, Saved, State, VERSION, tag_key};
-use super::types::ImageStoreConfig;
 use super::{ImageError, Result};
 use crate::boxed;
+
+#[derive(Clone)]
+pub struct ImageStoreConfig {
+    /// Parent directory of `images/` and `layers/`.
+    pub data_root: PathBuf,
+    pub registries: RegistryConfig,
+    pub events: EventSink,
+}
+
+impl fmt::Debug for ImageStoreConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ImageStoreConfig").field("data_root", &self.data_root).finish_non_exhaustive()
+    }
+}
+
+impl ImageStoreConfig {
+    pub fn new(data_root: impl Into<PathBuf>, events: EventSink) -> Self {
+        Self { data_root: data_root.into(), registries: RegistryConfig::default(), events }
+    }
+}
+
+/// The built-in image: its name, and the binary that it is made of.
+#[derive(Debug)]
+pub(super) struct Builtin {
+    pub(super) name: Reference,
+    pub(super) exe: PathBuf,
+}
 
 /// Handle for this host's images, cheap to clone.
 #[derive(Clone, Debug)]
@@ -39,7 +65,7 @@ pub(super) struct Inner {
     /// True if the state on disk is outdated.
     unsaved: AtomicBool,
     pub(super) registries: Registries,
-    pub(super) builtin: Mutex<Option<super::builtin::Builtin>>,
+    pub(super) builtin: Mutex<Option<Builtin>>,
 }
 
 impl ImageStore {

@@ -2,10 +2,10 @@
 //! Docker's JSON.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -14,26 +14,10 @@ use skep_model::{Labels, Timestamp};
 
 use super::auth::RegistryAuth;
 use super::config::ImageFile;
-use super::event::EventSink;
 use super::id::{Digest, ImageId};
-use super::registry::RegistryConfig;
 
 /// Body of a request or response that contains a tar.
 pub type ByteStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
-
-#[derive(Clone)]
-pub struct ImageStoreConfig {
-    /// Parent directory of `images/` and `layers/`.
-    pub data_root: PathBuf,
-    pub registries: RegistryConfig,
-    pub events: EventSink,
-}
-
-impl ImageStoreConfig {
-    pub fn new(data_root: impl Into<PathBuf>, events: EventSink) -> Self {
-        Self { data_root: data_root.into(), registries: RegistryConfig::default(), events }
-    }
-}
 
 /// Platform in the API's form: `linux/amd64`, `linux/arm/v7`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,10 +149,4 @@ pub struct Distribution {
 pub struct ImageUsage {
     /// Size of all layers, each counted once.
     pub layers_bytes: u64,
-}
-
-impl fmt::Debug for ImageStoreConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ImageStoreConfig").field("data_root", &self.data_root).finish_non_exhaustive()
-    }
 }

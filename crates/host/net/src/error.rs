@@ -2,9 +2,7 @@
 
 use std::io;
 
-use skep_model::ErrorKind;
-
-use crate::dataplane::DataplaneError;
+use skep_model::{ErrorKind, NetworkId};
 
 pub type Result<T> = std::result::Result<T, NetError>;
 
@@ -85,6 +83,17 @@ impl NetError {
             Self::Dataplane(_) => ErrorKind::Internal,
         }
     }
+}
+
+/// Errors of connecting a container.
+#[derive(Debug, thiserror::Error)]
+pub enum DataplaneError {
+    #[error("network {0} not found")]
+    NoSuchNetwork(NetworkId),
+    #[error("network {name} cannot be created on this host: {reason}")]
+    NotCreated { name: String, reason: String },
+    #[error("failed to {action}")]
+    Kernel { action: String, source: io::Error },
 }
 
 /// Adds the attempted action to an I/O error.

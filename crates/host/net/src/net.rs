@@ -100,7 +100,7 @@ impl Net {
         let host = Arc::clone(&self.host);
         match blocking(move || host.repair_rules()).await {
             Ok(lost) => report.changes += usize::from(lost),
-            Err(error) => report.failures.push(crate::dataplane::chain_of(&error)),
+            Err(error) => report.failures.push(skep_model::error::sentence(&error)),
         }
         report
     }
@@ -216,7 +216,7 @@ impl Net {
         let host = Arc::clone(&self.host);
         match blocking(move || host.remove_unused().and_then(|()| host.repair())).await {
             Ok(changes) => report.changes += changes,
-            Err(error) => report.failures.push(crate::dataplane::chain_of(&error)),
+            Err(error) => report.failures.push(skep_model::error::sentence(&error)),
         }
         report
     }
@@ -256,7 +256,7 @@ impl Net {
         let host = Arc::clone(&self.host);
         let mut found = blocking(move || host.check_host_firewall()).await;
         if let Some(to) = other {
-            found.extend(crate::probe::check_way_out(self, to).await);
+            found.extend(crate::probe::check_way_out(&self.host, to).await);
         }
         found
     }

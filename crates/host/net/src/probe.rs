@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt};
@@ -17,9 +18,9 @@ use skep_model::kernel::{self, DisabledFeatures, KernelFeature};
 use skep_model::sandbox::{EndpointRequest, NetworkMode, SandboxRequest};
 use skep_os::blocking;
 
-use crate::Net;
 use crate::balance::Balancers;
 use crate::bridge::DEFAULT_NETWORK;
+use crate::host::Host;
 use crate::link::{Namespace, Vxlan};
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table};
 
@@ -81,7 +82,7 @@ async fn connect_all(addresses: &[(u16, SocketAddr)]) -> BTreeMap<SocketAddr, St
 }
 
 /// Reports a problem if a container cannot reach an address that this host itself reaches. Creates a temporary sandbox.
-pub(crate) async fn check_way_out(net: &Net, to: SocketAddr) -> Option<Finding> {
+pub(crate) async fn check_way_out(host: &Arc<Host>, to: SocketAddr) -> Option<Finding> {
     let id = ContainerId::from_bits([rand::random(), rand::random()]);
     let name = "skep-network-doctor".to_owned();
     let request = SandboxRequest {
@@ -98,7 +99,7 @@ pub(crate) async fn check_way_out(net: &Net, to: SocketAddr) -> Option<Finding> 
         dns_options: Vec::new(),
         extra_hosts: Vec::new(),
     };
-    let sandbox = net.setup_sandbox(&request).await;
+    let sandbox = host.setup(&request).await;
     let connect = move |namespace: io::Result<Namespace>| {
         namespace.and_then(|there| there.run(|| std::net::TcpStream::connect_timeout(&to, CONNECTING).map(drop))?)
     };
@@ -115,7 +116,7 @@ pub(crate) async fn check_way_out(net: &Net, to: SocketAddr) -> Option<Finding> 
         },
         Err(error) => ails(format!("no container can be connected to network {DEFAULT_NETWORK}: {error}"), ""),
     };
-    if let Err(error) = net.teardown_sandbox(&id).await {
+    if let Err(error) = host.teardown(&id).await {
         tracing::warn!(%error, "could not remove the doctor's temporary sandbox");
     }
     found

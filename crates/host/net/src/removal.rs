@@ -9,9 +9,9 @@ use crate::bridge::{Networks, Stored, driver, rules};
 use crate::error::{Context, Result};
 use crate::firewall::{firewalld, leave_host_firewall};
 use crate::host::{failed_to, networks_path};
-use crate::ingress::{leg, remove_others};
+use crate::ingress::leg;
 use crate::link::Namespace;
-use crate::nft::{Family, NftSocket};
+use crate::nft::{Family, NftSocket, remove_others};
 use crate::overlay::{self, members};
 use crate::{NetConfig, ingress};
 

@@ -18,16 +18,8 @@ use skep_model::task::{
 };
 use skep_model::{ConfigId, Labels, NetworkId, NodeId, SecretId};
 
+pub use crate::template::NodeFacts;
 use crate::template::{Context, Payload, expand};
-
-/// Facts about this host for templates and labels.
-#[derive(Clone, Debug)]
-pub struct NodeFacts {
-    pub node_id: NodeId,
-    pub hostname: String,
-    pub os: String,
-    pub architecture: String,
-}
 
 /// An image to pull, with the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]

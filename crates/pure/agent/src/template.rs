@@ -12,9 +12,16 @@ use std::collections::BTreeMap;
 use skep_model::secret::{Config, Secret};
 use skep_model::service::ServiceSpec;
 use skep_model::task::{ContainerSpec, Task};
-use skep_model::{ConfigId, Labels, SecretId};
+use skep_model::{ConfigId, Labels, NodeId, SecretId};
 
-use crate::spec::NodeFacts;
+/// Facts about this host for templates and labels.
+#[derive(Clone, Debug)]
+pub struct NodeFacts {
+    pub node_id: NodeId,
+    pub hostname: String,
+    pub os: String,
+    pub architecture: String,
+}
 use lex::{Piece, Token, failed, pieces};
 
 /// Values that a template can use.

@@ -21,6 +21,7 @@ pub mod service;
 pub mod swarm;
 pub mod task;
 
+pub mod body;
 pub mod container;
 pub mod event;
 pub mod image;

@@ -19,11 +19,13 @@ pub mod reference;
 pub mod time;
 
 pub mod cluster;
+mod connectivity;
 pub mod constraint;
 pub mod network;
 pub mod node;
 pub mod secret;
 pub mod service;
+mod stop_after;
 pub mod task;
 pub mod traffic;
 pub mod validate;

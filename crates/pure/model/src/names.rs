@@ -1,4 +1,6 @@
-//! Random names for containers created without one: an adjective and a bee-keeper's noun.
+//! Names of objects: which ones are valid, and random ones for containers (an adjective and a bee-keeper's noun).
+
+use crate::error::{Invalid, invalid};
 
 const ADJECTIVES: &[&str] = &[
     "admiring", "bold", "brave", "busy", "calm", "clever", "cool", "dapper", "eager", "elegant", "fervent", "friendly",
@@ -21,4 +23,19 @@ pub fn invent(bits: u128) -> String {
     };
     // A third part, because two thousand names soon repeat on a busy host.
     format!("{}_{}_{:03x}", pick(ADJECTIVES, 0), pick(NOUNS, 16), (bits >> 32) & 0xfff)
+}
+
+/// Names of services, networks and nodes: swarmkit's `^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`.
+pub fn name(text: &str) -> Result<(), Invalid> {
+    if text.is_empty() {
+        return invalid("name must be provided");
+    }
+    if text.len() > 63 {
+        return invalid("name must be 63 characters or fewer");
+    }
+    let alnum = |b: u8| b.is_ascii_alphanumeric();
+    let bytes = text.as_bytes();
+    let fine =
+        alnum(bytes[0]) && alnum(bytes[bytes.len() - 1]) && bytes.iter().all(|&b| alnum(b) || b == b'-' || b == b'_');
+    if fine { Ok(()) } else { invalid("name must be valid as a DNS name component") }
 }

@@ -6,7 +6,6 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
-use crate::sandbox::LocalNetworkSpec;
 use crate::secret::SecretBytes;
 use crate::{ContainerId, Labels, Meta, NetworkId, NodeId, Timestamp};
 
@@ -183,21 +182,6 @@ impl NetworkSpec {
     /// Whether every host makes the network for itself, with its own addresses. The swarm has no subnet or VIP for it.
     pub fn is_node_local(&self) -> bool {
         NODE_LOCAL_DRIVERS.contains(&self.driver.as_str())
-    }
-
-    /// Spec of a node-local network for the hosts that make it.
-    pub fn on_host(&self) -> LocalNetworkSpec {
-        LocalNetworkSpec {
-            name: self.name.clone(),
-            driver: self.driver.clone(),
-            labels: self.labels.clone(),
-            internal: self.internal,
-            attachable: self.attachable,
-            ipv6: self.ipv6,
-            config_from: self.config_from.clone(),
-            of_swarm: true,
-            ..LocalNetworkSpec::default()
-        }
     }
 
     /// Whether frames between its hosts are encrypted. The option counts if it is present, whatever its value, as in

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
-use crate::network::Ipv6Pool;
+use crate::network::{Ipv6Pool, NetworkSpec};
 use crate::service::Protocol;
 use crate::{ContainerId, EndpointId, Labels, NetworkId, Timestamp};
 
@@ -197,4 +197,21 @@ pub struct LocalNetworkSpec {
     pub config_from: String,
     /// This host's part of a node-local swarm network. It exists while a container is connected to it.
     pub of_swarm: bool,
+}
+
+impl NetworkSpec {
+    /// Spec of a node-local network for the hosts that make it.
+    pub fn on_host(&self) -> LocalNetworkSpec {
+        LocalNetworkSpec {
+            name: self.name.clone(),
+            driver: self.driver.clone(),
+            labels: self.labels.clone(),
+            internal: self.internal,
+            attachable: self.attachable,
+            ipv6: self.ipv6,
+            config_from: self.config_from.clone(),
+            of_swarm: true,
+            ..LocalNetworkSpec::default()
+        }
+    }
 }

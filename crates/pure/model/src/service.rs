@@ -6,6 +6,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+pub use crate::connectivity::{NetworkAttachmentConfig, PortConfig, Protocol, PublishMode};
 use crate::task::TaskSpec;
 use crate::{Labels, Meta, NetworkId, ServiceId, Timestamp};
 
@@ -186,48 +187,6 @@ pub struct EndpointSpec {
     pub ports: Vec<PortConfig>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Protocol {
-    #[default]
-    Tcp,
-    Udp,
-    Sctp,
-}
-
-impl Protocol {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        }
-    }
-}
-
-impl std::fmt::Display for Protocol {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum PublishMode {
-    #[default]
-    Ingress,
-    Host,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PortConfig {
-    pub name: String,
-    pub protocol: Protocol,
-    pub target_port: u16,
-    /// 0 lets the allocator choose from [`AUTO_PORT_FIRST`]..=[`AUTO_PORT_LAST`].
-    pub published_port: u16,
-    pub mode: PublishMode,
-}
-
 /// Range of the ports that the allocator chooses (swarmkit `dynamicPortStart/End`).
 pub const AUTO_PORT_FIRST: u16 = 30_000;
 pub const AUTO_PORT_LAST: u16 = 32_767;
@@ -255,15 +214,4 @@ impl VirtualIp {
     pub fn ip(&self) -> Ipv4Addr {
         self.address.addr()
     }
-}
-
-/// A network a service's tasks join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NetworkAttachmentConfig {
-    /// Network id; the server resolves names before a spec is stored, as moby does.
-    pub target: String,
-    #[serde(default)]
-    pub aliases: Vec<String>,
-    #[serde(default)]
-    pub driver_options: std::collections::BTreeMap<String, String>,
 }

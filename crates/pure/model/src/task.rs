@@ -12,8 +12,8 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use crate::connectivity::{NetworkAttachmentConfig, PortConfig};
 use crate::generic::GenericResource;
-use crate::service::{NetworkAttachmentConfig, PortConfig};
 use crate::{ConfigId, Labels, Meta, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 /// States in the order of a task's life. The numbers are swarmkit's, with gaps for new states.
@@ -135,7 +135,7 @@ impl Task {
     /// How long the task may run after its host last reached a manager. A service with an invalid label was refused at
     /// creation.
     pub fn stop_after(&self) -> Option<Duration> {
-        crate::validate::stop_after(&self.service_labels).ok().flatten()
+        crate::stop_after::stop_after(&self.service_labels).ok().flatten()
     }
 
     /// Whether the task is on this network: by an address it has or, on a node-local network, by its template.

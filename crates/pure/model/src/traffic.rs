@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
-use crate::validate::{Invalid, name};
+use crate::error::Invalid;
+use crate::names::name;
 
 /// Service label. `snat`: tasks see the ingress address of the host that the client connected to, as in Docker.
 pub const SOURCE_LABEL: &str = "skep.mesh.source";

@@ -4,35 +4,16 @@
 use std::time::Duration;
 
 use crate::Labels;
+use crate::cluster::ClusterSpec;
 use crate::constraint::Constraint;
 use crate::container::HealthConfig;
+pub use crate::error::Invalid;
+use crate::error::invalid;
+pub use crate::names::name;
 use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
+pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
 use crate::traffic;
-
-/// A spec is invalid. Clients print the text as it is.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Invalid(pub String);
-
-fn invalid<T>(text: impl Into<String>) -> Result<T, Invalid> {
-    Err(Invalid(text.into()))
-}
-
-/// Names of services, networks and nodes: swarmkit's `^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`.
-pub fn name(text: &str) -> Result<(), Invalid> {
-    if text.is_empty() {
-        return invalid("name must be provided");
-    }
-    if text.len() > 63 {
-        return invalid("name must be 63 characters or fewer");
-    }
-    let alnum = |b: u8| b.is_ascii_alphanumeric();
-    let bytes = text.as_bytes();
-    let fine =
-        alnum(bytes[0]) && alnum(bytes[bytes.len() - 1]) && bytes.iter().all(|&b| alnum(b) || b == b'-' || b == b'_');
-    if fine { Ok(()) } else { invalid("name must be valid as a DNS name component") }
-}
 
 /// Names of secrets and configs: 1 to 64 of `[a-zA-Z0-9-_.]`, beginning and ending with a letter or digit.
 pub fn blob_name(text: &str) -> Result<(), Invalid> {
@@ -81,25 +62,6 @@ fn go_float(number: f64) -> String {
 
 fn restart(_: &RestartPolicy) -> Result<(), Invalid> {
     Ok(()) // durations are unsigned by type; the api layer refuses negative ones
-}
-
-/// Service label with a duration as Go writes it. A host that no manager has answered for so long kills the service's
-/// tasks. They are replaced only once that must have happened. A label, because the stock CLI can set one.
-pub const STOP_AFTER_LABEL: &str = "skep.stop-after";
-/// A shorter time would stop the tasks whenever a new leader is elected.
-const STOP_AFTER_MIN: Duration = Duration::from_secs(3);
-const STOP_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
-
-/// Value of [`STOP_AFTER_LABEL`], if it is present.
-pub fn stop_after(labels: &Labels) -> Result<Option<Duration>, Invalid> {
-    let Some(text) = labels.get(STOP_AFTER_LABEL) else { return Ok(None) };
-    let nanos = crate::time::parse_go_duration(text).and_then(|nanos| u64::try_from(nanos).ok());
-    match nanos.map(Duration::from_nanos) {
-        Some(after) if (STOP_AFTER_MIN..=STOP_AFTER_MAX).contains(&after) => Ok(Some(after)),
-        Some(_) | None => {
-            invalid(format!("label {STOP_AFTER_LABEL}={text}: must be a duration from 3s to 24h, such as 5s or 1m30s"))
-        }
-    }
 }
 
 /// Service label: how long an update waits for a new task to run before the task counts as failed (a duration as Go
@@ -272,6 +234,17 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     }
     spec.update.iter().chain(&spec.rollback).try_for_each(update)?;
     spec.endpoint.iter().try_for_each(endpoint)
+}
+
+/// Checks the swarm's own spec.
+pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
+    if spec.node_cert_expiry < Duration::from_secs(3600) {
+        return invalid("minimum certificate expiry time is: 1h0m0s");
+    }
+    if spec.name != "default" {
+        return invalid("swarm spec must be named \"default\"");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub mod codec;
 pub mod event;
 pub mod format;
 pub mod messagepack;
+mod readers;
 mod refused;
 mod requests;
 
@@ -31,6 +32,7 @@ pub use change::{Batch, Change, Guard, NewTask, ObjectKey, Request};
 pub use codec::CodecError;
 pub use event::{Action, Event, Object, ObjectKind};
 pub use format::Format;
+pub use readers::Readers;
 pub use refused::Refused;
 pub use restart::{FailureRecord, RestartRecord, SlotKey};
 pub use view::{LookupError, View};

@@ -19,12 +19,12 @@ use crate::config::Config;
 use crate::error::{Error, ProposeError};
 use crate::feed::{EventStream, Published};
 use crate::log::LogStore;
-use crate::machine::Machine;
+use crate::machine::{Machine, Raft};
 use crate::member::{Leadership, Peer};
 use crate::network::{Network, Transport};
 use crate::patience::Heard;
 use crate::snapshot::SnapshotDir;
-use crate::types::{Blob, EntryTerm, Raft, Types};
+use crate::types::{Blob, EntryTerm, Types};
 use crate::work::Work;
 use crate::{leadership, patience, runtime, wire};
 

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Timing;
+use crate::machine::Raft;
 use crate::member::{Leadership, Peer};
-use crate::types::Raft;
 
 /// Runs until cancelled or until consensus has stopped.
 pub(crate) async fn watch(

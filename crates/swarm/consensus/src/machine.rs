@@ -16,6 +16,8 @@ use crate::snapshot::SnapshotDir;
 use crate::types::{Blob, LogId, Outcome, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types};
 use crate::work::Work;
 
+pub(crate) type Raft = openraft::Raft<Types, Machine>;
+
 pub(crate) struct Machine {
     state: State,
     published: Arc<Published>,

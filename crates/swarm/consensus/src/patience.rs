@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{ELECTION_STRETCH_MAX, Timing};
-use crate::types::Raft;
+use crate::machine::Raft;
 
 /// Time for which a machine's lateness counts.
 const MACHINE_MEMORY: Duration = Duration::from_secs(10);

@@ -19,7 +19,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = crate::runtime::Runtime,
 );
 
-pub(crate) type Raft = openraft::Raft<Types, crate::machine::Machine>;
 pub(crate) type Entry = openraft::alias::EntryOf<Types>;
 pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 /// Term of an entry, in openraft's type.

@@ -13,8 +13,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skep_store::messagepack::{self, Malformed};
 
+use crate::machine::Raft;
 use crate::patience::Heard;
-use crate::types::{Blob, Raft, Snapshot, SnapshotData, SnapshotMeta, Types, Vote};
+use crate::types::{Blob, Snapshot, SnapshotData, SnapshotMeta, Types, Vote};
 
 const VERSION: u8 = 1;
 /// Size limit of received snapshots, to protect the memory.

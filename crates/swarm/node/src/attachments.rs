@@ -1,14 +1,10 @@
 //! Attachments to swarm networks of containers that are not tasks (`docker run --network`), on any node.
 //!
 //! Before such a container starts or is connected, the node asks the leader for an address ([`Member::attach`]); the
-//! network itself comes with the assignments, as for a task. From then on [`keep`] reconciles the swarm's record of
-//! this host's containers with the containers themselves: it detaches those that are gone, also after a crash of the
-//! daemon.
+//! network itself comes with the assignments, as for a task. `sandboxes::reconcile` detaches the container.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use skep_agent::attachments::Round;
 use skep_cluster::message::{AttachCall, AttachedAt, DetachCall};
 use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, pack, unpack};
@@ -17,16 +13,13 @@ use skep_model::{ContainerId, ErrorKind, NetworkId};
 use tonic::Code;
 
 use crate::agent_loop::LEADER_HEADER;
-use crate::host::NetSandboxes;
 use crate::member::Member;
 
 /// Time to wait for an answer of the swarm (moby's `swarmRequestTimeout`).
 pub(crate) const ATTACH_DEADLINE: Duration = Duration::from_secs(20);
 /// Time to wait for one manager, so that a dead one does not use up the whole [`ATTACH_DEADLINE`].
-const CALL_DEADLINE: Duration = Duration::from_secs(5);
+pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// Delay before a failed report to the leader is repeated.
-const RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 enum Call {
@@ -40,7 +33,7 @@ impl Member {
         unpack(&reply).map_err(|status| NodeError::Internal(status.to_string()))
     }
 
-    async fn detach(&self, network_id: NetworkId, container_id: ContainerId) -> Result<()> {
+    pub(crate) async fn detach(&self, network_id: NetworkId, container_id: ContainerId) -> Result<()> {
         self.ask_leader(Call::Detach, &pack(&DetachCall { network_id, container_id })).await.map(drop)
     }
 
@@ -86,65 +79,4 @@ impl Member {
             Err(_) => Err(last),
         }
     }
-}
-
-/// Keeps the swarm's record of this host's attachments up to date, until the member stops.
-pub(crate) async fn keep(sandboxes: NetSandboxes, member: Arc<Member>) {
-    let mut assignments = member.assignments();
-    let own = member.node_id();
-    loop {
-        // Assignments loaded from disk may be long out of date.
-        let fresh = assignments.borrow_and_update().clone().filter(|assignments| assignments.fresh);
-        let is_right = match fresh {
-            Some(assignments) => settle(&sandboxes, &member, Round::new(&assignments.set, &own)).await,
-            None => true,
-        };
-        tokio::select! {
-            changed = assignments.changed() => if changed.is_err() { return },
-            () = sandboxes.changed() => {}
-            () = tokio::time::sleep(RETRY), if !is_right => {}
-        }
-    }
-}
-
-/// Corrects the swarm's record. Returns false if some of the calls failed.
-async fn settle(sandboxes: &NetSandboxes, member: &Member, mut round: Round) -> bool {
-    let mut all = true;
-    let mut detached = Vec::new();
-    let lock = |container: &ContainerId| sandboxes.try_turn(container);
-    while let Some((lock, (network_id, container_id), address)) = round.next_gone(lock, || sandboxes.attached()) {
-        match member.detach(network_id.clone(), container_id.clone()).await {
-            Ok(()) => detached.push((lock, network_id, address)),
-            Err(error) => {
-                tracing::debug!(%error, container.id = %container_id, "a container that is gone is still on a network");
-                all = false;
-            }
-        }
-    }
-    // Wait until the network's plan no longer has the address: a container that starts again with it would lose its
-    // network to the next plan.
-    let in_force = async {
-        for (_lock, network_id, address) in detached {
-            if let Some(address) = address {
-                sandboxes.net().without(&network_id, address).await;
-            }
-        }
-    };
-    let _ = tokio::time::timeout(CALL_DEADLINE, in_force).await;
-    while let Some((_lock, (network_id, container_id), (address, names))) =
-        round.next_unknown(lock, || sandboxes.attached())
-    {
-        let call = AttachCall {
-            network: network_id.to_string(),
-            container_id: container_id.clone(),
-            names,
-            address: Some(address),
-            address6: None,
-        };
-        if let Err(error) = member.attach(&call).await {
-            tracing::warn!(%error, container.id = %container_id, %address, "the swarm does not know a container's address");
-            all = false;
-        }
-    }
-    all
 }

@@ -12,6 +12,8 @@
 
 mod clock;
 mod config;
+mod events;
+mod info;
 
 pub mod facade;
 mod hostname;
@@ -27,7 +29,7 @@ pub mod audit;
 mod backup;
 mod state;
 
-mod host;
+mod sandboxes;
 
 #[cfg(test)]
 mod tests;
@@ -39,12 +41,11 @@ pub use backup::BackupKey;
 pub use config::{
     DEFAULT_DATA_PATH_PORT, DEFAULT_LISTEN_PORT, InitRequest, JoinRequest, NodeConfig, RestoreRequest, Timing,
 };
-pub use facade::{
-    EventAction, EventCursor, EventFeed, EventKind, EventsFrom, LocalState, LogStream, Managers, Node,
-    RegistryAuthFrom, RemoteContainer, RotateTokens, ServiceUpdate, SwarmEvent, SwarmInfo,
-};
-pub use host::NetSandboxes;
+pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, SwarmEvent};
+pub use facade::{LogStream, Managers, Node, RegistryAuthFrom, RemoteContainer, RotateTokens, ServiceUpdate};
 pub use hostname::{Hostname, hostname};
+pub use info::{LocalState, SwarmInfo};
+pub use sandboxes::NetSandboxes;
 pub use skep_cluster::NodeError;
 pub use skep_cluster::ca::RootRequest;
 pub use skep_cluster::message::{LogRequest, RemoteManager, TaskLog};

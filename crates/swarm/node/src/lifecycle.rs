@@ -22,18 +22,18 @@ use skep_model::node::{ManagerInfo, Role};
 use skep_model::{ClusterId, NodeId};
 use skep_net::Net;
 use skep_store::Batch;
-use tokio::net::TcpListener;
 
 use crate::address;
 use crate::agent_loop::{EngineExecutor, Executor};
 use crate::audit::AuditLog;
 use crate::clock::now;
 use crate::config::{DEFAULT_DATA_PATH_PORT, InitRequest, JoinRequest, NodeConfig};
-use crate::facade::{EventLog, LocalState, SwarmInfo};
-use crate::host::NetSandboxes;
+use crate::events::EventLog;
+use crate::info::{LocalState, SwarmInfo};
 use crate::lifecycle::locked::Locked;
-use crate::manager::{Manager, ManagerConfig};
+use crate::manager::{Manager, ManagerConfig, listen, new_raft_id};
 use crate::member::Member;
+use crate::sandboxes::{CurrentMember, NetSandboxes};
 use crate::state::{SavedState, StateFiles};
 
 /// moby's `swarmConnectTimeout`.
@@ -68,12 +68,18 @@ pub(crate) struct Inner {
     transition: tokio::sync::Mutex<()>,
 }
 
+impl CurrentMember for Inner {
+    fn current_member(&self) -> Option<Arc<Member>> {
+        self.member()
+    }
+}
+
 impl Inner {
     pub(crate) async fn start(config: NodeConfig, engine: Engine, sandboxes: NetSandboxes) -> Result<Arc<Self>> {
         let (sender, connections) = tokio::sync::mpsc::channel(1);
         let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), sandboxes.net().clone(), sender));
         let inner = Self::start_with(config, executor, Some(Host { engine, sandboxes: sandboxes.clone() })).await?;
-        sandboxes.serve(&inner);
+        sandboxes.serve(&(inner.clone() as _));
         *inner.connections.lock().unwrap_or_else(PoisonError::into_inner) = Some(connections);
         Ok(inner)
     }
@@ -234,7 +240,7 @@ impl Inner {
             self.gossip.clone(),
         );
         if let Some(host) = &self.host {
-            member.keep_attachments(host.sandboxes.clone());
+            host.sandboxes.keep_attachments(&member);
         }
         member
     }
@@ -286,7 +292,7 @@ impl Inner {
             return self.force_new_cluster(&request).await;
         }
         self.refuse_if_inside()?;
-        crate::facade::check_spec(&request.spec)?;
+        skep_model::validate::cluster(&request.spec)?;
         let listen_at = address::listen(&request.listen_addr)?;
         let advertise =
             address::advertise(&request.advertise_addr, self.config.default_advertise.as_deref(), listen_at)?;
@@ -530,17 +536,6 @@ impl Inner {
             Membership::Inside(member) => member.info(),
         }
     }
-}
-
-/// Returns a new id each time a host becomes a manager: consensus must never see one twice.
-pub(crate) fn new_raft_id() -> u64 {
-    rand::random::<u64>() >> 1 | 2
-}
-
-pub(crate) async fn listen(at: SocketAddr) -> Result<TcpListener> {
-    TcpListener::bind(at).await.map_err(|error| {
-        NodeError::Internal(format!("failed to listen on remote API address: listen tcp {at}: {error}"))
-    })
 }
 
 fn new_cluster(request: &InitRequest) -> Result<Cluster> {

@@ -20,12 +20,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::agent_loop::{Assignments, Executor, InForce, REMOVED, SessionLoop, SharedReports, WorkerLoop, run_plane};
-use crate::attachments;
 use crate::audit::AuditLog;
 use crate::clock::now;
 use crate::config::NodeConfig;
-use crate::facade::{EventLog, LocalState, SwarmInfo};
-use crate::host::NetSandboxes;
+use crate::events::EventLog;
+use crate::info::{LocalState, SwarmInfo};
 use crate::manager::{Manager, ManagerConfig};
 use crate::state::{SavedState, StateFiles};
 
@@ -173,10 +172,9 @@ impl Member {
         member
     }
 
-    /// Keeps the swarm's record of this host's containers that are not tasks up to date.
-    pub(crate) fn keep_attachments(self: &Arc<Self>, sandboxes: NetSandboxes) {
-        let keeper = attachments::keep(sandboxes, self.clone());
-        self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(keeper));
+    /// Runs `work` until this member stops.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(work));
     }
 
     pub(crate) fn assignments(&self) -> watch::Receiver<Option<Assignments>> {
@@ -490,7 +488,7 @@ impl Member {
             Some(raft_id) => raft_id,
             None => {
                 self.state_files.forget_raft()?;
-                crate::lifecycle::new_raft_id()
+                crate::manager::new_raft_id()
             }
         };
         state.raft_id = Some(raft_id);
@@ -503,7 +501,7 @@ impl Member {
         }
         self.state_files.save(&state)?;
         self.with_state(|own| *own = state.clone());
-        let listener = crate::lifecycle::listen(state.listen).await?;
+        let listener = crate::manager::listen(state.listen).await?;
         let config = ManagerConfig {
             node_id: state.node_id.clone(),
             raft_dir: self.state_files.raft_dir(),

@@ -7,8 +7,8 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use http_body_util::BodyExt;
 use skep_api::ApiVersion;
+use skep_api::body::Body as _;
 use skep_api::container::{ExecCreate, ExecInspect, ExecProcess, ExecStart};
-use skep_api::go_json::Body as _;
 use skep_engine::EngineError;
 use skep_engine::container::{Attached, ExecConfig, OutputChunk, StdStream};
 

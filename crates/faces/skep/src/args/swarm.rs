@@ -21,7 +21,7 @@ pub(crate) enum JoinTokenCommand {
         #[arg(long, value_parser = ["worker", "manager"])]
         role: String,
         /// Time until it expires, such as 90s, 30m, 1h or 7d [default: never]
-        #[arg(long, value_parser = crate::swarm::seconds)]
+        #[arg(long, value_parser = seconds)]
         ttl: Option<u64>,
         /// Number of hosts that may join with it [default: unlimited]
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
@@ -89,4 +89,40 @@ pub(crate) struct SealArgs {
     /// Decrypt with the unlock key (SWMKEY-1-…) in this file: the swarm's key when the backup was made
     #[arg(long, value_name = "FILE", conflicts_with = "passphrase_file")]
     pub(crate) unlock_key_file: Option<PathBuf>,
+}
+
+/// Parses a duration such as `90s`, `30m`, `1h`, `7d` or `1h30m`.
+fn seconds(text: &str) -> Result<u64, String> {
+    let wrong = || format!("invalid duration {text:?}: use 90s, 30m, 1h, 7d or 1h30m");
+    let (mut total, mut number) = (0u64, String::new());
+    for letter in text.chars() {
+        if letter.is_ascii_digit() {
+            number.push(letter);
+            continue;
+        }
+        let unit = match letter {
+            's' => 1,
+            'm' => 60,
+            'h' => 3600,
+            'd' => 86_400,
+            _ => return Err(wrong()),
+        };
+        let count: u64 = number.parse().map_err(|_| wrong())?;
+        total = count.checked_mul(unit).and_then(|n| total.checked_add(n)).ok_or_else(wrong)?;
+        number.clear();
+    }
+    if total == 0 || !number.is_empty() { Err(wrong()) } else { Ok(total) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_with_several_units_are_parsed() {
+        assert_eq!((seconds("90s"), seconds("1h30m"), seconds("7d")), (Ok(90), Ok(5400), Ok(604_800)));
+        for bad in ["", "0s", "1", "h", "1w", "-1h", "99999999999999999999h", "1h2"] {
+            assert!(seconds(bad).is_err(), "{bad}");
+        }
+    }
 }

@@ -463,8 +463,6 @@ pub type StatsStream = BoxStream<'static, Stats>;
 /// Default time between the stop signal and SIGKILL.
 pub const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-mod handle;
 mod stdio;
 
-pub(crate) use handle::{Container, RunIo, RunState, keep, load, locked, save};
 pub(crate) use stdio::{Hub, StdinSlot, StdinState, asynchronous, read_chunk, read_into, resize, take_output};

@@ -23,6 +23,7 @@ use crate::config::{EngineConfig, SandboxDriver};
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::event::{EventBus, EventKind};
+use crate::handle::{Container, keep, load, locked};
 use crate::rootfs::overlay::Overlay;
 use crate::supervisor::client::{Connection, Known};
 use crate::supervisor::protocol::Exit;

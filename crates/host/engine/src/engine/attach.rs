@@ -11,6 +11,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, locked};
 
 /// Records queued for a slow client.
 const LOG_QUEUE: usize = 256;

@@ -14,6 +14,7 @@ use super::{Engine, docker_root};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, keep, locked, save};
 use crate::volume::{VolumeError, VolumeSpec};
 
 impl Engine {

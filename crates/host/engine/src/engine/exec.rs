@@ -15,6 +15,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, locked};
 use crate::rootfs::RootDir;
 use crate::spec;
 use crate::supervisor::client::Launched;

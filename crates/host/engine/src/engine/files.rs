@@ -19,6 +19,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, locked};
 use crate::rootfs::{self, RootDir};
 
 /// A file or directory in a container.

@@ -10,6 +10,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, RunState};
 
 /// Time limit after SIGKILL. A process ends at once, unless it is stuck in the kernel.
 pub(super) const KILL_WAIT: Duration = Duration::from_secs(10);
@@ -244,7 +245,14 @@ impl Engine {
         if container.record().state.status.is_alive() {
             let (cgroup, limits) = (self.cgroup(&container.id), host.clone());
             let features = self.inner.features.clone();
-            try_blocking(move || crate::spec::limits::apply(&cgroup, &limits, &features)).await?;
+            try_blocking(move || {
+                crate::spec::limits::apply(
+                    &|controller, file, value| cgroup.write(controller, file, value),
+                    &limits,
+                    &features,
+                )
+            })
+            .await?;
         }
         container.update(|r| r.host_config = host)?;
         self.emit(&container.record(), "update", &[]);

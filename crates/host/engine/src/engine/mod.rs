@@ -38,6 +38,7 @@ use crate::config::{EngineConfig, SandboxDriver};
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::event::{EventBus, EventKind};
+use crate::handle::{Container, locked};
 use crate::rootfs::overlay::{Durability, Overlay};
 use crate::seccomp::Filters;
 use crate::spec::HostFeatures;

@@ -16,6 +16,7 @@ use crate::boxed;
 use crate::cgroup::{Cgroup, fields};
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::Container;
 
 /// Clock ticks per second in /proc, on every Linux that skep supports.
 const TICKS: u64 = 100;

@@ -8,6 +8,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, keep, locked};
 
 impl Engine {
     #[boxed]

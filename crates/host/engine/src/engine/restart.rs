@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Engine;
 use crate::container::*;
+use crate::handle::Container;
 
 /// First and longest delay, as in moby's `restartmanager`. Each delay is twice the one before.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);

@@ -14,6 +14,7 @@ use super::Engine;
 use super::restart::{self, wants_restart};
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, RunIo, locked};
 use crate::logs::{LogWriter, Remote, Spool};
 use crate::supervisor::client::{Connection, Launched, ProcessStdio};
 use crate::supervisor::protocol::Exit;

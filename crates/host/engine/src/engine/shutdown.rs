@@ -12,6 +12,7 @@ use super::Engine;
 use super::lifecycle::{KILL_WAIT, stop_timeout};
 use crate::boxed;
 use crate::container::*;
+use crate::handle::Container;
 
 /// Time to wait for an operation on a container that is under way.
 const OPERATION_WAIT: Duration = Duration::from_secs(5);

@@ -16,6 +16,7 @@ use super::{Engine, restart};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::handle::{Container, locked};
 use crate::rootfs::{self, RootDir};
 use crate::spec::mounts::SpecMount;
 use crate::spec::user::ResolvedUser;

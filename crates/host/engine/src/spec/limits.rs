@@ -1,5 +1,6 @@
 //! cgroup limits and rlimits of a container.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use skep_model::container::{HostConfig, Ulimit};
 
@@ -7,7 +8,6 @@ use super::devices::Device;
 use super::support::{Limit, discard};
 use super::{HostFeatures, unified};
 use crate::error::{EngineError, Result};
-use crate::supervisor::protocol::Rlimit;
 
 const DEFAULT_CPU_PERIOD: i64 = 100_000;
 
@@ -140,6 +140,14 @@ fn parse_rule(text: &str) -> Option<Value> {
     Some(rule)
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rlimit {
+    /// `RLIMIT_*` number.
+    pub resource: u32,
+    pub soft: u64,
+    pub hard: u64,
+}
+
 /// Converts `--ulimit` to numbers.
 pub(crate) fn rlimits(ulimits: &[Ulimit]) -> Result<Vec<Rlimit>> {
     ulimits.iter().map(rlimit).collect()
@@ -224,11 +232,14 @@ pub(crate) fn validate(host: &HostConfig) -> Result<()> {
     rlimits(&host.ulimits).map(|_| ())
 }
 
-/// Applies changed limits to a running container, for `docker update`.
-pub(crate) fn apply(cgroup: &crate::cgroup::Cgroup, host: &HostConfig, features: &HostFeatures) -> Result<()> {
+/// Applies changed limits to a running container, for `docker update`. `write` takes controller, file and value.
+pub(crate) fn apply(
+    write: &dyn Fn(&str, &str, &str) -> std::io::Result<()>,
+    host: &HostConfig,
+    features: &HostFeatures,
+) -> Result<()> {
     let set = |controller: &str, file: &str, value: &str| {
-        cgroup
-            .write(controller, file, value)
+        write(controller, file, value)
             .map_err(|e| EngineError::Internal(format!("Cannot update container: failed to write {file}: {e}")))
     };
     if features.cgroup_v2 {

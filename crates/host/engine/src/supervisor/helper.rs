@@ -14,6 +14,7 @@ use libcontainer::container::Container;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use serde::{Deserialize, Serialize};
+use skep_model::error::sentence;
 
 use super::causes::Causes;
 use super::executor::{ExecFailure, SkepExecutor};
@@ -77,7 +78,7 @@ fn perform(launch: &Launch, stdio: ChildStdio) -> Result<Started, ExecFailure> {
     let or_null = |fd: Option<OwnedFd>| fd.map_or_else(null, Ok).map_err(|e| failure(format!("/dev/null: {e}")));
     let mut builder = ContainerBuilder::new(launch.id.clone(), SyscallType::default())
         .with_root_path(root)
-        .map_err(|e| failure(chain(&e)))?
+        .map_err(|e| failure(sentence(&e)))?
         .with_executor(executor.clone())
         .with_console_socket(console.as_ref().map(|c| c.path.clone()));
     if !launch.tty {
@@ -104,7 +105,7 @@ fn perform(launch: &Launch, stdio: ChildStdio) -> Result<Started, ExecFailure> {
 
 fn start_init(builder: ContainerBuilder, launch: &Launch) -> Result<i32, String> {
     let mut container: Container =
-        builder.as_init(&launch.bundle).with_systemd(false).as_sibling(true).build().map_err(|e| chain(&e))?;
+        builder.as_init(&launch.bundle).with_systemd(false).as_sibling(true).build().map_err(|e| sentence(&e))?;
     if !launch.device_cgroup.is_empty()
         && let Err(error) = limit_devices(launch, container.pid().map(|pid| pid.as_raw()))
     {
@@ -115,7 +116,7 @@ fn start_init(builder: ContainerBuilder, launch: &Launch) -> Result<i32, String>
         let _ = container.delete(true);
         return Err(format!("failed to limit access to devices in {}: {error}", launch.device_cgroup));
     }
-    container.start().map_err(|e| chain(&e))?;
+    container.start().map_err(|e| sentence(&e))?;
     container.pid().map(|pid| pid.as_raw()).ok_or_else(|| "the container has no process".to_owned())
 }
 
@@ -128,7 +129,7 @@ fn start_exec(builder: ContainerBuilder, launch: &Launch) -> Result<i32, String>
         .as_sibling(true)
         .build()
         .map(|pid| pid.as_raw())
-        .map_err(|e| chain(&e))
+        .map_err(|e| sentence(&e))
 }
 
 /// On cgroup v2, libcontainer leaves device rules to a C library that skep does not link. At this point the group
@@ -164,20 +165,6 @@ fn read_report(pipe: OwnedFd) -> Option<ExecFailure> {
 
 fn failure(message: String) -> ExecFailure {
     ExecFailure { message, exit_code: 128 }
-}
-
-/// An error with its sources, because libcontainer's own texts are terse.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        let inner_text = inner.to_string();
-        if !text.contains(&inner_text) {
-            text = format!("{text}: {inner_text}");
-        }
-        source = inner.source();
-    }
-    text
 }
 
 /// Socket on which libcontainer sends the pty master of a tty.

@@ -91,13 +91,7 @@ pub struct Security {
     pub rlimits: Vec<Rlimit>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rlimit {
-    /// `RLIMIT_*` number.
-    pub resource: u32,
-    pub soft: u64,
-    pub hard: u64,
-}
+pub use crate::spec::limits::Rlimit;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "snake_case")]

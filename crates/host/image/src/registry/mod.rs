@@ -1,4 +1,4 @@
-//! Registries: a client for the distribution API (`/v2/`), with pull, push and inspection.
+//! Registries: a client for the distribution API (`/v2/`).
 //!
 //! Decides which host to use for a reference (mirrors, plain HTTP), how to authenticate, which requests to repeat, and
 //! how to report a failure. Written on top of reqwest, because tools depend on Docker's fallback from HTTPS to HTTP, on
@@ -6,16 +6,12 @@
 
 mod auth;
 mod config;
-mod download;
 mod endpoint;
-mod inspect;
 pub(crate) mod manifest;
 mod proxy;
-mod pull;
-mod push;
-mod session;
+pub(crate) mod session;
 mod tls;
-mod words;
+pub(crate) mod words;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
@@ -27,7 +23,7 @@ pub use self::config::RegistryConfig;
 use self::endpoint::{Endpoint, Insecure};
 pub use self::proxy::Proxies;
 use self::tls::{HostCertificates, Roots};
-use super::{ImageError, ImageStore, Result};
+use super::{ImageError, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An open connection without any data for this time counts as broken.
@@ -42,25 +38,21 @@ pub(super) struct Registries {
     locks: Mutex<BTreeMap<String, Weak<AsyncMutex<()>>>>,
 }
 
-impl ImageStore {
-    /// Replaces the configuration. Current pulls and pushes continue with the old one.
-    pub fn configure_registries(&self, config: RegistryConfig) -> Result<()> {
-        let settings = Arc::new(Settings::new(config)?);
-        *self.inner.registries.settings.write().unwrap_or_else(PoisonError::into_inner) = settings;
-        Ok(())
-    }
-}
-
 impl Registries {
     pub(super) fn new(config: RegistryConfig) -> Result<Self> {
         Ok(Self { settings: RwLock::new(Arc::new(Settings::new(config)?)), locks: Mutex::default() })
     }
 
-    fn settings(&self) -> Arc<Settings> {
+    pub(super) fn configure(&self, config: RegistryConfig) -> Result<()> {
+        *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Settings::new(config)?);
+        Ok(())
+    }
+
+    pub(super) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn lock(&self, key: &str) -> Arc<AsyncMutex<()>> {
+    pub(super) fn lock(&self, key: &str) -> Arc<AsyncMutex<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(key).and_then(Weak::upgrade) {
@@ -74,15 +66,15 @@ impl Registries {
 
 /// The present configuration, and values derived from it.
 #[derive(Debug)]
-struct Settings {
-    config: RegistryConfig,
+pub(super) struct Settings {
+    pub(super) config: RegistryConfig,
     insecure: Vec<Insecure>,
     /// Created at the first use, because the host's root certificates need memory that an idle node can save.
     roots: OnceLock<Roots>,
     /// Client for registries without their own certificates.
     client: OnceLock<reqwest::Client>,
-    downloads: Semaphore,
-    uploads: Semaphore,
+    pub(super) downloads: Semaphore,
+    pub(super) uploads: Semaphore,
 }
 
 impl Settings {
@@ -135,5 +127,7 @@ impl Settings {
 }
 
 fn build(builder: reqwest::ClientBuilder) -> Result<reqwest::Client> {
-    builder.build().map_err(|error| ImageError::Registry(format!("cannot set up TLS: {}", words::chain(&error))))
+    builder
+        .build()
+        .map_err(|error| ImageError::Registry(format!("cannot set up TLS: {}", skep_model::error::sentence(&error))))
 }

@@ -23,8 +23,8 @@ const FIRST_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 const MAX_MANIFEST_BYTES: usize = 8 * 1024 * 1024;
 
-pub(super) struct Session {
-    pub(super) settings: Arc<Settings>,
+pub(crate) struct Session {
+    pub(crate) settings: Arc<Settings>,
     client: reqwest::Client,
     /// `https://host/v2/path`.
     repository: String,
@@ -38,50 +38,50 @@ pub(super) struct Session {
 }
 
 /// A request that can be repeated.
-pub(super) struct Request<'a> {
-    pub(super) method: Method,
-    pub(super) url: String,
-    pub(super) headers: HeaderMap,
+pub(crate) struct Request<'a> {
+    pub(crate) method: Method,
+    pub(crate) url: String,
+    pub(crate) headers: HeaderMap,
     /// Creates the body for each attempt.
-    pub(super) body: Option<&'a (dyn Fn() -> Body + Send + Sync)>,
-    pub(super) attempts: u32,
+    pub(crate) body: Option<&'a (dyn Fn() -> Body + Send + Sync)>,
+    pub(crate) attempts: u32,
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn new(method: Method, url: impl Into<String>) -> Self {
+    pub(crate) fn new(method: Method, url: impl Into<String>) -> Self {
         Self { method, url: url.into(), headers: HeaderMap::new(), body: None, attempts: ATTEMPTS }
     }
 
-    pub(super) fn header(mut self, name: &'static str, value: &str) -> Self {
+    pub(crate) fn header(mut self, name: &'static str, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.append(name, value);
         }
         self
     }
 
-    pub(super) fn body(mut self, body: &'a (dyn Fn() -> Body + Send + Sync)) -> Self {
+    pub(crate) fn body(mut self, body: &'a (dyn Fn() -> Body + Send + Sync)) -> Self {
         self.body = Some(body);
         self
     }
 
     /// For requests that cannot simply be repeated, and for those whose result a user is waiting for.
-    pub(super) fn attempts(mut self, attempts: u32) -> Self {
+    pub(crate) fn attempts(mut self, attempts: u32) -> Self {
         self.attempts = attempts;
         self
     }
 }
 
 /// Bytes of a manifest or index, with their digest.
-pub(super) struct Fetched {
-    pub(super) bytes: Vec<u8>,
-    pub(super) digest: Digest,
-    pub(super) media_type: String,
+pub(crate) struct Fetched {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) digest: Digest,
+    pub(crate) media_type: String,
 }
 
 impl Session {
     /// Connects to the first endpoint that answers. Plain HTTP is tried only if the endpoint does not speak TLS. So
     /// credentials that were refused over HTTPS are never sent unencrypted.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         settings: &Arc<Settings>,
         reference: &Reference,
         auth: Option<&RegistryAuth>,
@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// Connects and fetches a manifest, from a mirror if one has it, otherwise from the registry itself.
-    pub(super) async fn find(
+    pub(crate) async fn find(
         settings: &Arc<Settings>,
         reference: &Reference,
         auth: Option<&RegistryAuth>,
@@ -177,7 +177,7 @@ impl Session {
     }
 
     /// Checks credentials with a registry.
-    pub(super) async fn login(settings: &Arc<Settings>, domain: &str, auth: &RegistryAuth) -> Result<()> {
+    pub(crate) async fn login(settings: &Arc<Settings>, domain: &str, auth: &RegistryAuth) -> Result<()> {
         let reference = Reference { domain: domain.to_owned(), path: String::new(), tag: None, digest: None };
         let session = Self::open(settings, &reference, Some(auth), "pull").await?;
         let url = format!("{}/v2/", session.base);
@@ -289,7 +289,11 @@ impl Session {
                     return Err(words::transport(request.method.as_str(), &request.url, &error));
                 }
                 Err(error) => {
-                    tracing::debug!(error = words::chain(&error), attempt, "registry request failed, trying again");
+                    tracing::debug!(
+                        error = skep_model::error::sentence(&error),
+                        attempt,
+                        "registry request failed, trying again"
+                    );
                     delay
                 }
             };
@@ -308,7 +312,7 @@ impl Session {
     }
 
     /// Sends a request. If the registry requires other or newer credentials, gets them and sends it once more.
-    pub(super) async fn send(&self, request: &Request<'_>) -> Result<Response> {
+    pub(crate) async fn send(&self, request: &Request<'_>) -> Result<Response> {
         let response = self.attempt(request).await?;
         if response.status().as_u16() != 401 || !self.is_own(response.url().as_str()) {
             return Ok(response);
@@ -331,7 +335,7 @@ impl Session {
     }
 
     /// Same as [`Self::send`], but returns unsuccessful responses as a refusal.
-    pub(super) async fn send_ok(&self, request: &Request<'_>) -> Result<Result<Response, Refusal>> {
+    pub(crate) async fn send_ok(&self, request: &Request<'_>) -> Result<Result<Response, Refusal>> {
         let response = self.send(request).await?;
         if response.status().is_success() {
             return Ok(Ok(response));
@@ -342,12 +346,12 @@ impl Session {
         Ok(Err(of_token.unwrap_or_else(|| Refusal::parse(status, &body))))
     }
 
-    pub(super) fn url(&self, rest: &str) -> String {
+    pub(crate) fn url(&self, rest: &str) -> String {
         format!("{}/{rest}", self.repository)
     }
 
     /// Completes a `Location` header. A registry behind a TLS proxy may return a URL with `http`.
-    pub(super) fn absolute(&self, location: &str) -> String {
+    pub(crate) fn absolute(&self, location: &str) -> String {
         let Ok(base) = Url::parse(&self.base) else { return location.to_owned() };
         let Ok(mut url) = base.join(location) else { return location.to_owned() };
         if (base.scheme(), url.scheme()) == ("https", "http") && (base.host(), base.port()) == (url.host(), url.port())
@@ -358,7 +362,7 @@ impl Session {
     }
 
     /// Returns a manifest by tag or digest. Its bytes must match the digest.
-    pub(super) async fn manifest(&self, reference: &Reference, tag_or_digest: &str) -> Result<Fetched> {
+    pub(crate) async fn manifest(&self, reference: &Reference, tag_or_digest: &str) -> Result<Fetched> {
         let mut request = Request::new(Method::GET, self.url(&format!("manifests/{tag_or_digest}")));
         for media_type in manifest::ACCEPT {
             request = request.header(ACCEPT.as_str(), media_type);
@@ -381,7 +385,7 @@ impl Session {
     }
 
     /// Returns all tags of the repository.
-    pub(super) async fn tags(&self, reference: &Reference) -> Result<Vec<String>> {
+    pub(crate) async fn tags(&self, reference: &Reference) -> Result<Vec<String>> {
         #[derive(serde::Deserialize)]
         struct List {
             tags: Option<Vec<String>>,
@@ -433,7 +437,7 @@ impl Session {
     }
 
     /// Returns a small blob after verifying it.
-    pub(super) async fn small_blob(&self, digest: &Digest) -> Result<Vec<u8>> {
+    pub(crate) async fn small_blob(&self, digest: &Digest) -> Result<Vec<u8>> {
         let request = Request::new(Method::GET, self.url(&format!("blobs/{digest}")));
         let (_, bytes) = self.whole(&request).await?.map_err(Refusal::into_error)?;
         let actual = Digest::of(&bytes);
@@ -446,7 +450,7 @@ impl Session {
 
     /// Requests a blob starting at `offset`. The response's status tells whether the registry supports that. Returns
     /// `None` if the blob ends there.
-    pub(super) async fn blob(&self, digest: &Digest, offset: u64) -> Result<Option<Response>> {
+    pub(crate) async fn blob(&self, digest: &Digest, offset: u64) -> Result<Option<Response>> {
         let mut request = Request::new(Method::GET, self.url(&format!("blobs/{digest}")));
         if offset > 0 {
             request = request.header(RANGE.as_str(), &format!("bytes={offset}-"));
@@ -469,7 +473,7 @@ async fn answer(request: &Request<'_>, builder: reqwest::RequestBuilder) -> Resu
 }
 
 /// Returns the next part of a response, or an error if none arrives in time.
-pub(super) async fn next_chunk(response: &mut Response, url: &str) -> Result<Option<bytes::Bytes>> {
+pub(crate) async fn next_chunk(response: &mut Response, url: &str) -> Result<Option<bytes::Bytes>> {
     match tokio::time::timeout(READ_TIMEOUT, response.chunk()).await {
         Ok(chunk) => chunk.map_err(|error| words::transport("GET", url, &error)),
         Err(_) => Err(words::silent("GET", url)),

@@ -3,23 +3,24 @@
 use std::error::Error as _;
 
 use serde::Deserialize;
+use skep_model::error::sentence;
 
 use crate::ImageError;
 
 /// An error in a response: `{"errors":[{"code":"DENIED","message":"…"}]}`.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     #[serde(skip)]
-    pub(super) status: u16,
+    pub(crate) status: u16,
     #[serde(default)]
-    pub(super) code: String,
+    pub(crate) code: String,
     #[serde(default)]
-    pub(super) message: String,
+    pub(crate) message: String,
 }
 
 impl Refusal {
     /// Parses the registry's error. If there is none, uses the usual one for the status.
-    pub(super) fn parse(status: u16, body: &[u8]) -> Self {
+    pub(crate) fn parse(status: u16, body: &[u8]) -> Self {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Body {
@@ -52,7 +53,7 @@ impl Refusal {
 
     /// Returns the error that a challenge names for the token that was sent (RFC 6750). It takes precedence over the
     /// body, as in distribution's client.
-    pub(super) fn of_token(status: u16, error: &str, description: Option<String>) -> Option<Self> {
+    pub(crate) fn of_token(status: u16, error: &str, description: Option<String>) -> Option<Self> {
         let (code, message) = match error {
             "invalid_token" => ("UNAUTHORIZED", "authentication required"),
             "insufficient_scope" => ("DENIED", "requested access to the resource is denied"),
@@ -62,7 +63,7 @@ impl Refusal {
     }
 
     /// Same as Go's `errcode.Error`: `manifest unknown: manifest unknown`.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let code = self.code.to_ascii_lowercase().replace('_', " ");
         if self.message.is_empty() || self.code == "UNKNOWN" && self.status >= 500 {
             return format!("received unexpected HTTP status: {}", status_text(self.status));
@@ -71,7 +72,7 @@ impl Refusal {
     }
 
     /// Same as moby's `translatePullError`.
-    pub(super) fn into_pull_error(self, familiar: &str, familiar_name: &str) -> ImageError {
+    pub(crate) fn into_pull_error(self, familiar: &str, familiar_name: &str) -> ImageError {
         let text = self.text();
         match self.code.as_str() {
             "DENIED" => ImageError::NotFound(format!(
@@ -86,7 +87,7 @@ impl Refusal {
         }
     }
 
-    pub(super) fn into_error(self) -> ImageError {
+    pub(crate) fn into_error(self) -> ImageError {
         let text = self.text();
         match self.status {
             401 | 403 => ImageError::Unauthorized(text),
@@ -101,12 +102,12 @@ fn status_text(status: u16) -> String {
 }
 
 /// Returns the text of Go's `net/http` for a failed request: `Get "https://host/v2/": dial tcp …`.
-pub(super) fn transport(method: &str, url: &str, error: &reqwest::Error) -> ImageError {
+pub(crate) fn transport(method: &str, url: &str, error: &reqwest::Error) -> ImageError {
     ImageError::Registry(format!("{} \"{url}\": {}", verb(method), reason(url, error)))
 }
 
 /// Returns the error for a registry that accepts the connection, but does not answer.
-pub(super) fn silent(method: &str, url: &str) -> ImageError {
+pub(crate) fn silent(method: &str, url: &str) -> ImageError {
     let reason = "net/http: request canceled (Client.Timeout exceeded while awaiting headers)";
     ImageError::Registry(format!("{} \"{url}\": {reason}", verb(method)))
 }
@@ -126,7 +127,7 @@ fn reason(url: &str, error: &reqwest::Error) -> String {
     let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.bytes().all(|b| b.is_ascii_digit()));
     let address = if has_port { authority.to_owned() } else { format!("{authority}:{default_port}") };
     let host = if has_port { authority.rsplit_once(':').map_or(authority, |(host, _)| host) } else { authority };
-    let text = chain(error);
+    let text = sentence(error);
     let mut source = error.source();
     while let Some(cause) = source {
         if let Some(io) = cause.downcast_ref::<std::io::Error>() {
@@ -183,18 +184,6 @@ fn spaced(name: &str) -> String {
         words.push(letter);
     }
     words.to_ascii_lowercase()
-}
-
-/// Returns an error with all its causes, because reqwest's own text does not have them.
-pub(super) fn chain(error: &reqwest::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -32,3 +32,6 @@ pub(crate) mod option {
     pub(crate) const GATEWAY_MODES: [&str; 2] =
         ["com.docker.network.bridge.gateway_mode_ipv4", "com.docker.network.bridge.gateway_mode_ipv6"];
 }
+
+/// Prefix of interface names in containers, unless the network has another one.
+pub(crate) const INTERFACE_PREFIX: &str = "eth";

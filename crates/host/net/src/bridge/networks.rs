@@ -12,12 +12,12 @@ use skep_model::sandbox::{EndpointInfo, LocalNetwork, LocalNetworkSpec};
 use skep_model::{ContainerId, NetworkId, Timestamp};
 use skep_os::file::Durability;
 
+use super::INTERFACE_PREFIX;
 use super::rules::Bridge;
 use super::rules6::Bridge6;
 use super::{DEFAULT_NETWORK, ReachableSubnet, macvlan, option, options, pool};
 use crate::config::AddressPool;
 use crate::error::{NetError, Result};
-use crate::sandbox::INTERFACE_PREFIX;
 
 /// A network, with data that only this crate needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

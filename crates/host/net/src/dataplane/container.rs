@@ -14,9 +14,8 @@ use crate::conntrack::Conntrack;
 use crate::guard::Policy;
 use crate::ingress::rules::SourceMode;
 use crate::ingress::task::{self, NodeMacs};
-use crate::ingress::{fresh_name, remove_others};
 use crate::link::Namespace;
-use crate::nft::{Address, Family, NftError, NftSocket, Ownership, Table};
+use crate::nft::{Address, Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
 
 pub(super) const TABLE_PREFIX: &str = "skep-lb-";
 const EGRESS_PREFIX: &str = "skep-mesh-";
@@ -134,14 +133,14 @@ impl Container {
             Ok(changes) => outcome.changes += changes,
             Err(error) => {
                 outcome.misdirected = true;
-                outcome.failures.push(super::chain_of(&error));
+                outcome.failures.push(skep_model::error::sentence(&error));
             }
         }
         match self.update_ipv6(plan) {
             Ok(changes) => outcome.changes += changes,
             Err(error) => {
                 outcome.misdirected = true;
-                outcome.failures.push(super::chain_of(&error));
+                outcome.failures.push(skep_model::error::sentence(&error));
             }
         }
         outcome
@@ -175,7 +174,7 @@ impl Container {
         }
         let forget = match Balancers::used(&mut self.nft, &self.wanted.name) {
             Ok(used) => self.balancers.forget(changed, gone, used),
-            Err(error) => return Some(super::chain_of(&error)),
+            Err(error) => return Some(skep_model::error::sentence(&error)),
         };
         forget_connections(&self.namespace, &forget)
     }
@@ -246,9 +245,8 @@ impl Container {
         }
         let name = match &self.egress {
             Some(table) => table.name.clone(),
-            None => {
-                fresh_name(&mut self.nft, Family::Netdev, EGRESS_PREFIX).map_err(|error| super::chain_of(&error))?
-            }
+            None => fresh_name(&mut self.nft, Family::Netdev, EGRESS_PREFIX)
+                .map_err(|error| skep_model::error::sentence(&error))?,
         };
         let egress = task::egress_table(&name, &ifname, gateway, &nodes);
         let apply = |nft: &mut NftSocket, old: Option<&Table>| -> Result<usize, NftError> {
@@ -258,7 +256,7 @@ impl Container {
             }
             Ok(changes)
         };
-        changes += apply(&mut self.nft, self.egress.as_ref()).map_err(|error| super::chain_of(&error))?;
+        changes += apply(&mut self.nft, self.egress.as_ref()).map_err(|error| skep_model::error::sentence(&error))?;
         self.egress = Some(egress);
         Ok(changes)
     }

@@ -11,9 +11,8 @@ use skep_model::plan::{HostPlan, OverlayPlan, Ring};
 use super::container::{Connection, TABLE_PREFIX, forget_connections};
 use crate::balance::{Balancers, Changed};
 use crate::guard::Policy;
-use crate::ingress::{fresh_name, remove_others};
 use crate::link::Namespace;
-use crate::nft::{Family, NftError, NftSocket, Ownership, Table};
+use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
 
 #[derive(Debug)]
 pub(super) struct Ipv6Rules {
@@ -101,7 +100,7 @@ impl Ipv6Rules {
         }
         match Balancers::used(nft, &self.wanted.name) {
             Ok(used) => forget_connections(namespace, &self.balancers.forget(&changed, &gone, used)),
-            Err(error) => Some(super::chain_of(&error)),
+            Err(error) => Some(skep_model::error::sentence(&error)),
         }
     }
 

@@ -25,6 +25,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use skep_model::error::sentence;
 use skep_os::blocking;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -35,6 +36,7 @@ use skep_model::{ContainerId, NetworkId};
 
 use crate::balance::Changed;
 use crate::boxed;
+pub use crate::error::DataplaneError;
 use crate::ingress::rules::SourceMode;
 use crate::ingress::task::NodeMacs;
 use crate::ingress::{self, Mesh};
@@ -94,28 +96,6 @@ pub struct ApplyReport {
     /// The rules of a balancer could not be applied: it may still send connections to backends that the plan no longer
     /// has.
     pub misdirected: bool,
-}
-
-/// Errors of connecting a container.
-#[derive(Debug, thiserror::Error)]
-pub enum DataplaneError {
-    #[error("network {0} not found")]
-    NoSuchNetwork(NetworkId),
-    #[error("network {name} cannot be created on this host: {reason}")]
-    NotCreated { name: String, reason: String },
-    #[error("failed to {action}")]
-    Kernel { action: String, source: io::Error },
-}
-
-/// An error with all its sources, in one line.
-pub(crate) fn chain_of(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }
 
 /// MACs of all hosts on the ingress network, including this one's.
@@ -367,11 +347,13 @@ impl State {
             return;
         }
         let has_hook = !self.config.kernel_without.contains(KernelFeature::NetfilterEgress);
-        self.config.source_mode = match overlay.probe_return_route(false) {
-            Ok(()) if has_hook && overlay.probe_return_route(true).is_ok() => SourceMode::Preserve,
+        let (namespace, bridge) = overlay.bridge();
+        let probe = |hook| ingress::task::probe(namespace, bridge, hook);
+        self.config.source_mode = match probe(false) {
+            Ok(()) if has_hook && probe(true).is_ok() => SourceMode::Preserve,
             Ok(()) => SourceMode::PreserveByRoutes,
             Err(error) => {
-                let reason = chain_of(error.as_ref());
+                let reason = sentence(error.as_ref());
                 tracing::warn!(reason, "this kernel cannot preserve client addresses on published ports");
                 SourceMode::Masquerade
             }
@@ -447,7 +429,7 @@ impl State {
         if self.mesh.is_none() {
             match Mesh::open(host, &self.config.tag) {
                 Ok(mesh) => self.mesh = Some((id.clone(), mesh)),
-                Err(error) => report.failures.push(chain_of(&error)),
+                Err(error) => report.failures.push(sentence(&error)),
             }
         }
         let Some((_, mesh)) = &mut self.mesh else { return BTreeSet::new() };
@@ -572,7 +554,7 @@ impl State {
     fn forget(&mut self, container_id: &ContainerId) {
         let Some(mut container) = self.containers.remove(container_id) else { return };
         if let Err(error) = container.clear() {
-            tracing::debug!(error = chain_of(&error), "failed to clear the rules of a container");
+            tracing::debug!(error = sentence(&error), "failed to clear the rules of a container");
         }
         for (network_id, connection) in std::mem::take(&mut container.connections) {
             if let Err(error) = self.detach(container_id, &network_id, connection.address) {
@@ -591,7 +573,7 @@ impl ApplyReport {
     fn note<E: Error + 'static>(&mut self, result: Result<usize, E>, action: impl FnOnce() -> String) {
         match result {
             Ok(changes) => self.changes += changes,
-            Err(error) => self.failures.push(format!("failed to {}: {}", action(), chain_of(&error))),
+            Err(error) => self.failures.push(format!("failed to {}: {}", action(), sentence(&error))),
         }
     }
 }

@@ -88,7 +88,7 @@ impl HostFirewall {
     pub(crate) fn ensure(&mut self) -> bool {
         let links = &self.links;
         let made: Result<usize, NftError> = self.forward.iter_mut().map(|chain| chain.ensure(links)).sum();
-        let failure = made.as_ref().err().map(|error| crate::dataplane::chain_of(error));
+        let failure = made.as_ref().err().map(|error| skep_model::error::sentence(error));
         if failure != self.failure
             && let Some(error) = &failure
         {

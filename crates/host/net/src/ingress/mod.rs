@@ -37,7 +37,7 @@ use skep_model::service::Protocol;
 use crate::balance::Forget;
 use crate::conntrack::Conntrack;
 use crate::link::Namespace;
-use crate::nft::{Family, NftError, NftSocket, Ownership, Table, removal};
+use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
 use crate::overlay::Overlay;
 
 use rules::{MeshRules, SourceMode};
@@ -107,7 +107,7 @@ impl Mesh {
                     update.changes += changes;
                 }
                 Err(error) => {
-                    let error = crate::dataplane::chain_of(error.as_ref());
+                    let error = skep_model::error::sentence(error.as_ref());
                     update.failures.push(format!("failed to connect this host to the mesh: {error}"));
                 }
             }
@@ -131,7 +131,7 @@ impl Mesh {
             Ok(changes) => update.changes += changes,
             Err(error) => {
                 update.misdirected = true;
-                update.failures.push(crate::dataplane::chain_of(&error));
+                update.failures.push(skep_model::error::sentence(&error));
             }
         }
         if std::mem::take(&mut self.outdated) {
@@ -206,29 +206,6 @@ pub fn remove_stale(host: &Namespace, tag: &str) -> io::Result<usize> {
 pub(crate) fn forget(all: &BTreeSet<Ipv4Addr>, datagrams: &BTreeSet<Ipv4Addr>) -> Forget<Ipv4Addr> {
     let aliases = |addresses: &BTreeSet<Ipv4Addr>| addresses.iter().copied().map(alias::of).collect();
     Forget { all: aliases(all), datagrams: aliases(datagrams), ..Forget::default() }
-}
-
-/// `<prefix>0`, or `<prefix>1` while an earlier daemon's table has that name.
-///
-/// A table is never replaced under its own name: for an instant, a packet could find the old rules without their sets.
-/// The new table is added beside the old one, which is removed afterwards. In between, the first table that translates
-/// a connection decides.
-pub(crate) fn fresh_name(nft: &mut NftSocket, family: Family, prefix: &str) -> Result<String, NftError> {
-    let taken = nft.tables(family, prefix)?;
-    let first = format!("{prefix}0");
-    Ok(if taken.contains(&first) { format!("{prefix}1") } else { first })
-}
-
-/// Removes the tables with this prefix, except `keep`.
-pub(crate) fn remove_others(nft: &mut NftSocket, family: Family, prefix: &str, keep: &str) -> Result<usize, NftError> {
-    let mut removed = 0;
-    for name in nft.tables(family, prefix)? {
-        if name != keep {
-            nft.send(&removal(family, &name))?;
-            removed += 1;
-        }
-    }
-    Ok(removed)
 }
 
 /// Published ports with their backends.

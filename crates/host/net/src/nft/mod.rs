@@ -15,6 +15,7 @@ pub mod edit;
 pub mod encode;
 pub mod expr;
 pub mod read;
+mod replace;
 pub mod socket;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use smallvec::SmallVec;
 pub use address::Address;
 pub use encode::{Batch, difference, removal};
 pub use expr::{Expr, Reg, Rule, Verdict};
+pub(crate) use replace::{fresh_name, remove_others};
 pub use socket::{NftError, NftSocket};
 
 /// Packets that a table sees.

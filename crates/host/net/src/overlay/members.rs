@@ -25,12 +25,11 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Underlay;
-use crate::ingress::{fresh_name, remove_others};
 use crate::link::Namespace;
 use crate::nft::expr::{Compare, Expr, FibOf, PayloadBase, Reg, SetRef};
 use crate::nft::{
     Address, Bytes, Chain, ChainType, DataType, Element, Family, Hook, HookPoint, NftError, NftSocket, Ownership, Rule,
-    Set, Table, Verdict,
+    Set, Table, Verdict, fresh_name, remove_others,
 };
 
 /// Comes before connection tracking.

@@ -303,10 +303,9 @@ impl Overlay {
         self.subnet
     }
 
-    /// Checks whether the mesh can keep clients' addresses on this kernel, with `hook` by means of the netdev egress
-    /// hook.
-    pub fn probe_return_route(&self, hook: bool) -> Result<(), Box<dyn std::error::Error>> {
-        crate::ingress::task::probe(&self.namespace, BRIDGE, hook)
+    /// The overlay's namespace, and the name of the bridge in it.
+    pub(crate) fn bridge(&self) -> (&Namespace, &'static str) {
+        (&self.namespace, BRIDGE)
     }
 
     /// An address of this overlay with the subnet's prefix length.

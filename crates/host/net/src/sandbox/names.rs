@@ -118,7 +118,7 @@ impl HostResolv {
 
 /// Networks and links that a container resolves names by.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(crate) struct Reach {
     networks: Vec<NetworkId>,
     /// Names of linked containers, by the container's own name for each.
     links: BTreeMap<String, String>,
@@ -136,16 +136,16 @@ impl From<&Record> for Reach {
 }
 
 /// Source of one container's names.
-pub(super) struct ContainerNames {
-    pub(super) zones: Arc<Zones>,
-    pub(super) reach: RwLock<Reach>,
-    pub(super) answer: AnswerFn,
-    pub(super) host: Arc<HostResolv>,
-    pub(super) request: SandboxRequest,
+pub(crate) struct ContainerNames {
+    pub(crate) zones: Arc<Zones>,
+    pub(crate) reach: RwLock<Reach>,
+    pub(crate) answer: AnswerFn,
+    pub(crate) host: Arc<HostResolv>,
+    pub(crate) request: SandboxRequest,
 }
 
 impl ContainerNames {
-    pub(super) fn set_reach(&self, reach: Reach) {
+    pub(crate) fn set_reach(&self, reach: Reach) {
         *self.reach.write().unwrap_or_else(PoisonError::into_inner) = reach;
     }
 }

@@ -9,10 +9,7 @@ use skep_model::sandbox::{EndpointInfo, PublishedPort, SandboxRequest};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::file::Durability;
 
-use crate::bridge::DEFAULT_NETWORK;
-
-/// Prefix of interface names in containers, unless the network has another one.
-pub(crate) const INTERFACE_PREFIX: &str = "eth";
+use crate::bridge::{DEFAULT_NETWORK, INTERFACE_PREFIX};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {

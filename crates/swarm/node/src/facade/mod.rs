@@ -6,7 +6,6 @@
 //! [`Node::view`] has it.
 
 mod doctor;
-mod events;
 mod info;
 mod join_tokens;
 mod logs;
@@ -26,20 +25,17 @@ use skep_model::Labels;
 use skep_net::Net;
 use skep_store::View;
 
-pub(crate) use events::EventLog;
-pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, SwarmEvent};
-pub use info::{LocalState, Managers, SwarmInfo};
+pub use info::Managers;
 pub use logs::LogStream;
-pub(crate) use networks::new_network_key;
 pub use reach::RemoteContainer;
 pub use services::{RegistryAuthFrom, ServiceUpdate};
 pub use swarm::RotateTokens;
-pub(crate) use swarm::check_spec;
 
 use crate::boxed;
 use crate::config::NodeConfig;
-use crate::host::NetSandboxes;
+use crate::events::{EventFeed, EventsFrom, SwarmEvent};
 use crate::lifecycle::Inner;
+use crate::sandboxes::NetSandboxes;
 
 /// This host as a node, in a swarm or outside one. Cheap to clone.
 #[derive(Clone)]
@@ -70,6 +66,12 @@ impl Node {
     /// Replaces `engine.labels`. The leader gets them with the next description of this host.
     pub fn set_labels(&self, labels: Labels) {
         self.inner.config.labels.send_replace(labels);
+    }
+
+    /// Returns the swarm's events. The stream is silent while this node is not a manager, and continues when the host
+    /// leaves or joins a swarm.
+    pub fn events(&self, from: EventsFrom) -> Result<(Vec<SwarmEvent>, EventFeed)> {
+        self.inner.events.subscribe(from)
     }
 
     pub fn engine(&self) -> &Engine {

@@ -1,24 +1,18 @@
 //! Swarm-scoped networks: `docker network create -d overlay`, and networks that each node makes for itself.
 
 use skep_cluster::{NodeError, Result};
-use skep_model::network::{DualStack, IPV6_MTU, MTU_OPTION, NETWORK_KEY_BYTES, Network, NetworkKeys, NetworkSpec};
-use skep_model::secret::SecretBytes;
+use skep_model::network::{DualStack, IPV6_MTU, MTU_OPTION, Network, NetworkKeys, NetworkSpec};
 use skep_model::{NetworkId, validate};
 use skep_store::{Batch, Change};
 
 use super::Node;
 use crate::boxed;
 use crate::clock::now;
+use crate::manager::new_network_key;
 
 /// Smallest MTU of a link that carries IPv4 (RFC 791), and the largest MTU of a container's link.
 const IPV4_MTU: u32 = 68;
 const LARGEST_MTU: u32 = 65535;
-
-/// Returns a new key for the frames of an encrypted network.
-pub(crate) fn new_network_key() -> SecretBytes {
-    let secret: [u8; NETWORK_KEY_BYTES] = rand::random();
-    SecretBytes(secret.to_vec())
-}
 
 /// Rejects driver options that hosts could not apply or would ignore.
 fn check_options(spec: &NetworkSpec) -> Result<()> {

@@ -57,7 +57,7 @@ impl Node {
         let manager = self.inner.manager()?;
         let view = manager.view();
         let cluster = view.cluster().ok_or(NodeError::NoSwarm)?;
-        check_spec(&spec)?;
+        skep_model::validate::cluster(&spec)?;
         let root_ca = next_root(cluster, &spec, &root, now())?;
         manager.check_signers(&spec, &root_ca).await?;
         // As in swarmkit's `UpdateCluster`, there is a key exactly while managers are locked.
@@ -112,14 +112,4 @@ impl Node {
     pub async fn swarm_unlock(&self, key: &str) -> Result<()> {
         self.inner.unlock(key).await
     }
-}
-
-pub(crate) fn check_spec(spec: &ClusterSpec) -> Result<()> {
-    if spec.node_cert_expiry < std::time::Duration::from_secs(3600) {
-        return Err(NodeError::Invalid("minimum certificate expiry time is: 1h0m0s".into()));
-    }
-    if spec.name != "default" {
-        return Err(NodeError::Invalid("swarm spec must be named \"default\"".into()));
-    }
-    Ok(())
 }

@@ -38,7 +38,7 @@ impl Inner {
         let before = state_files.load()?.ok_or(NodeError::NoSwarm)?;
         let old_id = before.raft_id.ok_or(NodeError::NotManager)?;
         // Validate first, while nothing has stopped yet.
-        crate::facade::check_spec(&request.spec)?;
+        skep_model::validate::cluster(&request.spec)?;
         let mut state = SavedState { raft_id: Some(new_raft_id()), alone_from: Some(old_id), ..before.clone() };
         state.listen = address::listen(&request.listen_addr)?;
         state.advertise = self.advertise_alone(request, &before, state.listen)?;

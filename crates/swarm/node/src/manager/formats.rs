@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use skep_model::NodeId;
 use skep_store::Format;
-use skep_store::format::Readers;
+use skep_store::Readers;
 
 pub(super) struct Formats(Mutex<Readers>);
 

@@ -17,9 +17,11 @@ mod peers;
 mod roles;
 mod root;
 mod rpc;
+mod setup;
 
 pub(crate) use dispatcher::{Dispatcher, TunnelEnds};
 pub(crate) use roles::Roster;
+pub(crate) use setup::{listen, new_network_key, new_raft_id};
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -47,7 +49,7 @@ use tonic::Request;
 use crate::audit::AuditLog;
 use crate::clock::now;
 use crate::config::Timing;
-use crate::facade::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
+use crate::events::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
 use calls::Calls;
 use formats::Formats;
 use leader::Leader;

@@ -11,8 +11,8 @@ use skep_store::Change;
 
 use super::{Command, State};
 use crate::clock::now;
-use crate::facade::new_network_key;
 use crate::manager::leader::Input;
+use crate::manager::new_network_key;
 
 /// Limit of simultaneous probes. If that many nodes fall silent together, the fault is not theirs.
 const MAX_PROBES: usize = 256;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use skep_model::node::{NodeState, Role};
 
 use super::{Holds, Invariant, Settled};
-use crate::roles::seats;
+use crate::world::roles::seats;
 
 pub(crate) struct Members;
 

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 
-use super::manifest::Descriptor;
 use super::pull::PROGRESS_INTERVAL;
-use super::session::{Session, next_chunk};
 use crate::id::Digest;
 use crate::progress::{Progress, ProgressSender};
+use crate::registry::manifest::Descriptor;
+use crate::registry::session::{Session, next_chunk};
 use crate::{ImageError, Result};
 
 /// Delay before a transfer is resumed. Doubled after each attempt without new data.

@@ -1,8 +1,8 @@
 //! Inspection of images in a registry without downloading them, and checks of credentials.
 
-use super::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Document};
-use super::session::Session;
 use crate::boxed;
+use crate::registry::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Document};
+use crate::registry::session::Session;
 use crate::store::{parse_config, parse_reference};
 use crate::types::{Distribution, Platform};
 use crate::{ImageError, ImageStore, RegistryAuth, Result};

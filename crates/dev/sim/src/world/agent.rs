@@ -11,9 +11,9 @@ use skep_model::task::Task;
 use skep_store::SlotKey;
 
 use crate::HostId;
-use crate::engine::Place;
-use crate::session::Line;
 use crate::trace::Detail;
+use crate::world::engine::Place;
+use crate::world::session::Line;
 use crate::world::{Event, World};
 
 /// State of an agent, which is lost with the daemon.

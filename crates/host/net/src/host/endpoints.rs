@@ -12,15 +12,15 @@ use skep_model::service::Protocol;
 use skep_model::{EndpointId, NetworkId};
 use skep_os::blocking;
 
-use super::record::{Endpoint, EndpointKind, INTERFACE_PREFIX, Record};
 use crate::bridge::rules::protocol_number;
-use crate::bridge::{Stored, driver, macvlan};
+use crate::bridge::{INTERFACE_PREFIX, Stored, driver, macvlan};
 use crate::conntrack::Conntrack;
 use crate::dataplane::Attachment;
 use crate::error::{Context, NetError, Result};
 use crate::host::{Host, OverlayInfo};
 use crate::link::{Namespace, Route};
 use crate::publish::Target;
+use crate::sandbox::{Endpoint, EndpointKind, Record};
 
 /// Time to wait for the plan with a task's network. The task may be started a moment before the plan arrives.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,20 @@
 //! The simulated world: hosts, wires, the log, users, and one queue of events. Everything happens because an event is
 //! due. Events with the same time come in the order in which they were planned.
 
+mod agent;
+pub(crate) mod client;
+mod dispatch;
+mod engine;
+pub(crate) mod faults;
+pub(crate) mod host;
+pub mod invariants;
+mod joining;
+mod leader;
+pub(crate) mod places;
+mod roles;
+mod session;
+mod wire;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,21 +25,21 @@ use skep_model::node::{Availability, Role};
 use skep_model::{ClusterId, TaskId, Timestamp};
 use skep_store::{Batch, Change, Store};
 
+use self::agent::Agent;
+use self::client::Client;
+use self::host::{Daemon, Host};
+use self::invariants::Watch;
+use self::places::{Calls, Due, Keeper};
+use self::roles::{JOIN_AGAIN, manager_info};
+use self::wire::{Stream, Way};
 use crate::HostId;
-use crate::agent::Agent;
-use crate::client::Client;
 use crate::dice::Dice;
-use crate::host::{Daemon, Host};
-use crate::invariants::Watch;
 use crate::log::model::ModelLog;
 use crate::log::raft::RaftLog;
 use crate::log::{Crash, Failure, Log, LogEvent, Ticket};
 use crate::net::Net;
 use crate::node_ids::node_id;
-use crate::places::{Calls, Due, Keeper};
-use crate::roles::{JOIN_AGAIN, manager_info};
 use crate::trace::{Detail, Trace};
-use crate::wire::{Stream, Way};
 
 pub(crate) enum Event {
     Stream { id: u64, way: Way },

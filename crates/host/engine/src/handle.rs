@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{ContainerRecord, Hub, Status, StdinSlot, TaskFile};
+use crate::container::{ContainerRecord, Hub, Status, StdinSlot, TaskFile};
 use crate::error::{EngineError, Result};
 use crate::logs::LogWriter;
 

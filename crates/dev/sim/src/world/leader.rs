@@ -11,8 +11,8 @@ use skep_store::Event as StoreEvent;
 
 use crate::HostId;
 use crate::log::{Failure, Ticket};
-use crate::roles::Roster;
 use crate::trace::Detail;
+use crate::world::roles::Roster;
 use crate::world::{Asker, Event, World};
 
 pub(crate) type Input = skep_control::Input<()>;

@@ -10,10 +10,10 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
 use crate::HostId;
-use crate::host::Host;
-use crate::leader::Input;
 use crate::node_ids::host_of;
-use crate::wire::{Down, Up};
+use crate::world::host::Host;
+use crate::world::leader::Input;
+use crate::world::wire::{Down, Up};
 use crate::world::{Event, World};
 
 pub(crate) fn managers_of(view: &View) -> Vec<HostId> {

@@ -11,13 +11,13 @@ use skep_os::clock::now;
 use skep_os::try_blocking;
 
 use super::download::download;
-use super::manifest::{Descriptor, Document, Manifest, parse_platform};
-use super::session::{Fetched, Session};
 use crate::boxed;
 use crate::disk::Scratch;
 use crate::id::{DiffId, Digest, ImageId};
 use crate::layer::Incoming;
 use crate::progress::{Progress, ProgressSender};
+use crate::registry::manifest::{Descriptor, Document, Manifest, parse_platform};
+use crate::registry::session::{Fetched, Session};
 use crate::state::{Kept, digest_key, tag_key};
 use crate::store::{parse_config, parse_reference};
 use crate::types::{Platform, PullOptions};

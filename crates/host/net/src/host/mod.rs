@@ -1,5 +1,8 @@
 //! Shared state of the host's network side: networks, sandboxes, ports, firewall, and the locks around them.
 
+mod endpoints;
+mod sandboxes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
@@ -17,6 +20,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::sandboxes::RunningResolver;
 use crate::bridge::default::{self, Change};
 use crate::bridge::{
     DEFAULT_BRIDGE, DEFAULT_NETWORK, Networks, ReachableSubnet, Stored, Via, driver, gwbridge_spec, is_predefined,
@@ -32,7 +36,7 @@ use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table};
 use crate::publish::Ports;
-use crate::sandbox::{HostResolv, Record, RunningResolver, Zones, zone_of};
+use crate::sandbox::{HostResolv, Record, Zones, zone_of};
 
 /// The part of an overlay's plan that sandboxes need.
 #[derive(Clone, Debug, PartialEq, Eq)]

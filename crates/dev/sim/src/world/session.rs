@@ -11,7 +11,7 @@ use skep_control::dispatch::{Heard, Tell};
 use crate::HostId;
 use crate::node_ids::host_of;
 use crate::trace::Detail;
-use crate::wire::{Down, Stream, Up};
+use crate::world::wire::{Down, Stream, Up};
 use crate::world::{Event, World};
 
 #[derive(Debug)]

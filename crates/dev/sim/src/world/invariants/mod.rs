@@ -32,9 +32,9 @@ use skep_model::{NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 use skep_store::{Event, Object, View};
 
 use crate::HostId;
-use crate::client::TAG;
-use crate::engine::Place;
 use crate::world::World;
+use crate::world::client::TAG;
+use crate::world::engine::Place;
 
 /// Result of a check: `Ok` if the invariant holds, otherwise a sentence that says what is wrong.
 pub(crate) type Holds = Result<(), String>;

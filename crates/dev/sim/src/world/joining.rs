@@ -9,13 +9,13 @@ use skep_model::assignment::AssignmentSet;
 use skep_model::node::Role;
 
 use crate::HostId;
-use crate::agent::Agent;
-use crate::client::Wish;
-use crate::dispatch::managers_of;
 use crate::node_ids::node_id;
-use crate::places::Keeper;
 use crate::trace::Detail;
-use crate::wire::Up;
+use crate::world::agent::Agent;
+use crate::world::client::Wish;
+use crate::world::dispatch::managers_of;
+use crate::world::places::Keeper;
+use crate::world::wire::Up;
 use crate::world::{Event, World};
 
 /// Time after which a host's operator acts.

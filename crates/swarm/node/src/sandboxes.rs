@@ -1,5 +1,7 @@
 //! Connects the engine to `net`: sandboxes and their places on swarm networks. Neither crate knows the other.
 
+mod reconcile;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -14,7 +16,13 @@ use skep_net::Net;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
 use crate::attachments::ATTACH_DEADLINE;
-use crate::lifecycle::Inner;
+use crate::member::Member;
+
+/// Source of this host's present membership.
+pub(crate) trait CurrentMember: Send + Sync {
+    /// Returns `None` outside a swarm.
+    fn current_member(&self) -> Option<Arc<Member>>;
+}
 
 /// [`SandboxDriver`] that uses [`Net`], for the daemon's wiring.
 #[derive(Clone)]
@@ -25,7 +33,7 @@ pub struct NetSandboxes {
 
 struct Shared {
     /// Swarm connection. Empty at startup, when the engine restarts containers before the node runs.
-    node: watch::Sender<Weak<Inner>>,
+    node: watch::Sender<Option<Weak<dyn CurrentMember>>>,
     /// One lock per container, for changes to its swarm attachments.
     turns: Mutex<BTreeMap<ContainerId, Arc<tokio::sync::Mutex<()>>>>,
     changed: Notify,
@@ -33,7 +41,7 @@ struct Shared {
 
 impl NetSandboxes {
     pub fn new(net: Net) -> Self {
-        let (node, _) = watch::channel(Weak::new());
+        let (node, _) = watch::channel(None);
         Self { net, shared: Arc::new(Shared { node, turns: Mutex::default(), changed: Notify::new() }) }
     }
 
@@ -41,8 +49,8 @@ impl NetSandboxes {
         &self.net
     }
 
-    pub(crate) fn serve(&self, node: &Arc<Inner>) {
-        self.shared.node.send_replace(Arc::downgrade(node));
+    pub(crate) fn serve(&self, node: &Arc<dyn CurrentMember>) {
+        self.shared.node.send_replace(Some(Arc::downgrade(node)));
     }
 
     /// Addresses and names of containers that are not tasks, by swarm network and container.
@@ -93,10 +101,12 @@ impl NetSandboxes {
             return Ok(());
         }
         let mut node = self.shared.node.subscribe();
-        let there = tokio::time::timeout(ATTACH_DEADLINE, node.wait_for(|node| node.strong_count() > 0));
-        let Some(node) = there.await.ok().and_then(Result::ok).and_then(|node| node.upgrade()) else { return Ok(()) };
+        let there = tokio::time::timeout(ATTACH_DEADLINE, node.wait_for(Option::is_some));
+        let Some(node) = there.await.ok().and_then(Result::ok).and_then(|node| node.as_ref()?.upgrade()) else {
+            return Ok(());
+        };
         // Outside a swarm the network does not exist, and `net` reports that.
-        let Some(member) = node.member() else { return Ok(()) };
+        let Some(member) = node.current_member() else { return Ok(()) };
         let call = AttachCall {
             network: endpoint.network.clone(),
             container_id: container.clone(),

@@ -10,8 +10,6 @@ use skep_model::Timestamp;
 use skep_store::{Action, ObjectKind};
 use tokio::sync::broadcast;
 
-use super::Node;
-
 /// Number of kept events: a client can be this far behind when it resumes or reads.
 const KEPT: usize = 4096;
 
@@ -175,7 +173,7 @@ impl EventLog {
     }
 
     /// Returns the requested past events and the stream of new ones, without gap or overlap.
-    fn subscribe(&self, from: EventsFrom) -> Result<(Vec<SwarmEvent>, EventFeed)> {
+    pub(crate) fn subscribe(&self, from: EventsFrom) -> Result<(Vec<SwarmEvent>, EventFeed)> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let past = match from {
             EventsFrom::Now => Vec::new(),
@@ -200,14 +198,6 @@ pub enum EventsFrom {
     Time(Timestamp),
     /// Starts after this event, and fails if some of the following may be missing.
     Cursor(EventCursor),
-}
-
-impl Node {
-    /// Returns the swarm's events. The stream is silent while this node is not a manager, and continues when the host
-    /// leaves or joins a swarm.
-    pub fn events(&self, from: EventsFrom) -> Result<(Vec<SwarmEvent>, EventFeed)> {
-        self.inner.events.subscribe(from)
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,9 @@
 //! Creating and removing sandboxes, and adopting them after a restart of the daemon.
+//!
+//! ```text
+//! setup:     addresses -> namespace -> bridge endpoints -> overlays -> way out -> ports -> resolver -> record
+//! teardown:  ports, resolver -> overlays -> links -> namespace -> record
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,9 +14,6 @@ use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::blocking;
 
-use super::files;
-use super::names::{ContainerNames, Reach};
-use super::record::{EndpointKind, Record};
 use crate::bridge::{Stored, rules};
 use crate::conntrack::Conntrack;
 use crate::dataplane::Attachment;
@@ -19,6 +21,7 @@ use crate::dns::{Resolver, Sockets};
 use crate::error::{Context, NetError, Result};
 use crate::host::Host;
 use crate::link::Namespace;
+use crate::sandbox::{ContainerNames, Endpoint, EndpointKind, Reach, Record, files};
 
 /// Time that the kernel gets to remove the interfaces of a deleted namespace.
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
@@ -127,7 +130,7 @@ impl Host {
     async fn dismantle(self: &Arc<Self>, record: Record) -> Result<()> {
         let container = record.container().clone();
         self.stop_resolver(&container).await;
-        if record.endpoints.iter().any(super::record::Endpoint::is_overlay) {
+        if record.endpoints.iter().any(Endpoint::is_overlay) {
             if let Ok(namespace) = Namespace::open(&self.netns_path(&container)) {
                 wait_for_delivery(namespace).await;
             }
@@ -499,7 +502,7 @@ impl Host {
                 let (container_id, namespace) = (container_id.clone(), namespace.clone());
                 let attachment = Attachment { container_id, network_id, namespace, address, ifname };
                 if let Err(error) = self.dataplane.connect(&attachment).await {
-                    failures.push(crate::dataplane::chain_of(&error));
+                    failures.push(skep_model::error::sentence(&error));
                 }
             }
         }

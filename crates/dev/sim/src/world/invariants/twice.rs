@@ -7,7 +7,7 @@ use skep_model::TaskId;
 
 use super::{Holds, Invariant};
 use crate::HostId;
-use crate::engine::Place;
+use crate::world::engine::Place;
 
 #[derive(Default)]
 pub(crate) struct Twice {

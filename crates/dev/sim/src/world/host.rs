@@ -10,11 +10,11 @@ use skep_model::node::{NodeDescription, Role};
 use skep_model::{NodeId, Timestamp};
 
 use crate::HostId;
-use crate::agent::Agent;
-use crate::engine::Engine;
-use crate::leader::Leader;
 use crate::log::Disk;
-use crate::places::Keeper;
+use crate::world::agent::Agent;
+use crate::world::engine::Engine;
+use crate::world::leader::Leader;
+use crate::world::places::Keeper;
 
 /// Time at which every simulation starts, by a correct clock.
 const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);

@@ -14,14 +14,14 @@ use skep_os::clock::now;
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;
 
-use super::manifest::{self, Document, OCI_MANIFEST};
 use super::pull::PROGRESS_INTERVAL;
-use super::session::{Request, Session};
-use super::words::Refusal;
 use crate::boxed;
 use crate::compress::Compression;
 use crate::id::{DiffId, Digest};
 use crate::progress::{Progress, ProgressSender};
+use crate::registry::manifest::{self, Document, OCI_MANIFEST};
+use crate::registry::session::{Request, Session};
+use crate::registry::words::Refusal;
 use crate::state::{Image, digest_key, tag_key};
 use crate::store::parse_reference;
 use crate::{ImageError, ImageStore, RegistryAuth, Result};

@@ -311,7 +311,7 @@ fn a_manager_without_a_vote_and_a_vote_without_a_manager_are_noticed() {
     let spec = skep_model::node::NodeSpec { role: Role::Manager, ..node.spec.clone() };
     small.apply(vec![Change::SetNodeSpec { node_id: node.id.clone(), spec }]);
     broken(members::Members.settled(&small.settled()), "n1 shall be a Manager and is not");
-    small.apply(membership::joined(&node, crate::roles::manager_info(HostId(0), 1)));
+    small.apply(membership::joined(&node, crate::world::roles::manager_info(HostId(0), 1)));
     broken(members::Members.settled(&small.settled()), "consensus has []");
     members::Members.settled(&Settled { members: vec![(1, true)], ..small.settled() }).unwrap();
     broken(

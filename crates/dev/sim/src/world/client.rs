@@ -20,11 +20,11 @@ use skep_store::{Batch, Change, ObjectKey, Refused, View};
 
 use crate::HostId;
 use crate::dice::Dice;
-use crate::invariants::Evidence;
 use crate::log::Failure;
 use crate::node_ids::node_of;
-use crate::places::{Answer, Asked, CALL_DEADLINE};
 use crate::trace::Detail;
+use crate::world::invariants::Evidence;
+use crate::world::places::{Answer, Asked, CALL_DEADLINE};
 use crate::world::{Asker, Event, World};
 
 /// Deadline of a write, interval for looking for a leader, and time to wait for a leader that may be gone
