@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use skep_model::Timestamp;
+use skep_model::error::RpcCode;
 
 use crate::ConvertError;
 
@@ -43,7 +44,7 @@ pub fn nanos(duration: Duration) -> i64 {
 /// Duration from a request. `what` names it in the error text for a negative one.
 pub fn duration(nanos: i64, what: &str) -> Result<Duration, ConvertError> {
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| {
-        ConvertError::Invalid(format!("rpc error: code = InvalidArgument desc = TaskSpec: {what} cannot be negative"))
+        ConvertError::Invalid(RpcCode::InvalidArgument.text(format!("TaskSpec: {what} cannot be negative")))
     })
 }
 

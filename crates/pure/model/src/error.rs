@@ -46,3 +46,25 @@ pub fn sentence(error: &dyn std::error::Error) -> String {
     }
     text
 }
+
+/// gRPC status codes. dockerd gets a swarm's errors from swarmkit by gRPC and shows them with their code, so clients
+/// match these texts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RpcCode {
+    Unknown,
+    InvalidArgument,
+    NotFound,
+    AlreadyExists,
+    PermissionDenied,
+    ResourceExhausted,
+    FailedPrecondition,
+    Unimplemented,
+    Unavailable,
+}
+
+impl RpcCode {
+    /// Formats an error as dockerd shows it.
+    pub fn text(self, description: impl std::fmt::Display) -> String {
+        format!("rpc error: code = {self:?} desc = {description}")
+    }
+}

@@ -27,6 +27,7 @@ pub mod secret;
 pub mod service;
 mod stop_after;
 pub mod task;
+pub mod task_error;
 pub mod traffic;
 pub mod validate;
 

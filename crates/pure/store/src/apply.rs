@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use skep_model::assignment::TaskReport;
 use skep_model::cluster::Cluster;
+use skep_model::error::RpcCode;
 use skep_model::node::{Node, NodeSpec, Role};
 use skep_model::service::{Endpoint, JobStatus, Service, ServiceSpec, UpdateStatus};
 use skep_model::task::{NetworkAttachment, TaskSpec, TaskState};
@@ -314,9 +315,10 @@ impl Entry {
     fn create_service(&mut self, service: &Service) -> Done {
         let name = &service.spec.name;
         if self.view.services.contains_key(&service.id) || self.view.service_names.contains_key(&folded(name)) {
-            return Err(Refused::NameConflict(format!(
-                "rpc error: code = AlreadyExists desc = name conflicts with an existing object: service {name} already exists"
-            )));
+            return Err(Refused::NameConflict(
+                RpcCode::AlreadyExists
+                    .text(format!("name conflicts with an existing object: service {name} already exists")),
+            ));
         }
         self.spec_fits(&service.id, &service.spec)?;
         let job = service.spec.mode.is_job();

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use skep_model::ErrorKind;
+use skep_model::error::RpcCode;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refused {
-    #[error("rpc error: code = Unknown desc = update out of sequence")]
+    #[error("{}", RpcCode::Unknown.text("update out of sequence"))]
     OutOfSequence,
     #[error("leadership moved from term {proposed} to {current}")]
     TermMoved { proposed: u64, current: u64 },
@@ -17,19 +18,17 @@ pub enum Refused {
     NameConflict(String),
     #[error("{0}")]
     InUse(String),
-    #[error("rpc error: code = InvalidArgument desc = {0}")]
+    #[error("{}", RpcCode::InvalidArgument.text(.0))]
     PortInUse(String),
-    #[error("rpc error: code = FailedPrecondition desc = {0}")]
+    #[error("{}", RpcCode::FailedPrecondition.text(.0))]
     Precondition(String),
-    #[error("rpc error: code = InvalidArgument desc = {0}")]
+    #[error("{}", RpcCode::InvalidArgument.text(.0))]
     Invalid(String),
     /// Not an error for users: the same proposal took effect at `index` already.
     #[error("already took effect at index {index}")]
     Repeated { index: u64 },
     /// The proposal is so old that the state no longer remembers whether it took effect.
-    #[error(
-        "rpc error: code = Unavailable desc = the change was proposed too long ago to know whether it took effect: check, and repeat it if it did not"
-    )]
+    #[error("{}", RpcCode::Unavailable.text("the change was proposed too long ago to know whether it took effect: check, and repeat it if it did not"))]
     Forgotten,
     /// A leader's decision that no longer fits. The leader decides again on a newer view.
     #[error("decided on an old view: {0}")]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::error::RpcCode;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::service::{PortConfig, Protocol, PublishMode, Service, ServiceSpec};
 use skep_model::task::TaskState;
@@ -20,18 +21,16 @@ fn in_use(kind: &str, name: &str, services: &[&str]) -> Result<(), Refused> {
         return Ok(());
     }
     let word = if services.len() == 1 { "service" } else { "services" };
-    Err(Refused::InUse(format!(
-        "rpc error: code = InvalidArgument desc = {kind} '{name}' is in use by the following {word}: {}",
-        services.join(", ")
-    )))
+    Err(Refused::InUse(
+        RpcCode::InvalidArgument
+            .text(format!("{kind} '{name}' is in use by the following {word}: {}", services.join(", "))),
+    ))
 }
 
 impl View {
     pub(crate) fn network_unused(&self, id: &NetworkId, name: &str) -> Result<(), Refused> {
         let refuse = |what: &str, by: &dyn std::fmt::Display| {
-            Err(Refused::InUse(format!(
-                "rpc error: code = FailedPrecondition desc = network {id} is in use by {what} {by}"
-            )))
+            Err(Refused::InUse(RpcCode::FailedPrecondition.text(format!("network {id} is in use by {what} {by}"))))
         };
         if let Some(service) = self.services().find(|s| names_network(&s.spec, id, name)) {
             return refuse("service", &service.id);

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use skep_model::ErrorKind;
+use skep_model::error::RpcCode;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
@@ -37,19 +38,17 @@ pub enum NodeError {
     JoinTimeout,
     #[error("invalid join token")]
     InvalidToken,
-    #[error("rpc error: code = Unavailable desc = {0}")]
+    #[error("{}", RpcCode::Unavailable.text(.0))]
     Unreachable(String),
-    #[error(
-        "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.{0}"
-    )]
+    #[error("{}{}", RpcCode::Unknown.text("The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online."), .0)]
     /// Names the missing managers and says what to do, where that is known.
     NoLeader(String),
-    #[error("rpc error: code = InvalidArgument desc = {0}")]
+    #[error("{}", RpcCode::InvalidArgument.text(.0))]
     Invalid(String),
     /// A bad request that moby refuses in its own words, before swarmkit sees it.
     #[error("{0}")]
     BadRequest(String),
-    #[error("rpc error: code = Unknown desc = update out of sequence")]
+    #[error("{}", RpcCode::Unknown.text("update out of sequence"))]
     OutOfSequence,
     /// `service web not found`, `node x not found`, …
     #[error("{object} {name} not found")]
@@ -57,8 +56,8 @@ pub enum NodeError {
     #[error("{object} {name} is ambiguous ({count} matches found)")]
     Ambiguous { object: &'static str, name: String, count: usize },
     /// `rpc error: code = InvalidArgument desc = secret 'x' is in use by the following service: web` and similar.
-    #[error("rpc error: code = {code} desc = {text}")]
-    Refused { code: &'static str, text: String, kind: ErrorKind },
+    #[error("{}", .code.text(.text))]
+    Refused { code: RpcCode, text: String, kind: ErrorKind },
     /// The store refused the change, in Docker's words.
     #[error(transparent)]
     Store(skep_store::Refused),

@@ -9,6 +9,7 @@ use skep_cluster::message::{AttachCall, AttachedAt, DetachCall};
 use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, pack, unpack};
 use skep_cluster::{NodeError, Result};
+use skep_model::error::RpcCode;
 use skep_model::{ContainerId, ErrorKind, NetworkId};
 use tonic::Code;
 
@@ -62,10 +63,10 @@ impl Member {
                 };
                 let refused = |code, kind| Err(NodeError::Refused { code, text: status.message().to_owned(), kind });
                 match status.code() {
-                    Code::NotFound => return refused("NotFound", ErrorKind::NotFound),
-                    Code::PermissionDenied => return refused("PermissionDenied", ErrorKind::Forbidden),
-                    Code::InvalidArgument => return refused("InvalidArgument", ErrorKind::Invalid),
-                    Code::ResourceExhausted => return refused("ResourceExhausted", ErrorKind::Conflict),
+                    Code::NotFound => return refused(RpcCode::NotFound, ErrorKind::NotFound),
+                    Code::PermissionDenied => return refused(RpcCode::PermissionDenied, ErrorKind::Forbidden),
+                    Code::InvalidArgument => return refused(RpcCode::InvalidArgument, ErrorKind::Invalid),
+                    Code::ResourceExhausted => return refused(RpcCode::ResourceExhausted, ErrorKind::Conflict),
                     _ => {}
                 }
                 if let Some(leader) = status.metadata().get(LEADER_HEADER) {

@@ -18,6 +18,7 @@ use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, fetch_root, pack
 use skep_cluster::{NodeError, Result};
 use skep_engine::Engine;
 use skep_model::cluster::{Cluster, DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
+use skep_model::error::RpcCode;
 use skep_model::node::{ManagerInfo, Role};
 use skep_model::{ClusterId, NodeId};
 use skep_net::Net;
@@ -584,17 +585,17 @@ async fn ask_any(remotes: &[String], digest: &str, issue: &IssueRequest) -> Resu
 async fn ask(remote: &str, digest: &str, issue: &IssueRequest) -> Result<IssueReply> {
     let root = fetch_root(remote).await?;
     if skep_cluster::ca::root_digest(&root) != digest {
-        return Err(NodeError::Internal(format!(
-            "rpc error: code = Unknown desc = remote CA does not match fingerprint. Expected: {}",
+        return Err(NodeError::Internal(RpcCode::Unknown.text(format!(
+            "remote CA does not match fingerprint. Expected: {}",
             digest.trim_start_matches("sha256:")
-        )));
+        ))));
     }
     let connection = Connection::joining(remote, &root)?;
     let mut request = tonic::Request::new(pack(issue));
     request.set_timeout(Duration::from_secs(10));
     let reply = connection.ca().issue(request).await.map_err(|status| match status.code() {
         tonic::Code::InvalidArgument => NodeError::Refused {
-            code: "InvalidArgument",
+            code: RpcCode::InvalidArgument,
             text: status.message().to_owned(),
             kind: skep_model::ErrorKind::Invalid,
         },

@@ -7,6 +7,7 @@ use axum::{Json, Router};
 use skep_api::Filters;
 use skep_api::secret::{Blob, BlobSpec, Parts};
 use skep_model::Labels;
+use skep_model::error::RpcCode;
 
 use super::swarm::object_version;
 use crate::error::{ApiError, Result};
@@ -61,7 +62,7 @@ async fn create_secret(
     let Parts { name, labels, data, templating } = body.into_parts()?;
     let Some(data) = data else {
         return Err(ApiError::invalid(
-            "rpc error: code = InvalidArgument desc = secret data must be larger than 0 and less than 512000 bytes",
+            RpcCode::InvalidArgument.text("secret data must be larger than 0 and less than 512000 bytes"),
         ));
     };
     Ok(created(&state.node().secret_create(name, labels, data, templating).await?))
@@ -74,7 +75,7 @@ async fn create_config(
     let Parts { name, labels, data, templating } = body.into_parts()?;
     let Some(data) = data else {
         return Err(ApiError::invalid(
-            "rpc error: code = InvalidArgument desc = config data must be larger than 0 and less than 1024000 bytes",
+            RpcCode::InvalidArgument.text("config data must be larger than 0 and less than 1024000 bytes"),
         ));
     };
     Ok(created(&state.node().config_create(name, labels, data, templating).await?))

@@ -7,6 +7,7 @@ use axum::{Json, Router};
 use ipnet::Ipv4Net;
 use skep_api::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec, UnlockKey};
 use skep_model::cluster::ClusterSpec;
+use skep_model::error::RpcCode;
 use skep_node::{RootRequest, RotateTokens};
 
 use crate::error::{ApiError, Result};
@@ -37,9 +38,10 @@ async fn init(State(state): State<ServerState>, GoJson(mut body): GoJson<InitReq
     if data_path_port != 0 && !(1024..=49151).contains(&data_path_port) {
         return Err(bad_port());
     }
-    let subnet_size = u8::try_from(body.subnet_size).ok().filter(|n| *n <= 29).ok_or_else(|| {
-        ApiError::invalid("rpc error: code = InvalidArgument desc = subnet size must be between 1 and 29")
-    })?;
+    let subnet_size = u8::try_from(body.subnet_size)
+        .ok()
+        .filter(|n| *n <= 29)
+        .ok_or_else(|| ApiError::invalid(RpcCode::InvalidArgument.text("subnet size must be between 1 and 29")))?;
     let pools = body
         .default_addr_pool
         .iter()

@@ -11,6 +11,7 @@ use skep_api::task::{Task, desired_state};
 use skep_api::time::parse_moment;
 use skep_api::{ApiVersion, Filters};
 use skep_engine::container::StdStream;
+use skep_model::error::RpcCode;
 use skep_model::task::TaskState;
 use skep_model::{ServiceId, TaskId};
 use skep_node::{LogRequest, TaskLog};
@@ -145,9 +146,7 @@ pub(crate) async fn task_logs_response(
             style.render(stream, log.at, &attributes(&log), &log.data)
         }
         // Last item of the stream, in the words in which moby passes on swarmkit's error.
-        Err(error) => {
-            stdcopy::error(framing, &format!("Error grabbing logs: rpc error: code = Unknown desc = {error}\n"))
-        }
+        Err(error) => stdcopy::error(framing, &format!("Error grabbing logs: {}\n", RpcCode::Unknown.text(error))),
     });
     Ok(streamed(framing.content_type(version), body, state.stop()))
 }

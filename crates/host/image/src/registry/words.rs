@@ -2,6 +2,8 @@
 
 use std::error::Error as _;
 
+use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext, UnknownIssuer};
+use rustls::Error as TlsError;
 use serde::Deserialize;
 use skep_model::error::sentence;
 
@@ -153,25 +155,31 @@ fn reason(url: &str, error: &reqwest::Error) -> String {
             "net/http: request canceled (Client.Timeout exceeded while awaiting headers)".to_owned()
         };
     }
+    // The resolver's error has no public type.
     if text.contains("dns error") || text.contains("failed to lookup address") {
         return format!("dial tcp: lookup {host}: no such host");
     }
-    if text.contains("InvalidContentType") || text.contains("corrupt message") {
-        return "http: server gave HTTP response to HTTPS client".to_owned();
+    let unverified = "tls: failed to verify certificate: x509: certificate";
+    match tls_error(error) {
+        Some(TlsError::InvalidMessage(_)) => "http: server gave HTTP response to HTTPS client".to_owned(),
+        Some(TlsError::InvalidCertificate(UnknownIssuer)) => format!("{unverified} signed by unknown authority"),
+        Some(TlsError::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
+            format!("{unverified} is not valid for {host}")
+        }
+        Some(TlsError::InvalidCertificate(Expired | ExpiredContext { .. })) => {
+            format!("{unverified} has expired or is not yet valid")
+        }
+        Some(TlsError::AlertReceived(alert)) => format!("remote error: tls: {}", spaced(&format!("{alert:?}"))),
+        _ => text,
     }
-    if text.contains("UnknownIssuer") {
-        return "tls: failed to verify certificate: x509: certificate signed by unknown authority".to_owned();
+}
+
+/// Finds the TLS error among the causes. `io::Error::source` skips the error that it wraps.
+fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a TlsError> {
+    match error.downcast_ref::<std::io::Error>() {
+        Some(io) => tls_error(io.get_ref()?),
+        None => error.downcast_ref().or_else(|| tls_error(error.source()?)),
     }
-    if text.contains("NotValidForName") {
-        return format!("tls: failed to verify certificate: x509: certificate is not valid for {host}");
-    }
-    if text.contains("Expired") {
-        return "tls: failed to verify certificate: x509: certificate has expired or is not yet valid".to_owned();
-    }
-    if let Some((_, alert)) = text.split_once("received fatal alert: ") {
-        return format!("remote error: tls: {}", spaced(alert));
-    }
-    text
 }
 
 /// Formats `BadCertificate` as Go does: `bad certificate`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::service::PortConfig;
 use skep_model::task::{ContainerStatus, DEFAULT_STOP_GRACE_PERIOD, Task, TaskState, TaskStatus};
+use skep_model::task_error::UNHEALTHY;
 
 use super::{
     ContainerFacts, DRAIN, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,
@@ -315,7 +316,7 @@ impl TaskMachine {
         if self.must_stop() && !self.unhealthy {
             self.end(TaskState::Shutdown, "shutdown", "", now, out);
         } else if self.unhealthy {
-            let error = format!("task: non-zero exit ({}): dockerexec: unhealthy container", exit.code);
+            let error = format!("task: non-zero exit ({}): {UNHEALTHY}", exit.code);
             self.end(TaskState::Failed, message, &error, now, out);
         } else if exit.code == 0 && exit.cause.is_empty() {
             self.end(TaskState::Complete, "finished", "", now, out);

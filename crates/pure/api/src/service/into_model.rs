@@ -1,6 +1,7 @@
 //! Conversion from requests to the model: moby's `serviceSpecToGRPC`. Refuses what is not supported.
 
 use skep_model::container::HealthConfig;
+use skep_model::error::RpcCode;
 use skep_model::service as model;
 use skep_model::service::{FailureAction, Mode, Protocol, PublishMode, ResolutionMode, UpdateOrder};
 use skep_model::task as task_model;
@@ -188,7 +189,7 @@ fn file(target: FileTarget) -> task_model::FileTarget {
 }
 
 fn malformed<T>(text: &str) -> Result<T> {
-    ConvertError::invalid(format!("rpc error: code = InvalidArgument desc = {text}"))
+    ConvertError::invalid(RpcCode::InvalidArgument.text(text))
 }
 
 fn secret(reference: SecretReference) -> Result<task_model::SecretReference> {

@@ -10,6 +10,7 @@ use skep_model::network::{
     DualStack, Network, NetworkAllocation, NetworkSpec, VNI_LAST, VNI_START, unique_local_subnet,
 };
 use skep_model::node::Node;
+use skep_model::task_error::SUBNET_OVERLAPS;
 use skep_store::{Change, View};
 
 use super::address;
@@ -40,7 +41,9 @@ pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
 fn allocate(view: &View, network: &Network) -> Result<NetworkAllocation, String> {
     let subnet = match network.spec.subnet.map(|asked| asked.trunc()) {
         Some(asked) => match taken(view, asked) {
-            Some((other, name)) => return Err(format!("its subnet {asked} overlaps with {other} of network {name}")),
+            Some((other, name)) => {
+                return Err(format!("its subnet {asked} {SUBNET_OVERLAPS} {other} of network {name}"));
+            }
             None => asked,
         },
         None => free_subnet(view).ok_or("no subnet is free in the swarm's default address pool")?,
@@ -65,7 +68,7 @@ fn gateway6(view: &View, network: &Network, subnet: Ipv4Net, gateway: Ipv4Addr) 
     let subnet6 = pool.map_or_else(|| unique_local_subnet(&network.id), |pool| pool.subnet.trunc());
     let mut taken = allocated(view).filter_map(|(n, a)| Some((a.gateway6?, &n.spec.name)));
     if let Some((other, name)) = taken.find(|(other, _)| other.contains(&subnet6) || subnet6.contains(&other.trunc())) {
-        return Err(format!("its subnet {subnet6} overlaps with {} of network {name}", other.trunc()));
+        return Err(format!("its subnet {subnet6} {SUBNET_OVERLAPS} {} of network {name}", other.trunc()));
     }
     let same_place = || DualStack { subnet, subnet6 }.ipv6(gateway);
     let address = pool.and_then(|pool| pool.gateway).unwrap_or_else(same_place);

@@ -16,6 +16,7 @@ use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::node::{Node, NodeState};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
+use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, START_FAILED, SUBNET_OVERLAPS, UNHEALTHY};
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::View;
 
@@ -89,7 +90,7 @@ impl ServiceContext<'_> {
                 (format!("{name}: {busy} of {} running{on}.", count(wanted, "replica")), busy == wanted)
             }
             Mode::Global => {
-                let wanted = self.with(Task::is_live).len();
+                let wanted = self.with(|t| t.is_live() || t.desired_state == TaskState::Ready).len();
                 let text = match wanted {
                     0 => {
                         format!("{name}: running on no node, because none that takes tasks satisfies its constraints.")
@@ -195,7 +196,9 @@ impl ServiceContext<'_> {
                 (_, "") => "no reason was given".to_owned(),
                 (_, error) => error.to_owned(),
             };
-            causes.entry((topic, error)).or_default().push(End { last: last.clone(), times, given_up: live.is_none() });
+            // A replacement that was rejected during its restart delay stays wanted, and is replaced after the delay.
+            let given_up = live.is_none() && tasks.iter().all(|t| t.desired_state != TaskState::Ready);
+            causes.entry((topic, error)).or_default().push(End { last: last.clone(), times, given_up });
         }
         for ((topic, error), slots) in causes {
             out.push(self.cause(topic, &error, &slots));
@@ -220,7 +223,7 @@ impl ServiceContext<'_> {
         if given_up > 0 {
             let why = match policy.condition {
                 RestartCondition::None => "the restart condition is none".to_owned(),
-                RestartCondition::OnFailure if error.contains("exit code 0") => {
+                RestartCondition::OnFailure if tasks.iter().all(|t| t.status.state == TaskState::Complete) => {
                     "the restart condition is on-failure".into()
                 }
                 _ if policy.max_attempts > 0 => format!(
@@ -235,13 +238,18 @@ impl ServiceContext<'_> {
             );
         }
         let image = &self.service.spec.task.container.image;
-        let mut advice = if topic == Topic::Image {
+        let mut advice = if error.contains(INVALID_MOUNT) {
+            "Create the mount's source on that host, or keep the service to hosts that have it with a constraint."
+                .to_owned()
+        } else if error.contains(START_FAILED) {
+            format!("It never ran. Check its command, user and ports in `docker service inspect --pretty {name}`.")
+        } else if topic == Topic::Image {
             format!(
                 "Check that {image} exists and can be pulled (`docker pull {image}` on that host). If it needs credentials, send them with `docker service update --with-registry-auth --image {image} {name}`."
             )
-        } else if error.contains("unhealthy container") {
+        } else if error.contains(UNHEALTHY) {
             "Its health check fails: see `docker inspect` of the container on that host, under State.Health.".to_owned()
-        } else if error.contains("no longer meets constraints") {
+        } else if error.contains(NODE_CHANGED) {
             format!(
                 "The node changed and no longer fits. See the constraints and reservations in `docker service inspect --pretty {name}`."
             )
@@ -258,7 +266,11 @@ impl ServiceContext<'_> {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::New) {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
             let says = format!("{} {wait} for an address or a port: {error}.", names(&tasks));
-            let advice = "Remove unused services and containers from that network, or give the service a network with a larger subnet.";
+            let advice = if error.contains(SUBNET_OVERLAPS) {
+                "Create the network again with another subnet."
+            } else {
+                "Remove unused services and containers from that network, or give the service a network with a larger subnet."
+            };
             out.push(finding(Topic::Address, says, if error.is_empty() { "" } else { advice }));
         }
     }

@@ -10,6 +10,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
+use crate::schedule::Refusal;
 
 impl ServiceContext<'_> {
     pub(super) fn without_node(&self, out: &mut Vec<Finding>) {
@@ -25,7 +26,7 @@ impl ServiceContext<'_> {
         let spec = &self.service.spec.task;
         let placement = spec.placement.clone().unwrap_or_default();
         let mut advice = Vec::new();
-        if error.contains("insufficient resources") {
+        if Refusal::Resources.is_in(error) {
             let mut asked = Vec::new();
             if let Some(r) = spec.resources.as_ref().and_then(|r| r.reservations) {
                 if r.nano_cpus > 0 {
@@ -40,26 +41,26 @@ impl ServiceContext<'_> {
             advice
                 .push(format!("Each task reserves {}: reserve less, remove other tasks, or add a node.", list(&asked)));
         }
-        if error.contains("constraints not satisfied") {
+        if Refusal::Constraint.is_in(error) {
             let given: Vec<String> = placement.constraints.iter().map(|c| format!("`{c}`")).collect();
             advice.push(format!(
                 "Its constraints are {}: label a node (`docker node update --label-add`) or change them.",
                 list(&given)
             ));
         }
-        if error.contains("unsupported platform") {
+        if Refusal::Platform.is_in(error) {
             let given: Vec<String> =
                 placement.platforms.iter().map(|p| format!("{}/{}", p.os, p.architecture)).collect();
             advice.push(format!("The image is for {}: use one for the nodes' platform.", list(&given)));
         }
-        if error.contains("missing kernel feature") {
+        if Refusal::Kernel.is_in(error) {
             advice.push(
                 "Its networks need kernel modules: `modprobe vxlan`, for encrypted ones also `modprobe tun`. Engine labels \
                  `skep.kernel.…` of `docker node inspect` name what a node lacks."
                     .to_owned(),
             );
         }
-        if error.contains("host-mode port") {
+        if Refusal::HostPort.is_in(error) {
             let ports =
                 self.service.spec.endpoint.iter().flat_map(|e| &e.ports).filter(|p| p.mode == PublishMode::Host);
             let ports: Vec<String> = ports.map(|p| format!("{}/{}", p.published_port, p.protocol)).collect();
@@ -68,16 +69,16 @@ impl ServiceContext<'_> {
                 list(&ports)
             ));
         }
-        if error.contains("max replicas per node") {
+        if Refusal::MaxReplicas.is_in(error) {
             advice.push(format!(
                 "Each node runs at most {} of its tasks: raise --replicas-max-per-node, or add a node.",
                 placement.max_replicas
             ));
         }
-        if error.contains("missing plugin") {
+        if Refusal::Plugin.is_in(error) {
             advice.push("None of the remaining nodes has the volume driver that it needs.".to_owned());
         }
-        if error.contains("not available for new tasks") {
+        if Refusal::NotReady.is_in(error) {
             let closed = self.view.nodes().filter_map(|n| Some(format!("{} is {}", words::hostname(n), closed(n)?)));
             advice.push(format!("{}.", list(&closed.collect::<Vec<_>>())));
         }

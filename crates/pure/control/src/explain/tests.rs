@@ -211,3 +211,17 @@ fn explain_never_panics() {
         }
     }
 }
+
+#[test]
+fn a_task_that_waits_for_its_next_try_is_not_called_given_up() {
+    let mut world = world();
+    let ghost = world.create("ghost", |s| {
+        s.mode = Mode::Global;
+        s.task.container.image = "gone".into();
+    });
+    for _ in 0..12 {
+        world.pass(secs(1));
+        let told = format!("{:?}", explain(&world, &ghost));
+        assert!(!told.contains("not started again") && !told.contains("satisfies its constraints"), "{told}");
+    }
+}

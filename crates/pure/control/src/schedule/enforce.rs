@@ -52,7 +52,7 @@ pub(crate) fn enforce_requirements(plan: &mut Plan) {
             state: TaskState::Rejected,
             at: plan.now(),
             message: "task rejected by constraint enforcer".into(),
-            error: "assigned node no longer meets constraints".into(),
+            error: skep_model::task_error::NODE_CHANGED.into(),
             ..plan.view().task(&task_id).map(|t| t.status.clone()).unwrap_or_default()
         };
         plan.push(Change::SetTaskState { task_id, status });

@@ -5,18 +5,32 @@ use std::collections::BTreeMap;
 use super::filter::{Refusal, Requirements};
 use super::node_loads::{NodeLoads, ServicePlacement};
 
+impl Refusal {
+    fn phrase(self) -> &'static str {
+        match self {
+            Self::NotReady => "not available for new tasks",
+            Self::Resources => "insufficient resources",
+            Self::Plugin => "missing plugin",
+            Self::Constraint => "scheduling constraints not satisfied",
+            Self::Platform => "unsupported platform",
+            Self::Kernel => "missing kernel feature",
+            Self::HostPort => "host-mode port already in use",
+            Self::MaxReplicas => "max replicas per node limit exceed",
+        }
+    }
+
+    /// Returns whether a pending task's error names this reason. A task's status stores its error as text only.
+    pub(crate) fn is_in(self, error: &str) -> bool {
+        error.contains(self.phrase())
+    }
+}
+
 fn text(refusal: Refusal, nodes: usize) -> String {
-    let on = |what: &str| if nodes == 1 { format!("{what} on 1 node") } else { format!("{what} on {nodes} nodes") };
+    let nodes = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
     match refusal {
-        Refusal::NotReady if nodes == 1 => "1 node not available for new tasks".into(),
-        Refusal::NotReady => format!("{nodes} nodes not available for new tasks"),
-        Refusal::Resources => on("insufficient resources"),
-        Refusal::Plugin => on("missing plugin"),
-        Refusal::Constraint => on("scheduling constraints not satisfied"),
-        Refusal::Platform => on("unsupported platform"),
-        Refusal::Kernel => on("missing kernel feature"),
-        Refusal::HostPort => on("host-mode port already in use"),
-        Refusal::MaxReplicas => "max replicas per node limit exceed".into(),
+        Refusal::NotReady => format!("{nodes} {}", refusal.phrase()),
+        Refusal::MaxReplicas => refusal.phrase().to_owned(),
+        _ => format!("{} on {nodes}", refusal.phrase()),
     }
 }
 

@@ -15,7 +15,7 @@ use super::node_loads::Load;
 
 /// Why a node does not fit, in the order of the filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     NotReady,
     Resources,
     Plugin,

@@ -23,6 +23,7 @@ use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_store::{Change, View};
 
 pub(crate) use enforce::enforce_requirements;
+pub(crate) use filter::Refusal;
 use filter::Requirements;
 use node_loads::{NodeLoads, ServicePlacement};
 use spread::Candidates;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use skep_model::error::RpcCode;
 use skep_model::network::{Attachment, NETWORK_KEY_BYTES, Network, NetworkAllocation, NetworkKeys};
 use skep_model::secret::{Config, Secret, SecretBytes};
 use skep_model::{ConfigId, ContainerId, Labels, NetworkId, NodeId, SecretId};
@@ -13,7 +14,7 @@ use crate::refused::Refused;
 use crate::view::folded;
 
 fn exists(kind: &str, name: &str) -> Refused {
-    Refused::NameConflict(format!("rpc error: code = AlreadyExists desc = {kind} {name} already exists"))
+    Refused::NameConflict(RpcCode::AlreadyExists.text(format!("{kind} {name} already exists")))
 }
 
 impl Entry {
@@ -23,9 +24,7 @@ impl Entry {
             return Err(Refused::NameConflict(format!("network with name {name} already exists")));
         }
         if network.spec.ingress && self.view.ingress_network().is_some() {
-            return Err(Refused::NameConflict(
-                "rpc error: code = AlreadyExists desc = ingress network already exists".into(),
-            ));
+            return Err(Refused::NameConflict(RpcCode::AlreadyExists.text("ingress network already exists")));
         }
         changed!(self, put_network, Network, None, Network { meta: self.created(), ..network.clone() })
     }

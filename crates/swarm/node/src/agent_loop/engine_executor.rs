@@ -23,6 +23,7 @@ use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::task::Task;
+use skep_model::task_error::START_FAILED;
 use skep_model::{Labels, NetworkId, TaskId};
 use skep_net::Net;
 use tokio::io::DuplexStream;
@@ -248,7 +249,7 @@ impl Executor for EngineExecutor {
         match self.engine.start(container_id).await {
             // moby's prefix to the engine's error.
             Err(error) if error.kind() != ErrorKind::NotModified => {
-                return Err(format!("starting container failed: {error}"));
+                return Err(format!("{START_FAILED}: {error}"));
             }
             Ok(()) | Err(_) => {}
         }

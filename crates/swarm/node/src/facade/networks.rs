@@ -1,6 +1,7 @@
 //! Swarm-scoped networks: `docker network create -d overlay`, and networks that each node makes for itself.
 
 use skep_cluster::{NodeError, Result};
+use skep_model::error::RpcCode;
 use skep_model::network::{DualStack, IPV6_MTU, MTU_OPTION, Network, NetworkKeys, NetworkSpec};
 use skep_model::{NetworkId, validate};
 use skep_store::{Batch, Change};
@@ -73,7 +74,7 @@ impl Node {
         }
         if spec.ingress && manager.view().ingress_network().is_some() {
             return Err(NodeError::Refused {
-                code: "AlreadyExists",
+                code: RpcCode::AlreadyExists,
                 text: "ingress network already exists".into(),
                 kind: skep_model::ErrorKind::Conflict,
             });

@@ -2,6 +2,7 @@
 
 use skep_cluster::{NodeError, Result};
 use skep_model::ErrorKind;
+use skep_model::error::RpcCode;
 use skep_model::node::{Node as NodeObject, NodeSpec, NodeState, Role};
 use skep_store::{Batch, Change, ObjectKey, View};
 
@@ -11,7 +12,7 @@ use crate::clock::now;
 use crate::manager::Manager;
 
 fn precondition(text: String) -> NodeError {
-    NodeError::Refused { code: "FailedPrecondition", text, kind: ErrorKind::Invalid }
+    NodeError::Refused { code: RpcCode::FailedPrecondition, text, kind: ErrorKind::Invalid }
 }
 
 /// Makes swarmkit's checks, with this manager's view. The leader checks again before it removes the voter.

@@ -1,6 +1,7 @@
 //! `docker service …`.
 
 use skep_cluster::{NodeError, Result};
+use skep_model::error::RpcCode;
 use skep_model::explain::Explanation;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::secret::SecretBytes;
@@ -53,14 +54,14 @@ fn check(spec: &ServiceSpec) -> Result<()> {
     skep_agent::spec::check_templates(spec).map_err(NodeError::Invalid)?;
     // swarmkit returns this error without a code, and moby answers 500 for it.
     validate::constraints(spec).map_err(|invalid| NodeError::Refused {
-        code: "Unknown",
+        code: RpcCode::Unknown,
         text: invalid.0,
         kind: ErrorKind::Internal,
     })
 }
 
 fn unimplemented(text: &str) -> NodeError {
-    NodeError::Refused { code: "Unimplemented", text: text.to_owned(), kind: ErrorKind::NotImplemented }
+    NodeError::Refused { code: RpcCode::Unimplemented, text: text.to_owned(), kind: ErrorKind::NotImplemented }
 }
 
 /// Replaces names of networks, secrets and configs by ids. Fails if one does not exist or a port is reserved for the
@@ -139,7 +140,7 @@ impl Node {
             ServiceUpdate::Rollback => {
                 if service.previous_spec.is_none() {
                     return Err(NodeError::Refused {
-                        code: "FailedPrecondition",
+                        code: RpcCode::FailedPrecondition,
                         text: format!("service {service_id} does not have a previous spec"),
                         kind: ErrorKind::Invalid,
                     });

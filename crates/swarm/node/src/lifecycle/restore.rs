@@ -12,6 +12,7 @@ use skep_cluster::ca::{CertificateFiles, NodeKey, Signer, parse_unlock_key};
 use skep_cluster::message::RemoteManager;
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
+use skep_model::error::RpcCode;
 use skep_model::node::Role;
 use skep_store::{Batch, View};
 
@@ -100,7 +101,7 @@ impl Inner {
             Membership::Joining => Err(NodeError::AlreadyInSwarm),
             Membership::Inside(_) | Membership::Locked(_) | Membership::Broken(_) if !force => {
                 Err(NodeError::Refused {
-                    code: "FailedPrecondition",
+                    code: RpcCode::FailedPrecondition,
                     text: "this node is already part of a swarm; to put the backup in its place, use --force".into(),
                     kind: skep_model::ErrorKind::Conflict,
                 })
@@ -110,7 +111,7 @@ impl Inner {
                 let managers = member.manager().ok_or(NodeError::NotManager)?.consensus().members().len();
                 if managers > 1 {
                     return Err(NodeError::Refused {
-                        code: "FailedPrecondition",
+                        code: RpcCode::FailedPrecondition,
                         text: format!(
                             "this node is one of {managers} managers, and the others would go on with the state they have; demote or remove them first, or restore on a host outside the swarm"
                         ),

@@ -1,0 +1,8 @@
+//! Phrases in a task's error that `skep service explain` recognises. A task's status stores its error as text only, as
+//! in Docker, so the writer and the reader share these.
+
+pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
+pub const NODE_CHANGED: &str = "assigned node no longer meets constraints";
+pub const START_FAILED: &str = "starting container failed";
+pub const INVALID_MOUNT: &str = "invalid mount config";
+pub const SUBNET_OVERLAPS: &str = "overlaps with";
