@@ -3,7 +3,7 @@
 //!
 //! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
 //! `Sessions`, `membership` and attachments; `skep-agent` contributes `Worker` with its state machines, `fence`,
-//! `search`, `session`, `reports` and `attachments`. Periods and deadlines are the daemon's own constants.
+//! `role`, `search`, `session`, `reports` and `attachments`. Periods and deadlines are the daemon's own constants.
 //!
 //! **Simulated**: everything that carries out the decisions.
 //! - hosts that crash, lose power, freeze and have clocks of their own;
@@ -18,7 +18,7 @@
 //! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places` follows `attachments.rs`, `sandboxes.rs` and
 //! `manager/attach.rs`.
 //!
-//! **Not simulated**: TLS, certificates (a node gets its role after a while) and join tokens; gRPC and its framing (a
+//! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens; gRPC and its framing (a
 //! session is an ordered stream that stalls while its wire is cut, and ends with its process); the data plane, DNS and
 //! logs; real containers; the code of `skep-node`'s I/O layer. `skep-node`'s own tests and `e2e` on lab hosts test those.
 //!

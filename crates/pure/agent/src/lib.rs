@@ -18,6 +18,7 @@ mod template;
 
 pub mod attachments;
 pub mod reports;
+pub mod role;
 pub mod search;
 pub mod session;
 

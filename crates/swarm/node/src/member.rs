@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use skep_agent::role::{ManagerState, RETRY as ROLE_RETRY, RoleAction, RoleState, renew_in};
 use skep_cluster::ca::{CertificateFiles, NodeKey, check_chain};
 use skep_cluster::gossip::Gossip;
 use skep_cluster::message::{IssueReply, IssueRequest, RemoteManager, Trust};
@@ -33,9 +34,6 @@ const RENEW_RETRY: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Delay before consensus restarts after it ended on this host; long enough to limit the load if it keeps failing.
 const BEGIN_AGAIN: Duration = Duration::from_secs(5);
-/// First delay before a failed change of role or root is retried, short because users wait for it. It grows with each
-/// failure.
-const ROLE_RETRY: Duration = Duration::from_millis(200);
 /// Longest time to announce a departure: all managers may be gone.
 const GOODBYE_DEADLINE: Duration = Duration::from_secs(5);
 /// Longest time to announce a restart: the leader may be gone, and the service manager waits.
@@ -277,65 +275,79 @@ impl Member {
         managers.mark_changed();
         let mut wanted = self.wanted_role.subscribe();
         let mut trust = self.wanted_trust.subscribe();
-        // Random, so that nodes that joined together do not renew together.
-        let share = 0.5 + rand::random::<f64>() * 0.3;
+        let random = rand::random();
         let mut pause = ROLE_RETRY;
         loop {
             let role = *wanted.borrow_and_update();
-            let (step, outcome) = if role.is_some_and(|role| role != self.role()) {
-                // A manager that has not learned of the new role yet issues a certificate for the old one. Then the
-                // node asks again.
-                let renewed = self.renew().await;
-                ("renew the certificate for another role", renewed.map(|()| role == Some(self.role())))
-            } else if (self.role() == Role::Manager) != self.started_manager().is_some() {
-                ("take up the role", Box::pin(self.follow_role()).await.map(|()| true))
-            } else if trust.has_changed().unwrap_or(false) {
-                let due = trust.borrow_and_update().clone();
-                let followed = self.follow_trust(due).await;
-                if !matches!(followed, Ok(true)) {
-                    trust.mark_changed();
+            let manager = self.started_manager();
+            let state = RoleState {
+                wanted: role,
+                certified: self.role(),
+                manager: self.manager_state(manager.as_deref()),
+                root_changed: trust.has_changed().unwrap_or(false),
+            };
+            let (step, outcome) = match (state.next_action(), manager) {
+                (Some(RoleAction::RenewCertificate), _) => {
+                    let renewed = self.renew().await;
+                    ("renew the certificate for another role", renewed.map(|()| role == Some(self.role())))
                 }
-                ("trust what the swarm trusts", followed)
-            } else if let Some(manager) = self.started_manager().filter(|manager| manager.consensus().has_ended()) {
-                tokio::time::sleep(BEGIN_AGAIN).await;
-                ("take part in consensus again", self.begin_again(&manager).await.map(|()| true))
-            } else if let Some(manager) = self.started_manager().filter(|manager| !self.is_announced(manager)) {
-                let remotes = self.manager_addresses();
-                let joined = tokio::select! {
-                    joined = manager.join_consensus(&remotes) => joined,
-                    // A second demotion ends the wait. The leader may repeat the role it wants, so only a change to
-                    // worker counts.
-                    _ = wanted.wait_for(|role| *role == Some(Role::Worker)) => Ok(true),
-                };
-                // The leader's new list of managers may arrive before the next attempt.
-                match joined {
-                    Ok(true) => ("be taken in as a manager", Ok(false)),
-                    Ok(false) => ("renew a certificate from before a demotion", self.renew().await.map(|()| false)),
-                    Err(error) => ("be taken in as a manager", Err(error)),
+                (Some(RoleAction::StartManager), _) => {
+                    ("start the manager", Box::pin(self.become_manager()).await.map(|()| true))
                 }
-            } else {
-                tokio::select! {
-                    changed = managers.changed() => {
-                        if changed.is_err() { return }
-                        self.save_managers(&mut managers);
-                    }
-                    changed = wanted.changed() => if changed.is_err() { return },
-                    () = async {
-                        tokio::select! {
-                            () = tokio::time::sleep(self.renew_in(share)) => {}
-                            () = self.certificates.exposed() => {}
-                        }
-                    } => if let Err(error) = self.renew().await {
-                        tracing::warn!(%error, "cannot renew the certificate");
-                        tokio::time::sleep(RENEW_RETRY).await;
-                    },
-                    changed = trust.changed() => {
-                        if changed.is_err() { return }
+                (Some(RoleAction::StopManager), Some(manager)) => {
+                    ("stop the manager", self.become_worker(&manager).await.map(|()| true))
+                }
+                (Some(RoleAction::AdoptRoot), _) => {
+                    let due = trust.borrow_and_update().clone();
+                    let followed = self.follow_trust(due).await;
+                    if !matches!(followed, Ok(true)) {
                         trust.mark_changed();
                     }
-                    () = self.consensus_ended() => {}
+                    ("adopt the swarm's root certificate", followed)
                 }
-                continue;
+                (Some(RoleAction::RestartConsensus), Some(manager)) => {
+                    tokio::time::sleep(BEGIN_AGAIN).await;
+                    ("take part in consensus again", self.begin_again(&manager).await.map(|()| true))
+                }
+                (Some(RoleAction::JoinConsensus), Some(manager)) => {
+                    let remotes = self.manager_addresses();
+                    let joined = tokio::select! {
+                        joined = manager.join_consensus(&remotes) => joined,
+                        // A second demotion ends the wait. The leader may repeat the role it wants, so only a change to
+                        // worker counts.
+                        _ = wanted.wait_for(|role| *role == Some(Role::Worker)) => Ok(true),
+                    };
+                    // The leader's new list of managers may arrive before the next attempt.
+                    match joined {
+                        Ok(true) => ("join consensus", Ok(false)),
+                        Ok(false) => ("renew a certificate from before a demotion", self.renew().await.map(|()| false)),
+                        Err(error) => ("join consensus", Err(error)),
+                    }
+                }
+                _ => {
+                    tokio::select! {
+                        changed = managers.changed() => {
+                            if changed.is_err() { return }
+                            self.save_managers(&mut managers);
+                        }
+                        changed = wanted.changed() => if changed.is_err() { return },
+                        () = async {
+                            tokio::select! {
+                                () = tokio::time::sleep(self.renew_in(random)) => {}
+                                () = self.certificates.exposed() => {}
+                            }
+                        } => if let Err(error) = self.renew().await {
+                            tracing::warn!(%error, "cannot renew the certificate");
+                            tokio::time::sleep(RENEW_RETRY).await;
+                        },
+                        changed = trust.changed() => {
+                            if changed.is_err() { return }
+                            trust.mark_changed();
+                        }
+                        () = self.consensus_ended() => {}
+                    }
+                    continue;
+                }
             };
             match outcome {
                 Ok(true) => pause = ROLE_RETRY,
@@ -379,17 +391,18 @@ impl Member {
         }
     }
 
-    fn renew_in(&self, share: f64) -> Duration {
+    fn renew_in(&self, random: u16) -> Duration {
         let identity = &self.tls.current().identity;
-        let life = identity.not_after.saturating_sub(identity.issued_at()).max(0);
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_precision_loss,
-            reason = "seconds of a certificate's life"
-        )]
-        let at = identity.issued_at() + (life as f64 * share) as i64;
-        let left = at - now().0 / 1_000_000_000;
-        Duration::from_secs(u64::try_from(left).unwrap_or(0)).max(Duration::from_secs(1))
+        renew_in(identity.issued_at(), identity.not_after, now().0 / 1_000_000_000, random)
+    }
+
+    fn manager_state(&self, manager: Option<&Manager>) -> ManagerState {
+        match manager {
+            None => ManagerState::Absent,
+            Some(manager) if manager.consensus().has_ended() => ManagerState::Failed,
+            Some(manager) if !self.is_announced(manager) => ManagerState::Outside,
+            Some(_) => ManagerState::Voting,
+        }
     }
 
     async fn renew(&self) -> Result<()> {
@@ -442,25 +455,18 @@ impl Member {
         Ok(())
     }
 
-    /// Starts or stops the manager, according to the role in the certificate.
-    async fn follow_role(&self) -> Result<()> {
-        match (self.tls.current().identity.role, self.started_manager()) {
-            (Role::Manager, None) => Box::pin(self.become_manager()).await,
-            (Role::Worker, Some(manager)) => {
-                self.set_manager(None);
-                manager.stop().await;
-                self.state_files.forget_raft()?;
-                self.certificates.forget_log_key()?;
-                // A worker needs no lock, and nobody would unlock it.
-                self.certificates.unseal()?;
-                let state = self.with_state(|state| {
-                    state.raft_id = None;
-                    state.clone()
-                });
-                self.state_files.save(&state)
-            }
-            (Role::Manager, Some(_)) | (Role::Worker, None) => Ok(()),
-        }
+    async fn become_worker(&self, manager: &Manager) -> Result<()> {
+        self.set_manager(None);
+        manager.stop().await;
+        self.state_files.forget_raft()?;
+        self.certificates.forget_log_key()?;
+        // A worker needs no lock, and nobody would unlock it.
+        self.certificates.unseal()?;
+        let state = self.with_state(|state| {
+            state.raft_id = None;
+            state.clone()
+        });
+        self.state_files.save(&state)
     }
 
     /// Waits until this manager no longer takes part in consensus.

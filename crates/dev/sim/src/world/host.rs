@@ -61,6 +61,10 @@ pub(crate) struct Daemon {
     pub(crate) log_stopped: bool,
     /// True if it recently asked to join consensus.
     pub(crate) asks_to_join: bool,
+    /// The role that the leader last asked for.
+    pub(crate) wanted_role: Option<Role>,
+    /// True while a request for a certificate is on its way.
+    pub(crate) renews: bool,
 }
 
 impl Host {

@@ -30,6 +30,7 @@ impl World {
             return self.tell(Detail::Step, format!("{host} is a manager and does not leave"));
         }
         there.role = Role::Worker;
+        there.daemon.iter_mut().for_each(|daemon| daemon.wanted_role = None);
         self.follow_role(host);
         if let Some(stream) = self.open_stream(host) {
             self.send_up(stream, Up::Leaves);

@@ -52,7 +52,7 @@ pub(crate) enum Event {
     Leader { host: HostId, reign: u64 },
     CheckNodes { host: HostId, reign: u64 },
     Round { host: HostId, reign: u64 },
-    Certificate { host: HostId, life: u64, role: Role },
+    Certificate { host: HostId, life: u64, role: Option<Role> },
     AskToJoin { host: HostId, life: u64 },
     BeginAgain { host: HostId, life: u64 },
     LeaseEnds { host: HostId, task: TaskId },
@@ -377,6 +377,8 @@ impl World {
             leader: None,
             log_stopped: false,
             asks_to_join: false,
+            wanted_role: None,
+            renews: false,
         });
         if there.life > 1 {
             if there.has_log {
@@ -389,7 +391,10 @@ impl World {
         }
         self.take_assignments(host, false);
         self.seek(host);
-        self.follow_role(host);
+        // Until its log is open, a manager does not know whether it votes.
+        if self.hosts[host.0].has_log != (self.hosts[host.0].role == Role::Manager) {
+            self.follow_role(host);
+        }
         // Wait until its log is open.
         let life = self.hosts[host.0].life;
         self.after(JOIN_AGAIN, Event::AskToJoin { host, life });

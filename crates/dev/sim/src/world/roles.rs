@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skep_agent::role::{self, ManagerState, RoleAction, RoleState};
 use skep_control::membership::{self, Members, RoleStep};
 use skep_model::node::{ManagerInfo, Role};
 use skep_store::{Batch, Change, View};
@@ -172,15 +173,34 @@ impl World {
         }
     }
 
-    /// Handles the leader's wish that this node has another role: it gets a certificate for it.
+    /// Handles the role that the leader wants this node to have.
     pub(crate) fn told_role(&mut self, host: HostId, role: Role) {
-        let life = self.hosts[host.0].life;
-        let takes = self.dice.wire.millis(20, 150);
+        if let Some(daemon) = &mut self.hosts[host.0].daemon {
+            daemon.wanted_role = Some(role);
+        }
+        self.follow_role(host);
+    }
+
+    /// Asks the known managers for a certificate. The first one that is reached answers from its own view, which may be
+    /// old.
+    fn request_certificate(&mut self, host: HostId) {
+        let there = &self.hosts[host.0];
+        let answers =
+            |h: &&HostId| self.net.reaches(host, **h) && self.hosts[h.0].has_log && self.hosts[h.0].daemon.is_some();
+        let issue = |h: &HostId| self.log.view(*h).node(&there.node_id).map(|node| membership::role_due(node));
+        let (life, role) = (there.life, there.known_managers.iter().filter(answers).find_map(issue));
+        let takes =
+            if role.is_none_or(|role| role == there.role) { role::RETRY } else { self.dice.wire.millis(20, 150) };
         self.after(takes, Event::Certificate { host, life, role });
     }
 
-    pub(crate) fn has_certificate(&mut self, host: HostId, role: Role) {
-        if self.hosts[host.0].role != role {
+    /// Handles the answer to a request for a certificate; `None` if no manager issued one.
+    pub(crate) fn has_certificate(&mut self, host: HostId, role: Option<Role>) {
+        let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
+        daemon.renews = false;
+        // A host that left in the meantime has dropped its request.
+        let role = role.filter(|_| daemon.wanted_role.is_some());
+        if let Some(role) = role.filter(|role| *role != self.hosts[host.0].role) {
             self.hosts[host.0].role = role;
             self.tell(Detail::Story, format!("{host} has the certificate of a {role:?}"));
             // The connection uses the old certificate.
@@ -189,18 +209,30 @@ impl World {
         self.follow_role(host);
     }
 
-    /// Starts or stops the manager, according to the role in the certificate.
+    /// Carries out the next action of [`RoleState`].
     pub(crate) fn follow_role(&mut self, host: HostId) {
         let there = &mut self.hosts[host.0];
         let Some(daemon) = &mut there.daemon else { return };
-        match there.role {
-            Role::Manager if !there.has_log => {
+        let manager = match there.has_log {
+            false => ManagerState::Absent,
+            true if there.known_managers.contains(&host) && self.log.votes(host) => ManagerState::Voting,
+            true => ManagerState::Outside,
+        };
+        let state = RoleState { wanted: daemon.wanted_role, certified: there.role, manager, root_changed: false };
+        match state.next_action() {
+            _ if daemon.renews && daemon.wanted_role.is_some() => {}
+            Some(RoleAction::RenewCertificate) => {
+                daemon.renews = true;
+                self.request_certificate(host);
+            }
+            Some(RoleAction::JoinConsensus) => self.ask_to_join(host),
+            Some(RoleAction::StartManager) => {
                 there.has_log = true;
                 daemon.log_stopped = false;
                 self.log.begin(host);
-                self.ask_to_join(host);
+                self.follow_role(host);
             }
-            Role::Worker if there.has_log => {
+            Some(RoleAction::StopManager) => {
                 there.has_log = false;
                 let led = daemon.leader.as_ref().map(|l| l.term);
                 self.log.end(host);
@@ -209,18 +241,12 @@ impl World {
                 }
                 self.tell(Detail::Story, format!("{host} is no manager any more"));
             }
-            Role::Manager | Role::Worker => {}
+            Some(RoleAction::AdoptRoot | RoleAction::RestartConsensus) | None => {}
         }
     }
 
-    /// Asks to join consensus if the leader does not list this manager.
-    pub(crate) fn ask_to_join(&mut self, host: HostId) {
-        let there = &mut self.hosts[host.0];
-        let announced = there.known_managers.contains(&host) && self.log.votes(host);
-        let Some(daemon) = there.daemon.as_mut().filter(|d| !d.asks_to_join) else { return };
-        if !there.has_log || announced {
-            return;
-        }
+    fn ask_to_join(&mut self, host: HostId) {
+        let Some(daemon) = self.hosts[host.0].daemon.as_mut().filter(|d| !d.asks_to_join) else { return };
         daemon.asks_to_join = true;
         // This host may lead already, before anyone has recorded it as a manager.
         let mut known = self.hosts[host.0].known_managers.clone();
@@ -239,13 +265,13 @@ impl World {
         if let Some(daemon) = &mut self.hosts[host.0].daemon {
             daemon.asks_to_join = false;
         }
-        self.ask_to_join(host);
+        self.follow_role(host);
     }
 
     /// Handles the leader's list of managers.
     pub(crate) fn told_managers(&mut self, host: HostId, managers: Vec<HostId>) {
         self.hosts[host.0].known_managers = managers;
-        self.ask_to_join(host);
+        self.follow_role(host);
     }
 }
 
