@@ -18,6 +18,7 @@ use skep_model::kernel::DisabledFeatures;
 use skep_net::{Net, NetConfig};
 use skep_node::{Hostname, NetSandboxes, Node, NodeConfig};
 use skep_server::{About, Listener, PassedSockets, Server, ServerState};
+use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -85,14 +86,18 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
     let _pid_file = PidFile::create(&settings.options.config.pidfile)?;
     set_oom_score(settings.options.config.oom_score_adjust);
     let open_files = raise_open_files_limit().context("cannot raise the limit of open files")?;
+    let main = runtime("skep", WORKER_THREADS)?;
     let beats = Beats::of_runtime(Instant::now());
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(WORKER_THREADS)
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    runtime.block_on(serve(settings, sockets, open_files, beats))?;
+    let cluster = runtime("skep-cluster", 1)?;
+    main.block_on(serve(settings, sockets, open_files, (cluster.handle().clone(), beats)))?;
+    // Tasks of the main runtime use the other one's timers.
+    drop(main);
     Ok(ExitCode::SUCCESS)
+}
+
+fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.thread_name(name).worker_threads(threads).enable_all().build().context("cannot start the runtime")
 }
 
 struct Settings {
@@ -164,7 +169,12 @@ impl Drop for PidFile {
     }
 }
 
-async fn serve(settings: Settings, mut sockets: PassedSockets, open_files: u64, beats: Beats) -> anyhow::Result<()> {
+async fn serve(
+    settings: Settings,
+    mut sockets: PassedSockets,
+    open_files: u64,
+    cluster: (Handle, Beats),
+) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
     skep_engine::check_kernel()?;
@@ -188,7 +198,7 @@ async fn serve(settings: Settings, mut sockets: PassedSockets, open_files: u64, 
     node_config.default_advertise = config.swarm_default_advertise_addr.clone();
     node_config.labels.send_replace(config.labels()?);
     node_config.generic_resources = config.generic_resources()?;
-    node_config.timing.beats = beats;
+    (node_config.runtimes.cluster, node_config.timing.beats) = cluster;
     let node = Node::start(node_config, engine.clone(), sandboxes).await.context("cannot start the node")?;
 
     let mut listeners = Vec::new();

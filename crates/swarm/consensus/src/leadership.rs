@@ -129,7 +129,7 @@ fn answered(raft_id: u64, raft: &Raft) -> Vec<Instant> {
 /// one, the next follows soon: a lost packet must not look like a lost leader.
 fn next_beat(sent: Instant, answered: &[Instant], timing: &Timing) -> Instant {
     let owes = |last: &Instant| *last < sent && sent.duration_since(*last) < timing.election_max;
-    if answered.iter().any(owes) { sent + timing.repeat } else { timing.beats.at_or_after(sent + timing.heartbeat) }
+    if answered.iter().any(owes) { sent + timing.repeat } else { timing.beats.heartbeat(sent + timing.heartbeat) }
 }
 
 /// Returns the time since a quorum last answered, or `None` before the first answer. A single voter is its own quorum.

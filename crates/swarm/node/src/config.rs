@@ -13,6 +13,7 @@ use skep_store::Format;
 use tokio::sync::watch;
 
 use crate::hostname::Hostname;
+use crate::runtimes::Runtimes;
 
 /// swarmkit's port for cluster RPC.
 pub const DEFAULT_LISTEN_PORT: u16 = 2377;
@@ -32,6 +33,7 @@ pub struct NodeConfig {
     /// Version in `docker node ls`.
     pub engine_version: String,
     pub timing: Timing,
+    pub runtimes: Runtimes,
     /// The newest state format that this host reads. Tests set it to act as an older or a newer program.
     pub format: Format,
 }
@@ -47,6 +49,7 @@ impl NodeConfig {
             generic_resources: Vec::new(),
             engine_version: env!("CARGO_PKG_VERSION").to_owned(),
             timing: Timing::default(),
+            runtimes: Runtimes::current(),
             format: Format::NEWEST,
         }
     }

@@ -14,6 +14,7 @@ mod clock;
 mod config;
 mod events;
 mod info;
+mod runtimes;
 
 pub mod facade;
 mod hostname;
@@ -45,6 +46,7 @@ pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, Swa
 pub use facade::{LogStream, Managers, Node, RegistryAuthFrom, RemoteContainer, RotateTokens, ServiceUpdate};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
+pub use runtimes::Runtimes;
 pub use sandboxes::NetSandboxes;
 pub use skep_cluster::NodeError;
 pub use skep_cluster::ca::RootRequest;

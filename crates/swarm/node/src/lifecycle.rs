@@ -262,6 +262,7 @@ impl Inner {
             advertise: state.advertise,
             tls: tls.clone(),
             timing: self.config.timing,
+            runtimes: self.config.runtimes.clone(),
             format: self.config.format,
             events: self.events.clone(),
             audit: AuditLog::new(&self.config.data_root),

@@ -101,6 +101,7 @@ impl Member {
             node_id: node_id.clone(),
             tls: tls.clone(),
             timing: config.timing,
+            main_runtime: config.runtimes.main.clone(),
             format: config.format,
             executor: executor.clone(),
             reports: reports.clone(),
@@ -133,15 +134,16 @@ impl Member {
             cancel.clone(),
         );
         tasks.spawn(plane);
-        tasks.spawn(session.run(cancel.clone()));
+        tasks.spawn_on(session.run(cancel.clone()), &config.runtimes.cluster);
         let listen = state.listen.ip();
-        tasks.spawn(gossip.clone().run(
+        let gossiping = gossip.clone().run(
             state.node_id.clone(),
             listen,
             assignments.subscribe(),
             |assignments| addresses(assignments.as_ref()),
             cancel.clone(),
-        ));
+        );
+        tasks.spawn_on(gossiping, &config.runtimes.cluster);
 
         let member = Arc::new(Self {
             config,
@@ -517,6 +519,7 @@ impl Member {
             advertise: state.advertise,
             tls: self.tls.clone(),
             timing: self.config.timing,
+            runtimes: self.config.runtimes.clone(),
             format: self.config.format,
             events: self.events.clone(),
             audit: AuditLog::new(&self.config.data_root),

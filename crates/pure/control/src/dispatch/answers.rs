@@ -13,12 +13,14 @@ pub struct Answers<T> {
     period: Duration,
     /// Time of the last answers.
     last: Timestamp,
+    /// Time of the next answers, if [`align`](Self::align) chose one.
+    moved: Option<Timestamp>,
     owed: BTreeMap<NodeId, T>,
 }
 
 impl<T> Answers<T> {
     pub fn new(period: Duration, now: Timestamp) -> Self {
-        Self { period, last: now, owed: BTreeMap::new() }
+        Self { period, last: now, moved: None, owed: BTreeMap::new() }
     }
 
     /// Records a heartbeat. Of several in one period only the last is answered.
@@ -34,7 +36,7 @@ impl<T> Answers<T> {
 
     /// When the next answers are due; `None` if no node waits for one.
     pub fn due(&self) -> Option<Timestamp> {
-        (!self.owed.is_empty()).then(|| self.last.plus(self.period))
+        (!self.owed.is_empty()).then(|| self.moved.unwrap_or(self.last.plus(self.period)))
     }
 
     /// Returns the answers that are due now.
@@ -43,7 +45,15 @@ impl<T> Answers<T> {
             return BTreeMap::new();
         }
         self.last = now;
+        self.moved = None;
         std::mem::take(&mut self.owed)
+    }
+
+    /// Moves the next answers to the time that `to` returns for the regular one, once per period.
+    pub fn align(&mut self, to: impl FnOnce(Timestamp) -> Timestamp) {
+        if self.moved.is_none() {
+            self.moved = self.due().map(to);
+        }
     }
 }
 

@@ -297,12 +297,13 @@ impl<S: Clone + PartialEq> Sessions<S> {
     }
 
     /// Time for which nothing is due if no node sends anything. Answers to heartbeats are sent at a beat: `to_beat`
-    /// returns the time until the first beat after the given pause.
+    /// returns the time until the beat for the given pause.
     pub fn rest(&mut self, view: &View, at: Duration, to_beat: impl Fn(Duration) -> Duration) -> Duration {
         let live = self.clock.now(at);
         let news = (self.news.affected != Affected::Nobody).then(|| self.pace.next());
         let due = news.into_iter().fold(self.look_at(view), Timestamp::min).since(live);
-        let answers = self.answers.due().map(|answers| to_beat(answers.since(live)));
+        self.answers.align(|due| live.plus(to_beat(due.since(live))));
+        let answers = self.answers.due().map(|answers| answers.since(live));
         let rest = answers.into_iter().fold(due, Duration::min);
         self.clock.rests(rest);
         rest
@@ -370,6 +371,12 @@ impl<S: Clone + PartialEq> Sessions<S> {
             may_return
         });
         Due { changes, ended, missed, probes }
+    }
+
+    /// Returns false if [`tell`](Self::tell) has nothing to compute.
+    pub fn has_news(&self) -> bool {
+        let news = &self.news;
+        news.everywhere || news.applied || news.affected != Affected::Nobody || self.open.values().any(|s| s.needs_all)
     }
 
     /// Returns messages for the nodes, in order. Nodes that can wait learn of new endpoints at the rate of [`Pace`].

@@ -60,6 +60,8 @@ pub(crate) struct SessionLoop {
     pub(crate) node_id: NodeId,
     pub(crate) tls: LiveTls,
     pub(crate) timing: Timing,
+    /// Runs log feeds and managers' connections to containers, which would delay heartbeats.
+    pub(crate) main_runtime: tokio::runtime::Handle,
     /// The newest state format that this host reads.
     pub(crate) format: Format,
     pub(crate) executor: Arc<dyn Executor>,
@@ -131,7 +133,7 @@ impl SessionLoop {
             let broken = match ended {
                 Ended::Renewed => false,
                 Ended::Changed => {
-                    tracing::info!(manager = address, "this host is not as the leader was told, and tells it again");
+                    tracing::info!(manager = address, "reopening the session: this host's description changed");
                     false
                 }
                 Ended::Broken(reason) => {
@@ -272,7 +274,10 @@ impl SessionLoop {
                         _ => {}
                     }
                     match message {
-                        Ok(Down::Reach(id)) => reverse_connections.answer(connection.clone(), id),
+                        Ok(Down::Reach(id)) => {
+                            let _entered = self.main_runtime.enter();
+                            reverse_connections.answer(connection.clone(), id);
+                        }
                         Ok(message) => if !self.take(message, session, &mut session_id, &mut logs) {
                             let _ = up.send(pack(&Up::Resync)).await;
                         },
@@ -371,7 +376,10 @@ impl SessionLoop {
             }
             // The caller handles it, because it has the connection.
             Down::Reach(_) => {}
-            Down::Subscribe(subscription) => logs.start(subscription),
+            Down::Subscribe(subscription) => {
+                let _entered = self.main_runtime.enter();
+                logs.start(subscription);
+            }
             Down::Unsubscribe(id) => logs.stop(id),
             Down::Gossip(key) => self.gossip.take_key(key),
         }

@@ -32,6 +32,7 @@ use super::formats::Formats;
 use super::leader::Input;
 use crate::clock::now;
 use crate::config::Timing;
+use crate::runtimes::computing;
 use pending::PendingRequests;
 pub(crate) use pending::TunnelEnds;
 pub(super) use pending::{LogSink, Reached};
@@ -194,6 +195,9 @@ fn patience(timing: &Timing) -> LivenessTimeouts {
     }
 }
 
+/// Number of tasks from which assignments take longer to compute than a switch of threads.
+const MANY_TASKS: usize = 100;
+
 impl DispatcherTask {
     pub(super) async fn run(
         mut self,
@@ -225,11 +229,9 @@ impl DispatcherTask {
             return;
         }
         loop {
-            let to_beat = |rest| {
-                let now = Instant::now();
-                timing.beats.at_or_after(now + rest) - now
-            };
-            let rest = state.nodes.rest(&state.consensus.view(), state.began.elapsed(), to_beat);
+            let now = Instant::now();
+            let to_beat = |rest| timing.beats.heartbeat(now + rest) - now;
+            let rest = state.nodes.rest(&state.consensus.view(), now - state.began, to_beat);
             tokio::select! {
                 () = cancel.cancelled() => return,
                 command = self.commands.recv() => match command {
@@ -240,7 +242,7 @@ impl DispatcherTask {
                     Some(notice) => state.note(&notice),
                     None => return,
                 },
-                () = tokio::time::sleep(rest) => {}
+                () = tokio::time::sleep_until(now + rest) => {}
             }
             // Take everything else that is ready, so that one look at the state serves all of it.
             while let Ok(command) = self.commands.try_recv() {
@@ -253,7 +255,12 @@ impl DispatcherTask {
                 state.look().await;
             }
             state.pending.retain(&state.streams);
-            state.dispatch();
+            // Assignments of a large swarm take long enough to delay the heartbeats of consensus.
+            if state.nodes.has_news() && state.consensus.view().tasks().nth(MANY_TASKS).is_some() {
+                computing(|| state.dispatch());
+            } else {
+                state.dispatch();
+            }
         }
     }
 }

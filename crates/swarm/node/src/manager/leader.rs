@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use skep_cluster::gossip::Gossip;
 use skep_consensus::{Consensus, Notice, ProposeError};
 use skep_control::{Ctx, Step, Writer};
 use skep_store::Batch;
@@ -14,9 +13,8 @@ use tokio_util::task::TaskTracker;
 
 use super::dispatcher::{Dispatcher, DispatcherTask};
 use super::roles::{self, Roster};
-use super::root;
+use super::{ManagerConfig, root};
 use crate::clock::{SteadyClock, now};
-use crate::config::Timing;
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
 const INBOX: usize = 1024;
@@ -31,17 +29,16 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub(super) fn start(consensus: Consensus, roster: Arc<Roster>, term: u64, timing: Timing, gossip: Gossip) -> Self {
+    pub(super) fn start(consensus: Consensus, roster: Arc<Roster>, term: u64, config: &ManagerConfig) -> Self {
+        let (timing, gossip) = (config.timing, config.gossip.clone());
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         let (inbox, inputs) = mpsc::channel(INBOX);
         let (dispatcher, task): (Dispatcher, DispatcherTask) = Dispatcher::new();
         tasks.spawn(task.run(consensus.clone(), inbox, timing, gossip, roster.formats(), cancel.clone()));
         let mut writer =
             Loop { consensus: consensus.clone(), term, writer: Writer::new(term), clock: SteadyClock::new() };
-        let stop = cancel.clone();
-        tasks.spawn(async move {
-            tokio::select! { () = stop.cancelled() => {}, () = writer.run(inputs) => {} }
-        });
+        let decide = cancel.clone().run_until_cancelled_owned(async move { writer.run(inputs).await });
+        tasks.spawn_on(decide, &config.runtimes.main);
         tasks.spawn(root::run(consensus, term, cancel.clone()));
         tasks.spawn(roles::run(roster, term, cancel.clone()));
         tasks.close();

@@ -50,6 +50,7 @@ use crate::audit::AuditLog;
 use crate::clock::now;
 use crate::config::Timing;
 use crate::events::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
+use crate::runtimes::{Runtimes, spawning_on};
 use calls::Calls;
 use formats::Formats;
 use leader::Leader;
@@ -73,6 +74,7 @@ pub(crate) struct ManagerConfig {
     pub(crate) advertise: SocketAddr,
     pub(crate) tls: LiveTls,
     pub(crate) timing: Timing,
+    pub(crate) runtimes: Runtimes,
     pub(crate) format: Format,
     pub(crate) events: Arc<EventLog>,
     pub(crate) gossip: Gossip,
@@ -106,7 +108,9 @@ impl Manager {
     /// Opens the log and starts to serve. The caller makes sure that the manager is part of a cluster.
     pub(crate) async fn start(config: ManagerConfig, listener: TcpListener) -> Result<Arc<Self>> {
         let peers = Arc::new(PeerPool::new(config.tls.clone(), Formats::new(config.raft_id, config.format)));
-        let consensus = Consensus::open(config.log(), peers.clone()).await.map_err(internal)?;
+        let runtime = config.runtimes.cluster.clone();
+        let consensus = spawning_on(&runtime, Consensus::open(config.log(), peers.clone())).await.map_err(internal)?;
+        let _entered = runtime.enter();
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         let (sender, dispatcher) = watch::channel(None);
         let roster = Arc::new(Roster::new(consensus.clone(), peers.clone()));
@@ -483,8 +487,8 @@ async fn lead(
             }
             if let Some(reign @ (term, _)) = reign {
                 tracing::info!(term, "leading");
-                let (timing, gossip) = (config.timing, config.gossip.clone());
-                let leader = Leader::start(consensus.clone(), roster.clone(), term, timing, gossip);
+
+                let leader = Leader::start(consensus.clone(), roster.clone(), term, &config);
                 dispatcher.send_replace(Some(leader.dispatcher.clone()));
                 leading = Some((reign, leader));
             }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::now;
 
-/// Check interval. That of swarmkit's reconciler is three seconds.
+/// Check interval during a rotation. That of swarmkit's reconciler is three seconds.
 const PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(consensus: Consensus, term: u64, cancel: CancellationToken) {
@@ -28,9 +28,10 @@ pub(super) async fn run(consensus: Consensus, term: u64, cancel: CancellationTok
             },
             Err(error) => tracing::error!(%error, "cannot end the rotation of the root"),
         }
+        let rotates = consensus.view().cluster().is_some_and(|cluster| cluster.root_ca.rotation.is_some());
         tokio::select! {
             () = cancel.cancelled() => return,
-            () = tokio::time::sleep(PERIOD) => {}
+            () = tokio::time::sleep(PERIOD), if rotates => {}
             notice = events.next() => if notice.is_none() { return },
         }
     }

@@ -1,0 +1,39 @@
+//! The daemon's two async runtimes.
+//!
+//! Heartbeats, consensus and gossip have a runtime with one thread. A runtime with several wakes a second thread for
+//! most events, which doubles the cost of an idle host. It also keeps heartbeats on time while the API is busy.
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+#[derive(Clone, Debug)]
+pub struct Runtimes {
+    /// Runs the API, the engine, the data plane and the leader's decisions.
+    pub main: Handle,
+    /// Runs the traffic between hosts. Long computations on it must use `computing`.
+    pub cluster: Handle,
+}
+
+impl Runtimes {
+    /// Uses the caller's runtime for everything.
+    pub(crate) fn current() -> Self {
+        Self { main: Handle::current(), cluster: Handle::current() }
+    }
+}
+
+/// Runs a long computation, while another thread takes over the runtime's other tasks.
+pub(crate) fn computing<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// Polls `work` in the caller's task, but with `runtime` as the current one: the tasks that it spawns run there.
+pub(crate) async fn spawning_on<F: Future>(runtime: &Handle, work: F) -> F::Output {
+    let mut work = Box::pin(work);
+    std::future::poll_fn(|context| {
+        let _entered = runtime.enter();
+        work.as_mut().poll(context)
+    })
+    .await
+}
