@@ -20,7 +20,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check dependencies between crates, what pure crates may use, bans, licences and stray files
+    /// Check dependencies between crates, what pure crates may use, the width of prose and stray files
     Tidy,
     /// Measure the same operations on skep and, if dockerd is installed, on dockerd; print the ratios
     Bench(bench::Options),

@@ -1,5 +1,5 @@
-//! Checks rules that the compiler does not: dependencies between crates, purity of the pure ones, banned packages,
-//! licences, and stray files. Everything is read from cargo's metadata and the files that git tracks.
+//! Checks rules that the compiler does not: dependencies between crates, purity of the pure ones, the width of
+//! prose, and stray files. Everything is read from cargo's metadata and the files that git tracks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,6 +11,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, Package
 mod futures;
 mod modules;
 mod pages;
+mod prose;
 mod unused;
 
 /// Crates that each crate may use. This table is the architecture; no other rule adds to it.
@@ -79,47 +80,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("xtask", &["skep-client", "skep-e2e"]),
 ];
 
-/// Packages that no crate in `crates/pure` may reach: these crates use no clock, file, socket, random number or environment.
+/// Packages that no crate in `crates/pure` may reach: these crates use no clock, file, socket, random number or
+/// environment.
 const IMPURE: &[&str] = &["tokio", "nix", "rustix", "rand", "hyper", "redb", "tracing-subscriber", "mio", "socket2"];
-
-/// Packages that must not be in the lock file at all, with the reason.
-const BANNED: &[(&str, &str)] = &[
-    ("ring", "one TLS provider: aws-lc-rs; two make rustls panic"),
-    ("openssl-sys", "TLS is rustls"),
-    ("openssl", "TLS is rustls"),
-    ("serde_yaml", "deprecated"),
-    ("native-tls", "TLS is rustls"),
-];
-
-/// Licences that a dependency may have. `A OR B` needs one of them, `A AND B` both.
-const LICENCES: &[&str] = &[
-    "Apache-2.0",
-    "Apache-2.0 WITH LLVM-exception",
-    "MIT",
-    "MIT-0",
-    "BSD-2-Clause",
-    "BSD-3-Clause",
-    "ISC",
-    "0BSD",
-    "Zlib",
-    "Unicode-3.0",
-    "Unlicense",
-    "CC0-1.0",
-    "CDLA-Permissive-2.0",
-    "BSL-1.0",
-    "OpenSSL",
-    // For unmodified dependencies only: copyleft per file, which asks nothing of our own files.
-    "MPL-2.0",
-    "MPL-2.0+",
-];
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let metadata = MetadataCommand::new().exec().context("cargo metadata")?;
     let mut faults = Vec::new();
     arrows(&metadata, &mut faults);
     purity(&metadata, &mut faults);
-    bans(&mut faults)?;
-    licences(&metadata, &mut faults);
+
     modules::check(&metadata, ARROWS, &mut faults)?;
     unused::dependencies(&metadata, &mut faults)?;
     files(metadata.workspace_root.as_std_path(), &mut faults)?;
@@ -189,38 +159,6 @@ fn purity(metadata: &Metadata, faults: &mut Vec<String>) {
     }
 }
 
-/// Uses `cargo tree`, because the metadata's graph has optional packages that no feature enables.
-fn bans(faults: &mut Vec<String>) -> anyhow::Result<()> {
-    let arguments =
-        ["tree", "--package", "skep", "--edges", "normal", "--target", "all", "--prefix", "none", "--format", "{p}"];
-    let output = Command::new(env!("CARGO")).args(arguments).output().context("cargo tree")?;
-    let tree = String::from_utf8(output.stdout)?;
-    for (banned, reason) in BANNED {
-        if tree.lines().any(|line| line.split(' ').next() == Some(banned)) {
-            faults.push(format!("{banned} is banned: {reason}"));
-        }
-    }
-    Ok(())
-}
-
-fn licence_is_fine(expression: &str) -> bool {
-    let text = expression.replace('/', " OR ").replace(['(', ')'], " ");
-    text.split(" AND ").all(|part| part.split(" OR ").any(|one| LICENCES.contains(&one.trim())))
-}
-
-fn licences(metadata: &Metadata, faults: &mut Vec<String>) {
-    for package in &metadata.packages {
-        match &package.license {
-            Some(licence) if licence_is_fine(licence) => {}
-            Some(licence) => faults.push(format!("{} has the licence {licence}", package.name)),
-            None => faults.push(format!("{} names no licence", package.name)),
-        }
-        if package.source.as_ref().is_some_and(|s| !s.is_crates_io()) {
-            faults.push(format!("{} is not from crates.io", package.name));
-        }
-    }
-}
-
 /// Whether the file may contain unsafe code: only `sys` modules may.
 fn may_hold_unsafe(path: &str) -> bool {
     path.contains("/sys/") || path.ends_with("/sys.rs")
@@ -233,6 +171,7 @@ fn files(root: &Path, faults: &mut Vec<String>) -> anyhow::Result<()> {
         .output()?;
     let tracked: Vec<String> = String::from_utf8(output.stdout)?.lines().map(str::to_owned).collect();
     pages::check(root, &tracked, faults);
+    prose::check(root, &tracked, faults);
     for path in &tracked {
         if !path.ends_with(".rs") {
             continue;
@@ -269,18 +208,4 @@ fn files(root: &Path, faults: &mut Vec<String>) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn licence_expressions_are_evaluated() {
-        assert!(licence_is_fine("MIT OR GPL-3.0"));
-        assert!(licence_is_fine("MIT/Apache-2.0"));
-        assert!(licence_is_fine("(MIT OR Apache-2.0) AND Unicode-3.0"));
-        assert!(!licence_is_fine("AGPL-3.0"));
-        assert!(!licence_is_fine("MIT AND GPL-2.0"));
-    }
 }

@@ -1,5 +1,5 @@
-//! Stands in for base2histogram 0.2 under openraft. That crate fills look-up tables for sixteen precisions, 24 MiB, at the
-//! first value it records, and openraft reads one of them, for statistics that nothing here asks for (its feature
+//! Stands in for base2histogram 0.2 under openraft. That crate fills look-up tables for sixteen precisions, 24 MiB, at
+//! the first value it records, and openraft reads one of them, for statistics that nothing here asks for (its feature
 //! `runtime-stats` is off). These histograms count and forget, with the same names.
 //!
 //! Decides nothing; goes when openraft can do without.

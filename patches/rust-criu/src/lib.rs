@@ -1,5 +1,6 @@
-//! Stands in for rust-criu 0.6 under libcontainer, whose checkpoints skep does not use. That crate brings a Protocol Buffers
-//! library and its code generator, a minute of compiling. Here a client of CRIU cannot exist: [`Criu`] has no value.
+//! Stands in for rust-criu 0.6 under libcontainer, whose checkpoints skep does not use. That crate brings a Protocol
+//! Buffers library and its code generator, a minute of compiling. Here a client of CRIU cannot exist: [`Criu`] has no
+//! value.
 //!
 //! Remove this crate when libcontainer makes checkpoints a feature.
 #![forbid(unsafe_code)]

@@ -15,12 +15,13 @@
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
-//! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places` follows `attachments.rs`, `sandboxes.rs` and
-//! `manager/attach.rs`.
+//! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places`
+//! follows `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`.
 //!
-//! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens; gRPC and its framing (a
-//! session is an ordered stream that stalls while its wire is cut, and ends with its process); the data plane, DNS and
-//! logs; real containers; the code of `skep-node`'s I/O layer. `skep-node`'s own tests and `e2e` on lab hosts test those.
+//! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens;
+//! gRPC and its framing (a session is an ordered stream that stalls while its wire is cut, and ends with its process);
+//! the data plane, DNS and logs; real containers; the code of `skep-node`'s I/O layer. `skep-node`'s own tests and
+//! `e2e` on lab hosts test those.
 //!
 //! Gossip and the probes of silent nodes are answered at once, according to the state of the wires. All members of
 //! consensus share one clock, so that of a frozen host keeps running, but the host sends and receives nothing.

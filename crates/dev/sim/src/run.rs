@@ -14,7 +14,7 @@ use crate::world::{LogKind, Setup, World};
 
 /// Time limit for reaching the users' desired state after the last fault.
 const BOUND: Duration = Duration::from_secs(90);
-/// Time for which the world must then stay in that state.
+/// Time for which a swarm that has converged must stay unchanged.
 const STAYS: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(500);
 

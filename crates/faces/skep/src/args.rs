@@ -1,4 +1,5 @@
-//! The command line. `skep daemon` takes dockerd's flags, so that a unit or harness made for dockerd starts it unchanged.
+//! The command line. `skep daemon` takes dockerd's flags, so that a unit or harness made for dockerd starts it
+//! unchanged.
 
 mod lab;
 mod swarm;
@@ -67,7 +68,8 @@ pub(crate) enum Command {
     },
     /// Stop this host's containers and remove skep's networks, firewall rules and mounts, before uninstalling skep
     ///
-    /// Images, volumes and the swarm's state stay on disk. Stop the daemon first, and pass the flags that it was started with.
+    /// Images, volumes and the swarm's state stay on disk. Stop the daemon first, and pass the flags that it was
+    /// started with.
     Teardown(Box<DaemonFlags>),
     /// Print a completion script for a shell
     Completion { shell: clap_complete::Shell },

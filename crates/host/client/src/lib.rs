@@ -1,5 +1,5 @@
-//! HTTP client of a Docker Engine API, skep's or dockerd's. It connects over a unix socket, TCP or TLS, with the settings
-//! of `docker`.
+//! HTTP client of a Docker Engine API, skep's or dockerd's. It connects over a unix socket, TCP or TLS, with the
+//! settings of `docker`.
 //!
 //! [`Client`] is asynchronous, and its bodies are streams. [`BlockingClient`] is for programs without a runtime.
 

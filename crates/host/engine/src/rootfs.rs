@@ -28,9 +28,9 @@ pub(crate) fn graph(container_dir: &Path, lower: Vec<PathBuf>) -> GraphDirs {
     }
 }
 
-/// Runs `work` with a mount table of its own. Its mounts end with it, also if the daemon is killed. The host's own mounts
-/// are safe from it: unmounting a bind of a directory that is shared, as all are under systemd, would otherwise unmount
-/// what is mounted in the directory itself.
+/// Runs `work` with a mount table of its own. Its mounts end with it, also if the daemon is killed. The host's own
+/// mounts are safe from it: unmounting a bind of a directory that is shared, as all are under systemd, would otherwise
+/// unmount what is mounted in the directory itself.
 pub(crate) fn in_own_mounts<T: Send>(work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     skep_os::on_own_thread("own-mounts", || {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;

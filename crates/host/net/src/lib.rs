@@ -1,5 +1,5 @@
-//! The network side of one host: namespaces of containers, bridge networks, published ports, the container resolver, and
-//! the swarm's overlays and mesh.
+//! The network side of one host: namespaces of containers, bridge networks, published ports, the container resolver,
+//! and the swarm's overlays and mesh.
 //!
 //! ```text
 //!            sandbox::setup                                   dataplane::apply(plan)

@@ -18,8 +18,8 @@ use crate::{NetConfig, ingress};
 /// Network namespaces of overlay networks have this prefix; the others are containers'.
 const OVERLAY_PREFIX: &str = "ov-";
 
-/// Blocks. Must be called in the host's network namespace while neither a daemon nor a container of this exec root runs.
-/// May be repeated.
+/// Blocks. Must be called in the host's network namespace while neither a daemon nor a container of this exec root
+/// runs. May be repeated.
 pub fn remove_from_host(config: &NetConfig) -> Result<()> {
     let host = Namespace::current().context(|| "open the host's network namespace".to_owned())?;
     ingress::remove_stale(&host, &config.tag).context(|| "remove the routing mesh".to_owned())?;

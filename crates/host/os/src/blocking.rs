@@ -31,8 +31,8 @@ where
     spawn_blocking(work).await.map_err(Interrupted)?
 }
 
-/// Runs `work` on a new thread, and blocks until it ends: for work that enters a namespace, after which the thread must run
-/// nothing else.
+/// Runs `work` on a new thread, and blocks until it ends: for work that enters a namespace, after which the thread must
+/// run nothing else.
 pub fn on_own_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, work)?;

@@ -82,8 +82,8 @@ pub fn empty_directory(path: &Path) -> io::Result<()> {
 /// Names of drafts that this process is writing.
 static DRAFTS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// Name of an unfinished file, reserved until dropped. Two threads that write one file get different names; after a crash
-/// the next write reuses the name, so that no half-written private key stays behind.
+/// Name of an unfinished file, reserved until dropped. Two threads that write one file get different names; after a
+/// crash the next write reuses the name, so that no half-written private key stays behind.
 struct DraftName(PathBuf);
 
 impl DraftName {

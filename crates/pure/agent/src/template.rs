@@ -54,7 +54,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Context of an invented task of this service.
+    /// Context with placeholder ids, for checking a service's templates before it has tasks.
     pub(crate) fn trial(spec: &'a ServiceSpec, node: &'a NodeFacts) -> Self {
         Self {
             container: &spec.task.container,

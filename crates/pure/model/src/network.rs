@@ -272,8 +272,8 @@ pub const ENCRYPTED_OVERLAY_MTU: u32 = 1390;
 /// Smallest MTU of a link that carries IPv6 (RFC 8200).
 pub const IPV6_MTU: u32 = 1280;
 
-/// The MAC of an endpoint, derived from its address as Docker does (`02:42:` + IPv4), so that a moved address keeps its MAC
-/// and remote neighbour entries stay valid.
+/// The MAC of an endpoint, derived from its address as Docker does (`02:42:` + IPv4), so that a moved address keeps its
+/// MAC and remote neighbour entries stay valid.
 pub fn mac_of(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
     [0x02, 0x42, a, b, c, d]

@@ -62,7 +62,8 @@ pub struct NodeDescription {
     pub generic: Vec<GenericResource>,
     pub engine_version: String,
     pub engine_labels: Labels,
-    /// (type, name) as `docker node inspect` lists them: `("Network", "overlay")`, `("Volume", "local")`, `("Log", "json-file")`.
+    /// (type, name) as `docker node inspect` lists them: `("Network", "overlay")`, `("Volume", "local")`, `("Log",
+    /// "json-file")`.
     pub plugins: Vec<(String, String)>,
     /// PEM of the root certificate that the node trusts.
     pub tls_trust_root_pem: String,

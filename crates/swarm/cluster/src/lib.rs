@@ -1,7 +1,7 @@
 //! Membership of a swarm and the messages between its hosts: certificates, cluster RPC and gossip.
 //!
-//! The caller of an RPC is identified by a verified certificate. This crate must not know what a host does with a message:
-//! `skep-node` decides that.
+//! The caller of an RPC is identified by a verified certificate. This crate must not know what a host does with a
+//! message: `skep-node` decides that.
 //!
 //! Start with [`message`], then read [`transport`] (gRPC over mutual TLS), [`ca`] and [`gossip`].
 

@@ -25,8 +25,8 @@ impl Beats {
         Self { runtime_started: Some(started) }
     }
 
-    /// Returns when to send a heartbeat that is due at `at`: at most one beat later, and earlier if that joins it with the
-    /// host's other heartbeats.
+    /// Returns when to send a heartbeat that is due at `at`: at most one beat later, and earlier if that joins it with
+    /// the host's other heartbeats.
     pub fn heartbeat(self, at: Instant) -> Instant {
         let Some(started) = self.runtime_started else { return at };
         let beat = self.at_or_after(at);

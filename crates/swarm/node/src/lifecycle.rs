@@ -124,7 +124,7 @@ impl Inner {
                 Membership::Locked(Locked::start(&self.config, self.executor.clone()))
             }
             Err(error) => {
-                tracing::error!(%error, "cannot take part in the swarm this host was in");
+                tracing::error!(%error, "cannot rejoin the swarm from the saved state");
                 Membership::Broken(error.to_string())
             }
         });

@@ -582,7 +582,7 @@ impl Member {
         }
         let managers = self.managers.borrow().clone();
         if tokio::time::timeout(ANNOUNCE_DEADLINE, self.tell_of_restart(&managers)).await.is_err() {
-            tracing::info!("no leader was told of the restart: tasks move after three seconds");
+            tracing::info!("could not announce the restart to the leader: tasks move after three seconds");
         }
     }
 

@@ -71,8 +71,8 @@ impl World {
         self.after(OPERATOR, Event::Join { host });
     }
 
-    /// Handles a manager's answer that the node is in the swarm. If the answer does not arrive, the host becomes another
-    /// node, and this one never comes.
+    /// Handles a manager's answer that the node is in the swarm. If the answer does not arrive, the host becomes
+    /// another node, and this one never comes.
     pub(crate) fn joined(&mut self, manager: HostId, host: HostId, node_id: NodeId) {
         let managers = managers_of(&self.log.view(manager));
         if self.hosts[host.0].daemon.is_none() || !self.net.reaches(host, manager) {

@@ -80,8 +80,8 @@ async fn start(
     let process = async move {
         let attached = match engine.exec_start_attached(&id).await {
             Ok(attached) => attached,
-            // The response is sent by now. So the error goes to the output, and the client reads the exit code (126, 127)
-            // from the exec's inspection.
+            // The response is sent by now. So the error goes to the output, and the client reads the exit code (126,
+            // 127) from the exec's inspection.
             Err(error) => {
                 let text = match error {
                     EngineError::StartFailed { message, .. } => message,

@@ -159,8 +159,8 @@ pub(crate) async fn push(state: &ServerState, name: &str, query: &Params, header
     progress(state, Box::pin(transfer), lines).await
 }
 
-/// The status is always 200, and errors are in the body, as in moby. Without `quiet=0` the response comes when the load is
-/// done, so that a client need not read it.
+/// The status is always 200, and errors are in the body, as in moby. Without `quiet=0` the response comes when the load
+/// is done, so that a client need not read it.
 async fn load(State(state): State<ServerState>, query: Params, request: Request) -> Result<Response> {
     let images = state.images().clone();
     let input = body_stream(request.into_body());

@@ -75,8 +75,8 @@ impl Engine {
         )))
     }
 
-    /// Kills the container once the host has been up for `until` (see [`skep_os::clock::since_boot`]), unless a later lease
-    /// replaces this one. Works without a daemon, too, and before the container has started.
+    /// Kills the container once the host has been up for `until` (see [`skep_os::clock::since_boot`]), unless a later
+    /// lease replaces this one. Works without a daemon, too, and before the container has started.
     #[boxed]
     pub async fn lease(&self, key: &str, until: Duration) -> Result<()> {
         let container = self.find(key)?;
@@ -419,7 +419,7 @@ fn add_names(record: &ContainerRecord, endpoint: &EndpointInfo) {
         std::fs::write(&record.hosts_path, hosts + &line)
     };
     if let Err(error) = change() {
-        tracing::warn!(container.id = %record.id, %error, "a container does not know the names of its new network");
+        tracing::warn!(container.id = %record.id, %error, "could not update a container's resolv.conf for its new network");
     }
 }
 

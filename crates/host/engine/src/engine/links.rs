@@ -1,5 +1,5 @@
-//! `docker run --link` on the default bridge: a linked container's names in `/etc/hosts`, and its ports and variables in
-//! the environment. On other networks the containers' resolvers know the aliases.
+//! `docker run --link` on the default bridge: a linked container's names in `/etc/hosts`, and its ports and variables
+//! in the environment. On other networks the containers' resolvers know the aliases.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Engine {
                 let update = std::fs::read_to_string(&record.hosts_path)
                     .and_then(|text| std::fs::write(&record.hosts_path, linked.update_hosts(&text)));
                 if let Err(error) = update {
-                    tracing::warn!(container.id = %record.id, %error, "a container does not know the new address of a linked one");
+                    tracing::warn!(container.id = %record.id, %error, "could not write a linked container's new address to the hosts file");
                 }
             }
         }

@@ -77,8 +77,8 @@ impl SpecMount {
     }
 }
 
-/// Place of a user's `/dev` until the container's root is complete. libcontainer makes nodes and links in `/dev`, and would
-/// make them in the host's.
+/// Place of a user's `/dev` until the container's root is complete. libcontainer makes nodes and links in `/dev`, and
+/// would make them in the host's.
 const STAGED_DEV: &str = "/dev/.user";
 
 /// Redirects a user's mount on `/dev`, and those below it. Returns where it must be moved from and to.

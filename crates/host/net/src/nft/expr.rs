@@ -60,7 +60,7 @@ pub enum CtKey {
     Status = 2,
     Mark = 3,
     ProtoDst = 12,
-    /// Is in the lower half of the first register.
+    /// Conntrack zone: 16 bits, loaded into the lower half of the first register.
     Zone = 17,
 }
 

@@ -3,8 +3,8 @@
 //!
 //! There are three sources, and none is sufficient alone (ADR 0009). The node's session: its silence may be the fault
 //! of the link or of the leader. The node's peers ([`Gossip`]): they know whether anybody reaches it. The node's kernel
-//! ([`PortProbe`]): a host whose daemon is paused or gone still answers a connection. If all three are silent, the host is
-//! dead and soon declared down. If one is not, the node is slow and gets more time. Without gossip the session's
+//! ([`PortProbe`]): a host whose daemon is paused or gone still answers a connection. If all three are silent, the host
+//! is dead and soon declared down. If one is not, the node is slow and gets more time. Without gossip the session's
 //! timeout is longer, and longer still for a node that was late before.
 //!
 //! `now` is from a clock that never jumps and stands still while the leader's process does (see

@@ -264,8 +264,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
         }
     }
 
-    /// Records that the node's daemon stops in order and will come back. Returns its session, which ends here, so that late
-    /// messages do not count as the return.
+    /// Records that the node's daemon stops in order and will come back. Returns its session, which ends here, so that
+    /// late messages do not count as the return.
     pub fn restarts(&mut self, node: &NodeId, at: Duration) -> Option<S> {
         let live = self.clock.now(at);
         self.liveness.restarts(node, live);

@@ -1,8 +1,8 @@
 //! Certificate authority: the root that signs every member's certificate, the join tokens, and a member's certificate
 //! files.
 //!
-//! A certificate has the node's id in CN, its role in OU and the cluster's id in O, as in swarmkit. This module must not
-//! know about sockets.
+//! A certificate has the node's id in CN, its role in OU and the cluster's id in O, as in swarmkit. This module must
+//! not know about sockets.
 
 mod certificate;
 mod external;

@@ -16,10 +16,11 @@ use tokio::net::TcpStream;
 const RESEND_AFTER: Duration = Duration::from_millis(60);
 /// After this long without an acknowledgement the kernel closes the connection.
 const GIVE_UP: Duration = Duration::from_secs(6);
-/// The kernel probes an idle connection this often, in seconds. It finds a dead host without waking either daemon, which HTTP/2
-/// pings would do.
+/// The kernel probes an idle connection this often, in seconds. It finds a dead host without waking either daemon,
+/// which HTTP/2 pings would do.
 const PROBE_PERIOD: u32 = 2;
-/// HTTP/2 pings find a daemon that hangs on a host that is well. Sessions and calls have shorter deadlines of their own.
+/// HTTP/2 pings find a daemon that hangs on a host that is well. Sessions and calls have shorter deadlines of their
+/// own.
 pub const PING_PERIOD: Duration = Duration::from_secs(10);
 pub const PING_DEADLINE: Duration = Duration::from_secs(4);
 

@@ -354,7 +354,7 @@ impl Executor for EngineExecutor {
     async fn apply(&self, plan: &Arc<HostPlan>) -> bool {
         let report = self.net.apply(plan).await;
         for problem in &report.failures {
-            tracing::warn!(?problem, "the data plane is not all as it should be");
+            tracing::warn!(?problem, "the network plan was applied only in part");
         }
         !report.misdirected
     }

@@ -171,7 +171,7 @@ impl Inner {
             && !current.exists()
             && let Err(error) = fs::rename(&replaced, &current)
         {
-            tracing::error!(%error, path = %replaced.display(), "cannot put back what a restore moved aside");
+            tracing::error!(%error, path = %replaced.display(), "cannot roll back a restore");
         }
         if let Err(error) = remove(&self.beside("restoring")) {
             tracing::warn!(%error, "cannot clean up");
@@ -187,7 +187,7 @@ impl Inner {
             // The outcome is still open.
             Membership::Locked(_) | Membership::Joining => Ok(()),
             Membership::Outside | Membership::Broken(_) if replaced.exists() => {
-                tracing::error!("a restored state cannot be used; what it replaced is put back");
+                tracing::error!("the restored state is unusable; rolling back to the previous state");
                 self.certificates.forget();
                 let put_back = remove(&current)
                     .and_then(|()| fs::rename(&replaced, &current).map_err(NodeError::file("put back", &replaced)));
@@ -197,7 +197,7 @@ impl Inner {
             Membership::Outside | Membership::Broken(_) => Ok(()),
         };
         if let Err(error) = settled {
-            tracing::error!(%error, "cannot settle a restore");
+            tracing::error!(%error, "cannot complete a restore");
         }
     }
 }

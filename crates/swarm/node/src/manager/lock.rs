@@ -21,7 +21,7 @@ pub(super) async fn lock(consensus: &Consensus, certificates: &CertificateFiles)
     match locked.await {
         Ok(Ok(())) => true,
         Ok(Err(error)) => {
-            tracing::warn!(%error, "cannot lock this manager's keys as the swarm has it");
+            tracing::warn!(%error, "cannot lock this manager's keys with the swarm's unlock key");
             false
         }
         Err(_) => false,

@@ -75,7 +75,7 @@ async fn settle(sandboxes: &NetSandboxes, member: &Member, mut round: Round) -> 
             address6: None,
         };
         if let Err(error) = member.attach(&call).await {
-            tracing::warn!(%error, container.id = %container_id, %address, "the swarm does not know a container's address");
+            tracing::warn!(%error, container.id = %container_id, %address, "could not register a container's address with the leader");
             all = false;
         }
     }

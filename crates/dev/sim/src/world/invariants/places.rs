@@ -1,5 +1,6 @@
-//! A container keeps its address while it runs: every prefix of the log has its attachment with that address, unless its
-//! node was removed. At rest, there are no other attachments, except those of nodes that left without being removed.
+//! A container keeps its address while it runs: every prefix of the log has its attachment with that address, unless
+//! its node was removed. At rest, there are no other attachments, except those of nodes that left without being
+//! removed.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
