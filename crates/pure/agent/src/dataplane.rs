@@ -176,6 +176,10 @@ fn zone(set: &AssignmentSet, network: &Network, self_node: &NodeId) -> Zone {
             service_names(&own, network, record, &mut zone);
         }
     }
+    // A service's name wins over a hostname, so that its clients keep using the virtual address.
+    let is_free = |name: &str| !name.is_empty() && !zone.names.contains_key(&name.to_lowercase());
+    let named: Vec<_> = endpoints.iter().map(|(_, endpoint)| *endpoint).filter(|e| is_free(&e.hostname)).collect();
+    named.into_iter().for_each(|endpoint| zone.add(&endpoint.hostname, endpoint.address));
     for (task, endpoint) in endpoints {
         // A stopping task keeps its own name, for clients that are still connected.
         zone.add(&endpoint.task_name, endpoint.address);

@@ -14,7 +14,6 @@ pub mod task;
 pub mod worker;
 
 pub mod spec;
-mod template;
 
 pub mod attachments;
 pub mod reports;

@@ -18,8 +18,8 @@ use skep_model::task::{
 };
 use skep_model::{ConfigId, Labels, NetworkId, NodeId, SecretId};
 
-pub use crate::template::NodeFacts;
-use crate::template::{Context, Payload, expand};
+pub use skep_model::template::NodeFacts;
+use skep_model::template::{Context, Payload, expand};
 
 /// An image to pull, with the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -267,6 +267,7 @@ fn mount_point(mount: &Mount, context: &Context<'_>) -> Result<MountPoint, Strin
         MountKind::Tmpfs => "tmpfs",
     };
     Ok(MountPoint {
+        image_options: None,
         kind: kind.into(),
         source: expand(&mount.source)?,
         target: expand(&mount.target)?,
@@ -438,3 +439,6 @@ fn file_mount(folder: &str, target: &FileTarget, name: &str, data: SecretBytes) 
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+#[cfg(test)]
+mod template_tests;

@@ -45,6 +45,9 @@ pub struct EndpointRecord {
     pub address: Ipv4Addr,
     /// `web.1.<id>`; resolves to this endpoint alone.
     pub task_name: String,
+    /// The task's hostname, if its service sets one and the task is still wanted. Hosts of the first release skip it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub hostname: String,
     pub aliases: Vec<String>,
     /// May get new connections: running, healthy if it has a health check, and not asked to stop.
     pub serving: bool,

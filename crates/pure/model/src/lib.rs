@@ -28,6 +28,7 @@ pub mod service;
 mod stop_after;
 pub mod task;
 pub mod task_error;
+pub mod template;
 pub mod traffic;
 pub mod validate;
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use skep_model::NetworkId;
 use skep_model::dns::{Answer, Question, Zone};
+use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{SandboxRequest, parse_link};
 
 use super::files::{ResolvConf, upstream_servers};
@@ -39,11 +40,12 @@ impl Zones {
     }
 }
 
-/// Names on a network of this host. The default bridge has none.
+/// Names on a network of this host. The default bridge has none, nor has `docker_gwbridge`, which tasks of unrelated
+/// services share.
 pub(crate) fn zone_of(stored: &Stored) -> Zone {
     let mut zone =
         Zone { network_name: stored.name().to_owned(), internal: stored.network.spec.internal, ..Zone::default() };
-    if stored.is_default_bridge() {
+    if stored.is_default_bridge() || stored.name() == GWBRIDGE_NETWORK_NAME {
         return zone;
     }
     for endpoint in stored.network.endpoints.values() {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use skep_model::network::INGRESS_NETWORK_NAME;
+use skep_model::network::{GWBRIDGE_NETWORK_NAME, INGRESS_NETWORK_NAME};
 use skep_model::sandbox::{EndpointInfo, PublishedPort, SandboxRequest};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::file::Durability;
@@ -98,7 +98,10 @@ impl Record {
 
     /// Endpoints that users see.
     pub(crate) fn visible_endpoints(&self) -> Vec<EndpointInfo> {
-        self.endpoints.iter().filter(|endpoint| endpoint.is_visible()).map(|endpoint| endpoint.info.clone()).collect()
+        let hides_gwbridge = self.request.is_task && self.endpoints.len() > 1;
+        let is_shown =
+            |e: &&Endpoint| e.is_visible() && !(hides_gwbridge && e.info.network_name == GWBRIDGE_NETWORK_NAME);
+        self.endpoints.iter().filter(is_shown).map(|endpoint| endpoint.info.clone()).collect()
     }
 
     /// Endpoint for the default route: the present one, as long as it exists.

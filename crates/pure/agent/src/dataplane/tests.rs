@@ -64,6 +64,7 @@ fn set() -> AssignmentSet {
         ("dns", "d2", "n2", "back", "10.0.1.32", true),
     ] {
         let record = EndpointRecord {
+            hostname: String::new(),
             service_id: service.parse().unwrap(),
             node_id: node.parse().unwrap(),
             address: address(text),

@@ -7,6 +7,7 @@ use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceR
 use skep_model::node::NodeState;
 use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
 use skep_model::task::{Task, TaskState};
+use skep_model::template::{Context, NodeFacts, expand};
 use skep_model::traffic::{Traffic, weight};
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 use skep_store::{AddressOwner, Event, Object, View};
@@ -174,11 +175,30 @@ fn endpoint(view: &View, task: &Task, network: &NetworkId, address: Ipv4Addr) ->
         service_id: task.service_id.clone(),
         address,
         task_name: task.name(),
+        hostname: hostname(view, task).unwrap_or_default(),
         aliases: given.or_else(asked).cloned().unwrap_or_default(),
         serving: is_serving(view, task),
         node_id,
     };
     Some((task.id.clone(), record))
+}
+
+/// Whether the task's hostname is a DNS name. It is one before the task is healthy, because the members of a cluster
+/// must find each other to become healthy. It passes to the replacement when the task is asked to stop.
+fn has_hostname(task: &Task) -> bool {
+    task.is_live() && !task.spec.container.hostname.is_empty()
+}
+
+fn hostname(view: &View, task: &Task) -> Option<String> {
+    let node = view.node(task.node_id.as_ref().filter(|_| has_hostname(task))?)?;
+    let host = &node.description;
+    let facts = NodeFacts {
+        node_id: node.id.clone(),
+        hostname: host.hostname.clone(),
+        os: host.os.clone(),
+        architecture: host.architecture.clone(),
+    };
+    expand(&task.spec.container.hostname, &Context::of(task, &facts)).ok()
 }
 
 /// Whether a task may receive new connections: it runs (with a health check that means it is healthy), it should not
@@ -254,7 +274,8 @@ impl Affected {
                     }
                 }
                 let [before, after] = [old, new].map(|t| t.as_deref().and_then(shown_to_others));
-                if before != after {
+                let named = [old, new].map(|t| t.as_deref().is_some_and(has_hostname));
+                if before != after || named == [true, false] {
                     match before {
                         Some((true, ..)) => *self = Self::Everybody,
                         _ => self.add_others_soon(),

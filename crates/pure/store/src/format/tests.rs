@@ -12,6 +12,10 @@ use crate::{Batch, Store};
 /// `<format> <name>: <shape>` of everything that hosts write for each other.
 const RECORDED: &str = include_str!("schema.txt");
 
+/// Fields of assignments that need no format. Assignments are not replicated: an older host skips such a field, and
+/// gets it with the complete assignments after its upgrade.
+const SKIPPABLE: [&str; 1] = ["EndpointRecord.hostname"];
+
 fn trace(schema: &mut Schema<'_>, check: impl Fn(Format)) {
     schema.trace(|batch: Batch| check(needed(&batch)));
     schema.trace(|contents: Contents| check(needed(&contents)));
@@ -32,6 +36,7 @@ fn every_field_and_value_that_is_written_names_its_format() {
     let mut wrong = Vec::new();
     for (name, shape) in &schema.shapes {
         match recorded.get(name.as_str()) {
+            None if SKIPPABLE.contains(&name.as_str()) => {}
             None => wrong.push(format!("new: {} {name}: {shape}", Format::NEWEST.0 + 1)),
             Some((known, _)) if known != shape => wrong.push(format!("{name} was {known} and is {shape}")),
             Some(_) => {}

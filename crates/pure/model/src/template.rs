@@ -9,10 +9,11 @@ mod lex;
 
 use std::collections::BTreeMap;
 
-use skep_model::secret::{Config, Secret};
-use skep_model::service::ServiceSpec;
-use skep_model::task::{ContainerSpec, Task};
-use skep_model::{ConfigId, Labels, NodeId, SecretId};
+use self::lex::{Piece, Token, failed, pieces};
+use crate::secret::{Config, Secret};
+use crate::service::ServiceSpec;
+use crate::task::{ContainerSpec, Task};
+use crate::{ConfigId, Labels, NodeId, SecretId};
 
 /// Facts about this host for templates and labels.
 #[derive(Clone, Debug)]
@@ -22,10 +23,9 @@ pub struct NodeFacts {
     pub os: String,
     pub architecture: String,
 }
-use lex::{Piece, Token, failed, pieces};
 
 /// Values that a template can use.
-pub(crate) struct Context<'a> {
+pub struct Context<'a> {
     container: &'a ContainerSpec,
     service_id: String,
     service_name: &'a str,
@@ -35,11 +35,11 @@ pub(crate) struct Context<'a> {
     slot: String,
     node: &'a NodeFacts,
     /// Values of `secret`, `config` and `env`, which only payloads can use.
-    pub(crate) payload: Option<Payload<'a>>,
+    pub payload: Option<Payload<'a>>,
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn of(task: &'a Task, node: &'a NodeFacts) -> Self {
+    pub fn of(task: &'a Task, node: &'a NodeFacts) -> Self {
         Self {
             container: &task.spec.container,
             service_id: task.service_id.to_string(),
@@ -55,7 +55,7 @@ impl<'a> Context<'a> {
     }
 
     /// Context with placeholder ids, for checking a service's templates before it has tasks.
-    pub(crate) fn trial(spec: &'a ServiceSpec, node: &'a NodeFacts) -> Self {
+    pub fn trial(spec: &'a ServiceSpec, node: &'a NodeFacts) -> Self {
         Self {
             container: &spec.task.container,
             service_id: "serviceid".into(),
@@ -69,21 +69,21 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub(crate) fn with(self, payload: Payload<'a>) -> Self {
+    pub fn with(self, payload: Payload<'a>) -> Self {
         Self { payload: Some(payload), ..self }
     }
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Payload<'a> {
-    pub(crate) secrets: &'a BTreeMap<SecretId, Secret>,
-    pub(crate) configs: &'a BTreeMap<ConfigId, Config>,
+pub struct Payload<'a> {
+    pub secrets: &'a BTreeMap<SecretId, Secret>,
+    pub configs: &'a BTreeMap<ConfigId, Config>,
 }
 
 type Result<T> = std::result::Result<T, String>;
 
 /// Fills in a template. The error names the action that failed, and never the contents of a secret.
-pub(crate) fn expand(text: &str, context: &Context<'_>) -> Result<String> {
+pub fn expand(text: &str, context: &Context<'_>) -> Result<String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
@@ -370,6 +370,3 @@ fn config(target: &str, context: &Context<'_>) -> Result<String> {
         None => failed(format_args!("config target {target} not found")),
     }
 }
-
-#[cfg(test)]
-mod tests;

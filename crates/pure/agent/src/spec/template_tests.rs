@@ -1,4 +1,6 @@
-use super::*;
+use skep_model::template::{Context, Payload, expand};
+use std::collections::BTreeMap;
+
 use crate::spec::tests::{node, task};
 
 #[track_caller]
