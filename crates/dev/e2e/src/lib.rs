@@ -132,6 +132,21 @@ impl Lab {
         Self::up(&["--managers", "1", "--workers", &(count - 1).to_string(), "--no-swarm"])
     }
 
+    /// Starts one host in no swarm, with the image `busybox`. `flags` are for its daemon.
+    pub fn host(flags: &[&str]) -> Self {
+        let lab = Self::up(&[&["--workers", "0", "--no-swarm", "--"], flags].concat());
+        lab.give_busybox();
+        lab
+    }
+
+    /// Sends a request to the first host, and returns status and body.
+    pub fn api(&self, method: &str, path: &str, body: &Value) -> (u16, Value) {
+        match api::call(self.socket(1), method, path, body, LATER) {
+            api::Answer::Given(status, answer) => (status, answer),
+            other => panic!("{method} {path}: {other:?}"),
+        }
+    }
+
     /// Starts one host whose daemon uses no optional kernel feature, as on the oldest kernel that works.
     pub fn old_kernel() -> Self {
         Self::launch(&["--managers", "1", "--workers", "0", "--no-swarm"], &[("SKEP_KERNEL_WITHOUT", "all")])

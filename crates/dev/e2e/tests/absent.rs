@@ -19,7 +19,6 @@ fn missing_features_are_reported() {
     // conformance: absent | docker network create --driver overlay with two IPv4 subnets, --config-from, --ipam-driver, --ipam-opt | 501
     // conformance: absent | docker run -p …/sctp | refused: skep supports tcp and udp
     // conformance: absent | docker run --gpus | 501
-    // conformance: absent | docker rm --link | 501
     // conformance: absent | docker run --cgroup-parent | 501
     // conformance: absent | docker run --storage-opt | 501
     for line in [
@@ -33,7 +32,6 @@ fn missing_features_are_reported() {
         "network create --driver overlay --ipam-driver mine driven",
         "network create --driver overlay --ipam-opt a=b opted",
         "run --rm --gpus all busybox true",
-        "rm --link box",
         "run --rm --cgroup-parent /x busybox true",
         "run --rm --storage-opt size=1G busybox true",
     ] {

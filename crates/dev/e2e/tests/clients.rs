@@ -7,12 +7,6 @@ use serde_json::{Value, json};
 use skep_e2e::api::{Answer, call};
 use skep_e2e::{Lab, SOON, eventually};
 
-fn host() -> Lab {
-    let lab = Lab::hosts(1);
-    lab.give_busybox();
-    lab
-}
-
 /// Sends a request that takes over the connection.
 fn hijack(lab: &Lab, path: &str, body: &Value) -> UnixStream {
     let mut stream = UnixStream::connect(lab.socket(1)).expect("the daemon listens");
@@ -34,7 +28,7 @@ fn exec(lab: &Lab, tty: bool) -> String {
 /// docker-py reads the head through a buffer and goes on with the bare socket: output in the same piece would be lost.
 #[test]
 fn output_of_an_exec_never_comes_with_the_head_of_the_response() {
-    let lab = host();
+    let lab = Lab::host(&[]);
     lab.docker(1, "run -d --name box busybox sleep 1000").ok();
     for _ in 0..50 {
         let mut stream = hijack(&lab, &format!("/exec/{}/start", exec(&lab, false)), &json!({}));
@@ -52,7 +46,7 @@ fn output_of_an_exec_never_comes_with_the_head_of_the_response() {
 
 #[test]
 fn output_of_an_exec_is_framed_as_the_start_asks() {
-    let lab = host();
+    let lab = Lab::host(&[]);
     lab.docker(1, "run -d --name box busybox sleep 1000").ok();
     for (tty, expected) in [(false, &b"\x01\0\0\0\0\0\0\x04hi\r\n"[..]), (true, b"hi\r\n")] {
         let stream = hijack(&lab, &format!("/exec/{}/start", exec(&lab, true)), &json!({ "Tty": tty }));
@@ -72,7 +66,7 @@ fn output_of_an_exec_is_framed_as_the_start_asks() {
 #[test]
 fn the_event_die_comes_after_attached_clients_have_all_output() {
     const LINES: usize = 100_000;
-    let lab = host();
+    let lab = Lab::host(&[]);
     let mut events = UnixStream::connect(lab.socket(1)).expect("the daemon listens");
     events
         .write_all(b"GET /events?filters=%7B%22event%22%3A%5B%22die%22%5D%7D HTTP/1.1\r\nHost: docker\r\n\r\n")
@@ -104,7 +98,7 @@ fn the_event_die_comes_after_attached_clients_have_all_output() {
 /// Go programs that only look at the error of `ImageLoad` never read the body.
 #[test]
 fn an_image_is_loaded_when_the_head_of_the_response_comes() {
-    let lab = host();
+    let lab = Lab::host(&[]);
     let saved = lab.docker_command(1, &["save", "busybox"]).output().expect("docker runs").stdout;
     lab.docker(1, "rmi busybox").ok();
     let mut stream = UnixStream::connect(lab.socket(1)).expect("the daemon listens");
@@ -121,7 +115,7 @@ fn an_image_is_loaded_when_the_head_of_the_response_comes() {
 
 #[test]
 fn an_archive_that_is_none_is_reported_in_the_body() {
-    let lab = host();
+    let lab = Lab::host(&[]);
     let answer = call(lab.socket(1), "POST", "/images/load", &json!("no archive"), SOON);
     let Answer::Given(200, body) = answer else { panic!("{answer:?}") };
     assert!(body["error"].is_string() && body["errorDetail"]["message"].is_string(), "{body}");
@@ -151,7 +145,7 @@ fn leaving_a_swarm_while_tasks_start_leaves_nothing_behind() {
 /// `docker build` sends its whole context before it reads the response.
 #[test]
 fn a_client_that_sends_a_large_body_sees_why_it_was_refused() {
-    let lab = host();
+    let lab = Lab::host(&[]);
     // It closes the connection too early as well, but not for what it serves.
     if lab.is_dockerd() {
         return;
@@ -171,7 +165,7 @@ fn a_client_that_sends_a_large_body_sees_why_it_was_refused() {
 #[test]
 fn a_mac_address_of_the_whole_container_is_that_of_its_network() {
     const MAC: &str = "02:42:ac:11:00:99";
-    let lab = host();
+    let lab = Lab::host(&[]);
     let body = json!({ "Image": "busybox", "Cmd": ["sleep", "1000"], "MacAddress": MAC });
     let answer = call(lab.socket(1), "POST", "/v1.41/containers/create?name=box", &body, SOON);
     assert!(matches!(answer, Answer::Given(201, _)), "{answer:?}");

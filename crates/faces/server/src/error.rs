@@ -21,7 +21,7 @@ pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self { status, message: in_go_words(message.into()) }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -49,6 +49,14 @@ impl IntoResponse for ApiError {
         }
         (self.status, axum::Json(ErrorResponse { message: self.message })).into_response()
     }
+}
+
+/// Rewrites `No such file or directory (os error 2)` as Go has it, `no such file or directory`. The CLI derives its
+/// exit code from these words.
+fn in_go_words(message: String) -> String {
+    let number = message.rsplit_once("(os error ").and_then(|(_, rest)| rest.split_once(')')?.0.parse().ok());
+    let Some(text) = number.map(|number| std::io::Error::from_raw_os_error(number).to_string()) else { return message };
+    message.replace(&text, &text.split(" (").next().unwrap_or_default().to_lowercase())
 }
 
 fn status(kind: ErrorKind) -> StatusCode {

@@ -89,6 +89,8 @@ impl ImageStore {
             let path = scratch.join("layer");
             let output = File::create(&path).map_err(ImageError::io("create", &path))?;
             let mut output = BufWriter::new(output);
+            // A container that never ran has none.
+            std::fs::create_dir_all(&upper).map_err(ImageError::io("create", &upper))?;
             pack::upper_dir(&upper, &mut output)?;
             output.flush().map_err(ImageError::io("write", &path))?;
             store.register_leased(&Incoming { file: &path, digest: None, diff_id: None })

@@ -253,6 +253,11 @@ impl ImageStore {
         if reference.digest.is_some() {
             return Err(ImageError::Invalid("refusing to create a tag with a digest reference".to_owned()));
         }
+        if reference.familiar_name() == "sha256" {
+            return Err(ImageError::Invalid(
+                "refusing to create an ambiguous tag using digest algorithm as name".to_owned(),
+            ));
+        }
         self.add_tag(&reference, &id).await?;
         self.emit("tag", id.as_str(), &id, &tag_key(&reference).familiar());
         Ok(())

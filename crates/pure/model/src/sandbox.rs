@@ -132,6 +132,8 @@ pub struct Sandbox {
 pub struct EndpointInfo {
     pub network_id: NetworkIdOrLocal,
     pub network_name: String,
+    #[serde(default)]
+    pub driver: String,
     pub endpoint_id: EndpointId,
     pub address: Ipv4Net,
     pub gateway: Option<Ipv4Addr>,

@@ -7,6 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
+use regex::Regex;
 use skep_api::Filters;
 use skep_api::container::{CreateBody, CreateResponse, Inspect, PruneReport, Summary, UpdateBody};
 use skep_api::network::parse_mac;
@@ -29,6 +30,7 @@ pub(crate) fn routes() -> Router<ServerState> {
         .route("/containers/{id}/rename", post(rename))
         .route("/containers/{id}/update", post(update))
         .route("/containers/{id}", delete(remove))
+        .route("/containers/{id}/{alias}", delete(remove_link))
 }
 
 async fn create(
@@ -40,7 +42,7 @@ async fn create(
     if body.config.image.is_empty() {
         return Err(ApiError::invalid("config cannot be empty in order to create a container"));
     }
-    refuse_unserved(&body)?;
+
     // The CLI sends -1 for the kernel's default.
     if body.host_config.memory_swappiness == Some(-1) {
         body.host_config.memory_swappiness = None;
@@ -92,22 +94,6 @@ fn resolve_network(network: String, mode: &str) -> String {
     }
 }
 
-/// Refuses options that would silently have no effect.
-fn refuse_unserved(body: &CreateBody) -> Result<()> {
-    let host = &body.host_config;
-    let refusals = [
-        (!host.storage_opt.is_empty(), "HostConfig.StorageOpt"),
-        (!matches!(host.userns_mode.as_str(), "" | "host"), "a user namespace (--userns)"),
-        (!matches!(host.volume_driver.as_str(), "" | "local"), "a volume driver other than local"),
-        (!matches!(host.isolation.as_str(), "" | "default"), "an isolation technology"),
-        (!matches!(host.runtime.as_str(), "" | "runc" | "skep"), "another runtime (--runtime)"),
-    ];
-    match refusals.into_iter().find(|(asked, _)| *asked) {
-        Some((_, what)) => Err(ApiError::unserved(what)),
-        None => Ok(()),
-    }
-}
-
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<Inspect>> {
     let record = state.engine().inspect(&id)?;
     let sizes = if query.flag("size") { Some(state.engine().sizes(&id).await?) } else { None };
@@ -136,11 +122,21 @@ async fn update(
 
 async fn remove(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<StatusCode> {
     if query.flag("link") {
-        return Err(ApiError::unserved("linking containers (rm --link)"));
+        state.engine().remove_link(&id)?;
+        return Ok(StatusCode::NO_CONTENT);
     }
     let options = RemoveOptions { force: query.flag("force"), volumes: query.flag("v") };
     state.engine().remove(&id, options).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// The name of a link has a slash: `web/database`.
+async fn remove_link(
+    state: State<ServerState>,
+    Path((id, alias)): Path<(String, String)>,
+    query: Params,
+) -> Result<StatusCode> {
+    remove(state, Path(format!("{id}/{alias}")), query).await
 }
 
 const LIST_FILTERS: [&str; 16] = [
@@ -207,6 +203,7 @@ pub(crate) fn summaries(state: &ServerState, sizes: &[(String, (u64, u64))]) -> 
 /// Filters of `docker ps`, with names resolved once.
 struct Selection<'a> {
     filters: &'a Filters,
+    names: Vec<Regex>,
     before: Option<Timestamp>,
     since: Option<Timestamp>,
     ancestors: Option<BTreeSet<String>>,
@@ -241,15 +238,16 @@ impl<'a> Selection<'a> {
             .get("exited")
             .map(|code| code.parse().map_err(|_| ApiError::invalid(format!("invalid filter 'exited={code}'"))))
             .collect::<Result<_>>()?;
-        Ok(Self { filters, before: created("before")?, since: created("since")?, ancestors, networks, exited })
+        // As in Docker, a pattern that is invalid matches nothing.
+        let names = filters.get("name").filter_map(|name| Regex::new(name).ok()).collect();
+        Ok(Self { filters, names, before: created("before")?, since: created("since")?, ancestors, networks, exited })
     }
 
     fn has(&self, record: &Arc<ContainerRecord>) -> bool {
         let f = self.filters;
         let state = &record.state;
         let names = !f.contains("name")
-            || f.get("name")
-                .any(|n| format!("/{}", record.name).contains(n.trim_start_matches('^').trim_end_matches('$')));
+            || self.names.iter().any(|name| name.is_match(&record.name) || name.is_match(&format!("/{}", record.name)));
         let health = state.health.as_ref().map_or("none", |h| h.status.as_str());
         let is_task = record.task.is_some();
         let unlabelled = f.get("label!").all(|l| match l.split_once('=') {
@@ -323,5 +321,7 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<P
             report.space_reclaimed += size;
         }
     }
+    let reclaimed = [("reclaimed".to_owned(), report.space_reclaimed.to_string())];
+    state.engine().events().emit(skep_engine::EventKind::Container, "prune", "", reclaimed.into());
     Ok(Json(report))
 }

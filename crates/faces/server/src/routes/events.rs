@@ -65,26 +65,9 @@ where
     })
 }
 
-const FILTERS: [&str; 14] = [
-    "config",
-    "container",
-    "daemon",
-    "event",
-    "image",
-    "label",
-    "network",
-    "node",
-    "plugin",
-    "scope",
-    "secret",
-    "service",
-    "type",
-    "volume",
-];
-
 async fn events(State(state): State<ServerState>, query: Params) -> Result<Response> {
     let filters = query.filters()?;
-    filters.validate(&FILTERS)?;
+
     let since = match query.text("since") {
         // For logs it means "not set", which is the same there.
         "0" => Some(Timestamp::ZERO),

@@ -222,7 +222,9 @@ async fn commit(State(state): State<ServerState>, query: Params, RawJson(body): 
     if is_paused {
         let _ = state.engine().unpause(id).await;
     }
-    Ok((StatusCode::CREATED, Json(serde_json::json!({ "Id": committed?.to_string() }))).into_response())
+    let image = committed?.to_string();
+    state.engine().emit(&record, "commit", &[("imageID", image.clone())]);
+    Ok((StatusCode::CREATED, Json(serde_json::json!({ "Id": image }))).into_response())
 }
 
 /// Merges the configuration in a commit's body into the container's.

@@ -26,6 +26,7 @@ use crate::state::ServerState;
 pub(crate) fn routes() -> Router<ServerState> {
     Router::new()
         .route("/networks", get(list))
+        .route("/networks/", get(list))
         .route("/networks/create", post(create))
         .route("/networks/prune", post(prune))
         .route("/networks/{id}", get(inspect).delete(remove))
@@ -271,6 +272,9 @@ async fn create(
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
     let id = match body.into_spec()? {
         CreateSpec::Local(spec) => {
+            if state.node().network_inspect(&spec.name).is_ok_and(|network| network.spec.name == spec.name) {
+                return Err(skep_net::NetError::NetworkExists(spec.name).into());
+            }
             let network = state.node().net().create_network(spec).await?;
             emit_event(&state, "create", network.id.as_str(), &network.spec.name, &network.spec.driver, None);
             network.id.to_string()
@@ -407,5 +411,6 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<P
             report.networks_deleted.get_or_insert_default().push(network.spec.name);
         }
     }
+    state.engine().events().emit(EventKind::Network, "prune", "", [("reclaimed".into(), "0".into())].into());
     Ok(Json(report))
 }

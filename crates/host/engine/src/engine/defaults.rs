@@ -10,6 +10,17 @@ impl ContainerDefaults {
         if host.shm_size == 0 {
             host.shm_size = self.shm_size;
         }
+        if host.restart_policy.name.is_empty() {
+            "no".clone_into(&mut host.restart_policy.name);
+        }
+        if host.runtime.is_empty() {
+            "runc".clone_into(&mut host.runtime);
+        }
+        if !host.privileged {
+            let list = |paths: &[&str]| paths.iter().map(|path| (*path).to_owned()).collect();
+            host.masked_paths.get_or_insert_with(|| list(crate::spec::MASKED_PATHS));
+            host.readonly_paths.get_or_insert_with(|| list(crate::spec::READONLY_PATHS));
+        }
         if host.ipc_mode.is_empty() {
             self.ipc_mode.clone_into(&mut host.ipc_mode);
         }

@@ -53,6 +53,15 @@ impl Engine {
         }
         let container = self.find(key)?;
         check_running(&container.record())?;
+        // Checked here, because a client that starts an exec can no longer read a status.
+        if !config.user.is_empty() {
+            let (root, user) = (container.dir.join("merged"), config.user.clone());
+            try_blocking(move || {
+                let root = RootDir::open(&root).map_err(EngineError::file("failed to open", &root))?;
+                super::start::resolve_user(&root, &user, &[])
+            })
+            .await?;
+        }
         let bits = rand::random();
         let id = skep_model::id::hex_64(bits);
         let shown = config.cmd.join(" ");

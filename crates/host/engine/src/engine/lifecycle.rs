@@ -237,8 +237,10 @@ impl Engine {
         if asked.pids_limit.is_some() {
             host.pids_limit = asked.pids_limit;
         }
-        if let Some(policy) = &request.restart_policy {
+        // The CLI sends an empty policy when the user gives none.
+        if let Some(policy) = request.restart_policy.as_ref().filter(|policy| !policy.name.is_empty()) {
             host.restart_policy = policy.clone();
+            super::validate::check_restart_policy(&host)?;
         }
         crate::spec::limits::validate(&host)?;
         let warnings = crate::spec::support::discard(&mut host, &self.inner.features.limits)?;

@@ -50,6 +50,22 @@ impl Engine {
         Ok(())
     }
 
+    /// `docker rm --link web/database`. The names stay in a running container until it restarts, as in Docker.
+    pub fn remove_link(&self, path: &str) -> Result<()> {
+        let Some((owner, alias)) = path.trim_start_matches('/').split_once('/') else {
+            self.find(path)?;
+            return Err(EngineError::Conflict(
+                "Conflict, cannot remove the default link name of the container".to_owned(),
+            ));
+        };
+        let owner = self.find(owner)?;
+        let is_meant = |link: &String| link.split_once(':').is_some_and(|(_, name)| name == alias);
+        if !owner.record().host_config.links.iter().any(is_meant) {
+            return Err(EngineError::NoSuchContainer(path.to_owned()));
+        }
+        owner.update(|record| record.host_config.links.retain(|link| !is_meant(link))).map(drop)
+    }
+
     /// Returns the record with links as an inspection shows them: `/db:/web/database`.
     pub(super) fn with_shown_links(&self, record: Arc<ContainerRecord>) -> Arc<ContainerRecord> {
         if record.host_config.links.is_empty() || !on_default_bridge(&record.host_config) {

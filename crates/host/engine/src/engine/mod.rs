@@ -11,6 +11,7 @@ mod health;
 mod lifecycle;
 mod links;
 mod merge;
+mod mounts;
 mod observe;
 mod remove;
 mod restart;
@@ -18,6 +19,7 @@ mod run;
 mod security;
 mod shutdown;
 mod start;
+mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -230,8 +232,18 @@ impl Engine {
             .ok_or_else(|| EngineError::Unavailable("the container supervisor is not connected".to_owned()))
     }
 
+    /// Emits an event for each network of a container that starts or ends.
+    fn emit_for_networks(&self, record: &ContainerRecord, action: &str) {
+        for endpoint in record.sandbox.iter().flat_map(|sandbox| &sandbox.endpoints) {
+            let attributes =
+                [("container", record.id.as_str()), ("name", &endpoint.network_name), ("type", &endpoint.driver)];
+            let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            self.inner.events.emit(EventKind::Network, action, endpoint.network_id.to_string(), attributes);
+        }
+    }
+
     /// Emits an event of a container, with the attributes that moby adds to all of them.
-    fn emit(&self, record: &ContainerRecord, action: impl Into<String>, extra: &[(&str, String)]) {
+    pub fn emit(&self, record: &ContainerRecord, action: impl Into<String>, extra: &[(&str, String)]) {
         let mut attributes: BTreeMap<String, String> = record.config.labels.clone();
         attributes.insert("name".to_owned(), record.name.clone());
         attributes.insert("image".to_owned(), record.config.image.clone());

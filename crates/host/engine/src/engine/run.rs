@@ -45,6 +45,7 @@ impl Engine {
             run_state.restarting = false;
             run_state.error.clear();
         });
+        self.emit_for_networks(&record, "connect");
         self.emit(&record, "start", &[]);
         self.watch_run(container)
     }
@@ -233,6 +234,7 @@ impl Engine {
         let after = if with_host { container.change(end) } else { container.update_or_warn(end) };
         let duration = ran.as_secs().to_string();
         let extra = [("exitCode", exit.code.to_string()), ("execDuration", duration)];
+        self.emit_for_networks(&before, "disconnect");
         self.emit(&after, "die", &extra);
         again.then_some(wait)
     }

@@ -212,6 +212,10 @@ impl Engine {
         let host = &record.host_config;
         let mut endpoints = record.endpoints.clone();
         let mode = match host.network_mode.as_str() {
+            _ if record.config.network_disabled == Some(true) => {
+                endpoints.clear();
+                NetworkMode::None
+            }
             "none" if endpoints.is_empty() => NetworkMode::None,
             "host" => NetworkMode::Host,
             other => match other.strip_prefix("container:") {
@@ -317,7 +321,9 @@ fn publishes(record: &ContainerRecord) -> Result<Vec<PublishRequest>> {
         }
     }
     if host.publish_all_ports {
-        for port in record.config.exposed_ports.keys().filter(|p| !host.port_bindings.contains_key(*p)) {
+        let is_bound =
+            |port: &str| [port, port.trim_end_matches("/tcp")].iter().any(|key| host.port_bindings.contains_key(*key));
+        for port in record.config.exposed_ports.keys().filter(|p| !is_bound(p)) {
             let (container_port, protocol) = parse_port(port)?;
             requests.push(PublishRequest { container_port, protocol, host_ip: None, host_ports: (0, 0) });
         }

@@ -125,6 +125,7 @@ fn defaults(input: &SpecInput<'_>) -> Vec<SpecMount> {
             let shm = path.parent().and_then(Path::parent).map(|proc| proc.join("root/dev/shm"));
             mounts.push(SpecMount::bind("/dev/shm", shm.unwrap_or_default(), "rprivate", false));
         }
+        Namespace::Private if host.ipc_mode == "none" => {}
         Namespace::Private => {
             let bytes = if host.shm_size > 0 { host.shm_size } else { 67_108_864 };
             let size = format!("size={bytes}");

@@ -160,10 +160,10 @@ impl Networks {
         self.by_id.values().find(|stored| stored.name() == name)
     }
 
-    /// Finds a network by full name, full id or beginning of an id, in this order.
+    /// Finds a network by full id, full name or beginning of an id, in this order.
     pub(crate) fn find(&self, name_or_id: &str) -> Result<&Stored> {
         let name = if name_or_id == "default" { DEFAULT_NETWORK } else { name_or_id };
-        if let Some(found) = self.named(name) {
+        if let Some(found) = self.all().find(|stored| stored.network.id.as_str() == name).or_else(|| self.named(name)) {
             return Ok(found);
         }
         let matches: Vec<&Stored> = self
@@ -174,10 +174,7 @@ impl Networks {
         match matches[..] {
             [] => Err(NetError::NoSuchNetwork(name_or_id.to_owned())),
             [only] => Ok(only),
-            _ => match matches.iter().find(|stored| stored.network.id.as_str() == name_or_id) {
-                Some(exact) => Ok(exact),
-                None => Err(NetError::AmbiguousNetwork(name_or_id.to_owned(), matches.len())),
-            },
+            _ => Err(NetError::AmbiguousNetwork(name_or_id.to_owned(), matches.len())),
         }
     }
 

@@ -134,6 +134,7 @@ impl Host {
         let info = EndpointInfo {
             network_id: id,
             network_name: stored.name().to_owned(),
+            driver: stored.network.spec.driver.clone(),
             endpoint_id,
             address,
             gateway: stored.network.gateway.filter(|_| leads_out),
@@ -212,6 +213,7 @@ impl Host {
         let endpoint = EndpointInfo {
             network_id: id.clone(),
             network_name: info.name.clone(),
+            driver: "overlay".to_owned(),
             endpoint_id: EndpointId::from_bits([rand::random(), rand::random()]),
             address: Ipv4Net::new_assert(address, 32),
             gateway: None,

@@ -1,0 +1,55 @@
+//! Settings of containers: wrong ones are refused, and none is dropped in silence.
+
+use serde_json::json;
+use skep_e2e::{Following, Lab};
+
+#[test]
+fn wrong_settings_are_refused_and_leave_nothing() {
+    let lab = Lab::host(&[]);
+    lab.docker(1, "run -d --name box busybox sleep 1000").ok();
+    for (flags, text) in [
+        ("--ipc nosuch", "IPC mode"),
+        ("-v data:/x:ro,zz", "invalid mode"),
+        ("--tmpfs relative", "must be absolute"),
+        ("--network container:box -p 80:80", "conflicting options"),
+        ("--uts host --hostname x", "conflicting options"),
+        ("-m 32m --memory-reservation 64m", "less than memory reservation"),
+        ("--memory-swap 64m", "always set the Memory limit"),
+        ("--volumes-from nosuch", "No such container"),
+        ("-v one:/x -v two:/x", "Duplicate mount point"),
+    ] {
+        lab.docker(1, &format!("run --rm {flags} busybox true")).fails(text);
+    }
+    assert!(!lab.docker(1, "volume ls -q").ok().contains("two"));
+    lab.docker(1, "update --restart nosuch box").fails("invalid restart policy");
+    lab.docker(1, "tag busybox sha256:abc").fails("ambiguous tag");
+    let exec = lab.docker(1, "exec -u nosuch box true");
+    assert!((exec.stdout + &exec.stderr).contains("unable to find user nosuch"));
+}
+
+#[test]
+fn settings_are_carried_out_and_kept() {
+    let lab = Lab::host(&[]);
+    let events =
+        Following::start(lab.docker_command(1, &["events", "--since", "1", "--format", "{{.Type}} {{.Action}}"]));
+    let body = json!({ "Image": "busybox", "Cmd": ["ls", "/sys/class/net"], "NetworkDisabled": true });
+    assert_eq!(lab.api("POST", "/containers/create?name=web2", &body).0, 201);
+    lab.docker(1, "commit web2 never-ran").ok();
+    assert!(!lab.docker(1, "start -a web2").ok().contains("eth0"));
+    assert!(!lab.docker(1, "run --rm --ipc none busybox mount").ok().contains("/dev/shm"));
+
+    lab.docker(1, "run -d --name web --restart always busybox sleep 1000").ok();
+    lab.docker(1, "update --cpu-shares 512 web").ok();
+    assert_eq!(lab.docker(1, "inspect -f {{.HostConfig.RestartPolicy.Name}} web").ok(), "always");
+    // conformance: works | docker ps --filter name=^web$
+    assert_eq!(lab.docker(1, "ps -a -f name=^web$ --format {{.Names}}").ok(), "web");
+
+    // conformance: works | docker rm --link
+    lab.docker(1, "create --name client --link web:site busybox cat /etc/hosts").ok();
+    lab.docker(1, "rm --link client/site").ok();
+    assert!(!lab.docker(1, "start -a client").ok().contains("site"));
+    lab.docker(1, "system prune -f").ok();
+    for event in ["container commit", "network connect", "network disconnect", "container prune", "network prune"] {
+        events.await_text(event);
+    }
+}
