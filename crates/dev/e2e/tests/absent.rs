@@ -18,9 +18,6 @@ fn missing_features_are_reported() {
     // conformance: absent | docker network create --driver ipvlan | 501
     // conformance: absent | docker network create --driver overlay with two IPv4 subnets, --config-from, --ipam-driver, --ipam-opt | 501
     // conformance: absent | docker run -p …/sctp | refused: skep supports tcp and udp
-    // conformance: absent | docker run --gpus | 501
-    // conformance: absent | docker run --cgroup-parent | 501
-    // conformance: absent | docker run --storage-opt | 501
     for line in [
         "search anything",
         "service create --detach --name sys --log-driver gelf busybox",
@@ -31,9 +28,6 @@ fn missing_features_are_reported() {
         "network create --driver overlay --config-from plan from",
         "network create --driver overlay --ipam-driver mine driven",
         "network create --driver overlay --ipam-opt a=b opted",
-        "run --rm --gpus all busybox true",
-        "run --rm --cgroup-parent /x busybox true",
-        "run --rm --storage-opt size=1G busybox true",
     ] {
         let ran = lab.docker(1, line);
         assert!(ran.code != 0, "{line} succeeded: {}", ran.stdout);

@@ -77,6 +77,18 @@ fn make_parent(features: &HostFeatures, parent: &str) -> std::io::Result<()> {
     Ok(())
 }
 
+/// Returns the path for a container's `--cgroup-parent`, without a slash at its end. The name of a systemd slice stands
+/// for its place in the tree: `a-b.slice` is `/a.slice/a-b.slice`.
+pub(crate) fn parent_path(parent: &str) -> String {
+    match parent.strip_suffix(".slice").filter(|name| !name.contains('/')) {
+        Some(name) => {
+            let ends = name.match_indices('-').map(|(at, _)| at).chain([name.len()]);
+            ends.map(|end| format!("/{}.slice", &name[..end])).collect()
+        }
+        None => skep_model::path::clean(&format!("/{parent}")).trim_end_matches('/').to_owned(),
+    }
+}
+
 /// Parses lines like `36 35 0:30 / /sys/fs/cgroup/cpu,cpuacct rw… - cgroup cgroup rw,cpu,cpuacct`.
 fn v1_mounts(mountinfo: &str) -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = mountinfo
@@ -438,5 +450,13 @@ mod tests {
         let mount = PathBuf::from("/nowhere");
         let root = Cgroup { v2: true, killable: true, directories: vec![mount.clone()], mounts: vec![mount] };
         root.kill_all();
+    }
+
+    #[test]
+    fn a_parent_is_a_slice_or_a_path_inside_the_hierarchy() {
+        assert_eq!(
+            ["a-b.slice", "jobs/", "../../etc", "/"].map(parent_path),
+            ["/a.slice/a-b.slice", "/jobs", "/etc", ""]
+        );
     }
 }

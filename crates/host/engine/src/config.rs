@@ -30,6 +30,8 @@ pub struct EngineConfig {
     pub init_exe: PathBuf,
     pub registries: RegistryConfig,
     pub containers: ContainerDefaults,
+    /// Directories with CDI files.
+    pub cdi_spec_dirs: Vec<PathBuf>,
     /// Log driver and options of containers that name none.
     pub log_driver: String,
     pub log_options: std::collections::BTreeMap<String, String>,
@@ -51,6 +53,7 @@ impl EngineConfig {
             init_exe: "/proc/self/exe".into(),
             registries: RegistryConfig::default(),
             containers: ContainerDefaults::default(),
+            cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             log_driver: "json-file".to_owned(),
             log_options: std::collections::BTreeMap::new(),
             kernel_without: DisabledFeatures::default(),

@@ -24,10 +24,12 @@ mod cgroup;
 mod handle;
 mod kernel;
 mod logs;
+mod quota;
 mod rootfs;
 mod seccomp;
 mod spec;
 mod sys;
+mod throttle;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use async_recursion::async_recursion as boxed;

@@ -17,14 +17,7 @@ pub use human::{human_duration, status_text};
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct UnservedHostConfig {
-    device_requests: Vec<Value>,
     blkio_weight_device: Vec<Value>,
-    blkio_device_read_bps: Vec<Value>,
-    blkio_device_write_bps: Vec<Value>,
-    #[serde(rename = "BlkioDeviceReadIOps")]
-    blkio_device_read_iops: Vec<Value>,
-    #[serde(rename = "BlkioDeviceWriteIOps")]
-    blkio_device_write_iops: Vec<Value>,
     cpu_realtime_period: i64,
     cpu_realtime_runtime: i64,
     cpu_count: i64,
@@ -38,12 +31,7 @@ struct UnservedHostConfig {
 impl UnservedHostConfig {
     fn check(&self) -> Result<(), ConvertError> {
         let asked = [
-            (!self.device_requests.is_empty(), "HostConfig.DeviceRequests (--gpus, CDI devices)"),
             (!self.blkio_weight_device.is_empty(), "HostConfig.BlkioWeightDevice (--blkio-weight-device)"),
-            (!self.blkio_device_read_bps.is_empty(), "HostConfig.BlkioDeviceReadBps (--device-read-bps)"),
-            (!self.blkio_device_write_bps.is_empty(), "HostConfig.BlkioDeviceWriteBps (--device-write-bps)"),
-            (!self.blkio_device_read_iops.is_empty(), "HostConfig.BlkioDeviceReadIOps (--device-read-iops)"),
-            (!self.blkio_device_write_iops.is_empty(), "HostConfig.BlkioDeviceWriteIOps (--device-write-iops)"),
             (self.cpu_realtime_period != 0, "HostConfig.CpuRealtimePeriod (--cpu-rt-period)"),
             (self.cpu_realtime_runtime != 0, "HostConfig.CpuRealtimeRuntime (--cpu-rt-runtime)"),
             (self.cpu_count != 0, "HostConfig.CpuCount (--cpu-count)"),

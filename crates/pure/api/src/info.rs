@@ -75,6 +75,9 @@ pub struct Info {
     pub security_options: Vec<String>,
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub discovered_devices: Vec<Value>,
+    pub firewall_backend: Value,
     pub warnings: Option<Vec<String>>,
 }
 

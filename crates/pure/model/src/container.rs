@@ -221,6 +221,15 @@ pub struct HostConfig {
     pub cpuset_mems: String,
     #[serde(deserialize_with = "or_default")]
     pub devices: Vec<DeviceMapping>,
+    /// `--gpus` and CDI devices.
+    pub device_requests: Option<Vec<DeviceRequest>>,
+    // In an update, `None` keeps these limits and an empty list removes them.
+    pub blkio_device_read_bps: Option<Vec<ThrottleDevice>>,
+    pub blkio_device_write_bps: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceReadIOps")]
+    pub blkio_device_read_iops: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceWriteIOps")]
+    pub blkio_device_write_iops: Option<Vec<ThrottleDevice>>,
     #[serde(deserialize_with = "or_default", serialize_with = "null_if_empty")]
     pub device_cgroup_rules: Vec<String>,
     #[serde(deserialize_with = "or_default")]
@@ -301,11 +310,38 @@ impl Ulimit {
     }
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DeviceRequest {
+    /// `cdi`, a GPU's vendor, or empty for any GPU.
+    pub driver: String,
+    /// -1 means all.
+    pub count: i64,
+    #[serde(rename = "DeviceIDs", deserialize_with = "or_default", serialize_with = "null_if_empty")]
+    pub device_ids: Vec<String>,
+    pub capabilities: Vec<Vec<String>>,
+    pub options: BTreeMap<String, String>,
+}
+
+/// Limit for one block device, in bytes or operations per second.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ThrottleDevice {
+    pub path: String,
+    pub rate: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ImageMountOptions {
+    pub subpath: String,
+}
+
 /// `--mount` of a container: the API's `Mount` in JSON. [`crate::task::Mount`] is its typed form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MountPoint {
-    /// `bind`, `volume`, `tmpfs`.
+    /// `bind`, `volume`, `tmpfs`, `image`.
     #[serde(rename = "Type", deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub kind: String,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
@@ -322,6 +358,8 @@ pub struct MountPoint {
     pub volume_options: Option<VolumeMountOptions>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tmpfs_options: Option<TmpfsMountOptions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_options: Option<ImageMountOptions>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

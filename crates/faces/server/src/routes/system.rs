@@ -7,6 +7,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
+use serde_json::json;
 use skep_api::ApiVersion;
 use skep_api::info::{
     Commit, Component, DiskUsage, IndexInfo, Info, Named, Plugins, RegistryConfig, Runtime, Version, go_arch,
@@ -117,6 +118,8 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
         IndexInfo { name: "docker.io".into(), mirrors: about.registry_mirrors.clone(), secure: true, official: true };
     let (insecure_networks, insecure_hosts): (Vec<&String>, Vec<&String>) =
         about.insecure_registries.iter().partition(|name| name.parse::<ipnet::IpNet>().is_ok());
+    let engine = state.engine().clone();
+    let devices = skep_os::blocking(move || engine.cdi_devices()).await;
     let mut info = Info {
         id: about.id.clone(),
         containers: containers.len(),
@@ -182,6 +185,9 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
         runc_commit: Commit::default(),
         init_commit: Commit::default(),
         security_options,
+        cdi_spec_dirs: state.engine().config().cdi_spec_dirs.iter().map(|path| path.display().to_string()).collect(),
+        discovered_devices: devices.iter().map(|id| json!({ "Source": "cdi", "ID": id })).collect(),
+        firewall_backend: json!({ "Driver": "nftables" }),
         warnings: Some(about.warnings.clone()),
         ..Default::default()
     };

@@ -31,6 +31,9 @@ impl DaemonConfig {
         if !self.cgroup_parent.is_empty() {
             engine.cgroup_parent.clone_from(&self.cgroup_parent);
         }
+        if !self.cdi_spec_dirs.is_empty() {
+            engine.cdi_spec_dirs.clone_from(&self.cdi_spec_dirs);
+        }
         engine.log_driver.clone_from(&self.log_driver);
         engine.log_options.clone_from(&self.log_opts);
         engine.registries = self.registries();

@@ -154,13 +154,7 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
         "Garbage collection of the build cache",
     )
     .reloadable(),
-    row(
-        "cdi-spec-dir",
-        "cdi-spec-dirs",
-        List,
-        Ignored("CDI devices are not supported"),
-        "CDI specification directories to use",
-    ),
+    row("cdi-spec-dir", "cdi-spec-dirs", List, Obeyed, "CDI specification directories to use"),
     row("cgroup-parent", "cgroup-parent", Text, Obeyed, "Set parent cgroup for all containers"),
     row("config-file", "", Text, Obeyed, "Daemon configuration file"),
     row("containerd", "containerd", Text, ENGINE_INSIDE, "containerd grpc address"),

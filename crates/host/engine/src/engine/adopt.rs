@@ -135,6 +135,7 @@ impl Engine {
             if let Ok(image) = record.image_id.parse() {
                 let _ = self.inner.images.hold(record.id.as_str(), &image);
             }
+            self.hold_mounted_images(&record);
             for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
                 let _ = self.inner.volumes.reference(&mount.name, record.id.as_str());
             }
@@ -201,7 +202,7 @@ impl Engine {
         if !container.record().state.status.is_alive() {
             return;
         }
-        let cgroup = self.cgroup(&container.id);
+        let cgroup = self.cgroup(&container.record());
         kill_all(cgroup).await;
         let file = crate::supervisor::exits_directory(&self.inner.config.exec_root).join(container.id.as_str());
         let written = std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok());

@@ -90,6 +90,7 @@ impl Engine {
             self.undo_create(&id, &name, &dir);
             return Err(error);
         }
+        self.hold_mounted_images(&record);
         let container = Arc::new(Container::new(dir, record));
         *locked(&container.task_files) = files;
         self.registry_mut().by_id.insert(id.clone(), Arc::clone(&container));
@@ -107,11 +108,12 @@ impl Engine {
         host: &HostConfig,
     ) -> Result<Vec<MountRecord>> {
         self.inner.images.hold(id.as_str(), image)?;
-        {
-            let dir = dir.to_owned();
-            try_blocking(move || std::fs::create_dir_all(&dir).map_err(EngineError::file("failed to create", dir)))
-                .await?;
-        }
+        let (dir, storage) = (dir.to_owned(), host.storage_opt.clone());
+        try_blocking(move || {
+            std::fs::create_dir_all(&dir).map_err(EngineError::file("failed to create", &dir))?;
+            crate::quota::apply(&dir, &storage)
+        })
+        .await?;
         // The volumes that were created for a container which is then refused must not stay.
         let mut created = Vec::new();
         let resolved = self.resolve_mounts(id, config, host, &mut created).await;

@@ -265,7 +265,7 @@ impl Engine {
             bundle: bundle.to_string_lossy().into_owned(),
             state_root: crate::supervisor::state_root(&self.inner.config.exec_root).to_string_lossy().into_owned(),
             process: path.to_string_lossy().into_owned(),
-            subgroup: self.cgroup(&record.id).subgroup_of(record.state.pid),
+            subgroup: self.cgroup(record).subgroup_of(record.state.pid),
             tty: config.tty,
             security: super::security::security(self, host, capabilities, privileged)?,
             ..Launch::default()

@@ -191,7 +191,10 @@ impl Engine {
         if let Some(unmounting) = unmounting {
             let _ = unmounting.await;
         }
-        let mounts = record.mounts.iter().filter(|mount| mount.kind != "tmpfs" && scope == Scope::WithVolumes);
+        let mounts = record
+            .mounts
+            .iter()
+            .filter(|mount| matches!(mount.kind.as_str(), "bind" | "volume") && scope == Scope::WithVolumes);
         let mounts: Vec<&MountRecord> = mounts.collect();
         if let Some(part) = mounts.iter().find(|mount| !mount.subpath.is_empty()) {
             let text =

@@ -179,7 +179,7 @@ impl Engine {
     }
 
     async fn freeze(&self, container: &Container, frozen: bool) -> Result<()> {
-        let cgroup = self.cgroup(&container.id);
+        let cgroup = self.cgroup(&container.record());
         let verb = if frozen { "pause" } else { "unpause" };
         try_blocking(move || {
             cgroup.freeze(frozen).map_err(|e| EngineError::Internal(format!("cannot {verb} container: {e}")))
@@ -242,12 +242,14 @@ impl Engine {
             host.restart_policy = policy.clone();
             super::validate::check_restart_policy(&host)?;
         }
+        crate::throttle::merge(&mut host, asked);
         crate::spec::limits::validate(&host)?;
         let warnings = crate::spec::support::discard(&mut host, &self.inner.features.limits)?;
         if container.record().state.status.is_alive() {
-            let (cgroup, limits) = (self.cgroup(&container.id), host.clone());
-            let features = self.inner.features.clone();
+            let (cgroup, limits) = (self.cgroup(&container.record()), host.clone());
+            let (features, before) = (self.inner.features.clone(), container.record());
             try_blocking(move || {
+                crate::throttle::apply(&cgroup, Some(&before.host_config), &limits)?;
                 crate::spec::limits::apply(
                     &|controller, file, value| cgroup.write(controller, file, value),
                     &limits,

@@ -8,6 +8,7 @@ mod docker_root;
 mod exec;
 mod files;
 mod health;
+mod image_mounts;
 mod lifecycle;
 mod links;
 mod merge;
@@ -207,16 +208,28 @@ impl Engine {
         crate::rootfs::graph(&container.dir, lower)
     }
 
-    fn cgroup_path(&self, id: &ContainerId) -> String {
-        format!("{}/{id}", self.cgroup_parent())
+    /// Names of this host's CDI devices. Blocks.
+    pub fn cdi_devices(&self) -> Vec<String> {
+        crate::spec::cdi::Registry::read(&self.inner.config.cdi_spec_dirs).devices().into_keys().collect()
+    }
+
+    fn cgroup_path(&self, record: &ContainerRecord) -> String {
+        format!("{}/{}", self.cgroup_parent_of(record), record.id)
+    }
+
+    fn cgroup_parent_of(&self, record: &ContainerRecord) -> String {
+        match record.host_config.cgroup_parent.as_str() {
+            "" => self.cgroup_parent().to_owned(),
+            own => crate::cgroup::parent_path(own),
+        }
     }
 
     fn cgroup_parent(&self) -> &str {
         &self.inner.config.cgroup_parent
     }
 
-    fn cgroup(&self, id: &ContainerId) -> Cgroup {
-        Cgroup::new(&self.inner.features, &self.cgroup_path(id))
+    fn cgroup(&self, record: &ContainerRecord) -> Cgroup {
+        Cgroup::new(&self.inner.features, &self.cgroup_path(record))
     }
 
     fn bundle(&self, id: &ContainerId) -> PathBuf {

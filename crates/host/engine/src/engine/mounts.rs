@@ -1,21 +1,16 @@
 //! Mounts of a new container: `-v`, `--mount`, `--volumes-from` and the image's volumes, checked and resolved.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use skep_image::{ImageError, ImageId, check_platform};
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig, MountPoint};
 use skep_model::path::clean;
 use skep_os::try_blocking;
 
-use super::merge::{command, merge};
 use super::{Engine, docker_root};
-use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, keep, locked, save};
-use crate::volume::{VolumeError, VolumeSpec};
+use crate::volume::VolumeSpec;
 
 /// Options of `-v`.
 const MODES: [&str; 14] = [
@@ -157,7 +152,25 @@ impl Resolver<'_> {
         if target == "/" {
             return Err(invalid("invalid specification: destination can't be '/'"));
         }
+        let check_subpath = |path: &str| match path.starts_with('/') || path.split('/').any(|part| part == "..") {
+            true => Err(invalid("subpath must be a relative path within the volume")),
+            false => Ok(()),
+        };
         match point.kind.as_str() {
+            "image" => {
+                let subpath = point.image_options.clone().unwrap_or_default().subpath;
+                check_subpath(&subpath)?;
+                let image =
+                    self.engine.inner.images.resolve(&point.source).map_err(|error| invalid(&error.to_string()))?;
+                Ok(MountRecord {
+                    kind: "image".to_owned(),
+                    name: point.source.clone(),
+                    source: image.to_string(),
+                    destination: target,
+                    subpath: format!("./{subpath}"),
+                    ..MountRecord::default()
+                })
+            }
             "bind" => {
                 let options = point.bind_options.clone().unwrap_or_default();
                 if point.source.is_empty() {
@@ -192,9 +205,7 @@ impl Resolver<'_> {
             }
             "volume" => {
                 let options = point.volume_options.clone().unwrap_or_default();
-                if options.subpath.starts_with('/') || options.subpath.split('/').any(|part| part == "..") {
-                    return Err(invalid("subpath must be a relative path within the volume"));
-                }
+                check_subpath(&options.subpath)?;
                 let driver = options.driver_config.unwrap_or_default();
                 let spec = VolumeSpec {
                     name: point.source.clone(),

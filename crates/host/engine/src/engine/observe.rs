@@ -40,7 +40,7 @@ impl Engine {
                 )));
             }
         };
-        let cgroup = self.cgroup(&container.id);
+        let cgroup = self.cgroup(&container.record());
         try_blocking(move || Ok(top(&cgroup.pids(), long))).await
     }
 
@@ -90,7 +90,7 @@ impl Engine {
         if !state.status.is_alive() {
             return Ok(StatsSample { read: clock::now(), ..StatsSample::default() });
         }
-        let cgroup = self.cgroup(&container.id);
+        let cgroup = self.cgroup(&container.record());
         try_blocking(move || Ok(sample(&cgroup, state.pid))).await
     }
 }

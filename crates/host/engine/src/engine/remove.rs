@@ -65,6 +65,7 @@ impl Engine {
             registry.by_name.retain(|_, other| *other != id);
         }
         self.inner.images.release(id.as_str());
+        self.release_mounted_images(&record);
         self.inner.volumes.dereference(id.as_str());
         if options.volumes || record.host_config.auto_remove {
             for mount in record.mounts.iter().filter(|m| m.anonymous) {

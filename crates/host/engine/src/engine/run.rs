@@ -170,7 +170,7 @@ impl Engine {
         container.cancel_token();
         container.stdin.set(StdinState::Closed);
         if container.record().host_config.pid_mode == "host" {
-            let cgroup = self.cgroup(&container.id);
+            let cgroup = self.cgroup(&container.record());
             kill_all(cgroup).await;
         }
         let pumps = std::mem::take(&mut locked(&container.run).pumps);
@@ -182,7 +182,7 @@ impl Engine {
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
         *locked(&container.run) = RunIo::default();
         *locked(&container.log) = None;
-        let oom = self.cgroup(&container.id).oom_kills() > 0;
+        let oom = self.cgroup(&container.record()).oom_kills() > 0;
         if oom {
             self.emit(&container.record(), "oom", &[]);
         }
@@ -250,7 +250,7 @@ impl Engine {
         let merged = container.dir.join("merged");
         let bundle = self.bundle(&record.id);
         let state = crate::supervisor::state_root(&self.inner.config.exec_root).join(record.id.as_str());
-        let cgroup = self.cgroup(&record.id);
+        let cgroup = self.cgroup(&record);
         let local = try_blocking(move || {
             let root = crate::rootfs::detach(&merged);
             super::start::BUNDLE_MOUNTS.iter().for_each(|name| crate::rootfs::unmount(&bundle.join(name)));

@@ -20,7 +20,7 @@ use crate::handle::{Container, locked};
 use crate::rootfs::{self, RootDir};
 use crate::spec::mounts::SpecMount;
 use crate::spec::user::ResolvedUser;
-use crate::spec::{self, Namespace, SpecInput, devices};
+use crate::spec::{self, Namespace, SpecInput, cdi, devices};
 use crate::supervisor::client::Launched;
 use crate::supervisor::protocol::{Launch, Security};
 use crate::volume::Populate;
@@ -165,6 +165,13 @@ impl Engine {
     async fn mount(&self, record: &ContainerRecord, mount: &MountRecord, merged: &Path) -> Result<SpecMount> {
         match mount.kind.as_str() {
             "tmpfs" => Ok(SpecMount::tmpfs(&mount.destination, &mount.mode)),
+            "image" => {
+                let root = self.bundle(&record.id).join(IMAGE);
+                self.mount_image(record, mount, root.clone()).await?;
+                let source = self.subpath(record, mount, root.clone()).await;
+                skep_os::blocking(move || rootfs::unmount(&root)).await;
+                Ok(SpecMount::bind(&mount.destination, source?, "rprivate", true))
+            }
             "volume" => {
                 let copies = !mount.mode.split(',').any(|o| o == "nocopy");
                 let populate =
@@ -197,7 +204,7 @@ impl Engine {
     /// Binds a part of a volume at a place where no container can change the path to it.
     async fn subpath(&self, record: &ContainerRecord, mount: &MountRecord, volume: PathBuf) -> Result<PathBuf> {
         let folder = self.bundle(&record.id).join(SUBPATHS);
-        let name = mount.destination.replace('/', "_");
+        let name = record.mounts.iter().take_while(|other| other.destination != mount.destination).count().to_string();
         let subpath = mount.subpath.clone();
         try_blocking(move || {
             let shown = volume.join(&subpath);
@@ -289,8 +296,9 @@ impl Engine {
 /// Mounts below a container's bundle, which exist only while it starts.
 const CGROUP_VIEW: &str = "cgroup";
 const SUBPATHS: &str = "subpaths";
+const IMAGE: &str = "image";
 const SECRETS: &str = "secrets";
-pub(super) const BUNDLE_MOUNTS: [&str; 3] = [CGROUP_VIEW, SUBPATHS, SECRETS];
+pub(super) const BUNDLE_MOUNTS: [&str; 4] = [CGROUP_VIEW, IMAGE, SUBPATHS, SECRETS];
 
 #[derive(Debug)]
 struct Namespaces {
@@ -365,7 +373,13 @@ impl Preparation {
         let host = &record.host_config;
         let root =
             RootDir::open(&self.graph.merged).map_err(EngineError::file("failed to open", &self.graph.merged))?;
-        let user = resolve_user(&root, &record.config.user, &host.group_add)?;
+        let mut user = resolve_user(&root, &record.config.user, &host.group_add)?;
+        let edits = match host.device_requests.as_deref() {
+            None | Some([]) => cdi::Edits::default(),
+            Some(requests) => cdi::Registry::read(&self.engine.inner.config.cdi_spec_dirs).resolve(requests)?,
+        };
+        user.additional_gids.extend(&edits.additional_gids);
+        self.mounts.extend(edits.mounts());
         let working_dir = spec::working_dir(&record.config.working_dir);
         root.create_dir_all(Path::new(working_dir))
             .map_err(EngineError::file("failed to create the working directory", working_dir))?;
@@ -382,13 +396,16 @@ impl Preparation {
             self.mounts.push(SpecMount::bind("/sbin/docker-init", exe, "rprivate", true));
             args.splice(0..0, ["/sbin/docker-init", "init", "--"].map(str::to_owned));
         }
-        let env = environment(&record, &user, &self.linked);
+        let mut env = environment(&record, &user, &self.linked);
+        edits.set_variables(&mut env);
         let capabilities = spec::capabilities::resolve(&host.cap_add, &host.cap_drop, host.privileged)?;
         let mut security = self.security(capabilities)?;
         let bundle = self.engine.bundle(&record.id);
-        crate::cgroup::keep_parent(&self.engine.inner.features, self.engine.cgroup_parent())
-            .map_err(EngineError::file("failed to create the control group", self.engine.cgroup_parent()))?;
+        let parent = self.engine.cgroup_parent_of(&record);
+        crate::cgroup::keep_parent(&self.engine.inner.features, &parent)
+            .map_err(EngineError::file("failed to create the control group", &parent))?;
         let cgroup_view = self.cgroup_view(&bundle)?;
+        crate::throttle::apply(&self.engine.cgroup(&record), None, host)?;
         let mut mounts = std::mem::take(&mut self.mounts);
         for mount in mounts.iter_mut().filter(|mount| mount.is_bind()) {
             mount.destination = root.mount_point(&mount.destination);
@@ -397,7 +414,7 @@ impl Preparation {
         security.propagation = mounts.iter().filter_map(SpecMount::propagation).collect();
         security.moved = spec::mounts::stage_dev(&mut mounts);
         let engine = self.engine.clone();
-        let spec = spec::build(&SpecInput {
+        let mut spec = spec::build(&SpecInput {
             config: &record.config,
             host_config: host,
             features: &engine.inner.features,
@@ -406,15 +423,16 @@ impl Preparation {
             args,
             env,
             user,
-            cgroup: self.engine.cgroup_path(&record.id),
+            cgroup: self.engine.cgroup_path(&record),
             cgroup_view,
             network: self.namespaces.network.clone(),
             pid: self.namespaces.pid.clone(),
             ipc: self.namespaces.ipc.clone(),
             uts: self.namespaces.uts.clone(),
             mounts,
-            devices: self.devices()?,
+            devices: self.devices(&edits)?,
         });
+        edits.add_hooks(&mut spec);
         let text = serde_json::to_vec(&spec)
             .map_err(|e| EngineError::Internal(format!("failed to encode the runtime spec: {e}")))?;
         std::fs::create_dir_all(&bundle)
@@ -431,7 +449,7 @@ impl Preparation {
             stdin: record.config.open_stdin,
             output: true,
             keep: true,
-            device_cgroup: self.engine.cgroup(&record.id).v2_directory().to_string_lossy().into_owned(),
+            device_cgroup: self.engine.cgroup(&record).v2_directory().to_string_lossy().into_owned(),
             security,
             ..Launch::default()
         })
@@ -447,7 +465,7 @@ impl Preparation {
     }
 
     fn cgroup_view(&self, bundle: &Path) -> Result<Option<PathBuf>> {
-        let cgroup = self.engine.cgroup(&self.record.id);
+        let cgroup = self.engine.cgroup(&self.record);
         if cgroup.is_v2() {
             return Ok(None);
         }
@@ -458,14 +476,13 @@ impl Preparation {
         Ok(Some(view))
     }
 
-    fn devices(&self) -> Result<Vec<devices::Device>> {
+    fn devices(&self, edits: &cdi::Edits) -> Result<Vec<devices::Device>> {
         let host = &self.record.host_config;
         let mut found = if host.privileged { devices::of_host() } else { Vec::new() };
-        for mapping in &host.devices {
-            for device in devices::mapped(mapping)? {
-                found.retain(|d| d.path != device.path);
-                found.push(device);
-            }
+        let mapped = host.devices.iter().map(devices::mapped).collect::<Result<Vec<_>>>()?;
+        for device in mapped.into_iter().flatten().chain(edits.devices()?) {
+            found.retain(|d| d.path != device.path);
+            found.push(device);
         }
         Ok(found)
     }

@@ -14,7 +14,7 @@ mod syslog;
 mod tag;
 mod writer;
 
-pub(crate) use options::{check, readable, settings};
+pub(crate) use options::{check, parse_size, readable, settings};
 pub(crate) use reader::{read, wanted};
 pub(crate) use remote::Remote;
 pub(crate) use spool::Spool;

@@ -265,7 +265,7 @@ fn attributes(
 }
 
 /// Same as `FromHumanSize` in go-units with a `kilo` of 1000, and as `RAMInBytes` with 1024.
-fn parse_size(text: &str, kilo: f64) -> std::result::Result<u64, String> {
+pub(crate) fn parse_size(text: &str, kilo: f64) -> std::result::Result<u64, String> {
     let invalid = || format!("invalid size: '{text}'");
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let digits = Some(&text[..end]).filter(|digits| digits.starts_with(|c: char| c.is_ascii_digit()));

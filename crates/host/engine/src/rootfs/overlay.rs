@@ -99,7 +99,7 @@ impl Overlay {
         if durability == Durability::Discarded {
             // A volatile mount marks the work directory, and the kernel refuses to use it again. Here it is only used
             // again while the host is up, when nothing can be lost.
-            let _ = std::fs::remove_dir_all(&dirs.work);
+            let _ = std::fs::remove_dir_all(dirs.work.join("work"));
         }
         for directory in [&dirs.upper, &dirs.work, &dirs.merged] {
             std::fs::create_dir_all(directory)?;

@@ -5,6 +5,7 @@
 //! seccomp, rlimits and `noNewPrivileges` are left out on purpose, because our executor sets them later.
 
 pub(crate) mod capabilities;
+pub(crate) mod cdi;
 pub(crate) mod device_program;
 pub(crate) mod devices;
 pub(crate) mod limits;

@@ -3,5 +3,6 @@
 pub(crate) mod device_filter;
 pub(crate) mod mount;
 pub(crate) mod process;
+pub(crate) mod quota;
 pub(crate) mod seccomp;
 pub(crate) mod watch;
