@@ -139,6 +139,11 @@ impl Lab {
         lab
     }
 
+    /// This machine's address in the lab's network.
+    pub fn machine_address(&self) -> String {
+        format!("{}.1", self.address(1).rsplit_once('.').expect("an IPv4 address").0)
+    }
+
     /// Sends a request to the first host, and returns status and body.
     pub fn api(&self, method: &str, path: &str, body: &Value) -> (u16, Value) {
         match api::call(self.socket(1), method, path, body, LATER) {

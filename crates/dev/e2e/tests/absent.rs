@@ -12,7 +12,7 @@ fn missing_features_are_reported() {
     lab.docker(1, "create --name box busybox true").ok();
     lab.docker(1, "network create --driver overlay --attachable over").ok();
     // conformance: absent | docker search | 501
-    // conformance: absent | docker service create --log-driver gelf, fluentd, … | 501
+    // conformance: absent | docker service create --log-driver awslogs, splunk, … | 501
     // conformance: absent | docker service create --publish …/sctp | 501
     // conformance: absent | docker secret create --driver | 501
     // conformance: absent | docker network create --driver ipvlan | 501
@@ -20,7 +20,7 @@ fn missing_features_are_reported() {
     // conformance: absent | docker run -p …/sctp | refused: skep supports tcp and udp
     for line in [
         "search anything",
-        "service create --detach --name sys --log-driver gelf busybox",
+        "service create --detach --name sys --log-driver splunk busybox",
         "service create --detach --name sctp --publish 80:80/sctp busybox",
         "secret create --driver vault key",
         "network create --driver ipvlan ip",

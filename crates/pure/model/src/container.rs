@@ -56,6 +56,7 @@ pub struct ContainerConfig {
     pub env: Vec<String>,
     pub cmd: Option<StringOrList>,
     pub healthcheck: Option<HealthConfig>,
+    /// No effect: only Windows escapes arguments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub args_escaped: Option<bool>,
     #[serde(deserialize_with = "or_default")]
@@ -118,12 +119,16 @@ fn null_if_empty<S: Serializer>(list: &[String], serializer: S) -> Result<S::Ok,
     if list.is_empty() { serializer.serialize_none() } else { list.serialize(serializer) }
 }
 
+/// Log drivers that the engine has, besides `none`.
+pub const LOG_DRIVERS: [&str; 6] = ["fluentd", "gelf", "journald", "json-file", "local", "syslog"];
+
 /// Host-specific part of the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HostConfig {
     #[serde(deserialize_with = "or_default", serialize_with = "null_if_empty")]
     pub binds: Vec<String>,
+    /// No effect: the client writes this file.
     #[serde(rename = "ContainerIDFile", deserialize_with = "or_default")]
     pub container_id_file: String,
     #[serde(deserialize_with = "or_default")]
@@ -166,6 +171,7 @@ pub struct HostConfig {
     pub group_add: Vec<String>,
     #[serde(deserialize_with = "or_default")]
     pub ipc_mode: String,
+    /// No effect: Docker does not read it either.
     #[serde(deserialize_with = "or_default")]
     pub cgroup: String,
     #[serde(deserialize_with = "or_default", serialize_with = "null_if_empty")]
@@ -320,6 +326,7 @@ pub struct DeviceRequest {
     #[serde(rename = "DeviceIDs", deserialize_with = "or_default", serialize_with = "null_if_empty")]
     pub device_ids: Vec<String>,
     pub capabilities: Vec<Vec<String>>,
+    /// No effect: neither CDI nor Docker's GPU drivers have options.
     pub options: BTreeMap<String, String>,
 }
 
@@ -350,6 +357,7 @@ pub struct MountPoint {
     pub target: String,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// No effect: only Docker Desktop has such modes.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub consistency: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -373,6 +381,7 @@ pub struct BindMountOptions {
     pub create_mountpoint: bool,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
     pub read_only_non_recursive: bool,
+    /// No effect: read-only is recursive on every supported kernel.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
     pub read_only_force_recursive: bool,
 }

@@ -133,7 +133,7 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
             volume: vec!["local".into()],
             network: ["bridge", "host", "macvlan", "null", "overlay"].map(str::to_owned).to_vec(),
             authorization: None,
-            log: ["journald", "json-file", "local", "syslog"].map(str::to_owned).to_vec(),
+            log: skep_model::container::LOG_DRIVERS.map(str::to_owned).to_vec(),
         },
         ipv4_forwarding: host.forwarding,
         debug: about.debug,

@@ -55,9 +55,9 @@ impl Engine {
         check_running(&container.record())?;
         // Checked here, because a client that starts an exec can no longer read a status.
         if !config.user.is_empty() {
-            let (root, user) = (container.dir.join("merged"), config.user.clone());
+            let (root, user) = (format!("/proc/{}/root", container.record().state.pid), config.user.clone());
             try_blocking(move || {
-                let root = RootDir::open(&root).map_err(EngineError::file("failed to open", &root))?;
+                let root = RootDir::open(Path::new(&root)).map_err(EngineError::file("failed to open", &root))?;
                 super::start::resolve_user(&root, &user, &[])
             })
             .await?;

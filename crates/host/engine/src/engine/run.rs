@@ -110,7 +110,8 @@ impl Engine {
             None => None,
             Some(target) => {
                 let failed = |why| EngineError::Internal(format!("failed to initialize logging driver: {why}"));
-                let wire = if dial { Some(target.dial().await.map_err(failed)?) } else { None };
+                let wire =
+                    if dial && !target.delivery.lazy { Some(target.dial().await.map_err(failed)?) } else { None };
                 Some(Remote::start(target, wire, &self.inner.tasks, self.inner.closing.clone()))
             }
         };

@@ -2,9 +2,11 @@
 //!
 //! Each line is a JSON object: `{"log":"…\n","stream":"stdout","attrs":{…},"time":"RFC 3339"}`. A line longer than 16
 //! KiB becomes several records, of which only the last has a newline. The driver `local` uses the same file; `none`
-//! keeps nothing. The drivers `syslog` and `journald` send lines elsewhere (`remote`), and also keep the file so that
+//! keeps nothing. All other drivers send lines elsewhere (`remote`), and also keep the file so that
 //! it can be read.
 
+mod fluentd;
+mod gelf;
 mod journald;
 mod options;
 mod reader;

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 
 use skep_model::container::LogConfig;
 
+use super::fluentd::{self, Fluentd};
+use super::gelf::{self, Gelf};
 use super::journald::Journald;
-use super::remote::{Address, Format, Target};
+use super::remote::{Address, Delivery, Format, Target};
 use super::syslog::{self, Syslog};
 use super::{Rotation, tag};
 use crate::container::ContainerRecord;
@@ -21,6 +23,8 @@ enum Driver {
     Local,
     Syslog,
     Journald,
+    Gelf,
+    Fluentd,
     None,
 }
 
@@ -43,6 +47,8 @@ impl Driver {
             "local" => Ok(Self::Local),
             "syslog" => Ok(Self::Syslog),
             "journald" => Ok(Self::Journald),
+            "gelf" => Ok(Self::Gelf),
+            "fluentd" => Ok(Self::Fluentd),
             "none" => Ok(Self::None),
             other => Err(EngineError::Invalid(format!(
                 "error looking up logging plugin {other}: plugin {other:?} not found"
@@ -56,6 +62,8 @@ impl Driver {
             Self::Local => "local",
             Self::Syslog => "syslog",
             Self::Journald => "journald",
+            Self::Gelf => "gelf",
+            Self::Fluentd => "fluentd",
             Self::None => "none",
         }
     }
@@ -66,6 +74,8 @@ impl Driver {
             Self::Local => FILE.contains(&option),
             Self::Syslog => SYSLOG.contains(&option) || ATTRIBUTES.contains(&option),
             Self::Journald => ATTRIBUTES.contains(&option),
+            Self::Gelf => gelf::OPTIONS.contains(&option) || ATTRIBUTES.contains(&option),
+            Self::Fluentd => fluentd::OPTIONS.contains(&option) || ATTRIBUTES.contains(&option),
             Self::None => true,
         }
     }
@@ -108,11 +118,13 @@ pub(crate) fn check(config: &LogConfig) -> Result<()> {
             _ => format!("unknown log opt '{unknown}' for {} log driver", driver.name()),
         });
     }
-    if driver == Driver::Syslog
-        && let Err(text) = syslog(options)
-    {
-        return invalid(text);
-    }
+    let parsed = match driver {
+        Driver::Syslog => syslog(options).map(drop),
+        Driver::Gelf => gelf::parse(options).map(drop),
+        Driver::Fluentd => fluentd::parse(options).map(drop),
+        _ => Ok(()),
+    };
+    parsed.map_err(EngineError::Invalid)?;
     match options.get("cache-disabled") {
         Some(text) if !text.is_empty() && parse_bool(text).is_err() => {
             invalid(format!("invalid value for option cache-disabled: {text}"))
@@ -129,7 +141,7 @@ pub(crate) fn readable(config: &LogConfig) -> bool {
 /// Returns whether a log file is kept here. Logs that are sent elsewhere have one, too (Docker's "dual logging"),
 /// unless it is turned off.
 fn keeps(config: &LogConfig) -> bool {
-    let elsewhere = matches!(config.driver.as_str(), "syslog" | "journald");
+    let elsewhere = matches!(config.driver.as_str(), "syslog" | "journald" | "gelf" | "fluentd");
     !elsewhere || config.config.get("cache-disabled").is_none_or(|text| parse_bool(text) != Ok(true))
 }
 
@@ -157,15 +169,26 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
             Driver::None => return Ok(None),
             Driver::JsonFile => Some(json_file(options)?),
             Driver::Local => Some(local(options, "")?),
-            Driver::Syslog | Driver::Journald if !keeps(config) => None,
-            Driver::Syslog | Driver::Journald => Some(local(options, "cache-")?),
+            _ if !keeps(config) => None,
+            _ => Some(local(options, "cache-")?),
         };
         let mut attributes = attributes(record, options)?;
         let template = options.get("tag").map_or("", String::as_str);
         let tag = tag::expand(template, record)?;
         // Without the option `tag`, only remote logs have one.
         let remote_tag = if template.is_empty() { record.id.short() } else { &tag };
+        let (mut delivery, mut buffer_bytes) = (Delivery::default(), BUFFER_BYTES);
         let (address, format) = match driver {
+            Driver::Gelf => {
+                let (address, encoding, retries) = gelf::parse(options)?;
+                delivery = retries;
+                (address, Format::Gelf(Gelf::new(encoding, record, remote_tag, &attributes)))
+            }
+            Driver::Fluentd => {
+                let parsed = fluentd::parse(options)?;
+                (delivery, buffer_bytes) = (parsed.delivery, parsed.buffer_bytes);
+                (parsed.address.clone(), Format::Fluentd(Fluentd::new(&parsed, record, remote_tag, &attributes)))
+            }
             Driver::Syslog => {
                 let (address, facility, style) = syslog(options)?;
                 let hostname = nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned()).unwrap_or_default();
@@ -181,10 +204,14 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
         };
         let limit_bytes = match options.get("max-buffer-size") {
             Some(size) => usize::try_from(parse_size(size, 1024.0)?).unwrap_or(usize::MAX),
-            None => BUFFER_BYTES,
+            None => buffer_bytes,
         };
-        let drops = options.get("mode").is_some_and(|mode| mode == "non-blocking");
-        Ok(Some(Settings { rotation, attributes, remote: Some(Target { address, format, limit_bytes, drops }) }))
+        let drops = delivery.lazy || options.get("mode").is_some_and(|mode| mode == "non-blocking");
+        Ok(Some(Settings {
+            rotation,
+            attributes,
+            remote: Some(Target { address, format, delivery, limit_bytes, drops }),
+        }))
     };
     read().map_err(|why| EngineError::Internal(format!("failed to initialize logging driver: {why}")))
 }
@@ -282,7 +309,7 @@ fn parse_int(text: &str) -> std::result::Result<i64, String> {
     text.parse().map_err(|_| format!("strconv.Atoi: parsing {text:?}: invalid syntax"))
 }
 
-fn parse_bool(text: &str) -> std::result::Result<bool, String> {
+pub(super) fn parse_bool(text: &str) -> std::result::Result<bool, String> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),

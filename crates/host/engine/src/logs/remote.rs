@@ -2,7 +2,8 @@
 //!
 //! Lines wait in memory. While more than a limit are waiting, the container's output is not read (`mode=blocking`, the
 //! default), or new lines are dropped (`non-blocking`). An unreachable server is dialled again for every line, which is
-//! lost if that fails. Docker does the same, and the log file kept here has the line.
+//! lost if that fails and the driver has no retries left. Docker does the same, and the log file kept here has the
+//! line.
 
 use std::os::fd::AsFd;
 use std::path::PathBuf;
@@ -12,12 +13,15 @@ use std::time::Duration;
 
 use rustix::net::RecvFlags;
 use skep_model::Timestamp;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream};
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::fluentd::Fluentd;
+use super::gelf::Gelf;
 use super::journald::{self, Journald};
 use super::syslog::Syslog;
 use crate::container::StdStream;
@@ -44,6 +48,27 @@ pub(crate) enum Address {
 pub(crate) enum Format {
     Syslog(Syslog),
     Journald(Journald),
+    Gelf(Gelf),
+    Fluentd(Fluentd),
+}
+
+/// Length of the id with which both a message and its acknowledgement end.
+pub(super) const ACK_BYTES: usize = 24;
+
+/// Handling of a server that is slow or away. By default, a line is tried on one new connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    /// The container starts without a connection.
+    pub(crate) lazy: bool,
+    /// Further attempts for each line, and the pause before each.
+    pub(super) retries: u32,
+    pub(super) pause: Duration,
+    /// Time limit of one attempt.
+    pub(super) timeout: Option<Duration>,
+    /// Age at which a connection is replaced, so that the server's name is resolved again.
+    pub(super) redial: Option<Duration>,
+    /// The server acknowledges each message.
+    pub(super) acknowledged: bool,
 }
 
 /// Address and format of a remote log.
@@ -51,6 +76,7 @@ pub(crate) enum Format {
 pub(crate) struct Target {
     pub(super) address: Address,
     pub(super) format: Format,
+    pub(crate) delivery: Delivery,
     /// Limit for waiting lines, in bytes.
     pub(super) limit_bytes: usize,
     /// Drop lines above the limit instead of making the container wait.
@@ -96,22 +122,30 @@ impl Remote {
         let (lines, receiver) = mpsc::unbounded_channel();
         let backlog =
             Arc::new(Backlog { bytes: AtomicUsize::new(0), limit: target.limit_bytes, decreased: Notify::new() });
-        tasks.spawn(forward(target.address, wire, receiver, Arc::clone(&backlog), closing));
+        tasks.spawn(forward(target.address, target.delivery, wire, receiver, Arc::clone(&backlog), closing));
         Self { format: target.format, drops: target.drops, lines, backlog }
     }
 
     /// Queues a line with its newline, or a part of one without.
-    pub(super) fn queue(&self, stream: StdStream, line: &[u8], now: Timestamp) {
+    pub(super) fn queue(&mut self, stream: StdStream, line: &[u8], now: Timestamp) {
         let (text, partial) = line.strip_suffix(b"\n").map_or((line, true), |text| (text, false));
-        let message = match &self.format {
-            // As in moby, because syslog has no empty messages.
-            Format::Syslog(_) if text.is_empty() => return,
+        let message = match &mut self.format {
+            // As in moby, because these protocols have no empty messages.
+            Format::Syslog(_) | Format::Gelf(_) if text.is_empty() => return,
             Format::Syslog(syslog) => {
                 let offset = skep_os::clock::local_offset_secs(now);
                 syslog.message(stream, text, Timestamp(now.0 + i64::from(offset) * 1_000_000_000), offset)
             }
             Format::Journald(journald) => journald.entry(stream, text, partial),
+            Format::Fluentd(fluentd) => fluentd.event(stream, text, partial && text.len() >= super::MAX_LINE, now),
+            Format::Gelf(gelf) => {
+                return gelf.packets(stream, text, now).into_iter().for_each(|packet| self.push(packet));
+            }
         };
+        self.push(message);
+    }
+
+    fn push(&self, message: Vec<u8>) {
         let waiting = self.backlog.bytes.load(Ordering::Acquire);
         if self.drops && waiting + message.len() > self.backlog.limit {
             return;
@@ -146,6 +180,7 @@ impl Backlog {
 
 async fn forward(
     address: Address,
+    delivery: Delivery,
     mut wire: Option<Wire>,
     mut lines: mpsc::UnboundedReceiver<Vec<u8>>,
     backlog: Arc<Backlog>,
@@ -153,8 +188,24 @@ async fn forward(
 ) {
     let mut lost = 0_usize;
     let run = async {
+        let mut dialled = Instant::now();
         while let Some(line) = lines.recv().await {
-            match deliver(&address, &mut wire, &line).await {
+            if delivery.redial.is_some_and(|age| dialled.elapsed() > age) {
+                (wire, dialled) = (None, Instant::now());
+            }
+            let mut sent = delivery.attempt(&address, &mut wire, &line).await;
+            for _ in 0..delivery.retries {
+                if sent.is_ok() || lines.is_closed() {
+                    break;
+                }
+                tokio::time::sleep(delivery.pause).await;
+                sent = delivery.attempt(&address, &mut wire, &line).await;
+            }
+            match sent {
+                Err(error) if delivery.retries > 0 && lines.is_closed() => {
+                    tracing::warn!(?address, %error, "could not deliver the last log lines of a container");
+                    return;
+                }
                 Ok(()) if lost > 0 => {
                     tracing::info!(?address, lost, "log lines are delivered again");
                     lost = 0;
@@ -179,6 +230,31 @@ async fn forward(
         () = run => {}
         () = end => {}
     }
+}
+
+impl Delivery {
+    async fn attempt(self, address: &Address, wire: &mut Option<Wire>, line: &[u8]) -> Result<(), String> {
+        let send = async {
+            deliver(address, wire, line).await?;
+            match wire.as_mut().filter(|_| self.acknowledged) {
+                Some(Wire::Tcp(stream)) => read_acknowledgement(stream, line).await,
+                Some(Wire::Unix(stream)) => read_acknowledgement(stream, line).await,
+                _ => Ok(()),
+            }
+        };
+        let sent = tokio::time::timeout(self.timeout.unwrap_or(Duration::MAX), send).await;
+        sent.unwrap_or_else(|_| Err("i/o timeout".to_owned())).inspect_err(|_| *wire = None)
+    }
+}
+
+async fn read_acknowledgement(stream: impl AsyncRead + Unpin, message: &[u8]) -> Result<(), String> {
+    let (mut stream, mut answer) = (stream.take(256), Vec::new());
+    while !answer.ends_with(&message[message.len().saturating_sub(ACK_BYTES)..]) {
+        if stream.read_buf(&mut answer).await.map_err(|e| error_text(&e))? == 0 {
+            return Err("the server did not acknowledge the message".to_owned());
+        }
+    }
+    Ok(())
 }
 
 async fn deliver(address: &Address, wire: &mut Option<Wire>, line: &[u8]) -> Result<(), String> {
@@ -303,7 +379,7 @@ mod tests {
 
     fn target(address: Address, drops: bool) -> Target {
         let syslog = Syslog { facility: 3, style: Style::Unix, tag: "t".into(), hostname: "h".into() };
-        Target { address, format: Format::Syslog(syslog), limit_bytes: 500, drops }
+        Target { delivery: Delivery::default(), address, format: Format::Syslog(syslog), limit_bytes: 500, drops }
     }
 
     fn start(target: Target) -> Remote {
@@ -318,7 +394,7 @@ mod tests {
         let socket = UnixDatagram::bind(&path).unwrap();
         let mut buffer = [0; 1000];
         for drops in [false, true] {
-            let remote = start(target(Address::Unixgram(path.clone()), drops));
+            let mut remote = start(target(Address::Unixgram(path.clone()), drops));
             for _ in 0..10 {
                 remote.queue(StdStream::Stdout, &[b'x'; 100], Timestamp::ZERO);
             }
@@ -339,7 +415,7 @@ mod tests {
     async fn a_closed_connection_is_opened_again() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let remote = start(target(Address::Tcp(address), false));
+        let mut remote = start(target(Address::Tcp(address), false));
         for text in ["one", "two"] {
             remote.queue(StdStream::Stdout, text.as_bytes(), Timestamp::ZERO);
             let (mut stream, _) = listener.accept().await.unwrap();

@@ -32,7 +32,7 @@ pub(super) fn expand(template: &str, record: &ContainerRecord) -> Result<String,
     Ok(out)
 }
 
-fn field(name: &str, record: &ContainerRecord) -> Option<String> {
+pub(super) fn field(name: &str, record: &ContainerRecord) -> Option<String> {
     Some(match name {
         "ID" => record.id.short().to_owned(),
         "FullID" | "ContainerID" => record.id.to_string(),

@@ -91,7 +91,7 @@ impl LogWriter {
         let pending = if stream == StdStream::Stderr { &mut self.stderr } else { &mut self.stdout };
         split(pending, data, |line| {
             record(&mut batch, stream, line, &self.attributes, now);
-            if let Some(remote) = &self.remote {
+            if let Some(remote) = &mut self.remote {
                 remote.queue(stream, line, now);
             }
         });
@@ -121,7 +121,7 @@ impl LogWriter {
         }
         let mut batch = Vec::new();
         record(&mut batch, stream, &pending, &self.attributes, now);
-        if let Some(remote) = &self.remote {
+        if let Some(remote) = &mut self.remote {
             remote.queue(stream, &pending, now);
         }
         self.append(&batch)

@@ -1,6 +1,6 @@
 //! Conversion from requests to the model: moby's `serviceSpecToGRPC`. Refuses what is not supported.
 
-use skep_model::container::HealthConfig;
+use skep_model::container::{HealthConfig, LOG_DRIVERS};
 use skep_model::error::RpcCode;
 use skep_model::service as model;
 use skep_model::service::{FailureAction, Mode, Protocol, PublishMode, ResolutionMode, UpdateOrder};
@@ -15,9 +15,6 @@ use crate::ConvertError;
 use crate::time::duration;
 
 type Result<T> = std::result::Result<T, ConvertError>;
-
-/// Log drivers that the engine supports.
-const LOG_DRIVERS: [&str; 5] = ["json-file", "local", "syslog", "journald", "none"];
 
 impl TryFrom<ServiceSpec> for model::ServiceSpec {
     type Error = ConvertError;
@@ -259,9 +256,10 @@ fn placement(placement: Placement) -> task_model::Placement {
 }
 
 fn log_driver(driver: LogDriver) -> Result<task_model::LogDriver> {
-    if !driver.name.is_empty() && !LOG_DRIVERS.contains(&driver.name.as_str()) {
+    if !matches!(driver.name.as_str(), "" | "none") && !LOG_DRIVERS.contains(&driver.name.as_str()) {
         return ConvertError::unserved(format!(
-            "a log driver other than json-file, local, syslog, journald and none ({})",
+            "a log driver other than {} and none ({})",
+            LOG_DRIVERS.join(", "),
             driver.name
         ));
     }

@@ -137,7 +137,7 @@ fn unsupported_settings_are_refused() {
     unserved(with("/TaskTemplate/Runtime", json!("plugin")));
     unserved(with("/TaskTemplate/ContainerSpec/Mounts/0/Type", json!("cluster")));
     let mut body = cli_body();
-    body["TaskTemplate"]["LogDriver"] = json!({"Name": "fluentd"});
+    body["TaskTemplate"]["LogDriver"] = json!({"Name": "splunk"});
     unserved(into_model(&body));
 }
 

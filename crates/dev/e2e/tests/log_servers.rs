@@ -1,0 +1,82 @@
+//! The log drivers gelf and fluentd, with the test as the server.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, UdpSocket};
+use std::os::unix::net::UnixListener;
+
+use serde_json::Value;
+use skep_e2e::{Lab, SOON};
+
+// conformance: works | docker run --log-driver gelf
+#[test]
+fn gelf_sends_lines_by_udp_in_chunks_and_by_tcp() {
+    let lab = Lab::host(&[]);
+    let server = UdpSocket::bind((lab.machine_address(), 0)).expect("a port");
+    server.set_read_timeout(Some(SOON)).expect("a timeout");
+    let receive = || {
+        let mut packet = [0; 2000];
+        let length = server.recv(&mut packet).expect("a datagram");
+        packet[..length].to_vec()
+    };
+    let run = "run --log-driver gelf -l team=bees --log-opt labels=team";
+    let udp = format!("{run} --log-opt gelf-address=udp://{}", server.local_addr().expect("an address"));
+    lab.docker(1, &format!("{udp} busybox echo short")).ok();
+    assert_eq!(receive()[..2], [0x1f, 0x8b], "gzip is the default");
+    let long = "x".repeat(3000);
+    lab.docker(1, &format!("{udp} --log-opt gelf-compression-type=none --name box busybox echo {long}")).ok();
+    let mut body = Vec::new();
+    for index in 0..3 {
+        let chunk = receive();
+        assert_eq!([&chunk[..2], &chunk[10..12]], [[0x1e, 0x0f], [index, 3]]);
+        body.extend(&chunk[12..]);
+    }
+    let message: Value = serde_json::from_slice(&body).expect("JSON");
+    assert_eq!(
+        ["short_message", "_container_name", "_team", "version"].map(|key| &message[key]),
+        [long.as_str(), "box", "bees", "1.1"]
+    );
+    assert_eq!(lab.docker(1, "logs box").ok(), long);
+
+    let server = TcpListener::bind((lab.machine_address(), 0)).expect("a port");
+    lab.docker(
+        1,
+        &format!("{run} --log-opt gelf-address=tcp://{} busybox ls /nosuch", server.local_addr().expect("an address")),
+    )
+    .fails("nosuch");
+    let body =
+        BufReader::new(server.accept().expect("a connection").0).split(0).next().expect("a message").expect("bytes");
+    assert_eq!(serde_json::from_slice::<Value>(&body).expect("JSON")["level"], 3);
+    lab.docker(1, &format!("{run} busybox true")).fails("gelf-address is a required parameter");
+}
+
+// conformance: works | docker run --log-driver fluentd
+#[test]
+fn fluentd_keeps_lines_until_its_server_is_there_and_acknowledges_them() {
+    let lab = Lab::host(&[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let socket = folder.path().join("fluent.sock");
+    let run =
+        format!("run -d --log-driver fluentd --log-opt fluentd-address=unix://{} --log-opt tag=app", socket.display());
+    lab.docker(1, &format!("{run} busybox true")).fails("failed to initialize logging driver");
+    let run = format!("{run} --log-opt fluentd-async=true --log-opt fluentd-request-ack=true busybox sh -c");
+    lab.docker_words(1, &run.split(' ').chain(["echo first; echo second; sleep 1000"]).collect::<Vec<_>>()).ok();
+    let server = UnixListener::bind(&socket).expect("a socket");
+    // The first connection breaks before the acknowledgement, so its line must come again.
+    for (lines, acknowledges) in [(&["first"][..], false), (&["first", "second"], true)] {
+        let (mut stream, _) = server.accept().expect("a connection");
+        stream.set_read_timeout(Some(SOON)).expect("a timeout");
+        for line in lines {
+            let mut event = [0; 1000];
+            let length = stream.read(&mut event).expect("an event");
+            let text = String::from_utf8_lossy(&event[..length]);
+            assert!(
+                event.starts_with(b"\x94\xa3app") && text.contains(line) && text.contains("container_id"),
+                "{text}"
+            );
+            let id = event.windows(5).position(|word| word == b"chunk").expect("an id") + 5;
+            if acknowledges {
+                stream.write_all(&[b"\x81\xa3ack", &event[id..length]].concat()).expect("it reads");
+            }
+        }
+    }
+}
