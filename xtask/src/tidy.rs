@@ -24,12 +24,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-os", &["skep-model"]),
     ("skep-client", &[]),
     ("skep-image", &["skep-os", "skep-model"]),
-    ("skep-engine", &["skep-image", "skep-os", "skep-model"]),
-    ("skep-net", &["skep-os", "skep-model"]),
+    ("skep-engine", &["skep-client", "skep-image", "skep-os", "skep-model"]),
+    ("skep-net", &["skep-client", "skep-os", "skep-model"]),
     ("skep-cluster", &["skep-control", "skep-store", "skep-os", "skep-model"]),
     (
         "skep-node",
         &[
+            "skep-client",
             "skep-cluster",
             "skep-model",
             "skep-store",
@@ -46,6 +47,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-server",
         &[
+            "skep-client",
             "skep-api",
             "skep-cluster",
             "skep-node",

@@ -13,6 +13,7 @@ mod cluster;
 pub mod compare;
 pub mod linear;
 pub mod load;
+pub mod plugin;
 pub mod service;
 pub mod token;
 

@@ -4,6 +4,7 @@
 //! [`Client`] is asynchronous, and its bodies are streams. [`BlockingClient`] is for programs without a runtime.
 
 mod blocking;
+pub mod plugin;
 #[cfg(feature = "tls")]
 mod tls;
 

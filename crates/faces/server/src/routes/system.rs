@@ -14,6 +14,7 @@ use skep_api::info::{
 };
 use skep_api::swarm::{Peer, Swarm, SwarmInfo};
 use skep_api::version::{MINIMUM, NEWEST};
+use skep_client::plugin::{Interface, Plugin};
 use skep_engine::ContainerDefaults;
 use skep_engine::container::{ListOptions, Status};
 use skep_node::LocalState;
@@ -130,8 +131,9 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
         driver: "overlay2".into(),
         driver_status: driver_status.map(|(k, v)| [k.to_owned(), v.to_owned()]).to_vec(),
         plugins: Plugins {
-            volume: vec!["local".into()],
-            network: ["bridge", "host", "macvlan", "null", "overlay"].map(str::to_owned).to_vec(),
+            volume: drivers(&["local"], Interface::VolumeDriver).await,
+            network: drivers(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"], Interface::NetworkDriver)
+                .await,
             authorization: None,
             log: skep_model::container::LOG_DRIVERS.map(str::to_owned).to_vec(),
         },
@@ -194,6 +196,11 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
     limits::fill(&mut info, state.engine().limits());
     info.warnings = info.warnings.filter(|warnings| !warnings.is_empty());
     Ok(Json(info))
+}
+
+async fn drivers(built_in: &[&str], interface: Interface) -> Vec<String> {
+    let plugins = Plugin::all(interface).await;
+    built_in.iter().copied().chain(plugins.iter().map(Plugin::name)).map(str::to_owned).collect()
 }
 
 /// Default protections of containers, in the terms that audits of Docker hosts look for.

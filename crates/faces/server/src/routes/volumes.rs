@@ -26,8 +26,9 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Li
     let filters = query.filters()?;
     filters.validate(&["dangling", "name", "driver", "label"])?;
     filters.flag("dangling")?;
+    let warnings = Some(state.volumes().discover().await).filter(|warnings| !warnings.is_empty());
     let volumes = state.volumes().list(&engine_filters(&filters))?;
-    Ok(Json(ListResponse { volumes: volumes.iter().map(convert::volume::volume).collect(), warnings: None }))
+    Ok(Json(ListResponse { volumes: volumes.iter().map(convert::volume::volume).collect(), warnings }))
 }
 
 async fn create(
@@ -41,7 +42,7 @@ async fn create(
 }
 
 async fn inspect(State(state): State<ServerState>, Path(name): Path<String>) -> Result<Json<Volume>> {
-    Ok(Json(convert::volume::volume(&state.volumes().inspect(&name)?)))
+    Ok(Json(convert::volume::volume(&state.volumes().look_up(&name).await?)))
 }
 
 async fn remove(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<StatusCode> {

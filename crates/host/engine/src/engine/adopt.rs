@@ -138,6 +138,9 @@ impl Engine {
             self.hold_mounted_images(&record);
             for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
                 let _ = self.inner.volumes.reference(&mount.name, record.id.as_str());
+                if record.state.status.is_alive() {
+                    self.inner.volumes.adopt_mount(&mount.name, record.id.as_str());
+                }
             }
             let mut registry = self.registry_mut();
             registry.by_name.insert(record.name.clone(), record.id.clone());

@@ -1,4 +1,4 @@
-//! Named volumes of this host: Docker's `local` driver.
+//! Named volumes of this host: Docker's `local` driver, and plugins.
 //!
 //! Manages their names, the containers that reference them, and their files in `data_root/volumes/<name>/_data`. Knows
 //! nothing about mounts in containers: it only returns a directory.

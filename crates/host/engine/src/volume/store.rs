@@ -1,5 +1,7 @@
 //! The volume store: names, references, and the directory of each volume.
 
+mod plugins;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
@@ -7,6 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
 use skep_model::Labels;
 use skep_os::file::{Durability, empty_directory, write};
@@ -44,15 +47,19 @@ struct Entry {
     saved: Saved,
     /// Containers that reference the volume, started or not.
     references: BTreeSet<String>,
-    /// Running containers that mount it.
-    mounts: BTreeSet<String>,
+    /// Running containers that mount it, with its path unless an earlier daemon mounted it.
+    mounts: BTreeMap<String, Option<PathBuf>>,
     /// Allows one mount, unmount or removal at a time.
     busy: Arc<AsyncMutex<()>>,
 }
 
 impl Entry {
+    fn driver(&self) -> &str {
+        self.saved.plugin.as_deref().unwrap_or(DRIVER)
+    }
+
     fn new(saved: Saved) -> Self {
-        Self { saved, references: BTreeSet::new(), mounts: BTreeSet::new(), busy: Arc::default() }
+        Self { saved, references: BTreeSet::new(), mounts: BTreeMap::new(), busy: Arc::default() }
     }
 }
 
@@ -76,16 +83,7 @@ impl VolumeStore {
                 let Some(name) = entry.file_name().to_str().filter(|name| is_name(name)).map(str::to_owned) else {
                     continue;
                 };
-                if !entry.path().join(DATA).is_dir() {
-                    continue;
-                }
-                let text = fs::read(entry.path().join(DESCRIPTION)).unwrap_or_default();
-                let saved = serde_json::from_slice(&text).unwrap_or_else(|error| {
-                    // Losing labels is better than losing the data.
-                    tracing::warn!(volume = name, %error, "could not read the description of a volume, using it without labels and options");
-                    Saved::default()
-                });
-                volumes.insert(name, Entry::new(saved));
+                volumes.extend(read_description(&entry.path()).map(|saved| (name, Entry::new(saved))));
             }
             Ok(Self { inner: Arc::new(Inner { root, events, volumes: Mutex::new(volumes) }) })
         })
@@ -103,8 +101,8 @@ impl VolumeStore {
     fn volume(&self, name: &str, entry: &Entry) -> Volume {
         Volume {
             name: name.to_owned(),
-            driver: DRIVER.to_owned(),
-            mountpoint: self.data_dir(name),
+            driver: entry.driver().to_owned(),
+            mountpoint: if entry.saved.plugin.is_some() { PathBuf::new() } else { self.data_dir(name) },
             created_at: entry.saved.created_at,
             labels: entry.saved.labels.clone(),
             options: entry.saved.options.clone(),
@@ -130,31 +128,47 @@ impl VolumeStore {
             name = random_name();
             labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
-        check(&name, &driver, &options)?;
+        let plugin = Some(driver.clone()).filter(|driver| !driver.is_empty() && driver != DRIVER);
+        check(&name, plugin.is_none().then_some(&options))?;
+        match self.entry(&name) {
+            Ok(entry) if !driver.is_empty() && entry.driver() != driver => {
+                return Err(VolumeError::Conflict(format!(
+                    "create {name}: volume name must be unique: driver {} has it",
+                    entry.driver()
+                )));
+            }
+            Err(_) if driver.is_empty() && !labels.contains_key(ANONYMOUS_LABEL) => _ = self.discover().await,
+            _ => {}
+        }
         if let Some(volume) = self.existing(&name, container_id) {
             return Ok(volume);
         }
-        let store = self.clone();
-        let saved = Saved { created_at: skep_os::clock::now(), labels, options };
-        let path_name = name.clone();
+        let saved = Saved { created_at: skep_os::clock::now(), labels, plugin, options };
+        if saved.plugin.is_some() {
+            plugins::create(&driver, &name, &saved).await?;
+        }
+        let volume = self.register(&name, saved, container_id).await?;
+        self.emit("create", &name, &volume.driver, BTreeMap::new());
+        Ok(volume)
+    }
+
+    async fn register(&self, name: &str, saved: Saved, container_id: Option<&str>) -> Result<Volume> {
+        let (store, path_name) = (self.clone(), name.to_owned());
         let for_disk = saved.clone();
         // The directory is created first, and the volume is registered under the lock, so that one of two concurrent
         // creations wins.
         let made = try_blocking(move || store.make(&path_name, &for_disk)).await;
-        let volume = {
-            let mut volumes = self.volumes();
-            if let Err(error) = made
-                && !volumes.contains_key(&name)
-                && !self.data_dir(&name).is_dir()
-            {
-                return Err(error);
-            }
-            let entry = volumes.entry(name.clone()).or_insert_with(|| Entry::new(saved));
-            entry.references.extend(container_id.map(str::to_owned));
-            self.volume(&name, entry)
-        };
-        self.emit("create", &name, BTreeMap::new());
-        Ok(volume)
+        let mut volumes = self.volumes();
+        if let Err(error) = made
+            && !volumes.contains_key(name)
+            && !self.data_dir(name).is_dir()
+            && !self.inner.root.join(name).join(DESCRIPTION).exists()
+        {
+            return Err(error);
+        }
+        let entry = volumes.entry(name.to_owned()).or_insert_with(|| Entry::new(saved));
+        entry.references.extend(container_id.map(str::to_owned));
+        Ok(self.volume(name, entry))
     }
 
     fn existing(&self, name: &str, container_id: Option<&str>) -> Option<Volume> {
@@ -172,6 +186,9 @@ impl VolumeStore {
         fs::set_permissions(&scratch, fs::Permissions::from_mode(0o701))
             .and_then(|()| fs::set_permissions(&data, fs::Permissions::from_mode(0o755)))
             .map_err(VolumeError::io("change the mode of", &data))?;
+        if saved.plugin.is_some() {
+            fs::remove_dir(&data).map_err(VolumeError::io("remove", &data))?;
+        }
         let text = serde_json::to_vec(saved).map_err(|error| VolumeError::Internal(error.to_string()))?;
         let description = scratch.join(DESCRIPTION);
         write(&description, &text, Durability::Whole).map_err(VolumeError::io("write", description))?;
@@ -205,7 +222,7 @@ impl VolumeStore {
         let found = volumes.iter().filter(|(name, entry)| {
             dangling.is_none_or(|wanted| wanted == entry.references.is_empty())
                 && any("name", &|part| name.contains(part))
-                && any("driver", &|driver| driver == DRIVER)
+                && any("driver", &|driver| driver == entry.driver())
                 && filter.labels_match(&entry.saved.labels)
         });
         Ok(found.map(|(name, entry)| self.volume(name, entry)).collect())
@@ -224,7 +241,7 @@ impl VolumeStore {
             match volumes.get(name) {
                 None => return Ok(()),
                 Some(entry) if !entry.references.is_empty() || !entry.mounts.is_empty() => {
-                    let containers = entry.references.union(&entry.mounts).cloned().collect();
+                    let containers = entry.references.union(&entry.mounts.keys().cloned().collect()).cloned().collect();
                     return Err(VolumeError::InUse { name: name.to_owned(), containers });
                 }
                 Some(_) => volumes.remove(name),
@@ -232,14 +249,25 @@ impl VolumeStore {
         };
         let Some(removed) = removed else { return Ok(()) };
         let store = self.clone();
-        let (options, path_name) = (removed.saved.options.clone(), name.to_owned());
-        let outcome = try_blocking(move || store.remove_files(&path_name, &options)).await;
-        if let Err(error) = outcome {
+        let (mut options, path_name) = (removed.saved.options.clone(), name.to_owned());
+        let outcome = async {
+            if let Some(driver) = &entry.saved.plugin {
+                options.clear();
+                // With `force`, this host forgets the volume of a plugin that is gone.
+                if let Err(error) = plugins::call(driver, "Remove", name, json!({})).await
+                    && !force
+                {
+                    return Err(error);
+                }
+            }
+            try_blocking(move || store.remove_files(&path_name, &options)).await
+        };
+        if let Err(error) = outcome.await {
             // Its files are still there, so the volume still exists.
             self.volumes().entry(name.to_owned()).or_insert(removed);
             return Err(error);
         }
-        self.emit("destroy", name, BTreeMap::new());
+        self.emit("destroy", name, entry.driver(), BTreeMap::new());
         Ok(())
     }
 
@@ -272,9 +300,10 @@ impl VolumeStore {
             let volumes = self.volumes();
             let unused = |entry: &Entry| {
                 let labels: &Labels = &entry.saved.labels;
-                // A volume with options stays, as in Docker: its data may be elsewhere.
+                // A volume with options or of a plugin stays, as in Docker: its data may be elsewhere.
                 entry.references.is_empty()
                     && entry.saved.options.is_empty()
+                    && entry.saved.plugin.is_none()
                     && (all || labels.contains_key(ANONYMOUS_LABEL))
                     && filter.labels_match(labels)
             };
@@ -308,6 +337,13 @@ impl VolumeStore {
         }
     }
 
+    /// Records that an earlier daemon mounted the volume for a container.
+    pub fn adopt_mount(&self, name: &str, container_id: &str) {
+        if let Some(entry) = self.volumes().get_mut(name) {
+            entry.mounts.insert(container_id.to_owned(), None);
+        }
+    }
+
     /// Drops all references of a removed container.
     pub fn dereference(&self, container_id: &str) {
         for entry in self.volumes().values_mut() {
@@ -329,23 +365,32 @@ impl VolumeStore {
     pub async fn mount(&self, name: &str, container_id: &str, populate: Option<Populate>) -> Result<PathBuf> {
         let entry = self.entry(name)?;
         let _alone = entry.busy.lock().await;
-        let data = self.data_dir(name);
-        if !entry.saved.options.is_empty() || populate.is_some() {
-            let (options, target) = (entry.saved.options.clone(), data.clone());
-            try_blocking(move || {
-                local::mount_options(&options, &target)?;
-                match populate {
-                    Some(populate) => fill(&populate, &target),
-                    None => Ok(()),
-                }
-            })
-            .await?;
-        }
+        let data = match &entry.saved.plugin {
+            None => self.data_dir(name),
+            // Plugins count their mounts, and a container that has a volume twice unmounts it once.
+            Some(driver) => match self.entry(name)?.mounts.remove(container_id).flatten() {
+                Some(path) => path,
+                None => plugins::mount(driver, name, container_id).await?,
+            },
+        };
         match self.volumes().get_mut(name) {
-            Some(entry) => entry.mounts.insert(container_id.to_owned()),
+            Some(entry) => entry.mounts.insert(container_id.to_owned(), Some(data.clone())),
             None => return Err(VolumeError::NoSuchVolume(name.to_owned())),
         };
-        self.emit("mount", name, BTreeMap::from([("container".to_owned(), container_id.to_owned())]));
+        let options = if entry.saved.plugin.is_some() { BTreeMap::new() } else { entry.saved.options.clone() };
+        if !options.is_empty() || populate.is_some() {
+            let target = data.clone();
+            let prepared = try_blocking(move || {
+                local::mount_options(&options, &target)?;
+                populate.map_or(Ok(()), |populate| fill(&populate, &target))
+            });
+            if let Err(error) = prepared.await {
+                drop(_alone);
+                let _ = self.unmount(name, container_id).await;
+                return Err(error);
+            }
+        }
+        self.emit("mount", name, entry.driver(), BTreeMap::from([("container".to_owned(), container_id.to_owned())]));
         Ok(data)
     }
 
@@ -355,15 +400,24 @@ impl VolumeStore {
         let Ok(entry) = self.entry(name) else { return Ok(()) };
         let _alone = entry.busy.lock().await;
         let (was, last) = match self.volumes().get_mut(name) {
-            Some(entry) => (entry.mounts.remove(container_id), entry.mounts.is_empty()),
+            Some(entry) => (entry.mounts.remove(container_id).is_some(), entry.mounts.is_empty()),
             None => return Ok(()),
         };
-        if last && !entry.saved.options.is_empty() {
+        if let Some(driver) = &entry.saved.plugin {
+            if was {
+                plugins::call(driver, "Unmount", name, json!({ "ID": container_id })).await?;
+            }
+        } else if last && !entry.saved.options.is_empty() {
             let (options, data) = (entry.saved.options.clone(), self.data_dir(name));
             try_blocking(move || local::unmount_options(&options, &data)).await?;
         }
         if was {
-            self.emit("unmount", name, BTreeMap::from([("container".to_owned(), container_id.to_owned())]));
+            self.emit(
+                "unmount",
+                name,
+                entry.driver(),
+                BTreeMap::from([("container".to_owned(), container_id.to_owned())]),
+            );
         }
         Ok(())
     }
@@ -377,11 +431,24 @@ impl VolumeStore {
         Ok(VolumeUsage { size_bytes, references: entry.references.len() as u64 })
     }
 
-    fn emit(&self, action: &'static str, name: &str, mut attributes: BTreeMap<String, String>) {
-        attributes.insert("driver".to_owned(), DRIVER.to_owned());
+    fn emit(&self, action: &'static str, name: &str, driver: &str, mut attributes: BTreeMap<String, String>) {
+        attributes.insert("driver".to_owned(), driver.to_owned());
         let event = ObjectEvent { kind: ObjectKind::Volume, action, id: name.to_owned(), attributes };
         (self.inner.events)(event);
     }
+}
+
+/// Returns `None` if the directory is no volume.
+fn read_description(directory: &Path) -> Option<Saved> {
+    let saved = serde_json::from_slice::<Saved>(&fs::read(directory.join(DESCRIPTION)).unwrap_or_default());
+    if !directory.join(DATA).is_dir() {
+        return saved.ok().filter(|saved| saved.plugin.is_some());
+    }
+    if let Err(error) = &saved {
+        // Losing labels is better than losing the data.
+        tracing::warn!(?directory, %error, "could not read the labels and options of a volume");
+    }
+    Some(saved.unwrap_or_default())
 }
 
 /// Copies the image's files into an empty volume. If that fails, empties it again for the next attempt.
@@ -399,13 +466,8 @@ fn fill(populate: &Populate, data: &Path) -> Result<()> {
     copied.map(drop).map_err(VolumeError::io("copy the image's content to", data))
 }
 
-fn check(name: &str, driver: &str, options: &BTreeMap<String, String>) -> Result<()> {
+fn check(name: &str, local_options: Option<&BTreeMap<String, String>>) -> Result<()> {
     let invalid = |why: String| Err(VolumeError::Invalid(format!("create {name}: {why}")));
-    if !driver.is_empty() && driver != DRIVER {
-        return Err(VolumeError::NotFound(format!(
-            "create {name}: error looking up volume plugin {driver}: plugin \"{driver}\" not found"
-        )));
-    }
     if name.len() == 1 {
         return invalid("volume name is too short, names should be at least two alphanumeric characters".to_owned());
     }
@@ -415,7 +477,7 @@ fn check(name: &str, driver: &str, options: &BTreeMap<String, String>) -> Result
              If you intended to pass a host directory, use absolute path"
         ));
     }
-    local::validate(options).or_else(|error| invalid(error.to_string()))
+    local_options.map_or(Ok(()), local::validate).or_else(|error| invalid(error.to_string()))
 }
 
 /// Same as moby's regular expression `^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`, up to the file system's limit of 255 bytes.

@@ -11,7 +11,7 @@ use skep_model::{Labels, Timestamp};
 pub struct VolumeSpec {
     /// If empty, a name of 64 hex digits is generated, and the volume counts as anonymous.
     pub name: String,
-    /// Empty or `local`.
+    /// `local` or the name of a plugin. Empty takes an existing volume of any driver.
     pub driver: String,
     /// Options of the local driver: `type`, `device`, `o`, `size`.
     pub options: BTreeMap<String, String>,
@@ -58,5 +58,8 @@ pub struct Populate {
 pub(super) struct Saved {
     pub(super) created_at: Timestamp,
     pub(super) labels: Labels,
+    /// `None` for the driver `local`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) plugin: Option<String>,
     pub(super) options: BTreeMap<String, String>,
 }

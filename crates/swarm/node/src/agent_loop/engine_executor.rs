@@ -124,7 +124,7 @@ fn addresses(record: &ContainerRecord) -> BTreeMap<NetworkId, Ipv4Addr> {
     let there = record.sandbox.iter().flat_map(|s| &s.endpoints);
     there
         .filter(|e| made_here.contains(&e.network_id.as_str()))
-        .map(|e| (e.network_id.clone(), e.address.addr()))
+        .filter_map(|e| Some((e.network_id.clone(), e.ipv4()?)))
         .collect()
 }
 
@@ -167,15 +167,20 @@ impl Executor for EngineExecutor {
             generic: self.generic_resources.clone(),
             engine_version: self.version.clone(),
             engine_labels,
-            plugins: vec![
+            plugins: [
                 plugin("Log", "json-file"),
                 plugin("Network", "bridge"),
                 plugin("Network", "host"),
+                plugin("Network", "ipvlan"),
                 plugin("Network", "macvlan"),
                 plugin("Network", "null"),
                 plugin("Network", "overlay"),
                 plugin("Volume", "local"),
-            ],
+            ]
+            .into_iter()
+            // Plugins are not asked what they are: one that hangs would delay the heartbeats.
+            .chain(skep_client::plugin::installed().keys().map(|name| plugin("Volume", name)))
+            .collect(),
             tls_trust_root_pem: root_pem.to_owned(),
             link_mtu: address.and_then(|address| self.net.underlay_mtu(address)),
             ..NodeDescription::default()

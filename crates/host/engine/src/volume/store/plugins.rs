@@ -1,0 +1,81 @@
+//! Volumes of plugins. The plugin owns the data. This host keeps a description without a `_data` directory, so that a
+//! plugin's volume never becomes an empty local one while the plugin is away.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use skep_client::plugin::{Interface, Plugin, PluginError};
+
+use super::{VolumeStore, is_name};
+use crate::boxed;
+use crate::volume::types::Saved;
+use crate::volume::{Result, Volume, VolumeError};
+
+/// Calls a plugin about one volume.
+pub(super) async fn call(driver: &str, method: &str, name: &str, mut arguments: Value) -> Result<Value> {
+    arguments["Name"] = json!(name);
+    let answer = async { Plugin::find(driver, Interface::VolumeDriver).await?.call(method, &arguments).await };
+    let action = method.to_lowercase();
+    answer.await.map_err(|error| match error {
+        PluginError::NotFound(_) => {
+            VolumeError::NotFound(format!("{action} {name}: error looking up volume plugin {driver}: {error}"))
+        }
+        _ => VolumeError::Internal(format!("{action} {name}: {error}")),
+    })
+}
+
+/// Creates the volume, unless the plugin has it: another host may have created it on shared storage.
+pub(super) async fn create(driver: &str, name: &str, saved: &Saved) -> Result<()> {
+    if !call(driver, "Get", name, json!({})).await.is_ok_and(|answer| answer["Volume"].is_object()) {
+        call(driver, "Create", name, json!({ "Opts": saved.options })).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn mount(driver: &str, name: &str, container_id: &str) -> Result<PathBuf> {
+    let answer = call(driver, "Mount", name, json!({ "ID": container_id })).await?;
+    let path = answer["Mountpoint"].as_str().map(PathBuf::from).filter(|path| path.is_absolute());
+    path.ok_or_else(|| VolumeError::Internal(format!("mount {name}: plugin {driver} returned no absolute path")))
+}
+
+impl VolumeStore {
+    /// Registers the volumes that plugins have and this host does not know, such as those of other hosts. Returns a
+    /// warning for each failure.
+    #[boxed]
+    pub async fn discover(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for plugin in Plugin::all(Interface::VolumeDriver).await {
+            let answer = plugin
+                .call("List", &json!({}))
+                .await
+                .inspect_err(|error| warnings.push(format!("list {}: {error}", plugin.name())))
+                .unwrap_or_default();
+            for name in answer["Volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["Name"].as_str())
+            {
+                if is_name(name) && self.entry(name).is_err() {
+                    let saved = Saved {
+                        created_at: skep_os::clock::now(),
+                        plugin: Some(plugin.name().to_owned()),
+                        ..Saved::default()
+                    };
+                    warnings.extend(self.register(name, saved, None).await.err().map(|error| error.to_string()));
+                }
+            }
+        }
+        warnings
+    }
+
+    /// Like [`Self::inspect`], but asks plugins for an unknown volume, and for the mount point of theirs.
+    #[boxed]
+    pub async fn look_up(&self, name: &str) -> Result<Volume> {
+        if self.entry(name).is_err() {
+            self.discover().await;
+        }
+        let mut volume = self.inspect(name)?;
+        if let Some(driver) = self.entry(name)?.saved.plugin {
+            let answer = call(&driver, "Get", name, json!({})).await?;
+            volume.mountpoint = answer["Volume"]["Mountpoint"].as_str().unwrap_or_default().into();
+        }
+        Ok(volume)
+    }
+}
