@@ -13,17 +13,12 @@ fn missing_features_are_reported() {
     lab.docker(1, "network create --driver overlay --attachable over").ok();
     // conformance: absent | docker search | 501
     // conformance: absent | docker service create --log-driver awslogs, splunk, … | 501
-    // conformance: absent | docker service create --publish …/sctp | 501
     // conformance: absent | docker secret create --driver | 501
-    // conformance: absent | docker network create --driver ipvlan | 501
     // conformance: absent | docker network create --driver overlay with two IPv4 subnets, --config-from, --ipam-driver, --ipam-opt | 501
-    // conformance: absent | docker run -p …/sctp | refused: skep supports tcp and udp
     for line in [
         "search anything",
         "service create --detach --name sys --log-driver splunk busybox",
-        "service create --detach --name sctp --publish 80:80/sctp busybox",
         "secret create --driver vault key",
-        "network create --driver ipvlan ip",
         "network create --driver overlay --subnet 10.51.0.0/24 --subnet 10.52.0.0/24 two",
         "network create --driver overlay --config-from plan from",
         "network create --driver overlay --ipam-driver mine driven",
@@ -34,7 +29,6 @@ fn missing_features_are_reported() {
         let says_so = ["not implemented yet", "not there yet", "not supported"];
         assert!(says_so.iter().any(|words| ran.stderr.contains(words)), "{line}: {}", ran.stderr);
     }
-    lab.docker(1, "run --rm -p 9031:80/sctp busybox true").fails("ports cannot be published with SCTP: use tcp or udp");
     assert_eq!(lab.docker_words(1, &["ps", "-a", "--format", "{{.Names}}"]).ok(), "box");
     assert_eq!(lab.docker(1, "service ls -q").ok(), "");
     assert_eq!(lab.docker(1, "secret ls -q").ok(), "");

@@ -44,3 +44,31 @@ fn a_volume_plugin_keeps_the_data_and_sees_an_unmount_for_each_mount() {
     lab.docker(1, "volume rm data").ok();
     assert!(!storage.path().join("data").exists());
 }
+
+// conformance: works | docker network create --driver, with a plugin of local scope on a socket
+#[test]
+fn a_network_plugin_gives_a_container_its_interface_and_routes() {
+    let lab = Lab::host(&[]);
+    lab.on(1, &["sh", "-c", "ip link add near up type veth peer name far && ip address add 192.0.2.1/24 dev near"])
+        .ok();
+    let plugin = Plugin::start(&lab, "NetworkDriver", |method, arguments| match method {
+        "CreateNetwork" if arguments["IPv4Data"][0]["Gateway"] != "192.0.2.1/24" => json!({ "Err": "wrong subnet" }),
+        "Join" => json!({
+            "InterfaceName": { "SrcName": "far", "DstPrefix": "eth" },
+            "Gateway": "192.0.2.1",
+            "StaticRoutes": [{ "Destination": "198.51.100.0/24", "RouteType": 0, "NextHop": "192.0.2.9" }],
+        }),
+        _ => json!({}),
+    });
+    lab.docker(1, "network create -d mock plugged").fails("wrong subnet");
+    lab.docker(1, "network create -d mock --subnet 192.0.2.0/24 plugged").ok();
+    let routes = lab
+        .docker_words(
+            1,
+            &["run", "--rm", "--network", "plugged", "busybox", "sh", "-c", "ping -c1 192.0.2.1 && ip route"],
+        )
+        .ok();
+    assert!(routes.contains("default via 192.0.2.1") && routes.contains("198.51.100.0/24 via 192.0.2.9"), "{routes}");
+    lab.docker(1, "network rm plugged").ok();
+    assert_eq!(["Leave", "DeleteEndpoint", "DeleteNetwork"].map(|method| plugin.count(method)), [1, 1, 1]);
+}

@@ -31,6 +31,8 @@ pub struct NetConfig {
     pub default_address_pools: Vec<AddressPool>,
     /// Address and subnet of `docker0` (dockerd `--bip`).
     pub bip: Option<Ipv4Net>,
+    /// False with `--bridge none`: containers that name no network have only loopback.
+    pub default_bridge: bool,
     /// Subnet for addresses of containers on `docker0`, a part of the bridge's (dockerd `--fixed-cidr`).
     pub fixed_cidr: Option<Ipv4Net>,
     /// MTU of `docker0` (dockerd `--mtu`).
@@ -77,6 +79,7 @@ impl NetConfig {
             tag: tag.into(),
             default_address_pools: Vec::new(),
             bip: None,
+            default_bridge: true,
             fixed_cidr: None,
             mtu: None,
             icc: true,

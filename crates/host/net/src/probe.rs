@@ -83,6 +83,9 @@ async fn connect_all(addresses: &[(u16, SocketAddr)]) -> BTreeMap<SocketAddr, St
 
 /// Reports a problem if a container cannot reach an address that this host itself reaches. Creates a temporary sandbox.
 pub(crate) async fn check_way_out(host: &Arc<Host>, to: SocketAddr) -> Option<Finding> {
+    if !host.config.default_bridge {
+        return None;
+    }
     let id = ContainerId::from_bits([rand::random(), rand::random()]);
     let name = "skep-network-doctor".to_owned();
     let request = SandboxRequest {

@@ -136,7 +136,14 @@ impl Site {
         let (beside, outside) = (netns(&neighbour), host.outside.clone());
         let servers =
             vec![Server::tcp(&web, 80), Server::tcp(&beside, 80), Server::tcp(&task, 80), Server::tcp(&outside, 8000)];
-        Self { host, net, web, task, neighbour: neighbour.endpoints[0].address.addr(), _servers: servers }
+        Self {
+            host,
+            net,
+            web,
+            task,
+            neighbour: neighbour.endpoints[0].address.expect("IPv4").addr(),
+            _servers: servers,
+        }
     }
 
     /// Connections that fail.

@@ -92,7 +92,7 @@ fn containers_with_ipv6_reach_each_other_and_the_world() {
         assert_eq!(tcp_glance(&netns(&inner), six("2001:db8::2"), 8000), None, "no way out");
         // The container cannot leave through the gateway with a route of its own either.
         let links = netns(&inner).links().index("eth0").unwrap();
-        netns(&inner).links().set_default_route6(Some((six("fd00:b::1"), links))).unwrap();
+        netns(&inner).links().set_default_route6(Some((Some(six("fd00:b::1")), links))).unwrap();
         assert_eq!(tcp_glance(&netns(&inner), six("2001:db8::2"), 8000), None, "no way out by a route of its own");
 
         let mut taken = request(6, "taken", &["app"]);

@@ -40,7 +40,7 @@ fn containers_find_and_reach_each_other_and_the_world() {
         let db = net.setup_sandbox(&request(2, "db", &["app"])).await.unwrap();
         eprintln!("second setup: {:?}", started.elapsed());
         let (inside_web, inside_db) = (netns(&web), netns(&db));
-        let address = web.endpoints[0].address.addr();
+        let address = web.endpoints[0].address.expect("IPv4").addr();
         assert_eq!(address.to_string(), "172.18.0.2");
         assert!(web.hosts_file.ends_with("172.18.0.2\th1\n"), "{}", web.hosts_file);
         assert!(web.resolv_conf.contains("nameserver 127.0.0.11\nsearch example.org\noptions ndots:0\n"));
@@ -62,7 +62,7 @@ fn containers_find_and_reach_each_other_and_the_world() {
         assert_eq!(again, web);
         let plain = net.setup_sandbox(&request(3, "plain", &["bridge"])).await.unwrap();
         assert!(plain.resolv_conf.contains("nameserver 203.0.113.2\n"));
-        assert_eq!(plain.endpoints[0].address.to_string(), "172.17.0.2/16");
+        assert_eq!(plain.endpoints[0].address.expect("IPv4").to_string(), "172.17.0.2/16");
         assert_eq!(tcp_glance(&netns(&plain), address, 80), None, "networks are apart");
         assert_eq!(tcp(&netns(&plain), OUTSIDE, 8000).as_deref(), Some("203.0.113.1"));
         net.close().await;
@@ -230,7 +230,7 @@ fn names_resolve_again_after_a_flush_in_the_container() {
         let sandbox = net.setup_sandbox(&request(1, "web", &["front"])).await.unwrap();
         let inside = netns(&sandbox);
         let own = lookup(&inside, "web").1;
-        assert_eq!(own, [sandbox.endpoints[0].address.addr()]);
+        assert_eq!(own, [sandbox.endpoints[0].address.expect("IPv4").addr()]);
         assert_eq!(net.repair().await, ApplyReport::default());
         NftSocket::open(inside.fd()).unwrap().send(&removal(Family::Ip, "skep-dns")).unwrap();
         assert_eq!(net.repair().await, ApplyReport { changes: 1, ..ApplyReport::default() });
@@ -348,7 +348,7 @@ fn a_reused_address_is_reachable_at_once() {
         let client = netns(&net.setup_sandbox(&request(100, "client", &["app"])).await.unwrap());
         for n in 1..=8 {
             let web = net.setup_sandbox(&request(n, "web", &["app"])).await.unwrap();
-            assert_eq!(web.endpoints[0].address.to_string(), "172.18.0.3/16");
+            assert_eq!(web.endpoints[0].address.expect("IPv4").to_string(), "172.18.0.3/16");
             let inside = netns(&web);
             let _server = Server::tcp(&inside, 80);
             let started = std::time::Instant::now();
@@ -379,7 +379,7 @@ fn many_sandboxes_are_set_up_at_once() {
         let addresses: BTreeSet<_> = all.iter().map(|sandbox| sandbox.endpoints[0].address).collect();
         let ports: BTreeSet<_> = all.iter().map(|sandbox| sandbox.published[0].host_port).collect();
         assert_eq!((addresses.len(), ports.len()), (40, 40));
-        assert_eq!(lookup(&netns(&all[0]), "c40").1, [all[39].endpoints[0].address.addr()]);
+        assert_eq!(lookup(&netns(&all[0]), "c40").1, [all[39].endpoints[0].address.expect("IPv4").addr()]);
         let started = std::time::Instant::now();
         futures_util::future::join_all((1..=40).map(|n| {
             let net = net.clone();
@@ -422,7 +422,7 @@ fn a_container_waits_for_the_plan_that_knows_its_address() {
             net.apply(&Arc::new(without.clone())).await;
             net.apply(&Arc::new(with(4))).await;
         });
-        assert_eq!(sandbox.unwrap().endpoints[0].address.to_string(), "10.0.1.4/24");
+        assert_eq!(sandbox.unwrap().endpoints[0].address.expect("IPv4").to_string(), "10.0.1.4/24");
     });
 }
 
@@ -461,7 +461,7 @@ fn tasks_on_overlays_have_names_and_a_way_out() {
         assert_eq!(report.failures, Vec::<String>::new());
         let sandbox = sandbox.unwrap();
         assert_eq!(sandbox.endpoints.len(), 1, "the way out is not shown");
-        assert_eq!(sandbox.endpoints[0].address.to_string(), "10.0.1.3/24");
+        assert_eq!(sandbox.endpoints[0].address.expect("IPv4").to_string(), "10.0.1.3/24");
         assert_eq!(net.network("docker_gwbridge").unwrap().endpoints.len(), 1);
         let inside = netns(&sandbox);
         let _server = Server::tcp(&inside, 80);

@@ -65,7 +65,7 @@ fn an_existing_docker0_keeps_its_subnet_until_bip_changes_it() {
         assert_eq!(addresses(&host.namespace, "docker0"), ["10.9.7.1/24"]);
         assert_eq!(net.network("bridge").unwrap().id, network);
         let container = net.setup_sandbox(&request(1, "web", &["bridge"])).await.unwrap();
-        assert_eq!(container.endpoints[0].address.to_string(), "10.9.7.2/24");
+        assert_eq!(container.endpoints[0].address.expect("IPv4").to_string(), "10.9.7.2/24");
         assert_eq!(netns(&container).links().find("eth0").unwrap().unwrap().mtu, 1400);
         net.close().await;
 

@@ -50,6 +50,8 @@ pub struct Zone {
     pub addresses: BTreeMap<Ipv4Addr, Vec<String>>,
     /// IPv4 address -> IPv6 address of the same endpoint; empty on a network without IPv6.
     pub ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
+    /// Names of the endpoints without IPv4, by address. `names` has them, too, with no address.
+    pub ipv6_only: BTreeMap<Ipv6Addr, Vec<String>>,
 }
 
 impl Zone {

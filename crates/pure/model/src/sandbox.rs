@@ -85,9 +85,46 @@ pub struct EndpointRequest {
     pub address6: Option<Ipv6Addr>,
     pub mac: Option<[u8; 6]>,
     pub driver_options: BTreeMap<String, String>,
+    /// The endpoint with the highest priority has the default route.
+    #[serde(default)]
+    pub gateway_priority: i64,
+    /// Further addresses of the interface, which no pool manages.
+    #[serde(default)]
+    pub link_local: Vec<IpAddr>,
     /// Spec from which to make `network` if it does not exist: a node-local network of the swarm, named by its id.
     #[serde(default)]
     pub made_from: Option<Box<LocalNetworkSpec>>,
+}
+
+impl EndpointRequest {
+    /// Name of the interface in the container, if the user chose one.
+    pub fn interface_name(&self) -> Result<Option<&str>, String> {
+        match self.driver_options.get("com.docker.network.endpoint.ifname").filter(|name| !name.is_empty()) {
+            Some(name) if name.len() > 15 || name.starts_with('.') || name.contains(['/', ' ', ':', '%', '\0']) => {
+                Err(format!("invalid interface name {name:?}"))
+            }
+            name => Ok(name.map(String::as_str)),
+        }
+    }
+
+    /// Sysctls of the interface: paths below `/proc/sys/net`, with values.
+    pub fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, String> {
+        let parse = |setting: &str| {
+            let (key, value) = setting.split_once('=').filter(|(key, _)| !key.contains('/'))?;
+            match key.split('.').collect::<Vec<_>>()[..] {
+                ["net", family @ ("ipv4" | "ipv6" | "mpls"), group, "IFNAME" | "ifname", name] => {
+                    Some((format!("{family}/{group}/{interface}/{name}"), value.to_owned()))
+                }
+                _ => None,
+            }
+        };
+        let form = "represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'";
+        let settings =
+            self.driver_options.get("com.docker.network.endpoint.sysctls").into_iter().flat_map(|all| all.split(','));
+        settings
+            .map(|text| parse(text).ok_or_else(|| format!("unrecognised network interface sysctl '{text}'; {form}")))
+            .collect()
+    }
 }
 
 /// Splits `container:alias`, or only `container`, into container and alias. Also takes an inspection's form,
@@ -135,7 +172,8 @@ pub struct EndpointInfo {
     #[serde(default)]
     pub driver: String,
     pub endpoint_id: EndpointId,
-    pub address: Ipv4Net,
+    /// `None` on a network without IPv4.
+    pub address: Option<Ipv4Net>,
     pub gateway: Option<Ipv4Addr>,
     #[serde(default)]
     pub address6: Option<Ipv6Net>,
@@ -145,6 +183,16 @@ pub struct EndpointInfo {
     pub aliases: Vec<String>,
     /// Names that resolve to it: container name, short id, aliases.
     pub dns_names: Vec<String>,
+}
+
+impl EndpointInfo {
+    pub fn ipv4(&self) -> Option<Ipv4Addr> {
+        self.address.map(|address| address.addr())
+    }
+
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.ipv4().map(IpAddr::V4).into_iter().chain(self.address6.map(|address| address.addr().into()))
+    }
 }
 
 /// A swarm network's id, or the 64-digit id of a bridge network of this host.
@@ -179,7 +227,7 @@ pub struct LocalNetwork {
 #[serde(default)]
 pub struct LocalNetworkSpec {
     pub name: String,
-    /// `bridge`, `macvlan`, `host` or `null`.
+    /// `bridge`, `macvlan`, `ipvlan`, `host`, `null`, or the name of a plugin.
     pub driver: String,
     pub labels: Labels,
     pub options: BTreeMap<String, String>,
@@ -191,6 +239,9 @@ pub struct LocalNetworkSpec {
     /// Addresses that are in use outside Docker, by a name for their user. No container gets one.
     pub auxiliary: BTreeMap<String, Ipv4Addr>,
     pub ipv6: bool,
+    pub without_ipv4: bool,
+    /// Stored and shown. The built-in address manager has no options, as in Docker.
+    pub ipam_options: BTreeMap<String, String>,
     /// The user's IPv6 subnet. With `ipv6`, `None` means that one is chosen.
     pub pool6: Option<Ipv6Pool>,
     /// The object is a configuration for other networks, and no network itself.

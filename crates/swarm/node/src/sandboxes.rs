@@ -56,7 +56,9 @@ impl NetSandboxes {
     /// Addresses and names of containers that are not tasks, by swarm network and container.
     pub(crate) fn attached(&self) -> BTreeMap<(NetworkId, ContainerId), (Ipv4Addr, Vec<String>)> {
         let attached = self.net.attached().into_iter();
-        attached.map(|(container, at)| ((at.network_id, container), (at.address.addr(), at.dns_names))).collect()
+        attached
+            .filter_map(|(container, at)| Some(((at.network_id, container), (at.address?.addr(), at.dns_names))))
+            .collect()
     }
 
     /// Returns when `attached` may have changed.
@@ -133,7 +135,7 @@ fn unattached(network: &str, error: &NodeError) -> EngineError {
 }
 
 fn engine_error(error: skep_net::NetError) -> EngineError {
-    EngineError::of_kind(error.kind(), error.to_string())
+    EngineError::of_kind(error.kind(), skep_model::error::sentence(&error))
 }
 
 #[async_trait]

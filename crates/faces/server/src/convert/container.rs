@@ -83,23 +83,23 @@ fn connected(endpoint: &EndpointInfo, request: Option<&EndpointRequest>) -> Endp
         network_id: endpoint.network_id.to_string(),
         endpoint_id: endpoint.endpoint_id.to_string(),
         gateway: endpoint.gateway.map(|g| g.to_string()).unwrap_or_default(),
-        ip_address: endpoint.address.addr().to_string(),
-        ip_prefix_len: endpoint.address.prefix_len(),
+        ip_address: endpoint.ipv4().map(|a| a.to_string()).unwrap_or_default(),
+        ip_prefix_len: endpoint.address.map_or(0, |a| a.prefix_len()),
         ipv6_gateway: endpoint.gateway6.map(|g| g.to_string()).unwrap_or_default(),
         global_ipv6_address: endpoint.address6.map(|a| a.addr().to_string()).unwrap_or_default(),
         global_ipv6_prefix_len: endpoint.address6.map_or(0, |a| a.prefix_len()),
         dns_names: Some(endpoint.dns_names.clone()).filter(|n| !n.is_empty()),
         driver_opts: request.map(|r| r.driver_options.clone()).filter(|o| !o.is_empty()),
-        ..Default::default()
+        gw_priority: request.map_or(0, |r| r.gateway_priority),
     }
 }
 
 fn asked_address(request: Option<&EndpointRequest>) -> Option<EndpointIpam> {
-    let request = request.filter(|r| r.address.is_some() || r.address6.is_some())?;
+    let request = request.filter(|r| r.address.is_some() || r.address6.is_some() || !r.link_local.is_empty())?;
     Some(EndpointIpam {
         ipv4_address: request.address.map(|a| a.to_string()).unwrap_or_default(),
         ipv6_address: request.address6.map(|a| a.to_string()).unwrap_or_default(),
-        ..Default::default()
+        link_local_ips: request.link_local.iter().map(ToString::to_string).collect(),
     })
 }
 
@@ -117,6 +117,7 @@ fn networks(record: &ContainerRecord) -> BTreeMap<String, EndpointSettings> {
         for request in &record.endpoints {
             let settings = EndpointSettings {
                 ipam_config: asked_address(Some(request)),
+                gw_priority: request.gateway_priority,
                 aliases: Some(request.aliases.clone()).filter(|a| !a.is_empty()),
                 links: Some(request.links.clone()).filter(|l| !l.is_empty()),
                 mac_address: request.mac.map(mac_text).unwrap_or_default(),

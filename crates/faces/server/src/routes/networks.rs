@@ -117,7 +117,7 @@ fn local_resource(state: &ServerState, network: &LocalNetwork) -> NetworkResourc
                 name: state.engine().inspect(id.as_str()).map(|r| r.name.clone()).unwrap_or_default(),
                 endpoint_id: endpoint.endpoint_id.to_string(),
                 mac_address: mac_text(endpoint.mac),
-                ipv4_address: endpoint.address.to_string(),
+                ipv4_address: endpoint.address.map(|a| a.to_string()).unwrap_or_default(),
                 ipv6_address: endpoint.address6.map(|a| a.to_string()).unwrap_or_default(),
             },
         );
@@ -138,7 +138,7 @@ fn swarm_resource(state: &ServerState, network: &Network, verbose: bool) -> Netw
                     name: record.name.clone(),
                     endpoint_id: endpoint.endpoint_id.to_string(),
                     mac_address: mac_text(endpoint.mac),
-                    ipv4_address: endpoint.address.to_string(),
+                    ipv4_address: endpoint.address.map(|a| a.to_string()).unwrap_or_default(),
                     ipv6_address: endpoint.address6.map(|a| a.to_string()).unwrap_or_default(),
                 },
             );

@@ -19,6 +19,7 @@ pub(crate) const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct DaemonConfig {
     pub(crate) bip: String,
+    pub(crate) bridge: String,
     pub(crate) cdi_spec_dirs: Vec<PathBuf>,
     pub(crate) cgroup_parent: String,
     pub(crate) data_root: PathBuf,
@@ -88,6 +89,7 @@ impl Default for DaemonConfig {
     fn default() -> Self {
         Self {
             bip: String::new(),
+            bridge: String::new(),
             cdi_spec_dirs: Vec::new(),
             cgroup_parent: String::new(),
             data_root: "/var/lib/skep".into(),

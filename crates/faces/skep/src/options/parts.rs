@@ -13,6 +13,7 @@ use super::file::without_password;
 impl DaemonConfig {
     pub(crate) fn set_up_network(&self, network: &mut NetConfig) -> anyhow::Result<()> {
         network.default_address_pools = self.address_pools()?;
+        network.default_bridge = self.bridge != "none";
         network.bip = self.bip()?;
         network.fixed_cidr = self.fixed_cidr()?;
         network.mtu = u32::try_from(self.mtu).ok();
@@ -115,7 +116,7 @@ mod tests {
             config.check_engine().map_err(|error| error.to_string()).err()
         };
         assert_eq!(error("{}"), None);
-        assert!(error(r#"{"log-driver": "gelf"}"#).unwrap().contains("plugin \"gelf\" not found"));
+        assert!(error(r#"{"log-driver": "splunk"}"#).unwrap().contains("plugin \"splunk\" not found"));
         assert!(error(r#"{"seccomp-profile": "/nonexistent"}"#).unwrap().contains("(/nonexistent) failed"));
         let ulimits = r#"{"default-ulimits": {"nofiles": {"soft": 1, "hard": 1}}}"#;
         assert_eq!(error(ulimits).unwrap(), "invalid ulimit type: nofiles");

@@ -134,11 +134,11 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
         "bridge",
         "bridge",
         Text,
-        Refused("the default bridge is docker0; give it an address with --bip"),
+        Refused("the default bridge is docker0 or none; give docker0 an address with --bip"),
         "Attach containers to a network bridge",
     )
     .short('b')
-    .neutral(&["docker0"]),
+    .neutral(&["docker0", "none"]),
     row(
         "bridge-accept-fwmark",
         "bridge-accept-fwmark",

@@ -22,7 +22,8 @@ fn every_obeyed_option_has_a_field_and_no_other() {
     let fields = serde_json::to_value(DaemonConfig::default()).unwrap();
     let fields: BTreeSet<&str> = fields.as_object().unwrap().keys().map(String::as_str).collect();
     let obeyed = OPTIONS.iter().filter(|option| option.effect == Effect::Obeyed && !option.key.is_empty());
-    assert_eq!(fields, obeyed.map(|option| option.key).collect());
+    // `bridge` is refused, except for the value `none`.
+assert_eq!(fields, obeyed.map(|option| option.key).chain(["bridge"]).collect());
 }
 
 #[test]
@@ -56,7 +57,7 @@ fn options_that_are_unsafe_to_ignore_are_refused() {
         (json!({ "userns-remap": "default" }), "--userns-remap"),
         (json!({ "authorization-plugins": ["opa"] }), "--authorization-plugin"),
         (json!({ "default-runtime": "runsc" }), "--default-runtime"),
-        (json!({ "bridge": "none" }), "--bridge"),
+        (json!({ "bridge": "br0" }), "--bridge"),
     ] {
         let error = merged(file).unwrap_err().to_string();
         assert!(error.starts_with(&format!("{title}: ")), "{error}");

@@ -419,8 +419,8 @@ fn add_names(record: &ContainerRecord, endpoint: &EndpointInfo) {
             std::fs::write(&record.resolv_conf_path, with_resolver(&text))?;
         }
         let hosts = std::fs::read_to_string(&record.hosts_path)?;
-        let line = format!("{}\t{}\n", endpoint.address.addr(), record.config.hostname);
-        std::fs::write(&record.hosts_path, hosts + &line)
+        let lines: String = endpoint.addresses().map(|ip| format!("{ip}\t{}\n", record.config.hostname)).collect();
+        std::fs::write(&record.hosts_path, hosts + &lines)
     };
     if let Err(error) = change() {
         tracing::warn!(container.id = %record.id, %error, "could not update a container's resolv.conf for its new network");

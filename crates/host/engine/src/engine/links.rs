@@ -185,5 +185,5 @@ fn on_default_bridge(host: &HostConfig) -> bool {
 }
 
 fn bridge_address(sandbox: &Sandbox) -> Option<Ipv4Addr> {
-    sandbox.endpoints.iter().find(|e| e.network_name == "bridge").map(|e| e.address.addr())
+    sandbox.endpoints.iter().find(|e| e.network_name == "bridge")?.ipv4()
 }

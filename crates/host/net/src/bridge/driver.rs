@@ -1,17 +1,19 @@
 //! Bridges and their ports in the kernel. All functions block, and can be repeated.
 
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::network::mac_of;
+use skep_model::sandbox::EndpointRequest;
 
 use super::Stored;
 use crate::link::{Namespace, Route, Veth, VethEnd};
 
 /// Creates the bridge of a network, or corrects the existing one. Returns true if there was none.
 pub(crate) fn ensure_bridge(host: &Namespace, stored: &Stored) -> io::Result<bool> {
-    let Some(gateway) = stored.gateway_net() else { return Ok(false) };
+    let gateway = stored.gateway_net();
     let links = host.links();
     let (index, made) = match links.find(&stored.link)? {
         Some(link) if link.kind == "bridge" => {
@@ -30,10 +32,13 @@ pub(crate) fn ensure_bridge(host: &Namespace, stored: &Stored) -> io::Result<boo
                 "an interface with that name exists and is not a bridge",
             ));
         }
-        None => (links.add_bridge(&stored.link, mac_of(gateway.addr()), stored.mtu())?, true),
+        None => (links.add_bridge(&stored.link, mac_for(gateway), stored.mtu())?, true),
     };
     let configured = addresses(host, &stored.link)?;
-    if !stored.inhibits_ipv4() && !configured.contains(&gateway) {
+    if let Some(gateway) = gateway
+        && !stored.inhibits_ipv4()
+        && !configured.contains(&gateway)
+    {
         // The host would still route the former subnet to this bridge.
         for former in configured.iter().filter(|_| stored.is_default_bridge()) {
             links.delete_address(index, *former)?;
@@ -97,7 +102,7 @@ pub(crate) struct Port<'a> {
     pub(crate) host_end: &'a str,
     /// Name of the interface in the container.
     pub(crate) name: &'a str,
-    pub(crate) address: Ipv4Net,
+    pub(crate) address: Option<Ipv4Net>,
     pub(crate) address6: Option<Ipv6Net>,
     pub(crate) mac: [u8; 6],
 }
@@ -129,7 +134,9 @@ pub(super) fn configure(inside: &Namespace, port: &Port<'_>) -> io::Result<()> {
         enable_ipv6(inside, port.name)?;
     }
     inside.links().set_up(index)?;
-    inside.links().add_address(index, port.address)?;
+    if let Some(address) = port.address {
+        inside.links().add_address(index, address)?;
+    }
     match port.address6 {
         Some(address) => inside.links().add_address6(index, address),
         None => Ok(()),
@@ -173,13 +180,40 @@ pub(crate) fn disconnect(host: &Namespace, host_end: &str) -> io::Result<()> {
 }
 
 /// Sets a container's default route, replacing an earlier one.
-pub(crate) fn set_default_route(inside: &Namespace, name: &str, gateway: std::net::Ipv4Addr) -> io::Result<()> {
+pub(crate) fn set_default_route(inside: &Namespace, name: &str, gateway: Option<std::net::Ipv4Addr>) -> io::Result<()> {
     let index = inside.links().index(name)?;
-    inside.links().add_route(&Route::default_via(gateway, index))
+    inside.links().add_route(&Route { destination: Ipv4Net::default(), gateway, link: Some(index), table: None })
 }
 
 /// Sets a container's IPv6 default route; `None` removes it.
-pub(crate) fn set_default_route6(inside: &Namespace, via: Option<(&str, std::net::Ipv6Addr)>) -> io::Result<()> {
+pub(crate) fn set_default_route6(
+    inside: &Namespace,
+    via: Option<(&str, Option<std::net::Ipv6Addr>)>,
+) -> io::Result<()> {
     let via = via.map(|(name, gateway)| Ok::<_, io::Error>((gateway, inside.links().index(name)?))).transpose()?;
     inside.links().set_default_route6(via)
+}
+
+/// MAC address that follows from the IPv4 address, or a random one.
+pub(crate) fn mac_for(address: Option<Ipv4Net>) -> [u8; 6] {
+    mac_of(address.map_or_else(|| rand::random::<u32>().into(), |address| address.addr()))
+}
+
+/// Gives a container's interface the sysctls and link-local addresses of the request.
+pub(crate) fn customize(inside: &Namespace, name: &str, request: &EndpointRequest) -> io::Result<()> {
+    for (key, value) in request.sysctls(name).map_err(io::Error::other)? {
+        let written = inside.run(|| std::fs::write(format!("/proc/sys/net/{key}"), value))?;
+        written.map_err(|error| io::Error::new(error.kind(), format!("sysctl net/{key}: {error}")))?;
+    }
+    for address in &request.link_local {
+        let index = inside.links().index(name)?;
+        match *address {
+            IpAddr::V4(address) => inside.links().add_address(index, Ipv4Net::new_assert(address, 16))?,
+            IpAddr::V6(address) => {
+                enable_ipv6(inside, name)?;
+                inside.links().add_address6(index, Ipv6Net::new_assert(address, 64))?;
+            }
+        }
+    }
+    Ok(())
 }

@@ -1,11 +1,11 @@
-//! Macvlan networks: their containers have addresses of their own in the LAN of one of the host's interfaces, the
-//! parent. The host and these containers cannot reach each other; that is how macvlan works. Errors are those of
-//! libnetwork's driver.
+//! Macvlan and ipvlan networks: their containers have addresses of their own in the LAN of one of the host's
+//! interfaces, the parent. The host and these containers cannot reach each other; that is how macvlan works. Errors are
+//! those of libnetwork's driver.
 
 use std::io;
 use std::os::fd::AsFd;
 
-use rtnetlink::packet_route::link::MacVlanMode;
+use rtnetlink::packet_route::link::{IpVlanFlags, IpVlanMode, MacVlanMode};
 use skep_model::NetworkId;
 use skep_model::sandbox::LocalNetworkSpec;
 
@@ -23,6 +23,26 @@ pub(super) fn mode(spec: &LocalNetworkSpec) -> Result<MacVlanMode> {
         other => Err(NetError::Driver(format!(
             "requested macvlan mode '{other}' is not valid, 'bridge' mode is the macvlan driver default"
         ))),
+    }
+}
+
+pub(super) fn ipvlan_mode(spec: &LocalNetworkSpec) -> Result<(IpVlanMode, IpVlanFlags)> {
+    let invalid = |what: &str, value: &str, default: &str| {
+        Err(NetError::Driver(format!(
+            "requested ipvlan {what} '{value}' is not valid, '{default}' is the ipvlan driver default"
+        )))
+    };
+    let mode = match spec.options.get(option::IPVLAN_MODE).map_or("", String::as_str) {
+        "" | "l2" => IpVlanMode::L2,
+        "l3" => IpVlanMode::L3,
+        "l3s" => IpVlanMode::L3S,
+        other => return invalid("mode", other, "l2"),
+    };
+    match spec.options.get(option::IPVLAN_FLAG).map_or("", String::as_str) {
+        "" | "bridge" => Ok((mode, IpVlanFlags::empty())),
+        "private" => Ok((mode, IpVlanFlags::Private)),
+        "vepa" => Ok((mode, IpVlanFlags::Vepa)),
+        other => invalid("flag", other, "bridge"),
     }
 }
 
@@ -86,7 +106,17 @@ pub(crate) fn connect(host: &Namespace, stored: &Stored, inside: &Namespace, por
     if !parent.up && stored.owns_link {
         host.links().set_up(parent.index)?;
     }
-    let mode = mode(&stored.network.spec).map_err(io::Error::other)?;
-    host.links().add_macvlan(port.name, parent.index, mode, port.mac, inside.fd().as_fd())?;
+    if stored.network.spec.driver == "ipvlan" {
+        let mode = ipvlan_mode(&stored.network.spec).map_err(io::Error::other)?;
+        host.links().add_ipvlan(port.name, parent.index, mode, inside.fd().as_fd()).map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("create an ipvlan interface, which needs the kernel module ipvlan: {error}"),
+            )
+        })?;
+    } else {
+        let mode = mode(&stored.network.spec).map_err(io::Error::other)?;
+        host.links().add_macvlan(port.name, parent.index, mode, port.mac, inside.fd().as_fd())?;
+    }
     driver::configure(inside, port)
 }

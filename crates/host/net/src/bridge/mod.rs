@@ -8,6 +8,7 @@ pub(crate) mod driver;
 pub(crate) mod macvlan;
 mod networks;
 mod options;
+pub(crate) mod plugin;
 mod pool;
 pub(crate) mod rules;
 pub(crate) mod rules6;
@@ -24,6 +25,10 @@ pub(crate) mod option {
     pub(crate) const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
     pub(crate) const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
     pub(crate) const PARENT: &str = "parent";
+    pub(crate) const IPVLAN_MODE: &str = "ipvlan_mode";
+    pub(crate) const IPVLAN_FLAG: &str = "ipvlan_flag";
+    /// Source address of connections to the outside.
+    pub(crate) const HOST_IPV4: &str = "com.docker.network.host_ipv4";
     pub(crate) const MACVLAN_MODE: &str = "macvlan_mode";
     pub(crate) const MTU: &str = "com.docker.network.driver.mtu";
     pub(crate) const DEFAULT_BRIDGE: &str = "com.docker.network.bridge.default_bridge";

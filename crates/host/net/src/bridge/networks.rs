@@ -44,8 +44,19 @@ impl Stored {
         self.network.spec.of_swarm
     }
 
-    pub(crate) fn is_macvlan(&self) -> bool {
-        self.network.spec.driver == "macvlan"
+    /// True for macvlan and ipvlan, whose containers share an interface of the host.
+    pub(crate) fn has_parent(&self) -> bool {
+        matches!(self.network.spec.driver.as_str(), "macvlan" | "ipvlan")
+    }
+
+    pub(crate) fn is_of_plugin(&self) -> bool {
+        super::plugin::is_plugin(&self.network.spec.driver)
+    }
+
+    /// True for ipvlan in layer 3, where the interface itself is the default route.
+    pub(crate) fn has_no_gateway(&self) -> bool {
+        let spec = &self.network.spec;
+        spec.driver == "ipvlan" && spec.options.get(option::IPVLAN_MODE).is_some_and(|mode| mode.starts_with("l3"))
     }
 
     /// True for Docker's default network. Its containers do not find each other by name, and use the host's resolver.
@@ -74,9 +85,10 @@ impl Stored {
     }
 
     pub(crate) fn rules(&self) -> Option<Bridge> {
-        Some(Bridge {
+        self.is_bridge().then(|| Bridge {
             link: self.link.clone(),
-            subnet: self.network.subnet.filter(|_| self.is_bridge())?,
+            subnet: self.network.subnet,
+            source: self.network.spec.options.get(option::HOST_IPV4).and_then(|text| text.parse().ok()),
             internal: self.network.spec.internal,
             masquerade: self.flag(option::MASQUERADE),
         })
@@ -214,7 +226,7 @@ impl Networks {
         }
         match spec.driver.as_str() {
             "bridge" => options::check(&spec.options)?,
-            "macvlan" => {}
+
             "host" | "null" => {
                 let taken =
                     |stored: &Stored| stored.network.spec.driver == spec.driver && !stored.network.spec.config_only;
@@ -233,14 +245,33 @@ impl Networks {
                 };
                 return Ok(Stored { network, link: String::new(), owns_link: false });
             }
-            other => return Err(NetError::NoSuchDriver(other.to_owned())),
+            _ => {}
         }
         let mtu = spec.options.get(option::MTU).and_then(|mtu| mtu.parse::<u32>().ok());
         if let Some(mtu) = mtu.filter(|mtu| spec.ipv6 && *mtu < IPV6_MTU) {
             return Err(NetError::Invalid(format!("invalid MTU {mtu}: IPv6 needs at least {IPV6_MTU}")));
         }
         let gateway6 = if spec.ipv6 { Some(self.gateway6(&spec, &id)?) } else { None };
-        let subnet = self.subnet(&spec, reachable)?;
+        let (subnet, gateway) = (!spec.without_ipv4).then(|| self.ipv4(&spec, reachable)).transpose()?.unzip();
+        let link = match spec.options.get(option::LINK_NAME) {
+            _ if super::plugin::is_plugin(&spec.driver) => String::new(),
+            _ if spec.driver != "bridge" => self.parent(&spec, &id)?,
+            Some(name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
+                return Err(NetError::Invalid(format!("invalid bridge name {name:?}")));
+            }
+            Some(name) => name.clone(),
+            None => format!("br-{}", id.short()),
+        };
+        if self.by_id.values().any(|stored| stored.is_bridge() && stored.link == link) {
+            return Err(NetError::Forbidden(format!("networks have same bridge name {link}")));
+        }
+        let network = LocalNetwork { id, created_at: now, spec, subnet, gateway, gateway6, endpoints: BTreeMap::new() };
+        Ok(Stored { network, link, owns_link: false })
+    }
+
+    /// Subnet and gateway of a new network.
+    fn ipv4(&self, spec: &LocalNetworkSpec, reachable: &[ReachableSubnet]) -> Result<(Ipv4Net, Ipv4Addr)> {
+        let subnet = self.subnet(spec, reachable)?;
         if let Some(range) = spec.ip_range
             && !subnet.contains(&range)
         {
@@ -253,34 +284,15 @@ impl Networks {
                 return Err(NetError::Invalid(format!("no matching subnet for gateway {gateway}")));
             }
             Some(gateway) => gateway,
-            None => pool::first_host(subnet, &spec),
+            None => pool::first_host(subnet, spec),
         };
-        let link = match spec.options.get(option::LINK_NAME) {
-            _ if spec.driver == "macvlan" => self.parent(&spec, &id)?,
-            Some(name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
-                return Err(NetError::Invalid(format!("invalid bridge name {name:?}")));
-            }
-            Some(name) => name.clone(),
-            None => format!("br-{}", id.short()),
-        };
-        if self.by_id.values().any(|stored| stored.is_bridge() && stored.link == link) {
-            return Err(NetError::Forbidden(format!("networks have same bridge name {link}")));
-        }
-        let network = LocalNetwork {
-            id,
-            created_at: now,
-            spec,
-            subnet: Some(subnet),
-            gateway: Some(gateway),
-            gateway6,
-            endpoints: BTreeMap::new(),
-        };
-        Ok(Stored { network, link, owns_link: false })
+        Ok((subnet, gateway))
     }
 
-    /// Parent interface of a macvlan network.
+    /// Parent interface of a macvlan or ipvlan network.
     fn parent(&self, spec: &LocalNetworkSpec, id: &NetworkId) -> Result<String> {
         macvlan::mode(spec)?;
+        macvlan::ipvlan_mode(spec)?;
         let parent = match spec.options.get(option::PARENT).map(String::as_str) {
             None | Some("") => macvlan::generated_parent(id),
             Some("lo") => {
@@ -289,7 +301,7 @@ impl Networks {
             }
             Some(name) => name.to_owned(),
         };
-        match self.by_id.values().find(|stored| stored.is_macvlan() && stored.link == parent) {
+        match self.by_id.values().find(|stored| stored.has_parent() && stored.link == parent) {
             None => Ok(parent),
             Some(other) => Err(NetError::Driver(format!(
                 "network {} is already using parent interface {parent}",
@@ -489,7 +501,8 @@ mod tests {
             network_id: id(2),
             network_name: "web".into(),
             endpoint_id: skep_model::EndpointId::from_bits([0xab << 120, 1]),
-            address,
+            driver: "bridge".into(),
+            address: Some(address),
             gateway: None,
             address6: None,
             gateway6: None,

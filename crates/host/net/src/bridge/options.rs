@@ -24,6 +24,7 @@ pub(super) fn check(options: &BTreeMap<String, String>) -> Result<()> {
             option::MTU if value.parse::<i64>().is_ok_and(|mtu| mtu < 0) => {
                 return Err(NetError::Invalid(format!("invalid MTU number: {value}")));
             }
+            option::HOST_IPV4 if value.parse::<std::net::Ipv4Addr>().is_err() => return refused(key, value, "nil ip"),
             option::HOST_BINDING if value.parse::<IpAddr>().is_err() => return refused(key, value, "nil ip"),
             // The default must not replace a mode that the user chose for isolation.
             mode if option::GATEWAY_MODES.contains(&mode) && !matches!(value.as_str(), "" | "nat") => {

@@ -78,7 +78,7 @@ pub(super) fn choose(pools: &[AddressPool], taken: &[Ipv4Net], reachable: &[Reac
 /// Returns the requested address, or the lowest free one.
 pub(super) fn assign(network: &LocalNetwork, asked: Option<Ipv4Addr>) -> Result<Ipv4Net> {
     let subnet = network.subnet.ok_or_else(|| NetError::NoSuchNetwork(network.spec.name.clone()))?;
-    let used: BTreeSet<Ipv4Addr> = network.endpoints.values().map(|endpoint| endpoint.address.addr()).collect();
+    let used: BTreeSet<Ipv4Addr> = network.endpoints.values().filter_map(|endpoint| endpoint.ipv4()).collect();
     let has_use = |address: &Ipv4Addr| network.spec.auxiliary.values().any(|a| a == address);
     let free = |address: &Ipv4Addr| !used.contains(address) && network.gateway != Some(*address) && !has_use(address);
     let with_prefix = |address| Ipv4Net::new_assert(address, subnet.prefix_len());
@@ -201,7 +201,8 @@ mod tests {
                 network_id: network.id.clone(),
                 network_name: "n".into(),
                 endpoint_id: skep_model::EndpointId::from_bits([0, n]),
-                address,
+                driver: "bridge".into(),
+                address: Some(address),
                 gateway: None,
                 address6: None,
                 gateway6: None,

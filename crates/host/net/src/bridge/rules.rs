@@ -25,7 +25,10 @@ use crate::nft::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bridge {
     pub(crate) link: String,
-    pub(crate) subnet: Ipv4Net,
+    /// `None` on a network without IPv4.
+    pub(crate) subnet: Option<Ipv4Net>,
+    /// Source address for the outside, in place of that of the outgoing interface.
+    pub(crate) source: Option<Ipv4Addr>,
     pub(crate) internal: bool,
     pub(crate) masquerade: bool,
 }
@@ -37,7 +40,7 @@ pub(crate) struct Published {
     /// `0.0.0.0` is every IPv4 address of the host, `::` every IPv6 address.
     pub(crate) host_ip: IpAddr,
     pub(crate) host_port: u16,
-    pub(crate) address: Ipv4Addr,
+    pub(crate) address: Option<Ipv4Addr>,
     pub(crate) address6: Option<Ipv6Addr>,
     pub(crate) port: u16,
 }
@@ -73,9 +76,14 @@ pub(crate) fn table<'a>(
         loopback.push(Rule::new().input(&bridge.link).verdict(Verdict::Drop));
         forward.extend(passing(&bridge.link, bridge.internal));
 
-        let own = || source_in(Rule::new(), bridge.subnet);
+        let Some(subnet) = bridge.subnet else { continue };
+        let own = || source_in(Rule::new(), subnet);
         if bridge.masquerade && !bridge.internal {
-            source.push(not_to(own(), &bridge.link).masquerade());
+            let out = not_to(own(), &bridge.link);
+            source.push(match bridge.source {
+                Some(address) => out.snat(address),
+                None => out.masquerade(),
+            });
         }
         // A container may reach itself or a neighbour by a published port; the reply must then come back through the
         // host.
@@ -134,7 +142,7 @@ fn maps(published: impl Iterator<Item = Published>) -> (Set, Set) {
     let mut any = Set::map(PROTO_PORT, DataType::IPV4_PORT);
     let mut by_address = Set::map(PROTO_IPV4_PORT, DataType::IPV4_PORT);
     for port in published {
-        let IpAddr::V4(host_ip) = port.host_ip else { continue };
+        let (IpAddr::V4(host_ip), Some(address)) = (port.host_ip, port.address) else { continue };
         let mut key = vec![protocol_number(port.protocol), 0, 0, 0];
         let set = if host_ip.is_unspecified() {
             &mut any
@@ -144,7 +152,7 @@ fn maps(published: impl Iterator<Item = Published>) -> (Set, Set) {
         };
         key.extend(port.host_port.to_be_bytes());
         key.extend([0, 0]);
-        let mut value = port.address.octets().to_vec();
+        let mut value = address.octets().to_vec();
         value.extend(port.port.to_be_bytes());
         value.extend([0, 0]);
         set.elements.insert(key.into(), Element::Value(value.into()));

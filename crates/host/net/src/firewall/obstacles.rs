@@ -154,7 +154,7 @@ pub(super) fn paths(host: &Namespace, bridges: &[Bridge], leg: &str) -> io::Resu
     let mut paths: Vec<PacketPath> = named(leg).map(|leg| path(Direction::In, leg, None)).into_iter().collect();
     for bridge in bridges.iter().filter(|bridge| !bridge.internal) {
         let Some(link) = named(&bridge.link) else { continue };
-        let container = bridge.subnet.hosts().nth(1);
+        let container = bridge.subnet.and_then(|subnet| subnet.hosts().nth(1));
         paths.extend([Direction::Out, Direction::In].map(|direction| path(direction, link.clone(), container)));
     }
     Ok(paths)

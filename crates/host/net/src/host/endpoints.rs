@@ -13,7 +13,7 @@ use skep_model::{EndpointId, NetworkId};
 use skep_os::blocking;
 
 use crate::bridge::rules::protocol_number;
-use crate::bridge::{INTERFACE_PREFIX, Stored, driver, macvlan};
+use crate::bridge::{INTERFACE_PREFIX, Stored, driver, macvlan, plugin};
 use crate::conntrack::Conntrack;
 use crate::dataplane::Attachment;
 use crate::error::{Context, NetError, Result};
@@ -68,6 +68,11 @@ impl Host {
         namespace: &Namespace,
         request: &EndpointRequest,
     ) -> Result<()> {
+        if let Ok(Some(name)) = request.interface_name()
+            && record.endpoints.iter().any(|endpoint| endpoint.name == name)
+        {
+            return Err(NetError::Invalid(format!("the container already has an interface {name}")));
+        }
         // Keeps the network from being removed as unused before it has the endpoint.
         let is_way_out = record.request.is_task && request.network == GWBRIDGE_NETWORK_NAME;
         let lock = if is_way_out || request.made_from.is_some() { Some(self.network_lock.lock().await) } else { None };
@@ -80,10 +85,44 @@ impl Host {
             FoundNetwork::Local(stored) => {
                 let endpoint = self.reserve(record, &stored, request, false)?;
                 drop(lock);
-                self.attach_bridge(record, namespace, *stored, endpoint).await
+                if stored.is_of_plugin() {
+                    self.attach_plugin(record, request, endpoint).await?;
+                } else {
+                    self.attach_bridge(record, namespace, *stored, endpoint).await?;
+                }
             }
-            FoundNetwork::Overlay(id, info) => self.attach_overlay(record, namespace, request, id, &info).await,
+            FoundNetwork::Overlay(id, info) => self.attach_overlay(record, namespace, request, id, &info).await?,
         }
+        if request.driver_options.is_empty() && request.link_local.is_empty() {
+            return Ok(());
+        }
+        let name = record.endpoints.last().map(|endpoint| endpoint.name.clone()).unwrap_or_default();
+        let (inside, request) = (namespace.clone(), request.clone());
+        blocking(move || driver::customize(&inside, &name, &request).context(|| format!("configure interface {name}")))
+            .await
+    }
+
+    /// `endpoint` is the record's last one.
+    async fn attach_plugin(
+        self: &Arc<Self>,
+        record: &mut Record,
+        request: &EndpointRequest,
+        endpoint: Endpoint,
+    ) -> Result<()> {
+        let (host, request, path) = (Arc::clone(self), request.clone(), self.netns_path(record.container()));
+        let mut info = endpoint.info.clone();
+        let info = blocking(move || {
+            plugin::connect(&host.namespace, &path, &endpoint.port(), &request, &mut info).map(|()| info)
+        })
+        .await?;
+        self.refresh_zone(&info.network_id);
+        if let Some(last) = record.endpoints.last_mut() {
+            last.kind = EndpointKind::Macvlan {
+                internal: !last.is_way_out() || info.gateway.is_none() && info.gateway6.is_none(),
+            };
+            last.info = info;
+        }
+        Ok(())
     }
 
     /// Connects a container that has no other way out to `docker_gwbridge`.
@@ -109,13 +148,16 @@ impl Host {
             let text = "cannot create endpoint on configuration-only network";
             return Err(NetError::Forbidden(text.to_owned()));
         }
-        if !stored.is_bridge() && !stored.is_macvlan() {
+        if !stored.is_bridge() && !stored.has_parent() && !stored.is_of_plugin() {
             let text = format!("container cannot be connected to {} network with other networks", stored.name());
             return Err(NetError::Invalid(text));
         }
         if (request.address.is_some() || request.address6.is_some()) && stored.is_default_bridge() {
             let text = "user specified IP address is supported on user defined networks only";
             return Err(NetError::Invalid(text.to_owned()));
+        }
+        if request.mac.is_some() && stored.network.spec.driver == "ipvlan" {
+            return Err(NetError::Invalid("ipvlan interfaces do not support custom mac address assignment".to_owned()));
         }
         let endpoint_id = EndpointId::from_bits([rand::random(), rand::random()]);
         let host_end = format!("v{}{}", self.config.tag, &endpoint_id.as_str()[..8]);
@@ -127,9 +169,10 @@ impl Host {
             let (container, network) = (record.request.container_name.clone(), network.spec.name.clone());
             return Err(NetError::AlreadyConnected { container, network });
         }
-        let address = state.networks.assign(&id, request.address)?;
+        let wants_ipv4 = !stored.network.spec.without_ipv4 || request.address.is_some();
+        let address = wants_ipv4.then(|| state.networks.assign(&id, request.address)).transpose()?;
         let address6 = state.networks.assign6(&id, request.address6)?;
-        let leads_out = !stored.network.spec.internal;
+        let leads_out = !stored.network.spec.internal && !stored.has_no_gateway();
         let named = !stored.is_default_bridge() && !way_out;
         let info = EndpointInfo {
             network_id: id,
@@ -140,7 +183,7 @@ impl Host {
             gateway: stored.network.gateway.filter(|_| leads_out),
             address6,
             gateway6: stored.network.gateway6.filter(|_| leads_out).map(|gateway| gateway.addr()),
-            mac: request.mac.unwrap_or_else(|| mac_of(address.addr())),
+            mac: request.mac.unwrap_or_else(|| driver::mac_for(address)),
             aliases: request.aliases.clone(),
             dns_names: if named {
                 record.request.dns_names(request)
@@ -153,10 +196,15 @@ impl Host {
         let internal = stored.network.spec.internal;
         let kind = match way_out {
             true => EndpointKind::WayOut { host_end },
-            false if stored.is_macvlan() => EndpointKind::Macvlan { internal },
+            false if !stored.is_bridge() => EndpointKind::Macvlan { internal },
             false => EndpointKind::Bridge { host_end, internal },
         };
-        let endpoint = Endpoint { info, name: record.next_interface_name(stored.interface_prefix()), kind };
+        let endpoint = Endpoint {
+            info,
+            name: record.next_interface_name(stored.interface_prefix(), request),
+            kind,
+            gateway_priority: request.gateway_priority,
+        };
         record.endpoints.push(endpoint.clone());
         Ok(endpoint)
     }
@@ -171,15 +219,8 @@ impl Host {
         let (host, inside) = (Arc::clone(self), namespace.clone());
         let name = record.request.container_name.clone();
         blocking(move || {
-            let port = driver::Port {
-                host_end: endpoint.host_end().unwrap_or_default(),
-                name: &endpoint.name,
-                address: endpoint.info.address,
-                address6: endpoint.info.address6,
-                mac: endpoint.info.mac,
-            };
-            let connect = if stored.is_macvlan() { macvlan::connect } else { driver::connect };
-            connect(&host.namespace, &stored, &inside, &port)
+            let connect = if stored.has_parent() { macvlan::connect } else { driver::connect };
+            connect(&host.namespace, &stored, &inside, &endpoint.port())
                 .context(|| format!("connect container {name} to network {}", stored.name()))?;
             host.refresh_zone(&stored.network.id);
             Ok(())
@@ -215,7 +256,7 @@ impl Host {
             network_name: info.name.clone(),
             driver: "overlay".to_owned(),
             endpoint_id: EndpointId::from_bits([rand::random(), rand::random()]),
-            address: Ipv4Net::new_assert(address, 32),
+            address: Some(Ipv4Net::new_assert(address, 32)),
             gateway: None,
             address6: None,
             gateway6: None,
@@ -223,9 +264,14 @@ impl Host {
             aliases: request.aliases.clone(),
             dns_names: record.request.dns_names(request),
         };
-        let name = record.next_interface_name(INTERFACE_PREFIX);
+        let name = record.next_interface_name(INTERFACE_PREFIX, request);
         let kind = EndpointKind::Overlay { internal: info.internal };
-        record.endpoints.push(Endpoint { info: endpoint, name: name.clone(), kind });
+        record.endpoints.push(Endpoint {
+            info: endpoint,
+            name: name.clone(),
+            kind,
+            gateway_priority: request.gateway_priority,
+        });
         let attached = self
             .dataplane
             .connect(&Attachment {
@@ -237,7 +283,7 @@ impl Host {
             })
             .await?;
         if let Some(endpoint) = record.endpoints.iter_mut().find(|endpoint| endpoint.info.network_id == id) {
-            endpoint.info.address = attached.address;
+            endpoint.info.address = Some(attached.address);
             endpoint.info.address6 = attached.address6;
             endpoint.info.mac = attached.mac;
         }
@@ -269,6 +315,7 @@ impl Host {
                     .and_then(|inside| inside.links().delete(&endpoint.name).map(drop)),
             }
             .context(|| format!("disconnect container {container} from {}", endpoint.info.network_name));
+            plugin::disconnect(&endpoint.info);
             host.state().networks.disconnect(&container, &endpoint.info.network_id);
             host.refresh_zone(&endpoint.info.network_id);
             result
@@ -288,8 +335,7 @@ impl Host {
             return Ok(());
         }
         record.gateway = network;
-        let gateway =
-            wanted.as_ref().and_then(|endpoint| endpoint.info.gateway.map(|via| (endpoint.name.clone(), via)));
+        let gateway = wanted.as_ref().filter(|e| e.info.address.is_some()).map(|e| (e.name.clone(), e.info.gateway));
         let inside = namespace.clone();
         blocking(move || match gateway {
             Some((name, via)) => driver::set_default_route(&inside, &name, via),
@@ -313,7 +359,7 @@ impl Host {
         record.gateway6 = network;
         let inside = namespace.clone();
         blocking(move || {
-            let via = wanted.as_ref().and_then(|(info, name)| Some((name.as_str(), info.gateway6?)));
+            let via = wanted.as_ref().map(|(info, name)| (name.as_str(), info.gateway6));
             driver::set_default_route6(&inside, via)
         })
         .await
@@ -339,7 +385,7 @@ impl Host {
                 container: record.container(),
                 name: &record.request.container_name,
                 endpoint_id: &endpoint.info.endpoint_id,
-                address: endpoint.info.address.addr(),
+                address: endpoint.info.ipv4(),
                 address6: endpoint.info.address6.map(|address| address.addr()),
                 binding,
             };

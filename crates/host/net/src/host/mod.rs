@@ -24,7 +24,7 @@ use self::sandboxes::RunningResolver;
 use crate::bridge::default::{self, Change};
 use crate::bridge::{
     DEFAULT_BRIDGE, DEFAULT_NETWORK, Networks, ReachableSubnet, Stored, Via, driver, gwbridge_spec, is_predefined,
-    macvlan, rules, rules6,
+    macvlan, plugin, rules, rules6,
 };
 use crate::config::NetConfig;
 use crate::dataplane::{Dataplane, DataplaneConfig};
@@ -135,6 +135,9 @@ impl Host {
     fn make_default_bridge(&self) -> Result<()> {
         let there = self.addresses_of(DEFAULT_BRIDGE)?;
         let stored = self.state().networks.named(DEFAULT_NETWORK).cloned();
+        if !self.config.default_bridge {
+            return stored.map_or(Ok(()), |stored| self.remove_default_bridge(&stored));
+        }
         let Some(stored) = stored else {
             let made = match self.make_network(default::spec(&self.config, &there)) {
                 // Another of our networks has that subnet.
@@ -174,6 +177,17 @@ impl Host {
         }
     }
 
+    fn remove_default_bridge(&self, stored: &Stored) -> Result<()> {
+        if self.has_living_containers(&stored.network.id) {
+            tracing::warn!("docker0 stays while containers run on it; stop them and restart the daemon");
+            return Ok(());
+        }
+        let mut state = self.state();
+        state.networks.remove(&stored.network.id);
+        self.save_networks(&state)?;
+        driver::remove_bridge(&self.namespace, stored).context(|| format!("remove bridge {}", stored.link))
+    }
+
     /// IPv4 addresses of an interface; none if it does not exist.
     fn addresses_of(&self, link: &str) -> Result<Vec<Ipv4Net>> {
         driver::addresses(&self.namespace, link).context(|| format!("read the addresses of {link}"))
@@ -200,7 +214,7 @@ impl Host {
                 .context(|| format!("create bridge {} of network {}", stored.link, stored.name()))?;
             self.refresh_zone(&stored.network.id);
         }
-        for stored in all.iter().filter(|stored| stored.is_macvlan()) {
+        for stored in all.iter().filter(|stored| stored.has_parent()) {
             match macvlan::ensure_parent(&self.namespace, stored) {
                 Ok(_) => self.refresh_zone(&stored.network.id),
                 // Only the containers of this network have to wait for the interface.
@@ -262,8 +276,10 @@ impl Host {
             let made = driver::ensure_bridge(&self.namespace, &stored)
                 .context(|| format!("create bridge {} of network {}", stored.link, stored.name()))?;
             stored.owns_link = made || owns_link;
-        } else if stored.is_macvlan() {
+        } else if stored.has_parent() {
             stored.owns_link = macvlan::ensure_parent(&self.namespace, &stored)?;
+        } else if stored.is_of_plugin() {
+            plugin::create_network(&stored.network)?;
         }
         let network = stored.network.clone();
         let mut state = self.state();
@@ -290,6 +306,7 @@ impl Host {
         state.sync_firewall(&self.config.tag)?;
         drop(state);
         self.zones.forget(&stored.network.id);
+        plugin::delete_network(&stored.network);
         driver::remove_bridge(&self.namespace, &stored).context(|| format!("remove bridge {}", stored.link))?;
         Ok(stored.network.id)
     }

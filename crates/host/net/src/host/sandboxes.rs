@@ -14,7 +14,7 @@ use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::blocking;
 
-use crate::bridge::{Stored, rules};
+use crate::bridge::{DEFAULT_NETWORK, Stored, plugin, rules};
 use crate::conntrack::Conntrack;
 use crate::dataplane::Attachment;
 use crate::dns::{Resolver, Sockets};
@@ -109,7 +109,9 @@ impl Host {
         .await
         .context(|| format!("create the network namespace of container {}", record.request.container_name))?;
         for endpoint in record.request.endpoints.clone() {
-            self.attach(record, &namespace, &endpoint).await?;
+            if self.config.default_bridge || endpoint.network != DEFAULT_NETWORK {
+                self.attach(record, &namespace, &endpoint).await?;
+            }
         }
         self.route(record, &namespace).await?;
         self.start_resolver(record, &namespace).await?;
@@ -202,6 +204,7 @@ impl Host {
             released
         };
         self.forget_connections(&released);
+        record.endpoints.iter().for_each(|endpoint| plugin::disconnect(&endpoint.info));
         for endpoint in record.endpoints.iter().filter(|endpoint| !endpoint.is_overlay()) {
             self.refresh_zone(&endpoint.info.network_id);
         }
@@ -214,7 +217,7 @@ impl Host {
     /// Forgets UDP connections to released ports. Clients that keep sending would reach the address's next owner.
     fn forget_connections(&self, released: &[rules::Published]) {
         let gone: BTreeSet<_> =
-            released.iter().filter(|port| port.protocol == Protocol::Udp).map(|port| port.address).collect();
+            released.iter().filter(|port| port.protocol == Protocol::Udp).filter_map(|port| port.address).collect();
         if gone.is_empty() {
             return;
         }
@@ -489,8 +492,8 @@ impl Host {
         for (container, record) in &self.state().sandboxes {
             for endpoint in record.endpoints.iter().filter(|endpoint| endpoint.is_overlay()) {
                 let id = &endpoint.info.network_id;
-                if networks.contains(id) {
-                    let place = (id.clone(), endpoint.info.address.addr(), endpoint.name.clone());
+                if let Some(address) = endpoint.info.ipv4().filter(|_| networks.contains(id)) {
+                    let place = (id.clone(), address, endpoint.name.clone());
                     waiting.entry(container.clone()).or_default().push(place);
                 }
             }

@@ -110,12 +110,13 @@ impl Links {
     }
 
     /// Replaces the IPv6 default route; `None` removes it.
-    pub fn set_default_route6(&self, via: Option<(Ipv6Addr, u32)>) -> io::Result<()> {
+    pub fn set_default_route6(&self, via: Option<(Option<Ipv6Addr>, u32)>) -> io::Result<()> {
         let route = RouteMessageBuilder::<Ipv6Addr>::new();
         let any = route.clone().build();
         unless(self.socket.send(Request::change(RouteNetlinkMessage::DelRoute(any))), &[libc::ESRCH, libc::ENODEV])?;
         let Some((gateway, link)) = via else { return Ok(()) };
-        let route = route.gateway(gateway).output_interface(link).build();
+        let route = if let Some(gateway) = gateway { route.gateway(gateway) } else { route };
+        let route = route.output_interface(link).build();
         self.socket.send(Request::replace(RouteNetlinkMessage::NewRoute(route)))
     }
 

@@ -6,10 +6,10 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::link::{
-    InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, LinkAttribute, LinkFlags,
-    LinkInfo as Info, LinkMessage, MacVlanMode,
+    InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, IpVlanFlags, IpVlanMode, LinkAttribute,
+    LinkFlags, LinkInfo as Info, LinkMessage, MacVlanMode,
 };
-use rtnetlink::{LinkBridge, LinkDummy, LinkMacVlan, LinkMessageBuilder, LinkUnspec, LinkVlan, LinkVxlan};
+use rtnetlink::{LinkBridge, LinkDummy, LinkIpVlan, LinkMacVlan, LinkMessageBuilder, LinkUnspec, LinkVlan, LinkVxlan};
 
 use super::{Request, RouteSocket};
 
@@ -169,6 +169,22 @@ impl Links {
     ) -> io::Result<()> {
         let link = LinkMacVlan::new(name, parent, mode).address(mac.to_vec());
         self.create(link.setns_by_fd(namespace.as_raw_fd()).build())
+    }
+
+    /// Creates an ipvlan link in another namespace than its parent's. The link is down.
+    pub fn add_ipvlan(
+        &self,
+        name: &str,
+        parent: u32,
+        (mode, flags): (IpVlanMode, IpVlanFlags),
+        namespace: BorrowedFd<'_>,
+    ) -> io::Result<()> {
+        self.create(LinkIpVlan::new(name, parent, mode).flag(flags).setns_by_fd(namespace.as_raw_fd()).build())
+    }
+
+    /// Moves a link to another namespace, where it is down and has the new name.
+    pub fn move_and_rename(&self, index: u32, namespace: BorrowedFd<'_>, name: &str) -> io::Result<()> {
+        self.change(LinkUnspec::new_with_index(index).setns_by_fd(namespace.as_raw_fd()).name(name.to_owned()).build())
     }
 
     /// Creates a link that leads nowhere, and brings it up.

@@ -477,6 +477,11 @@ fn write_expression(writer: &mut Writer, expression: &Expr, family: Family, set_
             writer.number(3, 0); // NFT_DYNSET_OP_ADD
             writer.number(4, register(*from));
         }
+        Expr::SourceNat(address) => {
+            writer.number(1, 0); // NFT_NAT_SNAT
+            writer.number(2, 2); // NFPROTO_IPV4
+            writer.number(3, register(*address));
+        }
         Expr::Nat { address, port } => {
             writer.number(1, 1); // NFT_NAT_DNAT
             // NFPROTO_IPV4, except in tables for IPv6.
@@ -529,7 +534,7 @@ fn name_of(expression: &Expr) -> &'static str {
         Expr::Immediate { .. } | Expr::Verdict(_) => "immediate",
         Expr::Lookup { .. } => "lookup",
         Expr::Add { .. } => "dynset",
-        Expr::Nat { .. } => "nat",
+        Expr::Nat { .. } | Expr::SourceNat(_) => "nat",
         Expr::Masquerade => "masq",
         Expr::NumgenInc { .. } | Expr::NumgenRandom { .. } => "numgen",
         Expr::Hash { .. } => "hash",

@@ -195,6 +195,8 @@ pub enum Expr {
         address: Option<Reg>,
         port: Option<Reg>,
     },
+    /// `snat to` an IPv4 address in a register.
+    SourceNat(Reg),
     Masquerade,
     /// `numgen inc mod n offset m`: a counter for each rule, in CPU byte order.
     NumgenInc {
@@ -391,6 +393,11 @@ impl Rule {
             Expr::Immediate { to: R, value: address.bytes().to_vec() },
             Expr::Nat { address: Some(R), port: None },
         ])
+    }
+
+    /// `snat to <address>`
+    pub fn snat(self, address: Ipv4Addr) -> Self {
+        self.with([Expr::Immediate { to: R, value: address.octets().to_vec() }, Expr::SourceNat(R)])
     }
 
     /// `dnat to <address>:<port>`

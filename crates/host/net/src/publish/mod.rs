@@ -29,6 +29,8 @@ enum BoundSocket {
     Tcp(TcpListener),
     Udp(UdpSocket),
     Relay(relay::Relay),
+    /// For SCTP: a socket would load the kernel's module, which the rules do not need.
+    None,
 }
 
 #[derive(Debug)]
@@ -52,7 +54,7 @@ pub(crate) struct Target<'a> {
     pub(crate) container: &'a ContainerId,
     pub(crate) name: &'a str,
     pub(crate) endpoint_id: &'a EndpointId,
-    pub(crate) address: Ipv4Addr,
+    pub(crate) address: Option<Ipv4Addr>,
     pub(crate) address6: Option<Ipv6Addr>,
     /// Host address for requests that name none.
     pub(crate) binding: Ipv4Addr,
@@ -109,11 +111,22 @@ impl Ports {
     }
 
     fn publish_one(&mut self, target: &Target<'_>, request: &PublishRequest) -> Result<Vec<Key>> {
-        let host_ip = request.host_ip.unwrap_or(target.binding.into());
-        let both = request.host_ip.is_none() && host_ip.is_unspecified();
-        if request.protocol == Protocol::Sctp {
-            let text = "ports cannot be published with SCTP: use tcp or udp".to_owned();
-            return Err(NetError::NotImplemented(text));
+        let host_ip = request.host_ip.unwrap_or(if target.address.is_some() {
+            target.binding.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        });
+        // IPv6 clients reach a container without IPv6 through a relay, which has no SCTP.
+        let reaches6 = target.address6.is_some() || request.protocol != Protocol::Sctp;
+        let both = request.host_ip.is_none() && host_ip == Ipv4Addr::UNSPECIFIED && reaches6;
+        let unreachable = match host_ip {
+            IpAddr::V4(_) => target.address.is_none(),
+            IpAddr::V6(_) => !reaches6,
+        };
+        if unreachable {
+            return Err(NetError::Invalid(format!(
+                "cannot publish a port on {host_ip}: the container has no address of that IP version"
+            )));
         }
         let (first, last) = request.host_ports;
         let mut refusal = format!("Bind for {host_ip}:0 failed: all ports are allocated");
@@ -173,9 +186,12 @@ impl Ports {
         if self.reserved.range(of_port).any(|((_, _, other), _)| clash(other)) {
             return Err(format!("Bind for {} failed: port is already allocated", SocketAddr::new(host_ip, port)));
         }
-        let inside = SocketAddrV4::new(target.address, request.container_port);
+        let address =
+            target.address.map(IpAddr::V4).or(target.address6.map(IpAddr::V6)).ok_or("the container has no address")?;
+        let inside = SocketAddr::new(address, request.container_port);
         let bound = match host_ip {
             IpAddr::V4(address) => bind(request.protocol, SocketAddrV4::new(address, port)),
+            IpAddr::V6(_) if request.protocol == Protocol::Sctp => Ok(BoundSocket::None),
             IpAddr::V6(address) => relay::start(request.protocol, address, port, inside).map(BoundSocket::Relay),
         };
         let socket = bound.map_err(|error| {
@@ -216,7 +232,7 @@ fn bind(protocol: Protocol, address: SocketAddrV4) -> io::Result<BoundSocket> {
         // listening one.
         Protocol::Tcp => TcpListener::bind(address).map(BoundSocket::Tcp),
         Protocol::Udp => UdpSocket::bind(address).map(BoundSocket::Udp),
-        Protocol::Sctp => Err(io::ErrorKind::Unsupported.into()),
+        Protocol::Sctp => Ok(BoundSocket::None),
     }
 }
 

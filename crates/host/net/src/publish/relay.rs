@@ -2,7 +2,7 @@
 //! another IP version, or from `::1`. As with Docker's userland proxy, the container sees the host as its client.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, SocketAddrV4};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) type Relay = AbortOnDropHandle<()>;
 
 /// Binds `address`, for IPv6 only, and relays everything to `inside`.
-pub(super) fn start(protocol: Protocol, address: Ipv6Addr, port: u16, inside: SocketAddrV4) -> io::Result<Relay> {
+pub(super) fn start(protocol: Protocol, address: Ipv6Addr, port: u16, inside: SocketAddr) -> io::Result<Relay> {
     let (kind, stream) = match protocol {
         Protocol::Tcp => (SocketType::STREAM, true),
         Protocol::Udp => (SocketType::DGRAM, false),
@@ -43,10 +43,15 @@ pub(super) fn start(protocol: Protocol, address: Ipv6Addr, port: u16, inside: So
     let task = if stream {
         listen(&socket, BACKLOG)?;
         let listener = TcpListener::from_std(socket.into())?;
-        tokio::spawn(relay_streams(listener, inside.into()))
+        tokio::spawn(relay_streams(listener, inside))
     } else {
         let socket = Arc::new(datagrams::prepare(socket)?);
-        let (keep, ring) = watch::channel(vec![Backend { address: *inside.ip(), port: inside.port() }].into());
+        // A container without IPv4 gets datagrams by the rules alone, which cannot translate those from `::1`.
+        let backends = match inside {
+            SocketAddr::V4(inside) => vec![Backend { address: *inside.ip(), port: inside.port() }],
+            SocketAddr::V6(_) => Vec::new(),
+        };
+        let (keep, ring) = watch::channel(backends.into());
         tokio::spawn(async move {
             datagrams::relay(socket, ring, Arc::new(Semaphore::new(datagrams::MAX_CLIENTS))).await;
             drop(keep);

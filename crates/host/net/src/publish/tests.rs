@@ -10,7 +10,7 @@ fn publish(ports: &mut Ports, container: u128, requests: &[PublishRequest]) -> R
         container: &ContainerId::from_bits([0, container]),
         name: "web",
         endpoint_id: &EndpointId::from_bits([0, 5]),
-        address: Ipv4Addr::LOCALHOST,
+        address: Some(Ipv4Addr::LOCALHOST),
         address6: None,
         binding: Ipv4Addr::UNSPECIFIED,
     };
@@ -51,10 +51,11 @@ async fn a_port_of_another_program_is_refused_and_none_stays_reserved() {
 }
 
 #[tokio::test]
-async fn sctp_ports_are_refused() {
+async fn an_sctp_port_is_given_to_one_container() {
     let mut ports = Ports::new();
-    let error = publish(&mut ports, 1, &[request((9, 9), Protocol::Sctp)]).unwrap_err();
-    assert_eq!(error.kind(), skep_model::ErrorKind::NotImplemented);
+    publish(&mut ports, 1, &[request((9, 9), Protocol::Sctp)]).unwrap();
+    let error = publish(&mut ports, 2, &[request((9, 9), Protocol::Sctp)]).unwrap_err();
+    assert!(error.to_string().contains("port is already allocated"), "{error}");
 }
 
 /// Starts a server on a port of 127.0.0.1 that echoes everything.

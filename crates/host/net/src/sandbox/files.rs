@@ -124,11 +124,8 @@ pub(crate) fn hosts_file(request: &SandboxRequest, endpoints: &[EndpointInfo], h
     } else {
         format!("{}.{} {}", request.hostname, request.domainname, request.hostname)
     };
-    for endpoint in endpoints {
-        text += &format!("{}\t{names}\n", endpoint.address.addr());
-        if let Some(address) = endpoint.address6 {
-            text += &format!("{}\t{names}\n", address.addr());
-        }
+    for address in endpoints.iter().flat_map(EndpointInfo::addresses) {
+        text += &format!("{address}\t{names}\n");
     }
     text
 }
@@ -208,7 +205,8 @@ mod tests {
             network_id: "n".parse().unwrap(),
             network_name: "n".into(),
             endpoint_id: "e".parse().unwrap(),
-            address: "172.17.0.2/16".parse().unwrap(),
+            driver: "bridge".into(),
+            address: Some("172.17.0.2/16".parse().unwrap()),
             gateway: None,
             address6: Some("fd00::2/64".parse().unwrap()),
             gateway6: None,

@@ -49,10 +49,13 @@ pub(crate) fn zone_of(stored: &Stored) -> Zone {
         return zone;
     }
     for endpoint in stored.network.endpoints.values() {
-        let address = endpoint.address.addr();
         for name in &endpoint.dns_names {
-            zone.names.entry(name.to_lowercase()).or_default().push(address);
+            zone.names.entry(name.to_lowercase()).or_default().extend(endpoint.ipv4());
         }
+        let Some(address) = endpoint.ipv4() else {
+            zone.ipv6_only.extend(endpoint.address6.map(|six| (six.addr(), endpoint.dns_names.clone())));
+            continue;
+        };
         zone.ipv6.extend(endpoint.address6.map(|six| (address, six.addr())));
         zone.addresses.entry(address).or_default().extend(endpoint.dns_names.first().cloned());
     }

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use skep_model::network::{GWBRIDGE_NETWORK_NAME, INGRESS_NETWORK_NAME};
-use skep_model::sandbox::{EndpointInfo, PublishedPort, SandboxRequest};
+use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishedPort, SandboxRequest};
 use skep_model::{ContainerId, NetworkId};
 use skep_os::file::Durability;
 
+use crate::bridge::driver::Port;
 use crate::bridge::{DEFAULT_NETWORK, INTERFACE_PREFIX};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -31,13 +32,15 @@ pub(crate) struct Endpoint {
     /// `eth0`, `eth1`, …
     pub(crate) name: String,
     pub(crate) kind: EndpointKind,
+    #[serde(default)]
+    pub(crate) gateway_priority: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum EndpointKind {
     /// On a bridge of this host; `host_end` is the interface on the host.
     Bridge { host_end: String, internal: bool },
-    /// In the LAN of a host interface. The container's interface has no end on the host.
+    /// On a macvlan or ipvlan network, or that of a plugin. skep has no interface for it on the host.
     Macvlan { internal: bool },
     /// On `docker_gwbridge`, for a container whose own networks do not lead out. Not shown to users.
     WayOut { host_end: String },
@@ -46,6 +49,16 @@ pub(crate) enum EndpointKind {
 }
 
 impl Endpoint {
+    pub(crate) fn port(&self) -> Port<'_> {
+        Port {
+            host_end: self.host_end().unwrap_or_default(),
+            name: &self.name,
+            address: self.info.address,
+            address6: self.info.address6,
+            mac: self.info.mac,
+        }
+    }
+
     pub(crate) fn host_end(&self) -> Option<&str> {
         match &self.kind {
             EndpointKind::Bridge { host_end, .. } | EndpointKind::WayOut { host_end } => Some(host_end),
@@ -87,13 +100,15 @@ impl Record {
         &self.request.container_id
     }
 
-    pub(crate) fn next_interface_name(&mut self, prefix: &str) -> String {
-        if prefix == INTERFACE_PREFIX {
-            self.next_interface += 1;
-            return format!("{prefix}{}", self.next_interface - 1);
+    pub(crate) fn next_interface_name(&mut self, prefix: &str, request: &EndpointRequest) -> String {
+        let is_chosen = |name: &str| self.request.endpoints.iter().any(|e| e.interface_name() == Ok(Some(name)));
+        let is_free = |name: &String| !is_chosen(name) && self.endpoints.iter().all(|endpoint| endpoint.name != *name);
+        if let Ok(Some(name)) = request.interface_name() {
+            return name.to_owned();
         }
-        let is_free = |name: &String| self.endpoints.iter().all(|endpoint| endpoint.name != *name);
-        (0..).map(|number: u32| format!("{prefix}{number}")).find(is_free).unwrap_or_default()
+        let first = if prefix == INTERFACE_PREFIX { self.next_interface } else { 0 };
+        self.next_interface += u32::from(prefix == INTERFACE_PREFIX);
+        (first..).map(|number: u32| format!("{prefix}{number}")).find(is_free).unwrap_or_default()
     }
 
     /// Endpoints that users see.
@@ -104,17 +119,20 @@ impl Record {
         self.endpoints.iter().filter(is_shown).map(|endpoint| endpoint.info.clone()).collect()
     }
 
-    /// Endpoint for the default route: the present one, as long as it exists.
+    /// Endpoint for the default route: the one with the highest priority, and among equals the present one, else the
+    /// first. An endpoint without IPv4 is the last choice.
     pub(crate) fn choose_gateway(&self) -> Option<&Endpoint> {
-        let present = self.endpoints.iter().find(|endpoint| Some(&endpoint.info.network_id) == self.gateway.as_ref());
-        present.or_else(|| self.endpoints.iter().find(|endpoint| endpoint.is_way_out()))
+        let rank = |e: &&Endpoint| {
+            (e.info.address.is_some(), e.gateway_priority, Some(&e.info.network_id) == self.gateway.as_ref())
+        };
+        self.endpoints.iter().rev().filter(|endpoint| endpoint.is_way_out()).max_by_key(rank)
     }
 
-    /// Endpoint for the IPv6 default route: the one with the IPv4 route, if it also leads out by IPv6.
+    /// Endpoint for the IPv6 default route: among those of the highest priority, the one with the IPv4 route.
     pub(crate) fn choose_gateway6(&self) -> Option<&Endpoint> {
-        let leads_out = |endpoint: &&Endpoint| endpoint.info.gateway6.is_some();
-        let first = self.choose_gateway().filter(leads_out);
-        first.or_else(|| self.endpoints.iter().find(leads_out))
+        let first = self.choose_gateway();
+        let leading_out = self.endpoints.iter().rev().filter(|e| e.info.address6.is_some() && e.is_way_out());
+        leading_out.max_by_key(|endpoint| (endpoint.gateway_priority, Some(*endpoint) == first))
     }
 
     /// Returns whether the container needs `docker_gwbridge`: its networks lead out, but only over overlays.

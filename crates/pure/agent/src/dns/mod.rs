@@ -17,13 +17,13 @@ mod tests;
 pub fn answer(zones: &[&Zone], question: &Question) -> Answer {
     match question {
         Question::A(name) => match find(zones, name) {
-            Some((_, addresses)) if !addresses.is_empty() => Answer::A(addresses.to_vec()),
+            Some((_, _, addresses)) if !addresses.is_empty() => Answer::A(addresses.to_vec()),
             // A service without a running task. Its name is known, so the query must not go outside.
             Some(_) => Answer::NoData,
             None => elsewhere(zones),
         },
         Question::Aaaa(name) => match find(zones, name) {
-            Some((zone, addresses)) => match ipv6(zone, addresses) {
+            Some((zone, name, addresses)) => match ipv6(zone, name, addresses) {
                 // The network has no IPv6. The query must not go upstream, or a client that asks for both kinds would
                 // get the address of another host with this name.
                 list if list.is_empty() => Answer::NoData,
@@ -53,13 +53,21 @@ fn elsewhere(zones: &[&Zone]) -> Answer {
     if sealed { Answer::NxDomain } else { Answer::Forward }
 }
 
-fn ipv6(zone: &Zone, addresses: &[Ipv4Addr]) -> Vec<Ipv6Addr> {
-    addresses.iter().filter_map(|address| zone.ipv6.get(address)).copied().collect()
+fn ipv6(zone: &Zone, name: &str, addresses: &[Ipv4Addr]) -> Vec<Ipv6Addr> {
+    let only = zone.ipv6_only.iter().filter(|(_, names)| names.iter().any(|own| own.eq_ignore_ascii_case(name)));
+    addresses
+        .iter()
+        .filter_map(|address| zone.ipv6.get(address))
+        .chain(only.map(|(address, _)| address))
+        .copied()
+        .collect()
 }
 
-fn find<'a>(zones: &[&'a Zone], name: &str) -> Option<(&'a Zone, &'a [Ipv4Addr])> {
+fn find<'a>(zones: &[&'a Zone], name: &str) -> Option<(&'a Zone, &'a str, &'a [Ipv4Addr])> {
     let name = name.to_ascii_lowercase();
-    let of = |zone: &&'a Zone, name: &str| Some((*zone, zone.names.get(name)?.as_slice()));
+    let of = |zone: &&'a Zone, name: &str| {
+        zone.names.get_key_value(name).map(|(name, addresses)| (*zone, name.as_str(), addresses.as_slice()))
+    };
     if let Some(found) = zones.iter().find_map(|zone| of(zone, &name)) {
         return Some(found);
     }
@@ -79,11 +87,14 @@ fn service_of(name: &str) -> Option<&str> {
 /// Returns names in the form `name.network`, which can be looked up again.
 fn find_address(zones: &[&Zone], address: IpAddr) -> Option<Vec<String>> {
     zones.iter().find_map(|zone| {
-        let address = match address {
-            IpAddr::V4(address) => address,
-            IpAddr::V6(address) => *zone.ipv6.iter().find(|(_, ipv6)| **ipv6 == address)?.0,
+        let names: &[String] = match address {
+            IpAddr::V4(address) => zone.addresses.get(&address)?,
+            IpAddr::V6(address) => match zone.ipv6_only.get(&address) {
+                Some(names) => names.get(..1)?,
+                None => zone.addresses.get(zone.ipv6.iter().find(|(_, ipv6)| **ipv6 == address)?.0)?,
+            },
         };
-        let names = zone.addresses.get(&address).filter(|names| !names.is_empty())?;
+        let names = Some(names).filter(|names| !names.is_empty())?;
         Some(names.iter().map(|name| format!("{name}.{}", zone.network_name)).collect())
     })
 }

@@ -1,6 +1,7 @@
 //! Endpoint of a container on a network.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -60,9 +61,11 @@ impl EndpointSettings {
     /// Converts the settings for `network`. Fails if an endpoint here cannot have one of them.
     pub fn into_request(self, network: String) -> Result<skep_model::sandbox::EndpointRequest, ConvertError> {
         let ipam = self.ipam_config.unwrap_or_default();
-        if !ipam.link_local_ips.is_empty() {
-            return ConvertError::unserved("a link-local address of a container");
-        }
+        let link_local = ipam.link_local_ips.iter().map(|text| match text.parse() {
+            Ok(IpAddr::V4(address)) if address.is_link_local() => Ok(address.into()),
+            Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => Ok(address.into()),
+            _ => ConvertError::invalid(format!("invalid link-local IP address: {text}")),
+        });
         let links = self.links.unwrap_or_default();
         if let Some(error) = links.iter().find_map(|link| skep_model::sandbox::parse_link(link).err()) {
             return Err(ConvertError::Invalid(error));
@@ -76,7 +79,7 @@ impl EndpointSettings {
             text => Some(text.parse().map_err(|_| ConvertError::Invalid(format!("invalid IPv6 address: {text}")))?),
         };
         let mac = if self.mac_address.is_empty() { None } else { Some(parse_mac(&self.mac_address)?) };
-        Ok(skep_model::sandbox::EndpointRequest {
+        let request = skep_model::sandbox::EndpointRequest {
             network,
             aliases: self.aliases.unwrap_or_default(),
             links,
@@ -84,8 +87,12 @@ impl EndpointSettings {
             address6,
             mac,
             driver_options: self.driver_opts.unwrap_or_default(),
+            gateway_priority: self.gw_priority,
+            link_local: link_local.collect::<Result<_, _>>()?,
             made_from: None,
-        })
+        };
+        request.interface_name().and(request.sysctls("")).map_err(ConvertError::Invalid)?;
+        Ok(request)
     }
 }
 

@@ -307,7 +307,7 @@ fn port(port: PortConfig) -> Result<model::PortConfig> {
         protocol: match port.protocol.as_str() {
             "" | "tcp" => Protocol::Tcp,
             "udp" => Protocol::Udp,
-            "sctp" => return ConvertError::unserved("publishing a port of protocol sctp"),
+            "sctp" => Protocol::Sctp,
             other => return ConvertError::invalid(format!("invalid PortConfig protocol: {other:?}")),
         },
         target_port: number(port.target_port)?,
