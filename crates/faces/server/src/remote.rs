@@ -119,7 +119,8 @@ async fn send(state: &ServerState, mut request: Request<Body>, node_id: &NodeId,
     let mut sender = connect(state, node_id).await?;
     let version = request.extensions().get::<ApiVersion>().copied();
     let query = request.uri().query().map(|q| format!("?{q}")).unwrap_or_default();
-    let version = version.map(|v| format!("/v{v}")).unwrap_or_default();
+    // The node may run the first release, which refuses newer versions.
+    let version = version.map(|v| format!("/v{}", v.min(skep_api::version::UNVERSIONED))).unwrap_or_default();
     *request.uri_mut() =
         format!("{version}{path}{query}").parse::<Uri>().map_err(|_| ApiError::invalid("malformed request path"))?;
     let makes_exec = request.method() == Method::POST && path.ends_with("/exec");

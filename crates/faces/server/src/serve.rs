@@ -15,7 +15,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, Incoming as IncomingBody, SizeHint};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use skep_api::version::{NEWEST, split_path};
+use skep_api::version::{UNVERSIONED, split_path};
 use skep_node::audit;
 use tokio::io::DuplexStream;
 use tokio::runtime::Handle;
@@ -186,7 +186,16 @@ impl App {
     async fn answer(&self, request: Request<IncomingBody>, requester: String) -> Result<Response<Body>, Infallible> {
         let mut request = request.map(|body| Body::new(WholeBody(Some(body))));
         let mut response = match strip_version(&mut request) {
-            Ok(()) => self.route(request, requester).await,
+            Ok(()) => {
+                let version = request.extensions().get().copied().filter(|_| request.method() == Method::GET);
+                let conversion = version.and_then(|version| skep_api::shape::conversion(request.uri().path(), version));
+                match (self.route(request, requester).await, conversion) {
+                    (response, Some(conversion)) if response.status().is_success() => {
+                        converted(response, conversion).await
+                    }
+                    (response, _) => response,
+                }
+            }
             Err(error) => error.into_response(),
         };
         let headers = response.headers_mut();
@@ -232,8 +241,20 @@ impl App {
     }
 }
 
-/// [`NEWEST`] as header text.
-const NEWEST_TEXT: &str = "1.51";
+/// The newest API version as header text.
+const NEWEST_TEXT: &str = "1.55";
+
+async fn converted(response: Response<Body>, conversion: fn(&mut serde_json::Value)) -> Response<Body> {
+    const MAX_BYTES: usize = 64 << 20;
+    let body = axum::body::to_bytes(response.into_body(), MAX_BYTES).await.unwrap_or_default();
+    match serde_json::from_slice(&body).map(serde_json::Value::Object) {
+        Ok(mut value) => {
+            conversion(&mut value);
+            axum::Json(value).into_response()
+        }
+        Err(error) => ApiError::internal(format!("cannot read the node's answer: {error}")).into_response(),
+    }
+}
 
 fn infallible<T>(result: Result<T, Infallible>) -> T {
     match result {
@@ -246,7 +267,7 @@ fn infallible<T>(result: Result<T, Infallible>) -> T {
 fn strip_version(request: &mut Request<Body>) -> Result<(), ApiError> {
     let (version, rest) = split_path(request.uri().path());
     let version = match version {
-        None => NEWEST,
+        None => UNVERSIONED,
         Some(version) => version.check()?,
     };
     let path_and_query = match request.uri().query() {
@@ -293,13 +314,13 @@ mod tests {
         assert_eq!(r.extensions().get::<ApiVersion>(), Some(&ApiVersion::new(1, 41)));
         let mut r = request("/_ping");
         strip_version(&mut r).unwrap();
-        assert_eq!(r.extensions().get::<ApiVersion>(), Some(&NEWEST));
+        assert_eq!(r.extensions().get::<ApiVersion>(), Some(&skep_api::version::NEWEST));
     }
 
     #[test]
     fn versions_out_of_range_are_refused() {
         assert_eq!(strip_version(&mut request("/v1.60/info")).unwrap_err().status, 400);
         assert_eq!(strip_version(&mut request("/v1.10/info")).unwrap_err().status, 400);
-        assert_eq!(NEWEST.to_string(), NEWEST_TEXT);
+        assert_eq!(skep_api::version::NEWEST.to_string(), NEWEST_TEXT);
     }
 }

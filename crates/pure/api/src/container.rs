@@ -247,6 +247,9 @@ pub struct Summary {
     pub labels: Labels,
     pub state: String,
     pub status: String,
+    /// Since API 1.52.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<Value>,
     pub host_config: SummaryHostConfig,
     pub network_settings: SummaryNetworks,
     pub mounts: Vec<MountPoint>,
@@ -257,6 +260,8 @@ pub struct Summary {
 pub struct SummaryHostConfig {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub network_mode: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: Labels,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -423,6 +428,7 @@ impl UpdateBody {
 /// Response to `GET /containers/{id}/stats`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Stats {
+    pub os_type: &'static str,
     pub name: String,
     pub id: String,
     pub read: GoTime,
@@ -551,9 +557,8 @@ mod tests {
 
     #[test]
     fn unsupported_options_are_refused_not_dropped() {
-        let gpus =
-            br#"{"Image":"a","HostConfig":{"DeviceRequests":[{"Driver":"","Count":-1,"Capabilities":[["gpu"]]}]}}"#;
-        assert!(matches!(CreateBody::decode(gpus), Err(ConvertError::Unserved(_))));
+        let weights = br#"{"Image":"a","HostConfig":{"BlkioWeightDevice":[{"Path":"/dev/sda","Weight":10}]}}"#;
+        assert!(matches!(CreateBody::decode(weights), Err(ConvertError::Unserved(_))));
         let cli = br#"{"Image":"a","HostConfig":{"DeviceRequests":null,"BlkioDeviceReadBps":[],"CpuCount":0,"IOMaximumIOps":0}}"#;
         CreateBody::decode(cli).unwrap();
         assert!(UpdateBody::decode(br#"{"CpuRealtimePeriod":1000}"#).is_err());

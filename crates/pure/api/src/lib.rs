@@ -18,6 +18,7 @@ pub mod network;
 pub mod node;
 pub mod secret;
 pub mod service;
+pub mod shape;
 pub mod swarm;
 pub mod task;
 

@@ -3,16 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;
 use skep_model::network as model;
-use skep_model::sandbox::{LocalNetwork, LocalNetworkSpec};
+use skep_model::sandbox::LocalNetwork;
 
 use crate::service::VolumeDriver;
-use crate::{ConvertError, GoTime, ObjectVersion, is_default};
+use crate::{GoTime, ObjectVersion, is_default};
 
 mod create;
 mod endpoint;
@@ -47,6 +46,9 @@ pub struct NetworkResource {
     /// Endpoints by service, with `verbose=true`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, ServiceInfo>,
+    /// In an inspection, since API 1.52.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -383,6 +385,7 @@ pub struct PruneReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ConvertError;
     use crate::go_json;
 
     #[test]
@@ -408,7 +411,7 @@ mod tests {
     #[test]
     fn refusals() {
         let refused = |body: &str| go_json::decode::<CreateRequest>(body.as_bytes()).unwrap().into_spec().unwrap_err();
-        assert!(matches!(refused(r#"{"Name":"a","Driver":"ipvlan"}"#), ConvertError::Unserved(_)));
+        assert!(matches!(refused(r#"{"Name":"a","Driver":"weave","Scope":"swarm"}"#), ConvertError::Unserved(_)));
         assert!(matches!(refused(r#"{"Driver":"overlay"}"#), ConvertError::Invalid(_)));
         for (ipv6, config) in [
             (false, r#"{"Subnet":"fd00::/64"}"#),

@@ -45,8 +45,10 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// Version for a path that names none.
-pub const NEWEST: ApiVersion = ApiVersion::new(1, 51);
+pub const NEWEST: ApiVersion = ApiVersion::new(1, 55);
+/// Newest version of the first release. A path without a version keeps it, because later versions drop members that
+/// scripts read.
+pub const UNVERSIONED: ApiVersion = ApiVersion::new(1, 51);
 pub const MINIMUM: ApiVersion = ApiVersion::new(1, 24);
 
 /// Splits `/v1.43/info` into its version and `/info`. The version is `None` if the path has none or it is malformed.
@@ -76,7 +78,7 @@ mod tests {
     fn errors_have_mobys_texts() {
         assert_eq!(
             ApiVersion::new(1, 60).check().unwrap_err().to_string(),
-            "client version 1.60 is too new. Maximum supported API version is 1.51"
+            "client version 1.60 is too new. Maximum supported API version is 1.55"
         );
         assert_eq!(
             ApiVersion::new(1, 12).check().unwrap_err().to_string(),

@@ -250,7 +250,11 @@ pub(crate) fn summary(record: &ContainerRecord, image: String, now: Timestamp, s
         labels: record.config.labels.clone(),
         state: s.status.as_str().into(),
         status,
-        host_config: SummaryHostConfig { network_mode: record.host_config.network_mode.clone() },
+        health: None,
+        host_config: SummaryHostConfig {
+            network_mode: record.host_config.network_mode.clone(),
+            annotations: record.host_config.annotations.clone(),
+        },
         network_settings: SummaryNetworks { networks: networks(record) },
         mounts: record.mounts.iter().map(mount).collect(),
     }

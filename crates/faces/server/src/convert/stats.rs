@@ -11,6 +11,7 @@ pub(crate) fn stats(stats: &engine::Stats) -> api::Stats {
         .map(|e| api::BlkioEntry { major: e.major, minor: e.minor, op: e.op.clone(), value: e.value })
         .collect();
     api::Stats {
+        os_type: "linux",
         name: format!("/{}", stats.name.trim_start_matches('/')),
         id: stats.id.clone(),
         read: now.read.into(),

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use regex::Regex;
 use skep_api::Filters;
 use skep_api::container::{CreateBody, CreateResponse, Inspect, PruneReport, Summary, UpdateBody};
 use skep_api::network::parse_mac;
+use skep_api::version::ApiVersion;
 use skep_engine::container::{ContainerRecord, CreateRequest, ListOptions, RemoveOptions, Status, UpdateRequest};
 use skep_model::Timestamp;
 use skep_model::sandbox::EndpointRequest;
@@ -158,7 +159,11 @@ const LIST_FILTERS: [&str; 16] = [
     "volume",
 ];
 
-async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Summary>>> {
+async fn list(
+    State(state): State<ServerState>,
+    Extension(version): Extension<ApiVersion>,
+    query: Params,
+) -> Result<Json<Vec<Summary>>> {
     let filters = query.filters()?;
     filters.validate(&LIST_FILTERS)?;
     let limit: Option<i64> = query.number("limit")?;
@@ -175,7 +180,14 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
             continue;
         }
         let sizes = if query.flag("size") { state.engine().sizes(record.id.as_str()).await.ok() } else { None };
-        rows.push(convert::container::summary(&record, shown_image(&state, &record), now(), sizes));
+        let (status, streak) =
+            record.state.health.as_ref().map_or(("none", 0), |h| (h.status.as_str(), h.failing_streak));
+        let health = (version >= skep_api::shape::TRIMMED)
+            .then(|| serde_json::json!({ "Status": status, "FailingStreak": streak }));
+        rows.push(Summary {
+            health,
+            ..convert::container::summary(&record, shown_image(&state, &record), now(), sizes)
+        });
     }
     Ok(Json(rows))
 }

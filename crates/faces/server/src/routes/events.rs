@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::header::ACCEPT;
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use skep_api::event::Message;
+use skep_api::shape::TRIMMED;
 use skep_api::time::parse_moment;
+use skep_api::version::ApiVersion;
 use skep_engine::{EngineEvent, EventKind};
 use skep_model::Timestamp;
 use skep_node::{EventFeed, EventsFrom, SwarmEvent};
@@ -65,7 +69,22 @@ where
     })
 }
 
-async fn events(State(state): State<ServerState>, query: Params) -> Result<Response> {
+/// RFC 7464: a record separator before each event.
+const JSON_SEQUENCE: &str = "application/json-seq";
+const STREAM_TYPES: [&str; 3] = ["application/x-ndjson", "application/jsonl", JSON_SEQUENCE];
+
+async fn events(
+    State(state): State<ServerState>,
+    Extension(version): Extension<ApiVersion>,
+    headers: HeaderMap,
+    query: Params,
+) -> Result<Response> {
+    let mut accepted =
+        headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|list| list.split([',', ';']));
+    let content_type = match accepted.find_map(|asked| STREAM_TYPES.into_iter().find(|kind| *kind == asked.trim())) {
+        _ if version < TRIMMED => "application/json",
+        asked => asked.unwrap_or(STREAM_TYPES[0]),
+    };
     let filters = query.filters()?;
 
     let since = match query.text("since") {
@@ -106,11 +125,15 @@ async fn events(State(state): State<ServerState>, query: Params) -> Result<Respo
         None => events,
         Some(until) => end_after(events, until.since(now())).boxed(),
     };
-    let body = stream::iter(past).chain(events).filter_map(move |message| {
+    let body = stream::iter(past).chain(events).filter_map(move |mut message| {
+        if version >= TRIMMED {
+            (message.status, message.id, message.from) = Default::default();
+        }
+        let separator: &[u8] = if content_type == JSON_SEQUENCE { b"\x1e" } else { b"" };
         let shown = message.passes(&filters) && until.is_none_or(|until| message.time_nano <= until.0);
-        std::future::ready(shown.then(|| line(&message)))
+        std::future::ready(shown.then(|| [separator, &line(&message)].concat().into()))
     });
-    Ok(streamed("application/json", body, state.stop()))
+    Ok(streamed(content_type, body, state.stop()))
 }
 
 fn end_after<S>(stream: S, after: Duration) -> impl Stream<Item = S::Item> + Send

@@ -104,7 +104,7 @@ pub(super) fn body_stream(body: Body) -> ByteStream {
 }
 
 /// Joins `repo` and `tag` of a request into a reference. The tag may be a digest.
-fn join_reference(repo: &str, tag: &str) -> String {
+pub(super) fn join_reference(repo: &str, tag: &str) -> String {
     match tag {
         "" => repo.to_owned(),
         digest if is_digest(digest) => format!("{repo}@{digest}"),
@@ -195,6 +195,7 @@ async fn save_many(State(state): State<ServerState>, query: Params) -> Result<Re
     if names.is_empty() {
         return Err(ApiError::invalid("no image names given: names=NAME[&names=NAME...]"));
     }
+    names.iter().try_for_each(|name| super::images::check_platform(&state, name, &query))?;
     save(&state, names).await
 }
 

@@ -45,19 +45,38 @@ async fn list(
         filters.entry("reference".into()).or_default().push(query.text("filter").to_owned());
     }
     let images = state.images().list(&filters, query.flag("all"))?;
-    Ok(Json(images.iter().map(|image| convert::image::summary(image, -1, version)).collect()))
+    Ok(Json(if version.minor >= 51 {
+        with_users(&state, &images, version)
+    } else {
+        images.iter().map(|image| convert::image::summary(image, -1, version)).collect()
+    }))
 }
 
 pub(crate) fn summaries(state: &ServerState, version: ApiVersion) -> Result<Vec<Summary>> {
+    Ok(with_users(state, &state.images().list(&ImageFilters::new(), false)?, version))
+}
+
+fn with_users(state: &ServerState, images: &[skep_image::ImageSummary], version: ApiVersion) -> Vec<Summary> {
     let containers = state.engine().list(ListOptions { all: true });
-    let images = state.images().list(&ImageFilters::new(), false)?;
-    Ok(images
+    images
         .iter()
         .map(|image| {
             let users = containers.iter().filter(|c| c.image_id == image.id.as_str()).count();
             convert::image::summary(image, i64::try_from(users).unwrap_or(i64::MAX), version)
         })
-        .collect())
+        .collect()
+}
+
+/// Checks the parameters `platform`. A name stands for the image of one platform here, so it must be each of them.
+pub(super) fn check_platform(state: &ServerState, name: &str, query: &Params) -> Result<()> {
+    for text in query.all("platform").iter().filter(|text| !text.is_empty()) {
+        let asked: skep_image::Platform = serde_json::from_str(text)
+            .map_err(|error| ApiError::invalid(format!("failed to parse platform: {error}")))?;
+        let asked = format!("{}/{}/{}", asked.os, asked.architecture, asked.variant);
+        let image = state.images().image_config(name)?;
+        skep_image::check_platform(name, &image, asked.trim_end_matches('/'))?;
+    }
+    Ok(())
 }
 
 /// `GET /images/{name}/json|history|get`.
@@ -65,7 +84,16 @@ async fn read(
     State(state): State<ServerState>,
     Extension(version): Extension<ApiVersion>,
     Path(rest): Path<String>,
+    query: Params,
 ) -> Result<Response> {
+    if let Some((name, _)) = rest.rsplit_once('/') {
+        check_platform(&state, name, &query)?;
+    }
+    // Only an image's own manifest is stored, without the attestations beside it.
+    if let Some(name) = rest.strip_suffix("/attestations").filter(|_| version.minor >= 55) {
+        state.images().resolve(name)?;
+        return Ok(Json([(); 0]).into_response());
+    }
     if let Some(name) = rest.strip_suffix("/json") {
         return Ok(Json(convert::image::inspect(&state.images().inspect(name)?, version)).into_response());
     }
@@ -99,6 +127,7 @@ async fn act(
         return Ok(StatusCode::CREATED.into_response());
     }
     if let Some(name) = rest.strip_suffix("/push") {
+        check_platform(&state, &image_transfer::join_reference(name, query.text("tag")), &query)?;
         return image_transfer::push(&state, name, &query, request.headers()).await;
     }
     Err(ApiError::not_found("page not found"))

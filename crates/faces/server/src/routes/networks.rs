@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use axum::{Json, Router};
-use skep_api::Filters;
+use axum::{Extension, Json, Router};
 use skep_api::network::{
     ConnectRequest, CreateRequest, CreateResponse, CreateSpec, DisconnectRequest, EndpointResource, NetworkResource,
     PeerInfo, PruneReport, ServiceInfo, ServiceTask, mac_text,
 };
+use skep_api::version::ApiVersion;
+use skep_api::{Filters, shape};
 use skep_engine::EventKind;
 use skep_model::network::{HOST_NETWORKS, Network};
 use skep_model::sandbox::LocalNetwork;
@@ -229,6 +230,7 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
 
 async fn inspect(
     State(state): State<ServerState>,
+    Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     query: Params,
 ) -> Result<Json<NetworkResource>> {
@@ -253,6 +255,15 @@ async fn inspect(
     }
     if !scope.is_empty() && scope != resource.scope {
         return Err(ApiError::not_found(format!("network {id} not found")));
+    }
+    if version >= shape::TRIMMED {
+        let of_swarm = state
+            .node()
+            .view()
+            .ok()
+            .zip(resource.id.parse().ok())
+            .map_or(0, |(view, id)| view.addresses(&id).map_or(0, |used| used.iter().count()));
+        resource.status = Some(shape::network_status(&resource.ipam, of_swarm.max(resource.containers.len())));
     }
     Ok(Json(resource))
 }

@@ -219,7 +219,7 @@ async fn disk_usage(
     State(state): State<ServerState>,
     Extension(version): Extension<ApiVersion>,
     query: crate::extract::Params,
-) -> Result<Json<DiskUsage>> {
+) -> Result<Json<serde_json::Value>> {
     let kinds = query.all("type");
     let wanted = |kind: &str| kinds.is_empty() || kinds.iter().any(|k| k == kind);
     let mut usage = DiskUsage::default();
@@ -239,7 +239,7 @@ async fn disk_usage(
     if wanted("volume") {
         usage.volumes = super::volumes::list_with_sizes(&state).await?;
     }
-    Ok(Json(usage))
+    Ok(Json(skep_api::shape::disk_usage(&usage, version, query.flag("verbose"))))
 }
 
 #[cfg(test)]

@@ -1,0 +1,113 @@
+//! Responses whose members depend on the API version. Handlers answer in the shape of 1.51, and these functions convert
+//! that. So a manager can also convert the answer of a node with an older release.
+
+use serde_json::{Value, json};
+
+use crate::version::ApiVersion;
+
+/// First version of Docker 29, which dropped deprecated members.
+pub const TRIMMED: ApiVersion = ApiVersion::new(1, 52);
+
+/// Returns the conversion for the response to `GET path`, if it needs one.
+pub fn conversion(path: &str, version: ApiVersion) -> Option<fn(&mut Value)> {
+    let inspects = |prefix| path.strip_prefix(prefix).is_some_and(|rest: &str| rest.ends_with("/json"));
+    match version.minor {
+        52.. if inspects("/containers/") => Some(trim_container),
+        52.. if inspects("/images/") => Some(trim_image),
+        ..45 if inspects("/containers/") => Some(add_short_id_to_aliases),
+        // Docker has it before 1.45 only, and docker-compose 1 fails without it.
+        _ if inspects("/images/") => Some(|image| image["ContainerConfig"] = json!({})),
+        _ => None,
+    }
+}
+
+fn retain(object: &mut Value, keep: impl Fn(&str, &Value) -> bool) {
+    if let Some(members) = object.as_object_mut() {
+        members.retain(|name, value| keep(name, value));
+    }
+}
+
+fn trim_container(container: &mut Value) {
+    retain(&mut container["NetworkSettings"], |name, _| {
+        matches!(name, "SandboxID" | "SandboxKey" | "Ports" | "Networks")
+    });
+    retain(&mut container["Config"], |name, _| name != "MacAddress");
+}
+
+fn trim_image(image: &mut Value) {
+    let empty = [json!(null), json!(""), json!(false), json!([]), json!({})];
+    retain(&mut image["Config"], |name, value| !empty.contains(value) && !matches!(name, "Hostname" | "Image"));
+    retain(image, |name, value| value != "" || !matches!(name, "Parent" | "Comment" | "DockerVersion" | "Author"));
+}
+
+/// docker-compose 1 reconnects a container whose aliases lack its short id.
+fn add_short_id_to_aliases(container: &mut Value) {
+    let short = json!(container["Id"].as_str().and_then(|id| id.get(..12)));
+    for endpoint in
+        container["NetworkSettings"]["Networks"].as_object_mut().into_iter().flat_map(|all| all.values_mut())
+    {
+        let mut aliases = endpoint["Aliases"].as_array().cloned().unwrap_or_default();
+        if endpoint["DNSNames"].as_array().is_some_and(|names| names.contains(&short)) && !aliases.contains(&short) {
+            aliases.push(short.clone());
+            endpoint["Aliases"] = json!(aliases);
+        }
+    }
+}
+
+/// Response to `GET /system/df`: lists before 1.52, totals by type after it, and both in 1.52 itself.
+pub fn disk_usage(usage: &crate::info::DiskUsage, version: ApiVersion, verbose: bool) -> Value {
+    let lists = json!(usage);
+    if version < TRIMMED {
+        return lists;
+    }
+    let mut shown = if version == TRIMMED && !verbose { lists.clone() } else { json!({}) };
+    let bytes = |size: i64| u64::try_from(size).unwrap_or(0);
+    let images =
+        usage.images.iter().map(|image| (image.containers > 0, image.size.saturating_sub(bytes(image.shared_size))));
+    let containers = usage
+        .containers
+        .iter()
+        .map(|c| (matches!(c.state.as_str(), "running" | "paused" | "restarting"), c.size_rw.unwrap_or(0)));
+    let volumes = usage
+        .volumes
+        .iter()
+        .filter_map(|volume| volume.usage_data.as_ref())
+        .map(|data| (data.ref_count > 0, bytes(data.size)));
+    // Each item says whether it is in use, and its size.
+    for (name, list, items, total) in [
+        ("ImageUsage", "Images", images.collect(), Some(usage.layers_size)),
+        ("ContainerUsage", "Containers", containers.collect(), None),
+        ("VolumeUsage", "Volumes", volumes.collect(), None),
+        ("BuildCacheUsage", "BuildCache", Vec::new(), None),
+    ] {
+        let size = |used: bool| items.iter().filter(|item| item.0 == used).map(|item| item.1).sum::<u64>();
+        let total = total.unwrap_or(size(true) + size(false));
+        shown[name] = json!({
+            "ActiveCount": items.iter().filter(|item| item.0).count(),
+            "TotalCount": items.len(),
+            "Reclaimable": size(false).min(total),
+            "TotalSize": total,
+        });
+        if verbose {
+            shown[name]["Items"] = lists[list].clone();
+        }
+    }
+    shown
+}
+
+/// `Status` of a network: used and free addresses of each subnet, of which containers have `endpoints`.
+pub fn network_status(ipam: &crate::network::Ipam, endpoints: usize) -> Value {
+    let mut subnets = json!({});
+    for config in &ipam.config {
+        let Ok(subnet) = config.subnet.parse::<ipnet::IpNet>() else { continue };
+        let range = config.ip_range.parse().unwrap_or(subnet);
+        let named = config.auxiliary_addresses.values().chain([&config.gateway]).filter_map(|text| text.parse().ok());
+        let broadcast = Some(subnet.broadcast()).filter(std::net::IpAddr::is_ipv4);
+        let reserved: Vec<_> = named.chain([subnet.network()]).chain(broadcast).collect();
+        let taken = reserved.iter().filter(|address| range.contains(*address)).count() + endpoints;
+        let size = 1_u64.checked_shl((range.max_prefix_len() - range.prefix_len()).into()).unwrap_or(u64::MAX);
+        subnets[&config.subnet] =
+            json!({ "IPsInUse": reserved.len() + endpoints, "DynamicIPsAvailable": size.saturating_sub(taken as u64) });
+    }
+    json!({ "IPAM": { "Subnets": subnets } })
+}
