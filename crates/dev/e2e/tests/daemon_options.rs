@@ -82,3 +82,25 @@ fn collectors_find_logs_and_volumes_below_var_lib_docker() {
     let volumes = ["run", "--rm", "--mount", mount, "busybox", "ls", "/var/lib/docker/volumes"];
     assert!(lab.docker_words(1, &volumes).ok().lines().any(|name| name == "precious"));
 }
+
+#[test]
+fn metrics_have_the_names_of_dockerd() {
+    let lab = Lab::up(&["--workers", "0", "--", "--metrics-addr", "0.0.0.0:9323"]);
+    lab.give_busybox();
+    lab.docker(1, "service create -d --no-resolve-image --name one busybox sleep 1000").ok();
+    lab.await_running("one", 1);
+    let get = |path: &str| lab.curl(&format!("http://{}:9323{path}", lab.address(1))).stdout;
+    let page = get("/metrics");
+    for start in [
+        r#"engine_daemon_container_states_containers{state="running"} 1"#,
+        r#"engine_daemon_container_actions_seconds_bucket{action="start",le="+Inf"} "#,
+        r#"swarm_manager_nodes{state="down"} 0"#,
+        r#"swarm_manager_tasks_total{state="running"} 1"#,
+        "swarm_manager_leader 1",
+        "swarm_manager_services_total 1",
+        "swarm_node_info{node_id=",
+    ] {
+        assert!(page.lines().any(|line| line.starts_with(start)), "{start} is not in {page}");
+    }
+    assert!(!get("/version").contains("ApiVersion"), "the port must not serve the API");
+}

@@ -15,6 +15,7 @@ mod convert;
 mod error;
 mod extract;
 mod listen;
+mod metrics;
 mod remote;
 mod router;
 mod routes;
@@ -28,6 +29,7 @@ mod tls;
 use async_recursion::async_recursion as boxed;
 
 pub use listen::{ListenError, Listener, PassedSockets, exposure};
+pub use metrics::serve_metrics;
 pub use serve::Server;
 pub use state::{About, ServerState};
 pub use tls::{TlsError, TlsFiles};

@@ -109,7 +109,7 @@ async fn serve_managers(
     }
 }
 
-fn protocol() -> http1::Builder {
+pub(crate) fn protocol() -> http1::Builder {
     let mut protocol = http1::Builder::new();
     protocol.timer(TokioTimer::new()).header_read_timeout(HEAD_DEADLINE);
     protocol
@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(r.extensions().get::<ApiVersion>(), Some(&ApiVersion::new(1, 41)));
         let mut r = request("/_ping");
         strip_version(&mut r).unwrap();
-        assert_eq!(r.extensions().get::<ApiVersion>(), Some(&skep_api::version::NEWEST));
+        assert_eq!(r.extensions().get::<ApiVersion>(), Some(&UNVERSIONED));
     }
 
     #[test]

@@ -227,6 +227,15 @@ async fn serve(
     };
     let stop = CancellationToken::new();
     let state = ServerState::new(node.clone(), about);
+    if !config.metrics_addr.is_empty() {
+        // In Go, `:9323` means every address.
+        let address =
+            config.metrics_addr.strip_prefix(':').map_or(config.metrics_addr.clone(), |port| format!("0.0.0.0:{port}"));
+        match tokio::net::TcpListener::bind(&address).await {
+            Ok(listener) => drop(tokio::spawn(skep_server::serve_metrics(listener, state.clone()))),
+            Err(error) => tracing::error!(%error, address, "cannot listen on --metrics-addr; no metrics are served"),
+        }
+    }
     let server = tokio::spawn(Server::run(listeners, state.clone(), stop.clone()));
     let Settings { options, set_log_level, .. } = settings;
     let mut reload = Reload { options, set_log_level, node: node.clone(), server: state };

@@ -4,6 +4,7 @@
 //! events and is told their number; nothing ever waits for a listener.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
@@ -39,11 +40,16 @@ pub struct EngineEvent {
 pub struct EventBus {
     sender: broadcast::Sender<EngineEvent>,
     ring: Mutex<VecDeque<EngineEvent>>,
+    published: AtomicU64,
 }
 
 impl Default for EventBus {
     fn default() -> Self {
-        Self { sender: broadcast::channel(RING).0, ring: Mutex::new(VecDeque::with_capacity(64)) }
+        Self {
+            sender: broadcast::channel(RING).0,
+            ring: Mutex::new(VecDeque::with_capacity(64)),
+            published: AtomicU64::new(0),
+        }
     }
 }
 
@@ -70,9 +76,15 @@ impl EventBus {
         if ring.len() == RING {
             ring.pop_front();
         }
+        self.published.fetch_add(1, Ordering::Relaxed);
         ring.push_back(event.clone());
         // Sent under the lock, so that a subscriber sees each event either in the ring or on the channel.
         let _ = self.sender.send(event);
+    }
+
+    /// Numbers of events so far, and of listeners now.
+    pub fn counts(&self) -> (u64, usize) {
+        (self.published.load(Ordering::Relaxed), self.sender.receiver_count())
     }
 
     /// Returns the past events from `since` on (none if `None`), and the channel for new ones.

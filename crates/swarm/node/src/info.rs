@@ -32,6 +32,7 @@ impl LocalState {
 #[derive(Clone, Debug, Default)]
 pub struct SwarmInfo {
     pub node_id: Option<NodeId>,
+    pub cluster_id: String,
     /// The advertised address, without port.
     pub node_addr: String,
     pub state: LocalState,

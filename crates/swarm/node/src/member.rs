@@ -255,6 +255,7 @@ impl Member {
         };
         SwarmInfo {
             node_id: Some(self.node_id()),
+            cluster_id: self.tls.current().identity.cluster_id.to_string(),
             node_addr,
             state: self.local_state(),
             role: self.tls.current().identity.role,

@@ -13,7 +13,7 @@ use skep_api::info::{
     Commit, Component, DiskUsage, IndexInfo, Info, Named, Plugins, RegistryConfig, Runtime, Version, go_arch,
 };
 use skep_api::swarm::{Peer, Swarm, SwarmInfo};
-use skep_api::version::{MINIMUM, NEWEST};
+use skep_api::version::{MINIMUM, NEWEST, UNVERSIONED};
 use skep_client::plugin::{Interface, Plugin};
 use skep_engine::ContainerDefaults;
 use skep_engine::container::{ListOptions, Status};
@@ -23,7 +23,7 @@ use skep_os::clock::now;
 use crate::error::Result;
 use crate::state::ServerState;
 
-pub(super) mod host;
+pub(crate) mod host;
 mod limits;
 
 pub(crate) fn routes() -> Router<ServerState> {
@@ -56,7 +56,7 @@ async fn ping(State(state): State<ServerState>) -> Response {
         .into_response()
 }
 
-async fn version(State(state): State<ServerState>) -> Json<Version> {
+async fn version(State(state): State<ServerState>, Extension(asked): Extension<ApiVersion>) -> Json<Version> {
     let about = state.about();
     let host = host::facts();
     let details: BTreeMap<String, String> = [
@@ -77,7 +77,9 @@ async fn version(State(state): State<ServerState>) -> Json<Version> {
         platform: Named { name: "skep".into() },
         components: vec![Component { name: "Engine".into(), version: about.version.clone(), details }],
         version: about.version.clone(),
-        api_version: NEWEST.to_string(),
+        // docker-py uses this version whether or not it knows it, and its users would lose members that they read.
+        // Docker's own clients negotiate by the header of `/_ping`.
+        api_version: if asked > UNVERSIONED { NEWEST } else { UNVERSIONED }.to_string(),
         min_api_version: MINIMUM.to_string(),
         git_commit: about.git_commit.clone(),
         go_version: "none (Rust)".into(),

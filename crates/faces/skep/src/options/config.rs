@@ -19,6 +19,7 @@ pub(crate) const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct DaemonConfig {
     pub(crate) bip: String,
+    pub(crate) metrics_addr: String,
     pub(crate) bridge: String,
     pub(crate) cdi_spec_dirs: Vec<PathBuf>,
     pub(crate) cgroup_parent: String,
@@ -89,6 +90,7 @@ impl Default for DaemonConfig {
     fn default() -> Self {
         Self {
             bip: String::new(),
+            metrics_addr: String::new(),
             bridge: String::new(),
             cdi_spec_dirs: Vec::new(),
             cgroup_parent: String::new(),

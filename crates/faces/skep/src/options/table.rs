@@ -351,13 +351,7 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
         "Set the max download attempts for each pull [default: 5]",
     )
     .reloadable(),
-    row(
-        "metrics-addr",
-        "metrics-addr",
-        Text,
-        Ignored("skep has no metrics yet"),
-        "Set default address and port to serve the metrics api on",
-    ),
+    row("metrics-addr", "metrics-addr", Text, Obeyed, "Set default address and port to serve the metrics api on"),
     row(
         "",
         "min-api-version",

@@ -78,6 +78,7 @@ impl Engine {
                 sandboxes,
                 images,
                 volumes,
+                metrics: Default::default(),
                 registry: RwLock::new(Registry::default()),
                 execs: Mutex::default(),
                 connection: RwLock::new(Some(connection)),

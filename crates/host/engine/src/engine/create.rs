@@ -1,26 +1,26 @@
 //! `docker create`: validation, merging with the image's settings, name, volumes, and the record on disk.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use skep_image::{ImageError, ImageId, check_platform};
 use skep_model::ContainerId;
-use skep_model::container::{ContainerConfig, HostConfig, MountPoint};
-use skep_model::path::clean;
+use skep_model::container::{ContainerConfig, HostConfig};
 use skep_os::try_blocking;
 
+use super::Engine;
 use super::merge::{command, merge};
 use super::validate::{check_conflicts, normalize};
-use super::{Engine, docker_root};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::handle::{Container, keep, locked, save};
-use crate::volume::{VolumeError, VolumeSpec};
+use crate::volume::VolumeError;
 
 impl Engine {
     #[boxed]
     pub async fn create(&self, request: CreateRequest) -> Result<Created> {
+        let begun = Instant::now();
         let CreateRequest { name, mut config, mut host_config, endpoints, mut task, platform } = request;
         if config.image.is_empty() {
             return Err(EngineError::Invalid("no command specified".to_owned()));
@@ -95,6 +95,7 @@ impl Engine {
         *locked(&container.task_files) = files;
         self.registry_mut().by_id.insert(id.clone(), Arc::clone(&container));
         self.emit(&container.record(), "create", &[]);
+        self.inner.metrics.container_action("create", begun);
         Ok(Created { id, warnings })
     }
 
@@ -226,6 +227,8 @@ impl From<VolumeError> for EngineError {
 
 #[cfg(test)]
 mod tests {
+    use skep_model::path::clean;
+
     use super::*;
 
     #[test]

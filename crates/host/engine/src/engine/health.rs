@@ -109,6 +109,7 @@ impl Engine {
         let probe = HealthProbe { start, end: clock::now(), exit_code, output };
         let in_start_period = probe.end.since(started) < duration(config.start_period, Duration::ZERO);
         let retries = u32::try_from(config.retries).ok().filter(|n| *n > 0).unwrap_or(DEFAULT_RETRIES);
+        self.inner.metrics.health_check(probe.exit_code != 0);
         let mut changed = None;
         let updated = container.update(|record| {
             let health = record.state.health.get_or_insert_with(Health::default);

@@ -42,6 +42,7 @@ use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::event::{EventBus, EventKind};
 use crate::handle::{Container, locked};
+use crate::metrics::{Counters, Metrics};
 use crate::rootfs::overlay::{Durability, Overlay};
 use crate::seccomp::Filters;
 use crate::spec::HostFeatures;
@@ -67,6 +68,7 @@ struct Inner {
     sandboxes: Arc<dyn SandboxDriver>,
     images: ImageStore,
     volumes: VolumeStore,
+    metrics: Metrics,
     filters: Filters,
     registry: RwLock<Registry>,
     execs: Mutex<HashMap<String, Arc<Exec>>>,
@@ -206,6 +208,10 @@ impl Engine {
         let image: Option<ImageId> = container.record().image_id.parse().ok();
         let lower = image.and_then(|id| self.inner.images.rootfs_layers(&id).ok()).unwrap_or_default();
         crate::rootfs::graph(&container.dir, lower)
+    }
+
+    pub fn counters(&self) -> Counters {
+        self.inner.metrics.read()
     }
 
     /// Names of this host's CDI devices. Blocks.

@@ -1,6 +1,7 @@
 //! `docker rm`.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use skep_os::try_blocking;
 
@@ -39,6 +40,7 @@ impl Engine {
             Status::Created | Status::Restarting | Status::Removing | Status::Exited | Status::Dead => {}
         }
         container.cancel_token();
+        let begun = Instant::now();
         let id = container.id.clone();
         let record = container.update_or_warn(|r| r.state.status = Status::Removing);
         let dir = container.dir.clone();
@@ -75,6 +77,7 @@ impl Engine {
             }
         }
         locked(&self.inner.execs).retain(|_, exec| exec.container_id != id);
+        self.inner.metrics.container_action("delete", begun);
         self.emit(&record, "destroy", &[]);
         container.hub.end();
         container.update_run_state(|run_state| run_state.removed = true);

@@ -6,6 +6,7 @@ mod secrets;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use skep_model::sandbox::{EndpointRequest, NetworkMode, PublishRequest, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
@@ -53,10 +54,12 @@ impl Engine {
             Status::Created | Status::Exited | Status::Restarting => {}
         }
         container.cancel_token();
+        let begun = Instant::now();
         match self.try_start(container, &record).await {
             Ok(launched) => {
                 container.failed_starts.store(0, Ordering::Relaxed);
                 self.begin_run(container, launched).await?;
+                self.inner.metrics.container_action("start", begun);
                 self.update_linking(&container.record());
                 Ok(())
             }

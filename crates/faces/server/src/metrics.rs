@@ -1,0 +1,147 @@
+//! `--metrics-addr`: Prometheus metrics with the names of dockerd and swarmkit. The port serves nothing else.
+
+use std::fmt::{Display, Write};
+
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
+use skep_engine::container::{ListOptions, Status};
+use skep_engine::metrics::BUCKETS;
+use tokio::net::TcpListener;
+
+use crate::boxed;
+use crate::routes::system::host;
+use crate::state::ServerState;
+
+const NODE_STATES: [&str; 4] = ["unknown", "down", "ready", "disconnected"];
+const TASK_STATES: [&str; 14] = [
+    "new",
+    "pending",
+    "assigned",
+    "accepted",
+    "preparing",
+    "ready",
+    "starting",
+    "running",
+    "complete",
+    "shutdown",
+    "failed",
+    "rejected",
+    "remove",
+    "orphaned",
+];
+
+/// Serves until the API's server stops.
+#[boxed]
+pub async fn serve_metrics(mut listener: TcpListener, state: ServerState) {
+    let page = async |State(state): State<ServerState>| {
+        let mut page = Page::default();
+        page.engine(&state);
+        page.swarm(&state);
+        ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.0)
+    };
+    let router = Router::new().route("/metrics", get(page)).with_state(state.clone());
+    while let Some((stream, _)) = state.stop().run_until_cancelled(axum::serve::Listener::accept(&mut listener)).await {
+        let service = hyper_util::service::TowerToHyperService::new(router.clone());
+        tokio::spawn(crate::serve::protocol().serve_connection(hyper_util::rt::TokioIo::new(stream), service));
+    }
+}
+
+/// Prometheus' text format.
+#[derive(Default)]
+struct Page(String);
+
+impl Page {
+    fn declare(&mut self, name: &str, kind: &str) {
+        let _ = writeln!(self.0, "# TYPE {name} {kind}");
+    }
+
+    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+        let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        let labels: Vec<String> = labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escape(value))).collect();
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+        let _ = writeln!(self.0, "{name}{labels} {value}");
+    }
+
+    fn gauge(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+        self.declare(name, "gauge");
+        self.sample(name, labels, value);
+    }
+
+    fn counter(&mut self, name: &str, value: u64) {
+        self.declare(name, "counter");
+        self.sample(name, &[], value);
+    }
+
+    /// Counts objects by state. Every state has a sample, so that alerts can compare it with zero.
+    fn by_state(&mut self, name: &str, states: &[&str], objects: impl Iterator<Item = String>) {
+        let objects: Vec<String> = objects.collect();
+        self.declare(name, "gauge");
+        for state in states {
+            self.sample(
+                name,
+                &[("state", state)],
+                objects.iter().filter(|own| own.eq_ignore_ascii_case(state)).count(),
+            );
+        }
+    }
+
+    fn engine(&mut self, state: &ServerState) {
+        let (about, host, counters) = (state.about(), host::facts(), state.engine().counters());
+        let info = [
+            ("architecture", host.machine.as_str()),
+            ("commit", &about.git_commit),
+            ("daemon_id", &about.id),
+            ("graphdriver", "overlay2"),
+            ("kernel", &host.kernel),
+            ("os", &host.operating_system),
+            ("os_type", "linux"),
+            ("os_version", &host.os_version),
+            ("version", &about.version),
+        ];
+        self.gauge("engine_daemon_engine_info", &info, 1);
+        self.gauge("engine_daemon_engine_cpus_cpus", &[], host.cpus);
+        self.gauge("engine_daemon_engine_memory_bytes", &[], host.memory_bytes);
+        self.gauge("process_open_fds", &[], host.open_files);
+        let containers =
+            state.engine().list(ListOptions { all: true }).into_iter().map(|record| match record.state.status {
+                Status::Running | Status::Paused => record.state.status.as_str().to_owned(),
+                _ => "stopped".to_owned(),
+            });
+        self.by_state("engine_daemon_container_states_containers", &["paused", "running", "stopped"], containers);
+        let (events, listeners) = state.engine().events().counts();
+        self.counter("engine_daemon_events_total", events);
+        self.gauge("engine_daemon_events_subscribers_total", &[], listeners);
+        self.counter("engine_daemon_health_checks_total", counters.health_checks);
+        self.counter("engine_daemon_health_checks_failed_total", counters.failed_health_checks);
+        let name = "engine_daemon_container_actions_seconds";
+        self.declare(name, "histogram");
+        for (action, histogram) in counters.container_actions {
+            let buckets = BUCKETS.iter().map(f64::to_string).zip(histogram.buckets);
+            for (bound, count) in buckets.chain([("+Inf".to_owned(), histogram.count)]) {
+                self.sample(&format!("{name}_bucket"), &[("action", action), ("le", &bound)], count);
+            }
+            self.sample(&format!("{name}_sum"), &[("action", action)], histogram.sum);
+            self.sample(&format!("{name}_count"), &[("action", action)], histogram.count);
+        }
+    }
+
+    fn swarm(&mut self, state: &ServerState) {
+        let info = state.node().info();
+        self.gauge("swarm_node_manager", &[], u8::from(info.control_available));
+        let Some(node) = info.node_id else { return };
+        self.gauge("swarm_node_info", &[("node_id", node.as_str()), ("swarm_id", &info.cluster_id)], 1);
+        let Ok(view) = state.node().view() else { return };
+        self.gauge("swarm_manager_leader", &[], u8::from(state.node().managers().leader == Some(node)));
+        self.by_state("swarm_manager_nodes", &NODE_STATES, view.nodes().map(|node| format!("{:?}", node.status.state)));
+        self.by_state(
+            "swarm_manager_tasks_total",
+            &TASK_STATES,
+            view.tasks().map(|task| format!("{:?}", task.status.state)),
+        );
+        self.gauge("swarm_manager_services_total", &[], view.services().count());
+        self.gauge("swarm_manager_networks_total", &[], view.networks().count());
+        self.gauge("swarm_manager_secrets_total", &[], view.secrets().count());
+        self.gauge("swarm_manager_configs_total", &[], view.configs().count());
+    }
+}
