@@ -172,3 +172,19 @@ fn a_mac_address_of_the_whole_container_is_that_of_its_network() {
     lab.docker(1, "start box").ok();
     assert_eq!(lab.docker(1, "exec box cat /sys/class/net/eth0/address").ok(), MAC);
 }
+
+/// Ansible's `docker_swarm` sends `signing_ca_cert` with the request.
+#[test]
+fn a_swarm_starts_with_the_users_root_certificate() {
+    let lab = Lab::hosts(2);
+    let make =
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 999 -subj /CN=own -keyout /run/key";
+    let (cert, key) = (lab.on(1, &["sh", "-c", make]).ok(), lab.on(1, &["cat", "/run/key"]).ok());
+    lab.docker(1, "swarm init --advertise-addr 0.0.0.0").fails("must be a non-zero IP address");
+    let spec = json!({ "CAConfig": { "SigningCACert": cert, "SigningCAKey": key } });
+    let (status, answer) = lab.api("POST", "/swarm/init", &json!({ "ListenAddr": lab.address(1), "Spec": spec }));
+    assert_eq!(status, 200, "{answer}");
+    eventually(skep_e2e::LATER, "the root is the user's", || lab.docker(1, "swarm ca").ok() == cert);
+    let token = lab.docker(1, "swarm join-token -q worker").ok();
+    lab.docker(2, &format!("swarm join --token {token} {}", lab.address(1))).ok();
+}

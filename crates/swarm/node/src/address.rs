@@ -125,7 +125,7 @@ pub(crate) fn advertise(given: &str, daemon_default: Option<&str>, listen: Socke
     let wanted = if given.is_empty() { daemon_default.unwrap_or_default() } else { given };
     if !wanted.is_empty() {
         let (host, port) = split(wanted)?;
-        return Ok(SocketAddr::new(resolve_host(host)?, port.unwrap_or(listen.port())));
+        return Ok(SocketAddr::new(specified(host, "advertise")?, port.unwrap_or(listen.port())));
     }
     if !listen.ip().is_unspecified() {
         return Ok(listen);
@@ -146,7 +146,7 @@ pub(crate) async fn toward(peer: &str) -> Option<IpAddr> {
 }
 
 pub(crate) fn data_path(given: &str) -> Result<Option<IpAddr>> {
-    if given.is_empty() { Ok(None) } else { resolve_host(split(given)?.0).map(Some) }
+    if given.is_empty() { Ok(None) } else { specified(split(given)?.0, "data path").map(Some) }
 }
 
 /// Parses a manager's address from a join request; the port is optional.
@@ -156,6 +156,12 @@ pub(crate) fn remote(text: &str) -> Result<String> {
         return Err(NodeError::BadRequest(format!("invalid remote address {text:?}")));
     }
     Ok(format!("{host}:{}", port.unwrap_or(DEFAULT_LISTEN_PORT)))
+}
+
+/// Resolves an address that other hosts are told.
+fn specified(host: &str, purpose: &str) -> Result<IpAddr> {
+    let text = || format!("{purpose} address must be a non-zero IP address or network interface");
+    Some(resolve_host(host)?).filter(|address| !address.is_unspecified()).ok_or_else(|| NodeError::BadRequest(text()))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use skep_cluster::ca::RootRequest;
 use skep_consensus::Beats;
 use skep_control::dispatch::LivenessTimeouts;
 use skep_model::Labels;
@@ -109,6 +110,7 @@ pub struct InitRequest {
     pub force_new_cluster: bool,
     pub default_address_pools: Vec<Ipv4Net>,
     pub subnet_size: u8,
+    pub root: RootRequest,
     pub spec: skep_model::cluster::ClusterSpec,
     pub availability: skep_model::node::Availability,
 }
@@ -123,6 +125,7 @@ impl Default for InitRequest {
             force_new_cluster: false,
             default_address_pools: Vec::new(),
             subnet_size: 0,
+            root: RootRequest::default(),
             spec: skep_model::cluster::ClusterSpec::default(),
             availability: skep_model::node::Availability::Active,
         }

@@ -541,7 +541,7 @@ impl Inner {
 }
 
 fn new_cluster(request: &InitRequest) -> Result<Cluster> {
-    let root_ca = Signer::create_root()?;
+    let root_ca = skep_cluster::ca::first_root(&request.root, now())?;
     let join_tokens = new_tokens(&root_ca.digest)?;
     let pools = if request.default_address_pools.is_empty() {
         vec![DEFAULT_POOL.parse().map_err(|_| NodeError::Internal("the default pool is no network".into()))?]

@@ -49,10 +49,12 @@ async fn init(State(state): State<ServerState>, GoJson(mut body): GoJson<InitReq
             text.parse::<Ipv4Net>().map_err(|_| ApiError::invalid(format!("invalid default address pool: {text}")))
         })
         .collect::<Result<Vec<_>>>()?;
-    if !body.spec.ca_config.signing_ca_cert.is_empty() || !body.spec.ca_config.signing_ca_key.is_empty() {
-        return Err(ApiError::unserved(
-            "bringing a root certificate to swarm init; `docker swarm ca --rotate` takes one",
-        ));
+    let root = RootRequest {
+        cert_pem: body.spec.ca_config.signing_ca_cert.clone(),
+        key_pem: body.spec.ca_config.signing_ca_key.clone(),
+    };
+    if body.force_new_cluster && !root.cert_pem.is_empty() {
+        return Err(ApiError::invalid("--force-new-cluster keeps the root: change it with `docker swarm ca --rotate`"));
     }
     let request = skep_node::InitRequest {
         listen_addr: body.listen_addr,
@@ -62,6 +64,7 @@ async fn init(State(state): State<ServerState>, GoJson(mut body): GoJson<InitReq
         force_new_cluster: body.force_new_cluster,
         default_address_pools: pools,
         subnet_size,
+        root,
         spec: init_spec(&state, body.force_new_cluster, body.spec)?,
         availability: skep_api::node::availability(&body.availability)?,
     };

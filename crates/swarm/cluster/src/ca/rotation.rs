@@ -58,21 +58,7 @@ pub fn next_root(cluster: &Cluster, spec: &ClusterSpec, request: &RootRequest, n
         let fresh = Signer::create_root()?;
         return rotate(old, &CaCertificate::parse(&fresh.cert_pem)?, fresh.key_pem, spec.force_rotate);
     }
-    let wanted = CaCertificate::parse(&request.cert_pem).map_err(of_user)?;
-    let key_pem = match request.key_pem.is_empty() {
-        true => String::new(),
-        false => {
-            let key = KeyPair::from_pem(&request.key_pem)
-                .map_err(|error| NodeError::Invalid(format!("could not parse the desired CA key: {error}")))?;
-            if key.subject_public_key_info() != wanted.raw_key {
-                return invalid("certificate key mismatch");
-            }
-            key.serialize_pem()
-        }
-    };
-    if wanted.not_after < now.plus(MIN_ROOT_LIFE).0 / 1_000_000_000 {
-        return invalid("CA certificate expires too soon");
-    }
+    let (wanted, key_pem) = read(request, now)?;
     let current = CaCertificate::parse(&old.cert_pem)?;
     if current.pem == wanted.pem {
         // Back to the current root, perhaps with its key in another place.
@@ -88,6 +74,41 @@ pub fn next_root(cluster: &Cluster, spec: &ClusterSpec, request: &RootRequest, n
         }
         Some(_) | None => rotate(old, &wanted, key_pem, spec.force_rotate).map_err(of_user),
     }
+}
+
+/// Returns the root of a new swarm: the user's, or a fresh one.
+pub fn first_root(request: &RootRequest, now: Timestamp) -> Result<RootCa> {
+    let fresh = Signer::create_root()?;
+    match (request.cert_pem.is_empty(), request.key_pem.is_empty()) {
+        (true, true) => Ok(fresh),
+        (false, false) => {
+            let (wanted, key_pem) = read(request, now)?;
+            // A trial rotation proves that the root can issue certificates that nodes accept.
+            rotate(&fresh, &wanted, key_pem.clone(), 0).map_err(of_user)?;
+            Ok(RootCa { digest: root_digest(&wanted.pem), cert_pem: wanted.pem, key_pem, ..fresh })
+        }
+        _ => invalid("a new swarm needs both the signing CA cert and its key"),
+    }
+}
+
+/// Checks the user's certificate and key. The key is empty if an external CA has it.
+fn read(request: &RootRequest, now: Timestamp) -> Result<(CaCertificate, String)> {
+    let wanted = CaCertificate::parse(&request.cert_pem).map_err(of_user)?;
+    let key_pem = match request.key_pem.is_empty() {
+        true => String::new(),
+        false => {
+            let key = KeyPair::from_pem(&request.key_pem)
+                .map_err(|error| NodeError::Invalid(format!("could not parse the desired CA key: {error}")))?;
+            if key.subject_public_key_info() != wanted.raw_key {
+                return invalid("certificate key mismatch");
+            }
+            key.serialize_pem()
+        }
+    };
+    if wanted.not_after < now.plus(MIN_ROOT_LIFE).0 / 1_000_000_000 {
+        return invalid("CA certificate expires too soon");
+    }
+    Ok((wanted, key_pem))
 }
 
 fn rotate(old: &RootCa, new: &CaCertificate, key_pem: String, forced: u64) -> Result<RootCa> {
