@@ -71,6 +71,11 @@ pub(crate) enum Command {
     /// Images, volumes and the swarm's state stay on disk. Stop the daemon first, and pass the flags that it was
     /// started with.
     Teardown(Box<DaemonFlags>),
+    /// Copy dockerd's images, volumes, networks and stopped containers into skep
+    ///
+    /// Stop dockerd and start skep first. dockerd's files stay unchanged, so the disk needs room for a copy. Objects
+    /// that skep already has are skipped.
+    Adopt(AdoptFlags),
     /// Print a completion script for a shell
     Completion { shell: clap_complete::Shell },
     /// Write the manual pages to a directory, for packages
@@ -159,6 +164,19 @@ pub(crate) struct DaemonFlags {
     /// Kernel features to switch off, to test the fallbacks for older kernels: "all", or names separated by commas
     #[arg(long, env = "SKEP_KERNEL_WITHOUT", value_name = "LIST", default_value = "", hide = true)]
     pub(crate) kernel_without: DisabledFeatures,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct AdoptFlags {
+    /// Data root of dockerd
+    #[arg(long, default_value = "/var/lib/docker", value_name = "DIRECTORY")]
+    pub(crate) from: PathBuf,
+    /// List what would be copied, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Socket of the skep daemon on this host
+    #[arg(short = 'H', long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock")]
+    pub(crate) host: String,
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `skep`: one binary that is the daemon, the supervisor of its containers, a lab of several hosts, and the server in
 //! the built-in image. This crate reads the command line and connects the other crates; it decides nothing else.
 
+mod adopt;
 mod args;
 mod backup;
 mod bench;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Daemon(flags) => daemon::run(*flags),
+        Command::Adopt(flags) => adopt::run(&flags),
         Command::Lab(command) => lab::run(command),
         Command::Swarm { host, command } => swarm::run(&host, command),
         Command::Service { host, command } => service::run(&host, command),
