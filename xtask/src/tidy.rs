@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, PackageId};
 
+mod fields;
 mod futures;
 mod modules;
 mod pages;
@@ -173,6 +174,7 @@ fn files(root: &Path, faults: &mut Vec<String>) -> anyhow::Result<()> {
         .output()?;
     let tracked: Vec<String> = String::from_utf8(output.stdout)?.lines().map(str::to_owned).collect();
     pages::check(root, &tracked, faults);
+    fields::check(root, &tracked, faults);
     prose::check(root, &tracked, faults);
     for path in &tracked {
         if !path.ends_with(".rs") {
