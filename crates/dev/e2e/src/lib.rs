@@ -11,6 +11,7 @@
 pub mod api;
 mod cluster;
 pub mod compare;
+mod leftovers;
 pub mod linear;
 pub mod load;
 pub mod plugin;
@@ -118,7 +119,13 @@ impl Drop for Lab {
                 eprintln!("--- the end of {name}'s daemon log\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
             }
         }
+        let links = self.hosts.first().map(|(_, address, _)| leftovers::links(address)).unwrap_or_default();
         let _ = Command::new(&self.skep).args(["lab", "down", "--name", &self.name]).output();
+        let left = || leftovers::of(&self.name, &links);
+        if !std::thread::panicking() {
+            // The kernel removes a namespace's links some time after its end.
+            eventually(SOON, &format!("the lab leaves nothing, but left {:?}", left()), || left().is_empty());
+        }
     }
 }
 
@@ -142,7 +149,7 @@ impl Lab {
 
     /// This machine's address in the lab's network.
     pub fn machine_address(&self) -> String {
-        format!("{}.1", self.address(1).rsplit_once('.').expect("an IPv4 address").0)
+        format!("{}.254", self.address(1).rsplit_once('.').expect("an IPv4 address").0)
     }
 
     /// Sends a request to the first host, and returns status and body.

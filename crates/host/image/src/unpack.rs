@@ -6,6 +6,8 @@
 //! xattr `trusted.overlay.opaque`.
 
 mod pax;
+#[cfg(test)]
+mod properties;
 
 use std::ffi::OsStr;
 use std::io::{self, Read};

@@ -353,4 +353,21 @@ mod tests {
             Err("compression cannot be enabled when max file count is 1".to_owned())
         );
     }
+
+    proptest::proptest! {
+        #[test]
+        fn options_are_parsed_without_a_panic(
+            driver in proptest::sample::select(&skep_model::container::LOG_DRIVERS[..]),
+            key in proptest::sample::select(
+                [&SHARED[..], &FILE, &ATTRIBUTES, &SYSLOG, &gelf::OPTIONS, &fluentd::OPTIONS].concat(),
+            ),
+            value in r"(tcp://|unix://|\{\{|\}\}|\.Name|-?[0-9]{1,20}|[.:\[\]éphs\n]){0,5}",
+        ) {
+            let mut record = ContainerRecord::named("box");
+            let options = [("gelf-address".to_owned(), "udp://a:1".to_owned()), (key.to_owned(), value)];
+            let config = options.into_iter().skip(usize::from(driver != "gelf")).collect();
+            record.host_config.log_config = LogConfig { driver: driver.to_owned(), config };
+            let _ = (check(&record.host_config.log_config), settings(&record));
+        }
+    }
 }

@@ -158,3 +158,24 @@ pub(super) fn is_reply(bytes: &[u8], id: u16) -> bool {
 pub(super) fn is_conclusive(bytes: &[u8]) -> bool {
     bytes.get(3).is_some_and(|flags| matches!(flags & 0x0f, 0 | 3))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_damaged_query_is_parsed_or_refused_with_its_id(
+            damage in proptest::collection::vec((2..32_usize, 0..=255_u8), 0..6),
+            length in 0..80_usize,
+        ) {
+            let mut query = b"\0\x07\x01\0\0\x01\0\0\0\0\0\x01\x03web\0\0\x01\0\x01\0\0\x29\x04\0\0\0\0\0\0\0".to_vec();
+            damage.into_iter().for_each(|(at, byte)| query[at] = byte);
+            query.truncate(length);
+            is_conclusive(&query);
+            if let Err(Some(refusal)) = parse(&query) {
+                proptest::prop_assert!(is_reply(&refusal, 7) && refusal.len() <= 512);
+            }
+        }
+    }
+}
