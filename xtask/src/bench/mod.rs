@@ -6,6 +6,7 @@
 mod api;
 mod cluster;
 mod drops;
+mod engine;
 mod idle;
 mod lab;
 mod network;
@@ -15,7 +16,7 @@ mod services;
 mod soak;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, bail};
@@ -24,7 +25,7 @@ use services::ImageTar;
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Part {
-    /// Containers inside the engine
+    /// One host: run, exec, logs, cp, import, load and pull; needs docker-registry and 12 GB of disk
     Engine,
     /// Services on one manager and two workers
     Services,
@@ -56,7 +57,7 @@ pub(crate) struct Options {
     /// Daemon to compare with; skipped if it is not installed
     #[arg(long, default_value = "dockerd")]
     peer: String,
-    /// Rounds of the services part on each side, in turn; the median is printed
+    /// Rounds of the engine and services parts on each side, in turn; the median is printed
     #[arg(long, default_value_t = 1)]
     rounds: usize,
     /// Number of leaders and of hosts that the cluster part kills on skep; the other daemon takes long, and has three
@@ -98,7 +99,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let (mut ours, mut theirs) = (Figures::new(), Figures::new());
     let tar = ImageTar::make()?;
     if wanted(Part::Engine) {
-        engine(&skep, &tar, &mut ours)?;
+        engine::inside(&skep, &tar, &mut ours)?;
+        let files = engine::files(&tar)?;
+        for _ in 0..options.rounds {
+            engine::measure(&skep, None, files.path(), &mut ours)?;
+            if peer.is_some() {
+                engine::measure(&skep, peer, files.path(), &mut theirs)?;
+            }
+        }
     }
     if wanted(Part::Services) {
         for _ in 0..options.rounds {
@@ -172,22 +180,4 @@ fn print(ours: &Figures, theirs: &Figures) {
             None => println!("{name:<46} {mine:>10.3}"),
         }
     }
-}
-
-/// Containers inside the engine, without API or swarm: `skep bench-engine` prints milliseconds.
-fn engine(skep: &Path, tar: &ImageTar, figures: &mut Figures) -> anyhow::Result<()> {
-    let output = Command::new(skep)
-        .args(["bench-engine", "--rounds", "50", "--image-tar"])
-        .arg(&tar.0)
-        .output()
-        .context("skep bench-engine")?;
-    if !output.status.success() {
-        bail!("skep bench-engine: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    for line in String::from_utf8(output.stdout)?.lines() {
-        if let Some((name, value)) = line.split_once(' ') {
-            figures.entry(name.to_owned()).or_default().push(value.trim().parse()?);
-        }
-    }
-    Ok(())
 }

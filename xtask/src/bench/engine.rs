@@ -1,0 +1,101 @@
+//! One host's engine: the stock docker CLI's commands, timed from start to end.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use anyhow::{Context, bail, ensure};
+
+use super::lab::Lab;
+use super::{Figures, ImageTar};
+
+/// Twenty files of 50 MB, of which zstd and gzip save about a quarter; all in one file; and 50,000 small ones.
+const FILES: &str = "mkdir parts small
+    for i in $(seq 20); do head -c 37500000 /dev/urandom | base64 -w0 >parts/$i; done
+    cat parts/* >large; tar -cf parts.tar parts
+    head -c 5000000 large | split -b 100 -a 4 - small/";
+
+const LAYERED_IMAGE: &str = "docker rm -f box; docker rmi flat; test ! -e image.tar || exit 0
+    docker tag busybox localhost:5000/layers
+    for i in $(seq 20); do
+        docker create --name step localhost:5000/layers true; docker cp parts/$i step:/
+        docker commit step localhost:5000/layers; docker rm step
+    done
+    docker save -o image.tar localhost:5000/layers; docker rmi localhost:5000/layers; docker image prune -f";
+
+/// The registry ends with the lab's host.
+const REGISTRY: &str = r#"
+    echo "{version: 0.1, http: {addr: 'localhost:5000'}, storage: {filesystem: {rootdirectory: $PWD/blobs}}}" >registry
+    setsid docker-registry serve registry >/dev/null 2>&1 &
+    curl -s --noproxy '*' --retry 9 --retry-connrefused localhost:5000/v2/
+    test -e blobs || docker push localhost:5000/layers
+    docker rmi localhost:5000/layers"#;
+
+/// Name of the figure, a script that prepares it, and the script that is timed.
+const STEPS: [(&str, &str, &str); 12] = [
+    (
+        "20_runs_in_turn",
+        "docker import busybox.tar busybox; docker run -d --name box busybox sleep 9999",
+        "for i in $(seq 20); do docker run --rm busybox true; done",
+    ),
+    ("20_runs_at_once", "", "seq 20 | xargs -P20 -I. docker run --rm busybox true"),
+    ("20_execs", "", "for i in $(seq 20); do docker exec box true; done"),
+    (
+        "log_1gb_written",
+        "",
+        "docker run -d --name log busybox sh -c 'yes $(seq 70) | head -c 1000000000'; docker wait log",
+    ),
+    ("log_1gb_read", "", "docker logs log"),
+    ("cp_1gb_in", "docker rm log", "docker cp large box:/"),
+    ("cp_1gb_out", "", "docker cp box:/large -"),
+    ("cp_50000_files_in", "", "docker cp small box:/"),
+    ("cp_50000_files_out", "", "docker cp box:/small -"),
+    ("import_1gb", "", "docker import parts.tar flat"),
+    ("load_1gb_20_layers", LAYERED_IMAGE, "docker load -i image.tar"),
+    ("pull_1gb_20_layers", REGISTRY, "docker pull localhost:5000/layers"),
+];
+
+pub(super) fn files(busybox: &ImageTar) -> anyhow::Result<tempfile::TempDir> {
+    let folder = tempfile::tempdir_in("/var/tmp")?;
+    std::fs::copy(&busybox.0, folder.path().join("busybox.tar"))?;
+    ensure!(Command::new("sh").args(["-ec", FILES]).current_dir(&folder).status()?.success(), "cannot make the files");
+    Ok(folder)
+}
+
+pub(super) fn measure(skep: &Path, daemon: Option<&str>, files: &Path, out: &mut Figures) -> anyhow::Result<()> {
+    let lab = Lab::up(skep, "engine", daemon, 1, 0)?;
+    let run = |script: &str| {
+        let mut shell = Command::new(skep);
+        shell
+            .args(["lab", "exec", "--name", lab.name, "node1", "--", "sh", "-ec", &format!("cd \"$0\"\n{script}")])
+            .arg(files);
+        ensure!(shell.stdout(Stdio::null()).status()?.success(), "failed: {script}");
+        Ok(())
+    };
+    for (name, prepare, timed) in STEPS {
+        run(prepare)?;
+        run("sync")?;
+        let begun = Instant::now();
+        run(timed)?;
+        out.entry(format!("cli_{name}_s")).or_default().push(begun.elapsed().as_secs_f64());
+    }
+    Ok(())
+}
+
+/// Containers inside the engine, without API or swarm: `skep bench-engine` prints milliseconds.
+pub(super) fn inside(skep: &Path, tar: &ImageTar, figures: &mut Figures) -> anyhow::Result<()> {
+    let output = Command::new(skep)
+        .args(["bench-engine", "--rounds", "50", "--image-tar"])
+        .arg(&tar.0)
+        .output()
+        .context("skep bench-engine")?;
+    if !output.status.success() {
+        bail!("skep bench-engine: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    for line in String::from_utf8(output.stdout)?.lines() {
+        if let Some((name, value)) = line.split_once(' ') {
+            figures.entry(name.to_owned()).or_default().push(value.trim().parse()?);
+        }
+    }
+    Ok(())
+}
