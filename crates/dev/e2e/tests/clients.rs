@@ -188,3 +188,15 @@ fn a_swarm_starts_with_the_users_root_certificate() {
     let token = lab.docker(1, "swarm join-token -q worker").ok();
     lab.docker(2, &format!("swarm join --token {token} {}", lab.address(1))).ok();
 }
+
+#[test]
+fn a_long_log_is_read_in_little_memory() {
+    let lab = Lab::host(&[]);
+    lab.docker_words(1, &["run", "-d", "--name", "box", "busybox", "sh", "-c", "yes $(seq 999) | head -n 25000"]).ok();
+    lab.docker(1, "wait box").ok();
+    let shell = |script| lab.on(1, &["sh", "-c", script]).ok().parse::<i64>().expect("a number");
+    let peak_kib = || shell("awk '/VmHWM/ { print $2 }' /proc/$(cat /run/skep.pid)/status");
+    let before = peak_kib();
+    assert_eq!([shell("docker logs box | wc -l"), shell("docker logs --tail 24999 box | wc -l")], [25_000, 24_999]);
+    assert!(peak_kib() - before < 40_000, "the log has 97 MB, and the daemon grew by {} KiB", peak_kib() - before);
+}

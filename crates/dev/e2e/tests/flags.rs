@@ -345,7 +345,8 @@ fn privileges_and_swap_can_be_set_through_the_api() {
         (open.inspect("/HostConfig/MemorySwap"), open.inspect("/HostConfig/MemorySwappiness")),
         (json!(80 << 20), json!(10))
     );
-    // {"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["mkdir","mkdirat"],"action":"SCMP_ACT_ERRNO","errnoRet":13}]}
+    // {"defaultAction":"SCMP_ACT_ALLOW",
+    // "syscalls":[{"names":["mkdir","mkdirat"],"action":"SCMP_ACT_ERRNO","errnoRet":13}]}
     let profile = "eyJkZWZhdWx0QWN0aW9uIjoiU0NNUF9BQ1RfQUxMT1ciLCJzeXNjYWxscyI6W3sibmFtZXMiOlsibWtkaXIiLCJta2RpcmF0Il0sImFjdGlvbiI6IlNDTVBfQUNUX0VSUk5PIiwiZXJybm9SZXQiOjEzfV19";
     let own = made("own", json!({"Seccomp": {"Mode": "custom", "Profile": profile}}), Value::Null);
     assert!(own.says("mkdir /tmp/x 2>&1 || true").contains("Permission denied"));

@@ -58,6 +58,10 @@ async fn logs(
         Ok(record) => style.render(record.stream, record.time, &record.attributes, &record.data),
         Err(error) => stdcopy::error(framing, &format!("Error grabbing logs: {error}\n")),
     });
+    // Lines that are ready share a chunk, which saves the client a read for each. Clients of a terminal's log take a
+    // chunk for a line.
+    let lines = if matches!(framing, Framing::Raw) { 1 } else { 256 };
+    let body = body.ready_chunks(lines).map(|frames| frames.concat().into());
     Ok(streamed(framing.content_type(version), body, state.stop()))
 }
 

@@ -23,7 +23,7 @@ fn every_obeyed_option_has_a_field_and_no_other() {
     let fields: BTreeSet<&str> = fields.as_object().unwrap().keys().map(String::as_str).collect();
     let obeyed = OPTIONS.iter().filter(|option| option.effect == Effect::Obeyed && !option.key.is_empty());
     // `bridge` is refused, except for the value `none`.
-assert_eq!(fields, obeyed.map(|option| option.key).chain(["bridge"]).collect());
+    assert_eq!(fields, obeyed.map(|option| option.key).chain(["bridge"]).collect());
 }
 
 #[test]

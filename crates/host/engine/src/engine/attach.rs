@@ -12,9 +12,10 @@ use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::handle::{Container, locked};
+use crate::logs::LogReader;
 
-/// Records queued for a slow client.
-const LOG_QUEUE: usize = 256;
+/// Blocks of records queued for a slow client.
+const LOG_QUEUE: usize = 2;
 
 impl Engine {
     #[boxed]
@@ -31,20 +32,12 @@ impl Engine {
         let mut grown = container.log_grown.subscribe();
         let mut run_state = container.run_state.subscribe();
         let (path, wanted) = (record.log_path.clone(), request.clone());
-        let (first, mut reader) =
-            try_blocking(move || crate::logs::read(&path, &wanted).map_err(EngineError::file("failed to read", path)))
+        let mut reader =
+            try_blocking(move || LogReader::open(&path, wanted).map_err(EngineError::file("failed to read", path)))
                 .await?;
         let (sender, receiver) = mpsc::channel(LOG_QUEUE);
         let closing = self.inner.closing.clone();
         let follow = async move {
-            for record in first {
-                if sender.send(Ok(record)).await.is_err() {
-                    return;
-                }
-            }
-            if !request.follow {
-                return;
-            }
             loop {
                 // Checked before reading, so that everything written before the end is read.
                 let over = {
@@ -53,20 +46,28 @@ impl Engine {
                     run_state.removed || (ended && !run_state.alive && !run_state.restarting)
                 };
                 grown.mark_unchanged();
-                let mut records = Vec::new();
-                loop {
-                    match reader.next(&mut records) {
-                        Ok(true) => {}
-                        Ok(false) => break,
-                        Err(_) => return,
-                    }
+                let read = try_blocking(move || {
+                    let mut records = Vec::new();
+                    let more = reader
+                        .next(&mut records)
+                        .map_err(|error| EngineError::Internal(format!("failed to read the log: {error}")))?;
+                    Ok((reader, records, more))
+                });
+                let (records, more);
+                (reader, records, more) = match read.await {
+                    Ok(read) => read,
+                    Err(error) => return drop(sender.send(vec![Err(error)]).await),
+                };
+                if !matches!(
+                    closing.run_until_cancelled(sender.send(records.into_iter().map(Ok).collect())).await,
+                    Some(Ok(()))
+                ) {
+                    return;
                 }
-                for record in records.into_iter().filter(|r| crate::logs::wanted(r, &request)) {
-                    if sender.send(Ok(record)).await.is_err() {
-                        return;
-                    }
+                if more {
+                    continue;
                 }
-                if over {
+                if over || !request.follow {
                     return;
                 }
                 tokio::select! {
@@ -78,7 +79,7 @@ impl Engine {
             }
         };
         self.inner.tasks.spawn(follow);
-        Ok(ReceiverStream::new(receiver).boxed())
+        Ok(ReceiverStream::new(receiver).flat_map(futures_util::stream::iter).boxed())
     }
 
     /// Attaches to a container that runs or is about to start.

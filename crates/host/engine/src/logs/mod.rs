@@ -17,7 +17,7 @@ mod tag;
 mod writer;
 
 pub(crate) use options::{check, parse_size, readable, settings};
-pub(crate) use reader::{read, wanted};
+pub(crate) use reader::LogReader;
 pub(crate) use remote::Remote;
 pub(crate) use spool::Spool;
 pub(crate) use writer::LogWriter;

@@ -1,8 +1,9 @@
 //! Reading of a log across its rotated files, starting from the end if only the tail is wanted.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -12,38 +13,7 @@ use super::Line;
 use super::writer::{compressed, numbered};
 use crate::container::{LogRecord, LogsRequest, StdStream};
 
-const BLOCK: usize = 64 * 1024;
-
-/// Returns the requested records that the log has now, and a reader for what follows.
-pub(crate) fn read(path: &Path, request: &LogsRequest) -> std::io::Result<(Vec<LogRecord>, LogReader)> {
-    let mut records = Vec::new();
-    let mut files = rotated(path);
-    let mut reader = LogReader::open(path)?;
-    let mut missing = request.tail.unwrap_or(usize::MAX);
-    if missing == 0 {
-        reader.skip_all()?;
-        return Ok((records, reader));
-    }
-    // The newest file is read through `reader`, which then stands where this reading has ended.
-    let newest = reader.read_tail(missing, request)?;
-    missing = missing.saturating_sub(newest.len());
-    files.reverse();
-    let mut older = Vec::new();
-    for file in files {
-        if missing == 0 {
-            break;
-        }
-        let found = LogReader::of_full(&file)?.read_tail(missing, request)?;
-        missing = missing.saturating_sub(found.len());
-        older.push(found);
-    }
-    for found in older.into_iter().rev() {
-        records.extend(found);
-    }
-    records.extend(newest);
-    records.retain(|r| wanted(r, request));
-    Ok((records, reader))
-}
+const BLOCK: usize = 256 * 1024;
 
 /// Returns `x.log.3.gz`, `x.log.2.gz`, `x.log.1`: oldest first.
 fn rotated(path: &Path) -> Vec<PathBuf> {
@@ -54,7 +24,7 @@ fn rotated(path: &Path) -> Vec<PathBuf> {
     files
 }
 
-pub(crate) fn wanted(record: &LogRecord, request: &LogsRequest) -> bool {
+fn wanted(record: &LogRecord, request: &LogsRequest) -> bool {
     of_stream(record, request)
         && request.since.is_none_or(|since| record.time >= since)
         && request.until.is_none_or(|until| record.time <= until)
@@ -67,93 +37,106 @@ fn of_stream(record: &LogRecord, request: &LogsRequest) -> bool {
     }
 }
 
-/// Position in a log that is still written.
-#[derive(Debug)]
+/// Position in a log that is still written. It holds about one block in memory, however long the log is.
 pub(crate) struct LogReader {
     path: PathBuf,
-    /// `None` until the log exists.
-    file: Option<File>,
-    /// Beginning of a record whose end is not written yet.
+    request: LogsRequest,
+    /// Files that are read to a fixed end, oldest first. They are open, so a rotation does not affect them.
+    complete: VecDeque<Box<dyn Read + Send>>,
+    /// The file that is followed; `None` until it exists.
+    growing: Option<File>,
+    /// Beginning of a record whose end is not read yet.
     partial: Vec<u8>,
 }
 
 impl LogReader {
-    fn open(path: &Path) -> std::io::Result<Self> {
-        let file = match File::open(path) {
-            Ok(file) if path.extension().is_some_and(|e| e == "gz") => Some(unpacked(file, path)?),
-            Ok(file) => Some(file),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
-        Ok(Self { path: path.to_owned(), file, partial: Vec::new() })
-    }
-
-    /// Opens a file that is no longer written. Reading stops at its end, even if a new file has its name by then.
-    fn of_full(path: &Path) -> std::io::Result<Self> {
-        Ok(Self { path: PathBuf::new(), ..Self::open(path)? })
-    }
-
-    fn skip_all(&mut self) -> std::io::Result<()> {
-        if let Some(file) = &mut self.file {
-            file.seek(SeekFrom::End(0))?;
-        }
-        Ok(())
-    }
-
-    /// Returns the last `count` records of the requested streams.
-    fn read_tail(&mut self, count: usize, request: &LogsRequest) -> std::io::Result<Vec<LogRecord>> {
-        let Some(file) = &mut self.file else { return Ok(Vec::new()) };
-        if count == usize::MAX {
-            let mut records = Vec::new();
-            while self.next(&mut records)? {}
-            records.retain(|r| of_stream(r, request));
-            return Ok(records);
-        }
-        let end = file.seek(SeekFrom::End(0))?;
-        let mut start = end;
-        let mut bytes = Vec::new();
-        loop {
-            let mut found: Vec<LogRecord> = lines(&bytes, start == 0).filter_map(parse).collect();
-            found.retain(|r| of_stream(r, request));
-            if found.len() >= count || start == 0 {
-                file.seek(SeekFrom::Start(end))?;
-                return Ok(found.split_off(found.len().saturating_sub(count)));
+    pub(crate) fn open(path: &Path, request: LogsRequest) -> std::io::Result<Self> {
+        let (older, mut newest) = (rotated(path), open_existing(path)?);
+        let mut complete: VecDeque<Box<dyn Read + Send>> = VecDeque::new();
+        let mut missing = request.tail;
+        if let Some(file) = &mut newest {
+            let length = seek_tail(file, &mut missing, &request)?;
+            if !request.follow {
+                complete.push_back(Box::new(file.try_clone()?.take(length)));
             }
-            // Twice as much each time, so that a long tail is not parsed over and over.
-            let more = (bytes.len().max(BLOCK) as u64).min(start);
-            start -= more;
-            let mut block = vec![0; usize::try_from(more).unwrap_or(BLOCK)];
-            file.seek(SeekFrom::Start(start))?;
-            file.read_exact(&mut block)?;
-            block.extend_from_slice(&bytes);
-            bytes = block;
         }
+        for path in older.iter().rev() {
+            let Some(mut file) = open_existing(path)?.filter(|_| missing != Some(0)) else { continue };
+            if path.extension().is_some_and(|extension| extension == "gz") {
+                if missing.is_none() {
+                    complete.push_front(Box::new(flate2::read::MultiGzDecoder::new(file)));
+                    continue;
+                }
+                file = unpacked(file, path)?;
+            }
+            seek_tail(&mut file, &mut missing, &request)?;
+            complete.push_front(Box::new(file));
+        }
+        Ok(Self { path: path.to_owned(), request, complete, growing: newest, partial: Vec::new() })
     }
 
-    /// Reads about one more block; returns false if there is nothing more now. Follows a rotation.
+    /// Adds the requested records of about one more block; returns false if there is nothing more now.
     pub(crate) fn next(&mut self, records: &mut Vec<LogRecord>) -> std::io::Result<bool> {
-        if self.file.is_none() {
-            *self = Self::open(&self.path)?;
-        }
-        let Some(file) = &mut self.file else { return Ok(false) };
-        let mut block = vec![0; BLOCK];
-        let got = file.read(&mut block)?;
-        if got == 0 {
-            let inode = file.metadata()?.ino();
-            let rotated = std::fs::metadata(&self.path).is_ok_and(|m| m.ino() != inode);
-            if rotated {
-                *self = Self::open(&self.path)?;
+        let mut read = |file: &mut dyn Read| {
+            self.partial.reserve(BLOCK);
+            file.take(BLOCK as u64).read_to_end(&mut self.partial)
+        };
+        if let Some(file) = self.complete.front_mut() {
+            if read(file)? == 0 {
+                self.complete.pop_front();
+                self.partial.clear();
             }
-            return Ok(rotated);
+        } else if !self.request.follow {
+            return Ok(false);
+        } else {
+            // Checked before reading, so that the last lines of a rotated file are not missed.
+            let inode = self.growing.as_ref().map(File::metadata).transpose()?.map(|file| file.ino());
+            let is_replaced = std::fs::metadata(&self.path).is_ok_and(|file| Some(file.ino()) != inode);
+            if self.growing.as_mut().map_or(Ok(0), |file| read(file))? == 0 {
+                if is_replaced {
+                    self.growing = open_existing(&self.path)?;
+                    self.partial.clear();
+                }
+                return Ok(is_replaced);
+            }
         }
-        self.partial.extend_from_slice(&block[..got]);
         if let Some(end) = self.partial.iter().rposition(|b| *b == b'\n') {
-            let rest = self.partial.split_off(end + 1);
-            records.extend(lines(&self.partial, true).filter_map(parse));
-            self.partial = rest;
+            let lines = self.partial[..end].split(|b| *b == b'\n');
+            records.extend(lines.filter_map(parse).filter(|record| wanted(record, &self.request)));
+            self.partial.drain(..=end);
         }
         Ok(true)
     }
+}
+
+fn open_existing(path: &Path) -> std::io::Result<Option<File>> {
+    match File::open(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Moves before the last `missing` records of the requested streams, and subtracts those that the file has. Returns
+/// the number of bytes from there to the end.
+fn seek_tail(file: &mut File, missing: &mut Option<usize>, request: &LogsRequest) -> std::io::Result<u64> {
+    let end = file.metadata()?.len();
+    let Some(missing) = missing else { return Ok(end) };
+    // `bytes` has the file from `start` to the first line that was counted.
+    let (mut start, mut bytes) = (end, Vec::new());
+    while *missing > 0 && (start > 0 || !bytes.is_empty()) {
+        let newline = bytes[..bytes.len().saturating_sub(1)].iter().rposition(|b| *b == b'\n');
+        if newline.is_some() || start == 0 {
+            let line = newline.map_or(0, |at| at + 1);
+            *missing -= usize::from(parse(&bytes[line..]).is_some_and(|record| of_stream(&record, request)));
+            bytes.truncate(line);
+        } else {
+            let mut block = vec![0; usize::try_from(start).unwrap_or(BLOCK).min(BLOCK)];
+            start -= block.len() as u64;
+            file.read_exact_at(&mut block, start)?;
+            bytes = [block, bytes].concat();
+        }
+    }
+    Ok(end - file.seek(SeekFrom::Start(start + bytes.len() as u64))?)
 }
 
 /// Unpacks into a file without a name, because a log is read from its end.
@@ -164,18 +147,13 @@ fn unpacked(file: File, path: &Path) -> std::io::Result<File> {
     Ok(plain)
 }
 
-/// Returns the complete lines. The first one counts only if the bytes begin at the start of a line.
-fn lines(bytes: &[u8], from_start: bool) -> impl Iterator<Item = &[u8]> {
-    bytes.split_inclusive(|b| *b == b'\n').skip(usize::from(!from_start)).filter(|line| line.ends_with(b"\n"))
-}
-
 /// Returns `None` for a line that is no record, as a crashed host may leave one.
 fn parse(line: &[u8]) -> Option<LogRecord> {
     let line: Line<'_> = serde_json::from_slice(line).ok()?;
     Some(LogRecord {
         stream: if line.stream == "stderr" { StdStream::Stderr } else { StdStream::Stdout },
         time: Timestamp::parse_rfc3339(&line.time).unwrap_or_default(),
-        data: Bytes::copy_from_slice(line.log.as_bytes()),
+        data: Bytes::from(line.log.into_owned()),
         attributes: line.attrs.into_owned(),
     })
 }

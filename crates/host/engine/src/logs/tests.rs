@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use skep_model::Timestamp;
 
 use super::*;
-use crate::container::{LogsRequest, StdStream};
+use crate::container::{LogRecord, LogsRequest, StdStream};
 
 struct Folder(PathBuf);
 
@@ -25,6 +25,13 @@ impl Drop for Folder {
 }
 
 const ENDLESS: Rotation = Rotation { max_bytes: None, max_files: 1, compress: false };
+
+/// Returns the records that the log has now, and the reader for what follows.
+fn read(path: &std::path::Path, request: &LogsRequest) -> std::io::Result<(Vec<LogRecord>, LogReader)> {
+    let (mut records, mut reader) = (Vec::new(), LogReader::open(path, request.clone())?);
+    while reader.next(&mut records)? {}
+    Ok((records, reader))
+}
 
 fn all() -> LogsRequest {
     LogsRequest { stdout: true, stderr: true, ..LogsRequest::default() }
@@ -121,7 +128,7 @@ fn rotation_keeps_the_configured_files_and_readers_follow() {
     let folder = Folder::new("rotation");
     let rotation = Rotation { max_bytes: Some(400), max_files: 3, compress: false };
     let mut writer = LogWriter::open(&folder.log(), rotation).unwrap();
-    let (_, mut reader) = read(&folder.log(), &all()).unwrap();
+    let (_, mut reader) = read(&folder.log(), &LogsRequest { follow: true, ..all() }).unwrap();
     let mut followed = Vec::new();
     for n in 0..40 {
         writer.write(StdStream::Stdout, format!("line {n}\n").as_bytes(), Timestamp(n)).unwrap();

@@ -89,8 +89,9 @@ impl LogWriter {
     pub(crate) fn write(&mut self, stream: StdStream, data: &[u8], now: Timestamp) -> std::io::Result<()> {
         let mut batch = std::mem::take(&mut self.scratch);
         let pending = if stream == StdStream::Stderr { &mut self.stderr } else { &mut self.stdout };
+        let time = now.to_string();
         split(pending, data, |line| {
-            record(&mut batch, stream, line, &self.attributes, now);
+            record(&mut batch, stream, line, &self.attributes, &time);
             if let Some(remote) = &mut self.remote {
                 remote.queue(stream, line, now);
             }
@@ -120,7 +121,7 @@ impl LogWriter {
             return Ok(());
         }
         let mut batch = Vec::new();
-        record(&mut batch, stream, &pending, &self.attributes, now);
+        record(&mut batch, stream, &pending, &self.attributes, &now.to_string());
         if let Some(remote) = &mut self.remote {
             remote.queue(stream, &pending, now);
         }
@@ -274,14 +275,14 @@ fn character_boundary(bytes: &[u8], limit: usize) -> usize {
         .unwrap_or(limit)
 }
 
-fn record(batch: &mut Vec<u8>, stream: StdStream, line: &[u8], attributes: &BTreeMap<String, String>, now: Timestamp) {
+fn record(batch: &mut Vec<u8>, stream: StdStream, line: &[u8], attributes: &BTreeMap<String, String>, time: &str) {
     let stream = if stream == StdStream::Stderr { "stderr" } else { "stdout" };
     let line = Line {
         // Bytes that are not UTF-8 become replacement characters, as in Go's JSON.
-        log: String::from_utf8_lossy(line),
+        log: std::str::from_utf8(line).map_or_else(|_| String::from_utf8_lossy(line), Cow::Borrowed),
         stream: stream.into(),
         attrs: Cow::Borrowed(attributes),
-        time: now.to_string().into(),
+        time: time.into(),
     };
     if serde_json::to_writer(&mut *batch, &line).is_ok() {
         batch.push(b'\n');
