@@ -83,6 +83,11 @@ impl Write for BodyWriter {
     }
 }
 
+/// Copies a body to a file in large writes.
+pub(super) fn receive(body: impl Read, mut file: File) -> io::Result<u64> {
+    io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, body), &mut file)
+}
+
 /// Files of an archive in a scratch directory. They are named by numbers, because an archive's names cannot be trusted
 /// as paths.
 pub(super) struct Members {
@@ -97,7 +102,7 @@ impl Members {
         let broken = |error: io::Error| ImageError::Invalid(format!("the archive cannot be read: {error}"));
         let mut members = Self { scratch, files: BTreeMap::new(), links: BTreeMap::new() };
         let mut archive = tar::Archive::new(decompress(input).map_err(broken)?.1);
-        for entry in archive.entries().map_err(broken)? {
+        for (index, entry) in archive.entries().map_err(broken)?.enumerate() {
             let mut entry = entry.map_err(broken)?;
             let name = clean("", &String::from_utf8_lossy(&entry.path_bytes()));
             let kind = entry.header().entry_type();
@@ -107,9 +112,9 @@ impl Members {
                 let target = clean(from, &String::from_utf8_lossy(&target));
                 members.links.insert(name, target);
             } else if kind.is_file() {
-                let path = members.scratch.join(members.files.len().to_string());
-                let mut file = File::create(&path).map_err(ImageError::io("create", &path))?;
-                let written = io::copy(&mut entry, &mut file).map_err(broken)?;
+                let path = members.scratch.join(index.to_string());
+                let file = File::create(&path).map_err(ImageError::io("create", &path))?;
+                let written = receive(&mut entry, file).map_err(broken)?;
                 if written != entry.size() {
                     return Err(broken(io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")));
                 }

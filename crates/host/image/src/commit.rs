@@ -43,8 +43,8 @@ impl ImageStore {
         let (layer, _lease) = try_blocking(move || {
             let scratch = store.inner.layers.scratch()?;
             let path = scratch.join("layer");
-            let mut output = File::create(&path).map_err(ImageError::io("create", &path))?;
-            io::copy(&mut reader, &mut output).map_err(ImageError::io("receive", &path))?;
+            let output = File::create(&path).map_err(ImageError::io("create", &path))?;
+            super::archive::receive(&mut reader, output).map_err(ImageError::io("receive", &path))?;
             let incoming = Incoming { file: &path, digest: None, diff_id: None };
             store.register_leased(&incoming)
         })

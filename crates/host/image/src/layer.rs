@@ -140,12 +140,16 @@ impl Layers {
         let keep = incoming.digest.is_none() && compression == Compression::None;
         let size_bytes = if keep {
             let kept = scratch.join("blob");
-            let output = File::create(&kept).map_err(ImageError::io("create", &kept))?;
-            let mut encoder = zstd::stream::write::Encoder::new(output, 1).map_err(ImageError::io("write", &kept))?;
-            let size = unpack::unpack(Tee { from: &mut tar, to: &mut encoder }, &diff)?;
-            io::copy(&mut Tee { from: &mut tar, to: &mut encoder }, &mut io::sink()).map_err(unreadable)?;
-            encoder.finish().map_err(ImageError::io("write", &kept))?;
-            size
+            let compress = || zstd::stream::copy_encode(File::open(incoming.file)?, File::create(&kept)?, 1);
+            std::thread::scope(|scope| {
+                let compressing = scope.spawn(compress);
+                let size = unpack::unpack(&mut tar, &diff)?;
+                compressing
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                    .map_err(ImageError::io("write", &kept))
+                    .map(|()| size)
+            })?
         } else {
             unpack::unpack(&mut tar, &diff)?
         };
@@ -301,20 +305,6 @@ impl<R: Read, F: FnMut(u64)> Read for Watched<R, F> {
         let n = self.inner.read(buffer)?;
         self.read += n as u64;
         (self.consumed)(self.read);
-        Ok(n)
-    }
-}
-
-/// Also writes everything that is read to a second place.
-struct Tee<'a, R, W> {
-    from: &'a mut R,
-    to: &'a mut W,
-}
-
-impl<R: Read, W: io::Write> Read for Tee<'_, R, W> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let n = self.from.read(buffer)?;
-        self.to.write_all(&buffer[..n])?;
         Ok(n)
     }
 }

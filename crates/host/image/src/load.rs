@@ -1,7 +1,9 @@
 //! `docker load`: reads images from a `docker save` archive or an OCI layout.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::StreamExt;
 use serde::Deserialize;
 use skep_model::reference::Reference;
 use skep_os::clock::now;
@@ -9,7 +11,7 @@ use skep_os::try_blocking;
 use tokio::runtime::Handle;
 
 use super::archive::{BodyReader, Members};
-use super::id::{Digest, ImageId};
+use super::id::{DiffId, Digest, ImageId};
 use super::layer::Incoming;
 use super::progress::{Progress, ProgressSender};
 use super::registry::manifest::{Document, Index, host_platform};
@@ -93,14 +95,13 @@ impl ImageStore {
             )));
         }
         let lease = self.lease(&diff_ids);
-        let work: Vec<_> = diff_ids.into_iter().zip(image.layers.iter().cloned()).collect();
+        // An image may have a layer twice.
+        let mut work: BTreeMap<_, _> = diff_ids.into_iter().zip(image.layers.iter().cloned()).collect();
+        work.retain(|diff_id, _| self.inner.layers.get(diff_id).is_none());
         let store = self.clone();
-        try_blocking(move || {
-            let _in_runtime = Handle::try_current();
-            for (diff_id, (name, digest)) in work {
-                if store.inner.layers.get(&diff_id).is_some() {
-                    continue;
-                }
+        let register = move |(diff_id, (name, digest)): (DiffId, (String, _))| {
+            let (store, members, progress) = (store.clone(), members.clone(), progress.clone());
+            try_blocking(move || {
                 let file = members.need(&name)?;
                 let total = std::fs::metadata(file).map_err(ImageError::io("read", file))?.len();
                 let short = diff_id.short().to_owned();
@@ -111,15 +112,16 @@ impl ImageStore {
                         shown = done;
                         progress.offer(Progress::transfer(&short, "Loading layer", done, total));
                     }
-                })?;
-            }
-            Ok::<_, ImageError>(())
-        })
-        .await?;
-        Ok(lease)
+                })
+            })
+        };
+        // All layers end before an error is returned, so that the caller's clean-up finds them.
+        let results: Vec<_> = futures_util::stream::iter(work).map(register).buffered(LAYERS_AT_ONCE).collect().await;
+        results.into_iter().try_for_each(|result| result.map(drop)).map(|()| lease)
     }
 }
 
+const LAYERS_AT_ONCE: usize = 3;
 const PROGRESS_STEP_BYTES: u64 = 512 * 1024;
 
 fn find_images(members: &Members) -> Result<Vec<Found>> {
