@@ -23,6 +23,8 @@ fn wrong_settings_are_refused_and_leave_nothing() {
     assert!(!lab.docker(1, "volume ls -q").ok().contains("two"));
     lab.docker(1, "update --restart nosuch box").fails("invalid restart policy");
     lab.docker(1, "tag busybox sha256:abc").fails("ambiguous tag");
+    let exec = lab.docker(1, "exec -w /nosuch box true");
+    assert!(exec.code > 125 && (exec.stdout + &exec.stderr).contains("chdir to cwd"));
     let exec = lab.docker(1, "exec -u nosuch box true");
     assert!((exec.stdout + &exec.stderr).contains("unable to find user nosuch"));
 }
@@ -35,6 +37,7 @@ fn settings_are_carried_out_and_kept() {
     let body = json!({ "Image": "busybox", "Cmd": ["ls", "/sys/class/net"], "NetworkDisabled": true });
     assert_eq!(lab.api("POST", "/containers/create?name=web2", &body).0, 201);
     lab.docker(1, "commit web2 never-ran").ok();
+    lab.docker(1, "cp web2:/etc/resolv.conf -").ok();
     assert!(!lab.docker(1, "start -a web2").ok().contains("eth0"));
     assert!(!lab.docker(1, "run --rm --ipc none busybox mount").ok().contains("/dev/shm"));
 

@@ -60,7 +60,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Teardown(flags) => daemon::teardown::run(*flags),
         Command::Manual { folder } => manual::write(&folder),
         Command::Completion { shell } => {
-            clap_complete::generate(shell, &mut Cli::command(), "skep", &mut std::io::stdout());
+            // The generator panics if its reader goes away.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "skep", &mut script);
+            std::io::Write::write_all(&mut std::io::stdout(), &script)?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -2,7 +2,7 @@
 //! changes.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write as _};
+use std::io::{BufWriter, Write as _};
 
 use skep_model::reference::Reference;
 use skep_os::clock::now;

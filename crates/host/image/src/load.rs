@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use serde::Deserialize;
+use serde_json::{Map, Value, json};
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;
-use tokio::runtime::Handle;
 
 use super::archive::{BodyReader, Members};
 use super::id::{DiffId, Digest, ImageId};
@@ -135,6 +135,13 @@ fn find_images(members: &Members) -> Result<Vec<Found>> {
     if members.file("index.json").is_some() {
         return from_layout(members);
     }
+    if members.file("repositories").is_some() {
+        let repositories: BTreeMap<String, BTreeMap<String, String>> = members.json("repositories")?;
+        let tags = repositories
+            .iter()
+            .flat_map(|(name, tags)| tags.iter().map(move |(tag, top)| (format!("{name}:{tag}"), top)));
+        return tags.map(|(name, top)| from_parents(members, &name, top)).collect();
+    }
     Err(ImageError::Invalid(
         "invalid archive: it has neither manifest.json (docker save) nor index.json (OCI layout)".to_owned(),
     ))
@@ -149,6 +156,30 @@ fn from_list(members: &Members, listed: Listed) -> Result<Found> {
         config: members.bytes(&listed.config)?,
         names,
         layers: listed.layers.unwrap_or_default().into_iter().map(|name| (name, None)).collect(),
+        manifest: None,
+    })
+}
+
+/// Reads the layout of Docker before 1.10: a directory for each layer, whose `json` names the layer below.
+fn from_parents(members: &Members, name: &str, top: &str) -> Result<Found> {
+    const MAX_LAYERS: usize = 127;
+    let mut config: Map<String, Value> = members.json(&format!("{top}/json"))?;
+    let (mut next, mut layers, mut diff_ids) = (top.to_owned(), Vec::new(), Vec::new());
+    while !next.is_empty() {
+        if layers.len() == MAX_LAYERS {
+            return Err(ImageError::Invalid(format!("invalid archive: {name} has more than {MAX_LAYERS} layers")));
+        }
+        let layer = format!("{next}/layer.tar");
+        diff_ids.insert(0, super::layer::digest_of(members.need(&layer)?)?.0);
+        layers.insert(0, (layer, None));
+        next = members.json::<Value>(&format!("{next}/json"))?["parent"].as_str().unwrap_or_default().to_owned();
+    }
+    config.retain(|key, _| !matches!(key.as_str(), "id" | "parent" | "Size"));
+    config.insert("rootfs".to_owned(), json!({ "type": "layers", "diff_ids": diff_ids }));
+    Ok(Found {
+        config: json!(config).to_string().into_bytes(),
+        names: vec![super::store::parse_reference(name)?],
+        layers,
         manifest: None,
     })
 }

@@ -145,7 +145,17 @@ impl Engine {
         }
         let connection = self.connection()?;
         let (engine, job) = (self.clone(), Arc::clone(exec));
-        let mut launch = try_blocking(move || engine.exec_prepare(&job, &record)).await?;
+        let failed = |exit_code: i32| {
+            exec.progress.send_modify(|p| p.exit_code = Some(exit_code));
+            self.forget_later(&exec.id);
+        };
+        let prepared = try_blocking(move || engine.exec_prepare(&job, &record)).await;
+        let mut launch = prepared.inspect_err(|error| {
+            failed(match error {
+                EngineError::StartFailed { exit_code, .. } => *exit_code,
+                _ => 126,
+            })
+        })?;
         launch.output = attached && !exec.config.tty;
         launch.stdin = attached && exec.config.attach_stdin && !exec.config.tty;
         let process_file = launch.process.clone();
@@ -153,21 +163,11 @@ impl Engine {
         let _ = std::fs::remove_file(process_file);
         let record = container.record();
         let shown = exec.config.cmd.join(" ");
-        let failed = |exit_code: i32| {
-            exec.progress.send_modify(|p| p.exit_code = Some(exit_code));
-            self.forget_later(&exec.id);
-        };
         let launched = match answer {
             Ok(Ok(launched)) => launched,
             Ok(Err(failure)) => {
                 failed(failure.exit_code);
-                return Err(EngineError::StartFailed {
-                    message: format!(
-                        "OCI runtime exec failed: exec failed: unable to start container process: {}: unknown",
-                        failure.message
-                    ),
-                    exit_code: failure.exit_code,
-                });
+                return Err(start_failed(&failure.message, failure.exit_code));
             }
             Err(error) => {
                 failed(128);
@@ -243,6 +243,10 @@ impl Engine {
             }
         }
         let asked = if config.working_dir.is_empty() { &record.config.working_dir } else { &config.working_dir };
+        root.directory(Path::new(spec::working_dir(asked))).map_err(|error| {
+            let why = crate::logs::error_text(&error);
+            start_failed(&format!("chdir to cwd ({asked:?}) set in config.json failed: {why}"), 127)
+        })?;
         let process = spec::process(&spec::Process {
             args: &config.cmd,
             env: &env,
@@ -381,4 +385,9 @@ impl Engine {
         locked(&self.inner.execs).remove(&id);
         Ok(ProbeOutcome { exit_code, output: String::from_utf8_lossy(&output).into_owned() })
     }
+}
+
+fn start_failed(why: &str, exit_code: i32) -> EngineError {
+    let message = format!("OCI runtime exec failed: exec failed: unable to start container process: {why}: unknown");
+    EngineError::StartFailed { message, exit_code }
 }

@@ -46,7 +46,17 @@ pub struct ExtractOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
     WithVolumes,
+    /// Also with the generated `/etc/hostname`, `/etc/hosts` and `/etc/resolv.conf`.
+    WithNetworkFiles,
     RootOnly,
+}
+
+impl Scope {
+    /// Mounting the generated files leaves their mount points in the container, so that is done only if they are
+    /// wanted.
+    fn to_read(path: &str) -> Self {
+        if Path::new(&clean(path)).starts_with("/etc") { Self::WithNetworkFiles } else { Self::WithVolumes }
+    }
 }
 
 impl Engine {
@@ -54,9 +64,10 @@ impl Engine {
     pub async fn file_stat(&self, key: &str, path: &str) -> Result<FileStat> {
         let container = self.find(key)?;
         let (name, path) = (container.name(), path.to_owned());
+        let scope = Scope::to_read(&path);
         let look =
             move |root: &RootDir| Place::find(root, &path).map(|place| place.stat).map_err(missing(&path, &name));
-        self.with_files(&container, Scope::WithVolumes, look).await
+        self.with_files(&container, scope, look).await
     }
 
     /// Returns a file or directory as a tar.
@@ -64,7 +75,7 @@ impl Engine {
     pub async fn archive(&self, key: &str, path: &str) -> Result<(FileStat, ByteStream)> {
         let container = self.find(key)?;
         let (name, path) = (container.name(), path.to_owned());
-        let stream = self.packed(&container, Scope::WithVolumes, move |root| {
+        let stream = self.packed(&container, Scope::to_read(&path), move |root| {
             let place = Place::find(root, &path).map_err(missing(&path, &name))?;
             Ok((place.parent, place.file, PathBuf::from(&place.stat.name), place.stat))
         });
@@ -181,7 +192,9 @@ impl Engine {
         if is_running {
             drop(operation);
             let root = match scope {
-                Scope::WithVolumes => Path::new("/proc").join(record.state.pid.to_string()).join("root"),
+                Scope::WithVolumes | Scope::WithNetworkFiles => {
+                    Path::new("/proc").join(record.state.pid.to_string()).join("root")
+                }
                 Scope::RootOnly => graph.merged,
             };
             let gone = move |_| EngineError::NotRunning(record.id.to_string());
@@ -194,7 +207,7 @@ impl Engine {
         let mounts = record
             .mounts
             .iter()
-            .filter(|mount| matches!(mount.kind.as_str(), "bind" | "volume") && scope == Scope::WithVolumes);
+            .filter(|mount| matches!(mount.kind.as_str(), "bind" | "volume") && scope != Scope::RootOnly);
         let mounts: Vec<&MountRecord> = mounts.collect();
         if let Some(part) = mounts.iter().find(|mount| !mount.subpath.is_empty()) {
             let text =
@@ -202,7 +215,14 @@ impl Engine {
             return Err(EngineError::Unavailable(text));
         }
         let done = match self.sources(&record, &mounts).await {
-            Ok(binds) => {
+            Ok(mut binds) => {
+                for name in
+                    ["hostname", "hosts", "resolv.conf"].into_iter().filter(|_| scope == Scope::WithNetworkFiles)
+                {
+                    // They are empty until the first start, as in Docker.
+                    let _ = std::fs::File::create_new(container.dir.join(name));
+                    binds.insert(0, (container.dir.join(name), Path::new("/etc").join(name)));
+                }
                 let (overlay, durability) = (self.inner.overlay, super::durability(&record));
                 let mount_and_work = move || {
                     overlay.mount(&graph, durability).map_err(EngineError::file("failed to mount", &graph.merged))?;

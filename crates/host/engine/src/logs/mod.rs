@@ -18,7 +18,7 @@ mod writer;
 
 pub(crate) use options::{check, parse_size, readable, settings};
 pub(crate) use reader::LogReader;
-pub(crate) use remote::Remote;
+pub(crate) use remote::{Remote, error_text};
 pub(crate) use spool::Spool;
 pub(crate) use writer::LogWriter;
 

@@ -365,7 +365,7 @@ fn check_connected(stream: impl AsFd) -> std::io::Result<()> {
 }
 
 /// The kernel's error in Go's words.
-pub(super) fn error_text(error: &std::io::Error) -> String {
+pub(crate) fn error_text(error: &std::io::Error) -> String {
     match error.raw_os_error() {
         Some(number) => nix::errno::Errno::from_raw(number).desc().to_lowercase(),
         None => error.to_string(),

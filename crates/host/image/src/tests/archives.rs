@@ -192,3 +192,24 @@ async fn a_commit_contains_the_containers_changes() {
     let error = fixture.store.remove(base.as_str(), RemoveOptions { force: true, no_prune: false }, |_| vec![]).await;
     assert!(error.unwrap_err().to_string().contains("(cannot be forced) - image has dependent child images"));
 }
+
+#[tokio::test]
+async fn an_archive_of_the_first_layout_is_loaded_unless_its_layers_form_a_cycle() {
+    let fixture = Fixture::new().await;
+    let (low, top) = (tar_of(&[("a", "1")]), tar_of(&[("b", "2")]));
+    let load = |low_json: &[u8]| {
+        fixture.store.load(
+            body(archive(&[
+                ("repositories", br#"{"old":{"1":"top"}}"#),
+                ("top/json", br#"{"parent":"low","os":"linux"}"#),
+                ("top/layer.tar", &top),
+                ("low/json", low_json),
+                ("low/layer.tar", &low),
+            ])),
+            ProgressSender::silent(),
+        )
+    };
+    load(br#"{"parent":"top"}"#).await.unwrap_err();
+    load(b"{}").await.unwrap();
+    assert_eq!(fixture.store.image_config("old:1").unwrap().rootfs.diff_ids, [Digest::of(&low), Digest::of(&top)]);
+}

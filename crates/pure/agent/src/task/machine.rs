@@ -141,6 +141,9 @@ impl TaskMachine {
             Phase::Ready if self.must_stop() => self.end(TaskState::Shutdown, "shutdown", "", now, out),
             Phase::Ready if self.task.desired_state >= TaskState::Running => {
                 self.phase = Phase::Starting;
+                // A task with a health check stays in this state, and users look for its container.
+                self.task.status.container =
+                    Some(ContainerStatus { container_id: self.container_id.clone(), pid: 0, exit_code: 0 });
                 self.report(TaskState::Starting, "starting", "", now, out);
                 out.push(Effect::Start);
             }
