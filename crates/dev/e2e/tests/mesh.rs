@@ -120,6 +120,28 @@ fn udp_is_published_too() {
 }
 
 #[test]
+fn an_icmp_error_of_a_task_reaches_the_client() {
+    let lab = Lab::swarm(1, 1);
+    if lab.is_dockerd() {
+        return;
+    }
+    lab.docker(1, "service create --detach --name dat --publish 5353:80/udp --publish 5354:81/udp skep/whoami").ok();
+    for node in 1..=2 {
+        let ask = |port: u16| {
+            let socket = UdpSocket::bind("0.0.0.0:0")?;
+            socket.set_read_timeout(Some(Duration::from_millis(200)))?;
+            socket.connect(format!("{}:{port}", lab.address(node)))?;
+            socket.send(b"ping")?;
+            socket.recv(&mut [0; 256])
+        };
+        eventually(LATER, "the task answers", || ask(5353).is_ok());
+        eventually(SOON, "the task refuses its closed port", || {
+            ask(5354).is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+        });
+    }
+}
+
+#[test]
 fn services_and_tasks_resolve_on_an_overlay() {
     let lab = Lab::swarm(1, 2);
     lab.give_busybox();

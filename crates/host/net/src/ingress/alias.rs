@@ -64,11 +64,11 @@ const fn header(offset: u32) -> Field {
     Field { base: PayloadBase::Network, offset, checksum: Some(Checksum { offset: 10, transport: true }) }
 }
 
-/// An address in the header that an ICMP message quotes. Rewriting also updates the quoted header's checksum, which
-/// cancels the change out in the message's own checksum.
+/// An address in the header that an ICMP message quotes. Rewriting updates the message's checksum. The quoted header's
+/// own checksum stays as it was: Linux does not verify it, and new kernels refuse a rule that updates it.
 const fn quoted(offset: u32) -> Field {
     let begin = 8;
-    let checksum = Some(Checksum { offset: begin + 10, transport: false });
+    let checksum = Some(Checksum { offset: 2, transport: false });
     Field { base: PayloadBase::Transport, offset: begin + offset, checksum }
 }
 
