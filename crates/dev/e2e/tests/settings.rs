@@ -22,6 +22,8 @@ fn wrong_settings_are_refused_and_leave_nothing() {
     }
     assert!(!lab.docker(1, "volume ls -q").ok().contains("two"));
     lab.docker(1, "update --restart nosuch box").fails("invalid restart policy");
+    lab.docker(1, "network create other").ok();
+    lab.docker(1, "network disconnect -f other box").fails("is not connected to");
     lab.docker(1, "tag busybox sha256:abc").fails("ambiguous tag");
     let exec = lab.docker(1, "exec -w /nosuch box true");
     assert!(exec.code > 125 && (exec.stdout + &exec.stderr).contains("chdir to cwd"));

@@ -327,7 +327,7 @@ impl Engine {
         let record = container.record();
         if !record.is_connected(network) {
             let text = format!("container {} is not connected to the network {network}", container.id);
-            return if force { Ok(()) } else { Err(EngineError::NotFound(text)) };
+            return Err(EngineError::NotFound(text));
         }
         if record.state.status.is_alive() && record.network_of_mode() != Some("none") {
             self.inner.sandboxes.disconnect(&container.id, network, force).await?;

@@ -384,8 +384,23 @@ impl Session {
         }
     }
 
-    /// Returns all tags of the repository.
-    pub(crate) async fn tags(&self, reference: &Reference) -> Result<Vec<String>> {
+    /// Returns all tags of a repository, from a mirror if one has it.
+    pub(crate) async fn find_tags(
+        settings: &Arc<Settings>,
+        reference: &Reference,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<Vec<String>> {
+        for mirror in settings.mirrors(&reference.domain).await {
+            if let Ok(session) = Self::first(settings, vec![mirror], reference, None, "pull", None).await
+                && let Ok(tags) = session.tags(reference).await
+            {
+                return Ok(tags);
+            }
+        }
+        Self::open(settings, reference, auth, "pull").await?.tags(reference).await
+    }
+
+    async fn tags(&self, reference: &Reference) -> Result<Vec<String>> {
         #[derive(serde::Deserialize)]
         struct List {
             tags: Option<Vec<String>>,

@@ -65,8 +65,7 @@ impl ImageStore {
     pub async fn pull_all(&self, repository: &str, options: PullOptions, progress: ProgressSender) -> Result<()> {
         let reference = parse_reference(repository)?;
         let settings = self.inner.registries.settings();
-        let session = Session::open(&settings, &reference, options.auth.as_ref(), "pull").await?;
-        for tag in session.tags(&reference).await? {
+        for tag in Session::find_tags(&settings, &reference, options.auth.as_ref()).await? {
             self.pull(&format!("{repository}:{tag}"), options.clone(), progress.clone()).await?;
         }
         Ok(())
