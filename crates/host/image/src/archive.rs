@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::compress::decompress;
@@ -17,22 +16,35 @@ use super::{ImageError, Result};
 
 /// Reads a body on a blocking thread.
 pub struct BodyReader {
-    stream: ByteStream,
-    runtime: Handle,
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
     chunk: Bytes,
 }
 
 impl BodyReader {
     /// Must be called on the runtime. The reader is then used on a blocking thread.
-    pub fn new(stream: ByteStream) -> Self {
-        Self { stream, runtime: Handle::current(), chunk: Bytes::new() }
+    pub fn new(mut stream: ByteStream) -> Self {
+        // The connection passes on one chunk at a time. Reading ahead saves a thread switch for each.
+        const READ_AHEAD_CHUNKS: usize = 32;
+        let (sender, chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
+        tokio::spawn(async move {
+            let forward = async {
+                while let Some(chunk) = stream.next().await
+                    && sender.send(chunk).await.is_ok()
+                {}
+            };
+            tokio::select! {
+            () = forward => {}
+            () = sender.closed() => {}
+            }
+        });
+        Self { chunks, chunk: Bytes::new() }
     }
 }
 
 impl Read for BodyReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
-            match self.runtime.block_on(self.stream.next()) {
+            match self.chunks.blocking_recv() {
                 Some(chunk) => self.chunk = chunk?,
                 None => return Ok(0),
             }
@@ -84,7 +96,7 @@ impl Write for BodyWriter {
 }
 
 /// Copies a body to a file in large writes.
-pub(super) fn receive(body: impl Read, mut file: File) -> io::Result<u64> {
+fn receive(body: impl Read, mut file: File) -> io::Result<u64> {
     io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, body), &mut file)
 }
 

@@ -12,7 +12,6 @@ use super::archive::BodyReader;
 use super::changes;
 use super::config::{History, ImageFile, RootFs};
 use super::id::ImageId;
-use super::layer::Incoming;
 use super::pack;
 use super::registry::manifest::{host_platform, parse_platform};
 use super::state::{Kept, tag_key};
@@ -38,17 +37,9 @@ impl ImageStore {
         };
         changes::apply(&mut file.config, &options.changes)?;
 
-        let mut reader = BodyReader::new(input);
-        let store = self.clone();
-        let (layer, _lease) = try_blocking(move || {
-            let scratch = store.inner.layers.scratch()?;
-            let path = scratch.join("layer");
-            let output = File::create(&path).map_err(ImageError::io("create", &path))?;
-            super::archive::receive(&mut reader, output).map_err(ImageError::io("receive", &path))?;
-            let incoming = Incoming { file: &path, digest: None, diff_id: None };
-            store.register_leased(&incoming)
-        })
-        .await?;
+        let (reader, store) = (BodyReader::new(input), self.clone());
+        let (layer, _lease) =
+            try_blocking(move || store.inner.layers.register_new(reader, |ids| store.lease(ids))).await?;
         file.history.push(History {
             created: file.created.clone(),
             comment: file.comment.clone(),
@@ -93,7 +84,8 @@ impl ImageStore {
             std::fs::create_dir_all(&upper).map_err(ImageError::io("create", &upper))?;
             pack::upper_dir(&upper, &mut output)?;
             output.flush().map_err(ImageError::io("write", &path))?;
-            store.register_leased(&Incoming { file: &path, digest: None, diff_id: None })
+            let tar = File::open(&path).map_err(ImageError::io("open", &path))?;
+            store.inner.layers.register_new(tar, |ids| store.lease(ids))
         })
         .await?;
         let command = file.config.cmd.as_ref().map(|cmd| cmd.0.join(" ")).unwrap_or_default();
@@ -109,20 +101,6 @@ impl ImageStore {
         let id = self.add_image(to_json(&file)?, kept, None).await?;
         self.name_new(reference.as_ref(), &id, "commit").await?;
         Ok(id)
-    }
-
-    /// Registers a layer whose diff id is not known yet. A layer without a lease may be collected at once, so this is
-    /// repeated until the lease comes in time.
-    fn register_leased(&self, incoming: &Incoming<'_>) -> Result<(super::id::DiffId, super::store::Lease)> {
-        const ATTEMPTS: usize = 3;
-        for _ in 0..ATTEMPTS {
-            let layer = self.inner.layers.register(incoming, |_| ())?;
-            let lease = self.lease(std::slice::from_ref(&layer.diff_id));
-            if self.inner.layers.get(&layer.diff_id).is_some() {
-                return Ok((layer.diff_id.clone(), lease));
-            }
-        }
-        Err(ImageError::Internal("the layer was removed while it was being created".to_owned()))
     }
 
     async fn name_new(&self, reference: Option<&Reference>, id: &ImageId, action: &'static str) -> Result<()> {

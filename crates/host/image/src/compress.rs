@@ -1,6 +1,8 @@
 //! Detection of compression, and readers and writers that hash the data.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write as _};
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -16,6 +18,7 @@ pub(super) enum Compression {
 }
 
 const READ_BUFFER_BYTES: usize = 128 * 1024;
+const LONGEST_MAGIC_BYTES: u64 = 6;
 
 /// Detects the compression by the first bytes. Media types in registries and archives are often wrong.
 fn detect(head: &[u8]) -> io::Result<Compression> {
@@ -39,9 +42,12 @@ fn detect(head: &[u8]) -> io::Result<Compression> {
 }
 
 /// Returns a reader for the uncompressed data.
-pub(super) fn decompress<'a>(input: impl Read + Send + 'a) -> io::Result<(Compression, Box<dyn Read + Send + 'a>)> {
-    let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, input);
-    let compression = detect(fill_some(&mut input)?)?;
+pub(super) fn decompress<'a>(mut input: impl Read + Send + 'a) -> io::Result<(Compression, Box<dyn Read + Send + 'a>)> {
+    // A body may arrive in pieces that are shorter than a magic number.
+    let mut head = Vec::new();
+    (&mut input).take(LONGEST_MAGIC_BYTES).read_to_end(&mut head)?;
+    let compression = detect(&head)?;
+    let input = BufReader::with_capacity(READ_BUFFER_BYTES, io::Cursor::new(head).chain(input));
     let reader: Box<dyn Read + Send + 'a> = match compression {
         Compression::None => Box::new(input),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
@@ -50,16 +56,37 @@ pub(super) fn decompress<'a>(input: impl Read + Send + 'a) -> io::Result<(Compre
     Ok((compression, reader))
 }
 
-/// Returns the first bytes without consuming them.
-fn fill_some<R: Read>(input: &mut BufReader<R>) -> io::Result<&[u8]> {
-    loop {
-        match input.fill_buf() {
-            Ok(_) => break,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
+/// Passes `input` to `read`, while another thread compresses what was read into `output`.
+pub(super) fn read_and_compress<T>(
+    input: impl Read,
+    output: File,
+    read: impl FnOnce(&mut dyn Read) -> T,
+) -> io::Result<T> {
+    const CHUNKS_AHEAD: usize = 8;
+    let (copies, chunks) = sync_channel::<Vec<u8>>(CHUNKS_AHEAD);
+    std::thread::scope(|scope| {
+        let compressing = scope.spawn(move || {
+            let mut encoder = zstd::Encoder::new(output, 1)?;
+            chunks.iter().try_for_each(|chunk| encoder.write_all(&chunk))?;
+            encoder.finish()
+        });
+        let result = read(&mut BufReader::with_capacity(READ_BUFFER_BYTES, Tee { input, copies }));
+        compressing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|_| result)
+    })
+}
+
+/// Sends a copy of the bytes that are read through it.
+struct Tee<R> {
+    input: R,
+    copies: SyncSender<Vec<u8>>,
+}
+
+impl<R: Read> Read for Tee<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let n = self.input.read(buffer)?;
+        self.copies.send(buffer[..n].to_vec()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(n)
     }
-    Ok(input.buffer())
 }
 
 /// Hashes and counts the bytes that are read through it.

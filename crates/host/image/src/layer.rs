@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use skep_os::file::{Durability, write};
 
 use super::ImageError;
-use super::compress::{Compression, HashReader, HashWriter, decompress};
+use super::compress::{Compression, HashReader, HashWriter, decompress, read_and_compress};
 use super::disk::Scratch;
 use super::id::{DiffId, Digest};
 use super::{pack, unpack};
@@ -34,7 +34,7 @@ pub(super) struct Layer {
 pub(super) enum Source {
     /// Blob from a registry or an archive, or one that was pushed. Registries know it by this digest.
     Blob { compression: Compression, digest: Digest, size_bytes: u64 },
-    /// A tar that arrived uncompressed, and is stored compressed. No registry knows these bytes.
+    /// A tar that this host has compressed to save space. No registry knows these bytes.
     Kept,
     /// A single file in the layer's directory, from which the tar is created (`pack::single_file`).
     SingleFile { name: String },
@@ -131,39 +131,21 @@ impl Layers {
         consumed: impl FnMut(u64) + Send,
     ) -> Result<Arc<Layer>, ImageError> {
         let scratch = self.scratch()?;
-        let diff = scratch.join("diff");
-        make_root(&diff)?;
         let file = File::open(incoming.file).map_err(ImageError::io("open", incoming.file))?;
-        let unreadable = |error: io::Error| ImageError::Layer(error.to_string());
-        let (compression, tar) = decompress(Watched { inner: file, read: 0, consumed }).map_err(unreadable)?;
-        let mut tar = HashReader::new(tar);
+
+        let (compression, tar) = decompress(Watched { inner: file, read: 0, consumed })
+            .map_err(|error| ImageError::Layer(error.to_string()))?;
         let keep = incoming.digest.is_none() && compression == Compression::None;
-        let size_bytes = if keep {
-            let kept = scratch.join("blob");
-            let compress = || zstd::stream::copy_encode(File::open(incoming.file)?, File::create(&kept)?, 1);
-            std::thread::scope(|scope| {
-                let compressing = scope.spawn(compress);
-                let size = unpack::unpack(&mut tar, &diff)?;
-                compressing
-                    .join()
-                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-                    .map_err(ImageError::io("write", &kept))
-                    .map(|()| size)
-            })?
-        } else {
-            unpack::unpack(&mut tar, &diff)?
-        };
-        let (diff_id, tar_bytes) = tar
-            .finish()
-            .map_err(|error| ImageError::Layer(format!("the layer's data is truncated or broken: {error}")))?;
+        let mut layer = if keep { unpack_and_keep(tar, &scratch)? } else { unpack_into(tar, &scratch)? };
         if let Some(expected) = &incoming.diff_id
-            && *expected != diff_id
+            && *expected != layer.diff_id
         {
-            return Err(ImageError::DiffIdMismatch { expected: expected.to_string(), actual: diff_id.to_string() });
+            return Err(ImageError::DiffIdMismatch {
+                expected: expected.to_string(),
+                actual: layer.diff_id.to_string(),
+            });
         }
-        let source = if keep {
-            Source::Kept
-        } else {
+        if !keep {
             let (digest, size_bytes) = match &incoming.digest {
                 Some((digest, size)) => (digest.clone(), *size),
                 None => digest_of(incoming.file)?,
@@ -173,9 +155,23 @@ impl Layers {
             fs::rename(incoming.file, &blob)
                 .or_else(|_| fs::copy(incoming.file, &blob).map(|_| ()))
                 .map_err(ImageError::io("keep", incoming.file))?;
-            Source::Blob { compression, digest, size_bytes }
-        };
-        self.place(&scratch, Layer { diff_id, size_bytes, tar_bytes, source })
+            layer.source = Source::Blob { compression, digest, size_bytes };
+        }
+        self.place(&scratch, layer)
+    }
+
+    /// Unpacks a layer whose diff id is not known yet, while it arrives. `lease` runs before garbage collection can see
+    /// the layer.
+    pub(super) fn register_new<L>(
+        &self,
+        input: impl Read + Send,
+        lease: impl FnOnce(&[DiffId]) -> L,
+    ) -> Result<(DiffId, L), ImageError> {
+        let scratch = self.scratch()?;
+        let (_, tar) = decompress(input).map_err(|error| ImageError::Layer(error.to_string()))?;
+        let layer = unpack_and_keep(tar, &scratch)?;
+        let lease = lease(std::slice::from_ref(&layer.diff_id));
+        Ok((self.place(&scratch, layer)?.diff_id.clone(), lease))
     }
 
     /// Creates a layer with a single file. If possible, the file is a hard link to `exe`, so that containers and the
@@ -276,6 +272,24 @@ impl Layers {
         fs::rename(&dir, scratch.join("layer")).map_err(ImageError::io("remove", dir))?;
         Ok(scratch)
     }
+}
+
+/// Unpacks a tar into `diff` of a scratch directory. The caller stores the blob.
+fn unpack_into(tar: impl Read, scratch: &Scratch) -> Result<Layer, ImageError> {
+    let diff = scratch.join("diff");
+    make_root(&diff)?;
+    let mut tar = HashReader::new(tar);
+    let size_bytes = unpack::unpack(&mut tar, &diff)?;
+    let (diff_id, tar_bytes) =
+        tar.finish().map_err(|error| ImageError::Layer(format!("the layer's data is truncated or broken: {error}")))?;
+    Ok(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept })
+}
+
+/// Unpacks a tar and stores a compressed copy as the blob.
+fn unpack_and_keep(tar: impl Read, scratch: &Scratch) -> Result<Layer, ImageError> {
+    let path = scratch.join("blob");
+    let blob = File::create(&path).map_err(ImageError::io("create", &path))?;
+    read_and_compress(tar, blob, |tar| unpack_into(tar, scratch)).map_err(ImageError::io("write", &path))?
 }
 
 fn make_root(diff: &Path) -> Result<(), ImageError> {

@@ -223,8 +223,9 @@ pub fn is_incomplete(path: &Path) -> bool {
 }
 
 fn append_xattrs(builder: &mut tar::Builder<impl Write>, path: &Path) -> io::Result<()> {
-    // Files have few xattrs. 64 KiB is the kernel's limit for the list (XATTR_LIST_MAX).
-    let mut names = vec![0; 65536];
+    // An empty buffer asks for the size. Most files have no xattrs.
+    let Ok(size @ 1..) = rustix::fs::listxattr(path, &mut [0_u8; 0]) else { return Ok(()) };
+    let mut names = vec![0; size];
     let Ok(length) = rustix::fs::listxattr(path, &mut names[..]) else { return Ok(()) };
     let mut records = Vec::new();
     for name in names[..length].split(|&b| b == 0).filter(|name| !name.is_empty()) {
