@@ -43,5 +43,10 @@ fn new_versions_drop_members_that_old_ones_keep() {
     );
     if lab.speaks(48) {
         lab.docker(1, "save --platform linux/s390x busybox").fails("does not match the specified platform");
+        let folder = tempfile::tempdir().expect("a folder");
+        let archive = folder.path().join("busybox.tar").display().to_string();
+        lab.docker(1, &format!("save -o {archive} busybox")).ok();
+        lab.docker(1, &format!("load -i {archive} --platform linux/s390x")).fails("platform");
+        assert!(lab.docker(1, &format!("load -i {archive} --platform linux")).ok().contains("Loaded image: busybox"));
     }
 }

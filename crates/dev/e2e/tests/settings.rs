@@ -58,3 +58,27 @@ fn settings_are_carried_out_and_kept() {
         events.await_text(event);
     }
 }
+
+#[test]
+fn inspect_and_history_show_defaults_as_docker_does() {
+    let lab = Lab::hosts(1);
+    lab.give_busybox();
+    lab.docker(1, "create --name c --health-cmd true --health-retries 2 busybox echo ran").ok();
+    let url = format!("http://docker{}/containers/c/json", if lab.is_dockerd() { "" } else { "/v1.52" });
+    let shown = lab.on(1, &["curl", "-s", "--unix-socket", "/run/docker.sock", &url]).ok();
+    let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+    assert_eq!(shown["HostConfig"]["NetworkMode"], "bridge");
+    assert_eq!(shown["Config"]["Healthcheck"], serde_json::json!({"Test": ["CMD-SHELL", "true"], "Retries": 2}));
+    lab.docker_words(1, &["commit", "--change", "CMD other", "c", "made"]).ok();
+    assert_eq!(lab.docker(1, "history --format {{.CreatedBy}} made").ok().lines().next(), Some("echo ran"));
+}
+
+#[test]
+fn an_empty_subpath_of_a_volume_gets_the_images_files() {
+    let lab = Lab::hosts(1);
+    lab.give_busybox();
+    lab.docker(1, "run --name maker -v data:/v busybox mkdir -p /v/part /seed/inside").ok();
+    lab.docker(1, "commit maker seeded").ok();
+    lab.docker(1, "run --rm --mount src=data,dst=/seed,volume-subpath=part seeded true").ok();
+    assert_eq!(lab.docker(1, "run --rm -v data:/v busybox find /v").ok(), "/v\n/v/part\n/v/part/inside");
+}

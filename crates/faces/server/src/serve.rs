@@ -78,6 +78,10 @@ async fn accept_loop(listener: Listener, app: App, stop: CancellationToken, conn
                 connections.spawn(async move {
                     match incoming.establish().await {
                         Ok(connection) => serve(connection, app, stop).await,
+                        // Names the cause of a refused certificate, such as X.509 version 1.
+                        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                            tracing::warn!(%error, "TLS handshake failed")
+                        }
                         Err(error) => tracing::debug!(%error, "connection not established"),
                     }
                 });

@@ -63,6 +63,7 @@ impl ImageStore {
             rootfs: RootFs { kind: "layers".to_owned(), diff_ids: Vec::new() },
             ..ImageFile::default()
         });
+        let command = options.config.cmd.as_ref().map(|cmd| cmd.0.join(" ")).unwrap_or_default();
         let mut file = ImageFile {
             author: options.author,
             comment: options.comment.clone(),
@@ -88,7 +89,6 @@ impl ImageStore {
             store.inner.layers.register_new(tar, |ids| store.lease(ids))
         })
         .await?;
-        let command = file.config.cmd.as_ref().map(|cmd| cmd.0.join(" ")).unwrap_or_default();
         file.history.push(History {
             created: file.created.clone(),
             author: file.author.clone(),

@@ -14,12 +14,12 @@ use super::archive::{BodyReader, Members};
 use super::id::{DiffId, Digest, ImageId};
 use super::layer::Incoming;
 use super::progress::{Progress, ProgressSender};
-use super::registry::manifest::{Document, Index, host_platform};
+use super::registry::manifest::{Document, Index, fit, host_platform};
 use super::state::{Kept, tag_key};
 use super::store::{Lease, parse_config};
 use super::types::ByteStream;
 use super::{ImageError, ImageStore, Result};
-use crate::boxed;
+use crate::{Platform, boxed};
 
 /// One entry of `manifest.json`.
 #[derive(Debug, Deserialize)]
@@ -42,15 +42,21 @@ struct Found {
 }
 
 impl ImageStore {
-    /// Reads a `docker save` tar or an OCI layout, which may be compressed.
+    /// Reads a `docker save` tar or an OCI layout, which may be compressed. If `platforms` has any, images of other
+    /// platforms are skipped.
     #[boxed]
-    pub async fn load(&self, input: ByteStream, progress: ProgressSender) -> Result<Vec<ImageId>> {
+    pub async fn load(
+        &self,
+        input: ByteStream,
+        platforms: Vec<Platform>,
+        progress: ProgressSender,
+    ) -> Result<Vec<ImageId>> {
         let reader = BodyReader::new(input);
         let scratch = self.inner.layers.scratch()?;
         let members = Arc::new(try_blocking(move || Members::read(reader, scratch)).await?);
         let found = {
             let members = members.clone();
-            try_blocking(move || find_images(&members)).await?
+            try_blocking(move || of_platforms(find_images(&members, &platforms)?, &platforms)).await?
         };
         let mut ids = Vec::new();
         for image in found {
@@ -124,7 +130,24 @@ impl ImageStore {
 const LAYERS_AT_ONCE: usize = 3;
 const PROGRESS_STEP_BYTES: u64 = 512 * 1024;
 
-fn find_images(members: &Members) -> Result<Vec<Found>> {
+fn of_platforms(images: Vec<Found>, platforms: &[Platform]) -> Result<Vec<Found>> {
+    if platforms.is_empty() {
+        return Ok(images);
+    }
+    let mut kept = Vec::new();
+    for image in images {
+        let file = parse_config(&image.config)?;
+        let actual =
+            Platform { architecture: file.architecture, os: file.os, variant: file.variant, ..Platform::default() };
+        kept.extend(platforms.iter().any(|wanted| fit(wanted, &actual) > 0).then_some(image));
+    }
+    if kept.is_empty() {
+        return Err(ImageError::NotFound("the archive has no image for the requested platform".to_owned()));
+    }
+    Ok(kept)
+}
+
+fn find_images(members: &Members, platforms: &[Platform]) -> Result<Vec<Found>> {
     if members.file("manifest.json").is_some() {
         return members
             .json::<Vec<Listed>>("manifest.json")?
@@ -133,7 +156,7 @@ fn find_images(members: &Members) -> Result<Vec<Found>> {
             .collect();
     }
     if members.file("index.json").is_some() {
-        return from_layout(members);
+        return from_layout(members, platforms);
     }
     if members.file("repositories").is_some() {
         let repositories: BTreeMap<String, BTreeMap<String, String>> = members.json("repositories")?;
@@ -184,7 +207,7 @@ fn from_parents(members: &Members, name: &str, top: &str) -> Result<Found> {
     })
 }
 
-fn from_layout(members: &Members) -> Result<Vec<Found>> {
+fn from_layout(members: &Members, platforms: &[Platform]) -> Result<Vec<Found>> {
     let top: Index = members.json("index.json")?;
     let mut found: Vec<Found> = Vec::new();
     for descriptor in &top.manifests {
@@ -195,7 +218,8 @@ fn from_layout(members: &Members) -> Result<Vec<Found>> {
         let mut bytes = blob(members, &descriptor.digest)?;
         let mut document = Document::parse(&bytes)?;
         if let Document::Index(index) = &document {
-            let Some(chosen) = index.choose(&host_platform()) else { continue };
+            let asked = platforms.iter().find_map(|platform| index.choose(platform));
+            let Some(chosen) = asked.or_else(|| index.choose(&host_platform())) else { continue };
             bytes = blob(members, &chosen.digest)?;
             document = Document::parse(&bytes)?;
         }

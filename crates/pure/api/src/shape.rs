@@ -27,7 +27,18 @@ fn retain(object: &mut Value, keep: impl Fn(&str, &Value) -> bool) {
     }
 }
 
+/// Docker names the default network, and omits unset health timings. Older versions keep what `a661f51` answered.
+fn show_defaults(container: &mut Value) {
+    if container["HostConfig"]["NetworkMode"] == "default" {
+        container["HostConfig"]["NetworkMode"] = json!("bridge");
+    }
+    if let Some(health) = container.pointer_mut("/Config/Healthcheck") {
+        retain(health, |_, value| value != 0);
+    }
+}
+
 fn trim_container(container: &mut Value) {
+    show_defaults(container);
     retain(&mut container["NetworkSettings"], |name, _| {
         matches!(name, "SandboxID" | "SandboxKey" | "Ports" | "Networks")
     });

@@ -95,7 +95,7 @@ fn resolve_host(text: &str) -> Result<IpAddr> {
 
 /// Splits `host`, `host:port` or `:port`.
 fn split(text: &str) -> Result<(&str, Option<u16>)> {
-    if text.parse::<IpAddr>().is_ok() {
+    if text.parse::<IpAddr>().is_ok() || text.ends_with(']') {
         return Ok((text, None));
     }
     match text.rsplit_once(':') {
@@ -155,7 +155,8 @@ pub(crate) fn remote(text: &str) -> Result<String> {
     if host.is_empty() {
         return Err(NodeError::BadRequest(format!("invalid remote address {text:?}")));
     }
-    Ok(format!("{host}:{}", port.unwrap_or(DEFAULT_LISTEN_PORT)))
+    let port = port.unwrap_or(DEFAULT_LISTEN_PORT);
+    Ok(host.parse().map_or_else(|_| format!("{host}:{port}"), |ip| SocketAddr::new(ip, port).to_string()))
 }
 
 /// Resolves an address that other hosts are told.
@@ -180,6 +181,9 @@ mod tests {
         assert_eq!(advertise("", Some("10.0.0.2:5"), any).unwrap().to_string(), "10.0.0.2:5");
         assert_eq!(advertise("", None, "10.1.1.1:7".parse().unwrap()).unwrap().to_string(), "10.1.1.1:7");
         assert_eq!(remote("10.0.0.1").unwrap(), "10.0.0.1:2377");
+        for six in ["::1", "[::1]", "[::1]:2377"] {
+            assert_eq!(remote(six).unwrap(), "[::1]:2377");
+        }
     }
 
     #[tokio::test]

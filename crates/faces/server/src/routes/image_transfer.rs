@@ -165,7 +165,8 @@ async fn load(State(state): State<ServerState>, query: Params, request: Request)
     let images = state.images().clone();
     let input = body_stream(request.into_body());
     let (sender, mut lines) = channel();
-    let transfer = async move { images.load(input, sender).await.map(|_| ()) };
+    let platforms = super::images::platforms(&query)?;
+    let transfer = async move { images.load(input, platforms, sender).await.map(|_| ()) };
     if !query.flag_or("quiet", true) {
         let running = Running { transfer: Some(Box::pin(transfer)), failed: None, lines };
         return Ok(streamed("application/json", running.stream(), state.stop()));

@@ -69,14 +69,20 @@ fn with_users(state: &ServerState, images: &[skep_image::ImageSummary], version:
 
 /// Checks the parameters `platform`. A name stands for the image of one platform here, so it must be each of them.
 pub(super) fn check_platform(state: &ServerState, name: &str, query: &Params) -> Result<()> {
-    for text in query.all("platform").iter().filter(|text| !text.is_empty()) {
-        let asked: skep_image::Platform = serde_json::from_str(text)
-            .map_err(|error| ApiError::invalid(format!("failed to parse platform: {error}")))?;
+    for asked in platforms(query)? {
         let asked = format!("{}/{}/{}", asked.os, asked.architecture, asked.variant);
         let image = state.images().image_config(name)?;
         skep_image::check_platform(name, &image, asked.trim_end_matches('/'))?;
     }
     Ok(())
+}
+
+/// Parses the `platform` parameters, which are JSON.
+pub(super) fn platforms(query: &Params) -> Result<Vec<skep_image::Platform>> {
+    let parse = |text: &String| {
+        serde_json::from_str(text).map_err(|error| ApiError::invalid(format!("failed to parse platform: {error}")))
+    };
+    query.all("platform").iter().filter(|text| !text.is_empty()).map(parse).collect()
 }
 
 /// `GET /images/{name}/json|history|get`.

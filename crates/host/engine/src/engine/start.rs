@@ -179,9 +179,14 @@ impl Engine {
                 let copies = !mount.mode.split(',').any(|o| o == "nocopy");
                 let populate =
                     copies.then(|| Populate { rootfs: merged.to_owned(), target: PathBuf::from(&mount.destination) });
-                let mut source = self.inner.volumes.mount(&mount.name, record.id.as_str(), populate).await?;
+                let whole = populate.clone().filter(|_| mount.subpath.is_empty());
+                let mut source = self.inner.volumes.mount(&mount.name, record.id.as_str(), whole).await?;
                 if !mount.subpath.is_empty() {
                     source = self.subpath(record, mount, source).await?;
+                    if let Some(populate) = populate.filter(|_| source.is_dir()) {
+                        let part = source.clone();
+                        try_blocking(move || crate::volume::fill(&populate, &part)).await?;
+                    }
                 }
                 Ok(SpecMount::bind(&mount.destination, source, &mount.propagation, !mount.rw))
             }

@@ -17,6 +17,7 @@ mod types;
 pub use error::VolumeError;
 pub(crate) use local::propagation;
 pub use store::VolumeStore;
+pub(crate) use store::fill;
 pub use types::{Populate, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

@@ -452,7 +452,7 @@ fn read_description(directory: &Path) -> Option<Saved> {
 }
 
 /// Copies the image's files into an empty volume. If that fails, empties it again for the next attempt.
-fn fill(populate: &Populate, data: &Path) -> Result<()> {
+pub(crate) fn fill(populate: &Populate, data: &Path) -> Result<()> {
     if !copy::is_empty(data).map_err(VolumeError::io("read", data))? {
         return Ok(());
     }

@@ -52,7 +52,7 @@ async fn a_saved_image_can_be_loaded_elsewhere() {
     let names = ["hive/app".to_owned(), "localhost:5000/other:latest".to_owned(), id.to_string()];
     let saved = collect(one.store.save(&names).await.unwrap()).await;
     assert_eq!(saved, collect(one.store.save(&names).await.unwrap()).await, "the same bytes each time");
-    let (loaded, told) = lines(async |p| two.store.load(body(saved.clone()), p).await).await;
+    let (loaded, told) = lines(async |p| two.store.load(body(saved.clone()), vec![], p).await).await;
     assert_eq!(loaded.unwrap(), std::slice::from_ref(&id));
     let told: Vec<_> = told.into_iter().filter(|line| line.starts_with("Loaded")).collect();
     assert_eq!(told, ["Loaded image: hive/app:1", "Loaded image: localhost:5000/other:latest"]);
@@ -64,7 +64,7 @@ async fn a_saved_image_can_be_loaded_elsewhere() {
     let layout = members(&saved);
     let layout: Vec<_> =
         layout.iter().filter(|(name, _)| *name != "manifest.json").map(|(n, b)| (n.as_str(), b.as_slice())).collect();
-    let loaded = three.store.load(body(gzip(&archive(&layout))), ProgressSender::silent()).await.unwrap();
+    let loaded = three.store.load(body(gzip(&archive(&layout))), vec![], ProgressSender::silent()).await.unwrap();
     assert_eq!(loaded, std::slice::from_ref(&id));
     assert_eq!(three.store.resolve("hive/app:1").unwrap(), id);
 
@@ -96,7 +96,7 @@ async fn an_old_archive_with_shared_layers_can_be_loaded() {
     header.set_entry_type(tar::EntryType::Symlink);
     header.set_size(0);
     builder.append_link(&mut header, "bb/layer.tar", "../aa/layer.tar").unwrap();
-    let (ids, told) = lines(async |p| fixture.store.load(body(builder.into_inner().unwrap()), p).await).await;
+    let (ids, told) = lines(async |p| fixture.store.load(body(builder.into_inner().unwrap()), vec![], p).await).await;
     let ids = ids.unwrap();
     assert_eq!(ids, [Digest::of(&first), Digest::of(&second)]);
     assert!(told.contains(&format!("Loaded image ID: {}", ids[1])), "{told:?}");
@@ -146,7 +146,7 @@ async fn a_broken_archive_leaves_nothing_behind() {
         (archive(&[("manifest.json", &list(&[]))])[..600].to_vec(), "the archive cannot be read"),
     ];
     for (bytes, text) in cases {
-        let error = fixture.store.load(body(bytes), ProgressSender::silent()).await.unwrap_err().sentence();
+        let error = fixture.store.load(body(bytes), vec![], ProgressSender::silent()).await.unwrap_err().sentence();
         assert!(error.contains(text), "{text}: {error}");
         assert_eq!(fixture.on_disk(), (0, 0, 0), "{text}");
     }
@@ -206,6 +206,7 @@ async fn an_archive_of_the_first_layout_is_loaded_unless_its_layers_form_a_cycle
                 ("low/json", low_json),
                 ("low/layer.tar", &low),
             ])),
+            vec![],
             ProgressSender::silent(),
         )
     };
