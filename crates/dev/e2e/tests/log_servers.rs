@@ -25,9 +25,10 @@ fn gelf_sends_lines_by_udp_in_chunks_and_by_tcp() {
     let long = "x".repeat(3000);
     lab.docker(1, &format!("{udp} --log-opt gelf-compression-type=none --name box busybox echo {long}")).ok();
     let mut body = Vec::new();
-    for index in 0..3 {
+    // The text is in the message twice, as the line and in the command.
+    for index in 0..5 {
         let chunk = receive();
-        assert_eq!([&chunk[..2], &chunk[10..12]], [[0x1e, 0x0f], [index, 3]]);
+        assert_eq!([&chunk[..2], &chunk[10..12]], [[0x1e, 0x0f], [index, 5]]);
         body.extend(&chunk[12..]);
     }
     let message: Value = serde_json::from_slice(&body).expect("JSON");
