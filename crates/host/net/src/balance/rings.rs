@@ -24,7 +24,7 @@
 //!
 //! The second lookup makes a swap hitless. A changed element is removed and added again; a packet that looks between
 //! the two, in the old generation, finds neither, and its next lookup uses the new generation. For the same reason,
-//! places that a former rule may still read stay up to date until the next update. Only then can another ring have
+//! places that a former rule may still read keep valid backends until the next update. Only then can another ring have
 //! them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,7 +226,7 @@ fn empty(table: &mut Table, places: Places) {
     }
 }
 
-/// Writes the places and the chain of `now`. The places of `before` get the present backends, too.
+/// Writes the places and the chain of `now`. If a backend has left, the places of `before` get the present ones, too.
 fn write<D: Destination>(table: &mut Table, destination: D, before: &Entry<D::Backend>, now: &Entry<D::Backend>) {
     let name = destination.chain();
     let map = now.places.map();
@@ -245,7 +245,10 @@ fn write<D: Destination>(table: &mut Table, destination: D, before: &Entry<D::Ba
         let by = now.rotation % values.len();
         values.rotate_left(by);
     }
-    for places in [before.places, now.places] {
+    // Rewriting them costs the kernel twice as much as the new places do, on every host while a service grows.
+    let present: BTreeSet<_> = now.ring.backends.iter().collect();
+    let is_stale = before.ring.backends.iter().any(|backend| !present.contains(backend));
+    for places in is_stale.then_some(before.places).into_iter().chain([now.places]) {
         if let Some(map) = places.map() {
             let set = table.sets.entry(map).or_insert_with(|| Set::map(DataType::INTEGER, D::BACKEND));
             set.numbered.insert(places.numbers().start, Numbered { count: places.count, values: values.clone() });
@@ -379,6 +382,16 @@ mod tests {
             rings.update(&mut table, std::iter::empty(), |_| 0);
             rings.update(&mut table, std::iter::empty(), |_| 0);
             assert_eq!((read_by_rule(&table), table.sets.len()), (None, 1));
+        }
+    }
+
+    #[test]
+    fn a_growing_ring_does_not_rewrite_its_former_places() {
+        let (mut table, mut rings) = (table(), Rings::default());
+        for size in [5, 7] {
+            let ring = (0..size).collect::<Vec<u8>>().into();
+            rings.update(&mut table, [(Number(7), &ring)].into_iter(), |_| 0);
+            assert_eq!(values(&table, &("places-5-0".to_owned(), 0)), [0, 1, 2, 3, 4]);
         }
     }
 
