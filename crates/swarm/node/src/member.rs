@@ -474,10 +474,11 @@ impl Member {
 
     /// Waits until this manager no longer takes part in consensus.
     async fn consensus_ended(&self) {
-        match self.started_manager() {
-            Some(manager) => manager.consensus().ended().await,
-            None => std::future::pending().await,
-        }
+        let Some(manager) = self.started_manager() else { return std::future::pending().await };
+        // The wait wakes at every heartbeat, so it runs on the thread that is awake then.
+        let (consensus, mut wait) = (manager.consensus().clone(), tokio::task::JoinSet::new());
+        wait.spawn_on(async move { consensus.ended().await }, &self.config.runtimes.cluster);
+        wait.join_next().await;
     }
 
     /// Restarts consensus from its log after a disk failure, usually a full disk, once the disk accepts writes. Reads
