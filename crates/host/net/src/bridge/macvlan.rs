@@ -106,9 +106,11 @@ pub(crate) fn connect(host: &Namespace, stored: &Stored, inside: &Namespace, por
     if !parent.up && stored.owns_link {
         host.links().set_up(parent.index)?;
     }
+    // Older kernels, such as 6.1, refuse a name that the host has, even for a link in another namespace.
+    let interim = format!("new{:08x}", rand::random::<u32>());
     if stored.network.spec.driver == "ipvlan" {
         let mode = ipvlan_mode(&stored.network.spec).map_err(io::Error::other)?;
-        host.links().add_ipvlan(port.name, parent.index, mode, inside.fd().as_fd()).map_err(|error| {
+        host.links().add_ipvlan(&interim, parent.index, mode, inside.fd().as_fd()).map_err(|error| {
             io::Error::new(
                 error.kind(),
                 format!("create an ipvlan interface, which needs the kernel module ipvlan: {error}"),
@@ -116,7 +118,11 @@ pub(crate) fn connect(host: &Namespace, stored: &Stored, inside: &Namespace, por
         })?;
     } else {
         let mode = mode(&stored.network.spec).map_err(io::Error::other)?;
-        host.links().add_macvlan(port.name, parent.index, mode, port.mac, inside.fd().as_fd())?;
+        host.links().add_macvlan(&interim, parent.index, mode, port.mac, inside.fd().as_fd())?;
     }
+    let links = inside.links();
+    links
+        .move_and_rename(links.index(&interim)?, inside.fd().as_fd(), port.name)
+        .inspect_err(|_| _ = links.delete(&interim))?;
     driver::configure(inside, port)
 }
