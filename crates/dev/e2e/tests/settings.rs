@@ -60,17 +60,21 @@ fn settings_are_carried_out_and_kept() {
 }
 
 #[test]
-fn inspect_and_history_show_defaults_as_docker_does() {
+fn inspect_history_and_disk_usage_read_as_in_docker() {
     let lab = Lab::hosts(1);
     lab.give_busybox();
-    lab.docker(1, "create --name c --health-cmd true --health-retries 2 busybox echo ran").ok();
-    let url = format!("http://docker{}/containers/c/json", if lab.is_dockerd() { "" } else { "/v1.52" });
+    lab.docker(1, "create --name box --health-cmd true --health-retries 2 busybox echo ran").ok();
+    let url = format!("http://docker{}/containers/box/json", if lab.is_dockerd() { "" } else { "/v1.52" });
     let shown = lab.on(1, &["curl", "-s", "--unix-socket", "/run/docker.sock", &url]).ok();
     let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
     assert_eq!(shown["HostConfig"]["NetworkMode"], "bridge");
     assert_eq!(shown["Config"]["Healthcheck"], serde_json::json!({"Test": ["CMD-SHELL", "true"], "Retries": 2}));
-    lab.docker_words(1, &["commit", "--change", "CMD other", "c", "made"]).ok();
+    lab.docker_words(1, &["commit", "--change", "CMD other", "box", "made"]).ok();
     assert_eq!(lab.docker(1, "history --format {{.CreatedBy}} made").ok().lines().next(), Some("echo ran"));
+    let usage = lab.on(1, &["curl", "-s", "--unix-socket", "/run/docker.sock", "http://docker/v1.41/system/df"]).ok();
+    let usage: serde_json::Value = serde_json::from_str(&usage).expect("JSON");
+    let made = usage["Images"].as_array().into_iter().flatten().find(|image| image["RepoTags"][0] == "made:latest");
+    assert!(made.is_some_and(|image| image["SharedSize"] == image["Size"]), "{usage}");
 }
 
 #[test]

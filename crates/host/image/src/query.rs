@@ -1,6 +1,9 @@
 //! Lists, inspection and history of images.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::filter::{Filter, glob};
+use super::id::ImageId;
 use super::state::{Image, State};
 use super::types::{Filters, HistoryItem, ImageDetails, ImageSummary, ImageUsage};
 use super::{ImageError, ImageStore, Result};
@@ -97,6 +100,16 @@ impl ImageStore {
             newest.id = Some(image.id);
         }
         Ok(items)
+    }
+
+    /// Returns for each image the size of its layers that another image has, too.
+    pub fn shared_bytes(&self) -> BTreeMap<ImageId, u64> {
+        let layers_of = |image: &Image| (image.id.clone(), image.file.rootfs.diff_ids.iter().cloned().collect());
+        let images: BTreeMap<ImageId, BTreeSet<_>> = self.state().images().map(layers_of).collect();
+        let mut seen = BTreeSet::new();
+        let shared: BTreeSet<_> = images.values().flatten().filter(|layer| !seen.insert(*layer)).cloned().collect();
+        let size = |layer| self.inner.layers.get(layer).map_or(0, |layer| layer.size_bytes);
+        images.iter().map(|(id, layers)| (id.clone(), layers.intersection(&shared).map(size).sum())).collect()
     }
 
     /// Returns the disk usage of all images.

@@ -45,24 +45,26 @@ async fn list(
         filters.entry("reference".into()).or_default().push(query.text("filter").to_owned());
     }
     let images = state.images().list(&filters, query.flag("all"))?;
-    Ok(Json(if version.minor >= 51 {
-        with_users(&state, &images, version)
+    Ok(Json(if version.minor >= 51 || query.flag("shared-size") {
+        with_usage(&state, &images, version)
     } else {
         images.iter().map(|image| convert::image::summary(image, -1, version)).collect()
     }))
 }
 
 pub(crate) fn summaries(state: &ServerState, version: ApiVersion) -> Result<Vec<Summary>> {
-    Ok(with_users(state, &state.images().list(&ImageFilters::new(), false)?, version))
+    Ok(with_usage(state, &state.images().list(&ImageFilters::new(), false)?, version))
 }
 
-fn with_users(state: &ServerState, images: &[skep_image::ImageSummary], version: ApiVersion) -> Vec<Summary> {
+fn with_usage(state: &ServerState, images: &[skep_image::ImageSummary], version: ApiVersion) -> Vec<Summary> {
+    let shared = state.images().shared_bytes();
     let containers = state.engine().list(ListOptions { all: true });
     images
         .iter()
         .map(|image| {
             let users = containers.iter().filter(|c| c.image_id == image.id.as_str()).count();
-            convert::image::summary(image, i64::try_from(users).unwrap_or(i64::MAX), version)
+            let shared_size = shared.get(&image.id).map_or(0, |bytes| bytes.cast_signed());
+            Summary { shared_size, ..convert::image::summary(image, i64::try_from(users).unwrap_or(i64::MAX), version) }
         })
         .collect()
 }
