@@ -170,10 +170,10 @@ impl<'a> Encoder<'a> {
         }
         for item in &sets {
             match item {
-                DiffItem::Add(name, set) => self.contents(name, None, Some(set)),
-                DiffItem::Update { old: (_, old), new: (name, new) } => self.contents(name, Some(old), Some(new)),
-                // The set is emptied first, since its elements refer to chains.
-                DiffItem::Remove(name, set) => self.contents(name, Some(set), None),
+                DiffItem::Add(name, set) => self.contents(name, None, set),
+                DiffItem::Update { old: (_, old), new: (name, new) } => self.contents(name, Some(old), new),
+                // These elements may refer to chains that go next. Numbered ones never do, and go with their set.
+                DiffItem::Remove(name, set) => self.elements(name, &set.elements, &OrdMap::new()),
             }
         }
         for change in &chains {
@@ -196,10 +196,10 @@ impl<'a> Encoder<'a> {
         self.writer.end();
     }
 
-    /// Writes the changes to a set's contents. `None` stands for a set that is new, or about to go.
-    fn contents(&mut self, name: &str, old: Option<&Set>, new: Option<&Set>) {
+    /// Writes the changes to a set's contents. `None` stands for a set that is new.
+    fn contents(&mut self, name: &str, old: Option<&Set>, new: &Set) {
         let nothing = Set::plain(DataType::INTEGER);
-        let (old, new) = (old.unwrap_or(&nothing), new.unwrap_or(&nothing));
+        let old = old.unwrap_or(&nothing);
         self.elements(name, &old.elements, &new.elements);
         let value = |numbered: Option<&Numbered>, number| numbered.and_then(|numbered| numbered.value(number).cloned());
         let (mut gone, mut come) = (Vec::new(), Vec::new());
