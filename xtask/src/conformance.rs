@@ -28,6 +28,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "docker inspect",
             "docker logs",
             "docker pause",
+            "docker ps",
             "docker rm ",
             "docker start",
             "docker stats",
@@ -61,7 +62,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Secrets and configs", &["docker secret", "docker config"]),
     ("Nodes", &["docker node"]),
     ("The swarm", &["docker swarm"]),
-    ("The daemon", &["dockerd", "docker info", "docker events"]),
+    ("The daemon", &["dockerd", "docker info", "docker version", "docker events"]),
     ("The API", &["API", "GET "]),
 ];
 

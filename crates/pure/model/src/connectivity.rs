@@ -39,7 +39,7 @@ pub struct PortConfig {
     pub name: String,
     pub protocol: Protocol,
     pub target_port: u16,
-    /// 0 lets the allocator choose from [`AUTO_PORT_FIRST`]..=[`AUTO_PORT_LAST`].
+    /// 0 lets the allocator choose from `AUTO_PORT_FIRST..=AUTO_PORT_LAST`.
     pub published_port: u16,
     pub mode: PublishMode,
 }
