@@ -86,3 +86,17 @@ fn an_empty_subpath_of_a_volume_gets_the_images_files() {
     lab.docker(1, "run --rm --mount src=data,dst=/seed,volume-subpath=part seeded true").ok();
     assert_eq!(lab.docker(1, "run --rm -v data:/v busybox find /v").ok(), "/v\n/v/part\n/v/part/inside");
 }
+
+#[test]
+fn an_image_without_etc_has_no_changes_and_a_bare_port_is_tcp() {
+    let lab = Lab::hosts(1);
+    if lab.is_dockerd() {
+        return;
+    }
+    let body = serde_json::json!({ "Image": "skep/whoami", "ExposedPorts": { "8080": {} } });
+    skep_e2e::api::call(lab.socket(1), "POST", "/containers/create?name=box", &body, skep_e2e::SOON);
+    lab.docker(1, "start box").ok();
+    assert_eq!(lab.docker(1, "diff box").ok(), "");
+    assert!(lab.docker(1, "inspect -f {{.Config.ExposedPorts}} box").ok().contains("8080:"));
+    assert!(lab.docker(1, "inspect -f {{.NetworkSettings.Ports}} box").ok().contains("8080/tcp:"));
+}

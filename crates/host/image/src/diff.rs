@@ -9,13 +9,14 @@ use super::Result;
 use super::pack::{Entry, open_directory, walk};
 
 /// Mount points that the engine makes in every container. Docker has them in a layer of their own.
-const MOUNT_POINTS: [&str; 11] = [
+const MOUNT_POINTS: [&str; 12] = [
     ".dockerenv",
     "dev",
     "dev/console",
     "dev/mqueue",
     "dev/pts",
     "dev/shm",
+    "etc",
     "etc/hostname",
     "etc/hosts",
     "etc/resolv.conf",

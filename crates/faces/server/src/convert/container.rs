@@ -63,7 +63,8 @@ fn exposed(record: &ContainerRecord) -> impl Iterator<Item = &String> {
 /// run.
 fn ports(record: &ContainerRecord) -> PortMap {
     let Some(sandbox) = &record.sandbox else { return PortMap::new() };
-    let mut map: PortMap = exposed(record).map(|port| (port.clone(), None)).collect();
+    let key = |port: &String| if port.contains('/') { port.clone() } else { format!("{port}/tcp") };
+    let mut map: PortMap = exposed(record).map(|port| (key(port), None)).collect();
     for published in &sandbox.published {
         let key = format!("{}/{}", published.container_port, published.protocol);
         map.entry(key)

@@ -142,7 +142,8 @@ pub(super) fn normalize(config: &mut ContainerConfig) -> Result<()> {
     }
     for (text, empty) in std::mem::take(&mut config.exposed_ports) {
         let (ports, protocol) = text.split_once('/').unwrap_or((&text, "tcp"));
-        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        // A single port stays as the client wrote it.
+        let (first, last) = ports.split_once('-').unwrap_or_default();
         match (first.parse::<u16>(), last.parse::<u16>(), protocol) {
             (Ok(first), Ok(last), "tcp" | "udp" | "sctp") => {
                 config.exposed_ports.extend((first..=last).map(|port| (format!("{port}/{protocol}"), empty)))
