@@ -220,15 +220,7 @@ impl Member {
 
     pub(crate) async fn wait_connected(&self, limit: Duration) {
         let mut connected = self.connected.clone();
-        let settled = async {
-            let _ = connected.wait_for(|now| *now).await;
-            // The allocator changes the node's version, which would fail a `docker node update` that follows at once.
-            let Some(manager) = self.manager() else { return };
-            let mut events = manager.consensus().events();
-            let is_pending = || manager.consensus().view().nodes().any(|node| node.mesh_index.is_none());
-            while is_pending() && events.next().await.is_some() {}
-        };
-        let _ = tokio::time::timeout(limit, settled).await;
+        let _ = tokio::time::timeout(limit, connected.wait_for(|now| *now)).await;
     }
 
     /// Waits until the swarm counts this node in its role. After `limit` the join goes on in the background.
