@@ -16,7 +16,7 @@ pub(crate) fn apply(container_dir: &Path, options: &BTreeMap<String, String>) ->
         if !key.eq_ignore_ascii_case("size") {
             return Err(EngineError::Invalid(format!("Unknown option {key}")));
         }
-        let bytes = crate::logs::parse_size(value, 1024.0).map_err(EngineError::Invalid)?;
+        let bytes = skep_model::size::parse_bytes(value).map_err(EngineError::Invalid)?;
         limit(container_dir, bytes).map_err(|error| {
             let needs = "--storage-opt is supported only for overlay over xfs with 'pquota' mount option";
             EngineError::Internal(format!("{needs}, or ext4 with 'prjquota': {error}"))

@@ -16,6 +16,7 @@ pub mod kernel;
 pub mod names;
 pub mod path;
 pub mod reference;
+pub mod size;
 pub mod time;
 
 pub mod cluster;

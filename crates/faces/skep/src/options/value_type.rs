@@ -4,6 +4,7 @@
 
 use serde_json::{Map, Value, json};
 use skep_model::container::Ulimit;
+use skep_model::size::parse_bytes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueType {
@@ -196,19 +197,6 @@ fn parse_bool(text: &str) -> Result<bool, String> {
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
         _ => Err(format!("strconv.ParseBool: parsing {text:?}: invalid syntax")),
     }
-}
-
-/// go-units' `RAMInBytes`: `64m`, `1.5 GiB`.
-fn parse_bytes(text: &str) -> Result<u64, String> {
-    let invalid = || format!("invalid size: '{text}'");
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let number: f64 = text[..end].parse().map_err(|_| invalid())?;
-    let unit = text[end..].trim_start().to_ascii_lowercase();
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
-    let unit = unit.strip_suffix('i').unwrap_or(unit);
-    let power = ["", "k", "m", "g", "t", "p"].iter().position(|name| *name == unit).ok_or_else(invalid)?;
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-    Ok((number * 1024f64.powi(i32::try_from(power).unwrap_or(0))) as u64)
 }
 
 /// Formats a value as Go does with `%v`, for dockerd's error texts.

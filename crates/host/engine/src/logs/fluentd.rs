@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::time::parse_go_duration;
 
-use super::options::{parse_bool, parse_size};
+use super::options::parse_bool;
 use super::remote::{ACK_BYTES, Address, Delivery};
 use crate::container::{ContainerRecord, StdStream};
 
@@ -55,7 +55,7 @@ pub(super) fn parse(options: &BTreeMap<String, String>) -> Result<Options, Strin
         redial: duration("async-reconnect-interval")?,
         acknowledged: flag("request-ack")?,
     };
-    let events = option("buffer-limit").map_or(Ok(64 << 10), |text| parse_size(text, 1024.0))?;
+    let events = option("buffer-limit").map_or(Ok(64 << 10), |text| skep_model::size::parse_bytes(text))?;
     Ok(Options {
         address: address(option("address").map_or("", String::as_str))?,
         delivery,

@@ -16,7 +16,7 @@ mod syslog;
 mod tag;
 mod writer;
 
-pub(crate) use options::{check, parse_size, readable, settings};
+pub(crate) use options::{check, readable, settings};
 pub(crate) use reader::LogReader;
 pub(crate) use remote::{Remote, error_text};
 pub(crate) use spool::Spool;

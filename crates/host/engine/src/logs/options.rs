@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::container::LogConfig;
+use skep_model::size::parse_size;
 
 use super::fluentd::{self, Fluentd};
 use super::gelf::{self, Gelf};
@@ -289,20 +290,6 @@ fn attributes(
         }
     }
     Ok(found)
-}
-
-/// Same as `FromHumanSize` in go-units with a `kilo` of 1000, and as `RAMInBytes` with 1024.
-pub(crate) fn parse_size(text: &str, kilo: f64) -> std::result::Result<u64, String> {
-    let invalid = || format!("invalid size: '{text}'");
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let digits = Some(&text[..end]).filter(|digits| digits.starts_with(|c: char| c.is_ascii_digit()));
-    let number: f64 = digits.and_then(|digits| digits.parse().ok()).ok_or_else(invalid)?;
-    let unit = text[end..].strip_prefix(' ').unwrap_or(&text[end..]).to_ascii_lowercase();
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
-    let unit = unit.strip_suffix('i').unwrap_or(unit);
-    let power = ["", "k", "m", "g", "t", "p"].iter().position(|u| *u == unit).ok_or_else(invalid)?;
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-    Ok((number * kilo.powi(i32::try_from(power).unwrap_or(0))) as u64)
 }
 
 fn parse_int(text: &str) -> std::result::Result<i64, String> {
