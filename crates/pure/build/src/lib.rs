@@ -1,0 +1,28 @@
+//! The Dockerfile language: turns text into a plan of steps, selects the files that a step reads, and computes cache
+//! keys.
+//!
+//! Must not know how images are stored or steps are run: `skep-builder` carries the plan out.
+//!
+//! ```text
+//!   text (instructions) -> plan (variables, stages, image config) -> step (the values of a plan)
+//!   tree (files of a source) -> key
+//! ```
+//!
+//! Read first: [`step`], then [`plan`].
+
+pub mod chmod;
+pub mod config;
+pub mod key;
+pub mod lint;
+pub mod outline;
+pub mod pattern;
+pub mod plan;
+pub mod source;
+pub mod step;
+pub mod text;
+pub mod tree;
+
+mod error;
+mod word;
+
+pub use error::{Error, Lines};

@@ -1,0 +1,188 @@
+//! Build checks, with Docker's rule names. The rules here need only the text; the planner adds those that need
+//! variables or images.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::config::pairs;
+use crate::error::{Lines, Result, fail};
+use crate::source::Source;
+use crate::text::{Dockerfile, Instruction, boolean, first_word, json_list};
+use crate::word::{Scope, split};
+
+const SECRET_WORDS: [&str; 10] =
+    ["apikey", "auth", "credential", "credentials", "key", "password", "pword", "passwd", "secret", "token"];
+/// Words that make a name such as `PUBLIC_KEY` harmless.
+const HARMLESS_WORDS: [&str; 3] = ["public", "file", "version"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    pub rule: &'static str,
+    pub message: String,
+    pub lines: Lines,
+}
+
+impl Warning {
+    /// Returns the rule's page in Docker's manual.
+    pub fn url(&self) -> String {
+        let name = self.rule.replace("JSON", "Json");
+        let dashed = name.chars().flat_map(|c| c.is_uppercase().then_some('-').into_iter().chain(c.to_lowercase()));
+        format!("https://docs.docker.com/go/dockerfile/rule/{}/", dashed.skip(1).collect::<String>())
+    }
+}
+
+/// Applies `# check=skip=…;error=true`. Returns whether warnings fail the build.
+pub(crate) fn configure(directive: &str, warnings: &mut Vec<Warning>) -> Result<bool> {
+    let mut is_strict = false;
+    for option in directive.split(';').filter(|option| !option.trim().is_empty()) {
+        match option.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
+            Some(("skip", rules)) => {
+                warnings.retain(|w| !rules.split(',').any(|r| ["all", w.rule].contains(&r.trim())))
+            }
+            Some(("error", value)) => is_strict = boolean("error", value)?,
+            // No rule here is experimental.
+            Some(("experimental", _)) => {}
+            _ => return fail(format!("invalid check option {option:?}")),
+        }
+    }
+    warnings.sort_by_key(|warning| *warning.lines.start());
+    Ok(is_strict)
+}
+
+struct Linter<'a> {
+    /// Defaults of the arguments before the first stage.
+    defaults: Scope,
+    stages: BTreeSet<String>,
+    /// The last instruction of each kind in the current stage.
+    seen: BTreeMap<&'static str, &'a Instruction>,
+    warnings: Vec<Warning>,
+}
+
+fn is_lower(word: &str) -> bool {
+    !word.contains(char::is_uppercase)
+}
+
+pub(crate) fn check_text(file: &Dockerfile) -> Vec<Warning> {
+    let defaults = Scope::new(BTreeMap::new(), file.escape);
+    let mut linter = Linter { defaults, stages: BTreeSet::new(), seen: BTreeMap::new(), warnings: Vec::new() };
+    let lower = file.instructions.iter().filter(|it| is_lower(first_word(&it.text).0)).count();
+    let prefers_lower = lower * 2 > file.instructions.len();
+    for it in &file.instructions {
+        let word = first_word(&it.text).0;
+        let (fits, case) =
+            if prefers_lower { (is_lower(word), "lowercase") } else { (word == it.keyword, "uppercase") };
+        if !fits {
+            let message = format!("Command '{word}' should match the case of the command majority ({case})");
+            linter.warn("ConsistentInstructionCasing", it, message);
+        }
+        if it.has_empty_continuation {
+            linter.warn("NoEmptyContinuation", it, "Empty continuation line");
+        }
+        linter.check(it);
+        linter.seen.insert(it.keyword, it);
+    }
+    linter.warnings
+}
+
+impl Linter<'_> {
+    fn warn(&mut self, rule: &'static str, instruction: &Instruction, message: impl Into<String>) {
+        self.warnings.push(Warning { rule, message: message.into(), lines: instruction.lines.clone() });
+    }
+
+    fn check(&mut self, it: &Instruction) {
+        match it.keyword {
+            "FROM" => self.check_from(it),
+            "CMD" | "ENTRYPOINT" | "HEALTHCHECK" => self.check_command(it),
+            "ARG" | "ENV" | "LABEL" => self.check_names(it),
+            "MAINTAINER" => {
+                self.warn("MaintainerDeprecated", it, "Maintainer instruction is deprecated in favor of using label");
+            }
+            "WORKDIR" if !self.seen.contains_key("WORKDIR") && !it.arguments.starts_with(['/', '$', '"', '\'']) => {
+                let path = &it.arguments;
+                let message =
+                    format!("Relative workdir {path:?} can have unexpected results if the base image changes");
+                self.warn("WorkdirRelativePath", it, message);
+            }
+            "EXPOSE" => {
+                for port in it.arguments.split_whitespace().filter(|port| !port.contains('$')) {
+                    if port.contains(':') {
+                        let message = format!("EXPOSE should not define an IP address or a host port, found '{port}'");
+                        self.warn("ExposeInvalidFormat", it, message);
+                    } else if !is_lower(port) {
+                        self.warn("ExposeProtoCasing", it, format!("The protocol in '{port}' should be lowercase"));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn check_from(&mut self, it: &Instruction) {
+        self.seen.clear();
+        let Ok((image, name)) = it.image_and_name() else { return };
+        let (from, lower) = (first_word(&it.text).0, name.to_lowercase());
+        if let Some(word) = it.arguments.split_whitespace().nth(1).filter(|word| is_lower(word) != is_lower(from)) {
+            self.warn("FromAsCasing", it, format!("'{word}' and '{from}' keywords' casing do not match"));
+        }
+        if name != lower {
+            self.warn("StageNameCasing", it, format!("Stage name '{name}' should be lowercase"));
+        }
+        if matches!(lower.as_str(), "context" | "scratch") {
+            self.warn("ReservedStageName", it, format!("Stage name should not be the reserved name {lower:?}"));
+        }
+        if !self.stages.insert(lower) && !name.is_empty() {
+            self.warn("DuplicateStageName", it, format!("Duplicate stage name {name:?}, stage names should be unique"));
+        }
+        let has_own_argument = image.contains('$') && !image.contains("TARGET") && !image.contains("BUILD");
+        if has_own_argument && self.defaults.expand(image).and_then(|n| Source::image(&n.to_lowercase(), "")).is_err() {
+            let message = format!("Default value for ARG {image} results in empty or invalid base image name");
+            self.warn("InvalidDefaultArgInFrom", it, message);
+        }
+        match it.flag("platform") {
+            Some("$TARGETPLATFORM" | "${TARGETPLATFORM}") => {
+                self.warn("RedundantTargetPlatform", it, "--platform=$TARGETPLATFORM in FROM is the default");
+            }
+            Some(platform) if !platform.contains('$') && !platform.split('/').any(|part| name.contains(part)) => {
+                let message = format!("FROM --platform flag should not use constant value {platform:?}");
+                self.warn("FromPlatformFlagConstDisallowed", it, message);
+            }
+            _ => {}
+        }
+    }
+
+    fn check_command(&mut self, it: &Instruction) {
+        let keyword = it.keyword;
+        if let Some(earlier) = self.seen.get(keyword) {
+            let message = format!("Only the last of several {keyword} instructions in a stage is used");
+            self.warn("MultipleInstructionsDisallowed", earlier, message);
+        }
+        if keyword != "HEALTHCHECK" && json_list(&it.arguments).is_none() && !self.seen.contains_key("SHELL") {
+            let message = format!("JSON arguments recommended for {keyword}: a shell does not pass signals on");
+            self.warn("JSONArgsRecommended", it, message);
+        }
+    }
+
+    fn check_names(&mut self, it: &Instruction) {
+        let (keyword, words) = (it.keyword, split(&it.arguments, self.defaults.escape));
+        if keyword != "ARG" && words.first().is_some_and(|word| !word.contains('=')) {
+            let message =
+                format!("\"{keyword} key=value\" should be used instead of legacy \"{keyword} key value\" format");
+            self.warn("LegacyKeyValueFormat", it, message);
+        }
+        let variables = match keyword {
+            "ARG" => words.iter().map(|word| word.split_once('=').unwrap_or((word, ""))).collect(),
+            "ENV" => pairs(it, self.defaults.escape).unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        for (name, value) in variables {
+            let has = |words: &[&str]| name.to_lowercase().split('_').any(|part| words.contains(&part));
+            if has(&SECRET_WORDS) && !has(&HARMLESS_WORDS) {
+                let message = format!("Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})");
+                self.warn("SecretsUsedInArgOrEnv", it, message);
+            }
+            if self.stages.is_empty() {
+                let value = self.defaults.expand(value).unwrap_or_default();
+                self.defaults.values.insert(name.to_owned(), value);
+            }
+        }
+    }
+}

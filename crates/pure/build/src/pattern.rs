@@ -1,0 +1,143 @@
+//! Wildcards, and the lists of patterns in `.dockerignore` and `--exclude`.
+
+use std::ops::RangeInclusive;
+
+#[derive(Clone, Debug)]
+enum Token {
+    /// One character that is in one of the ranges, or in none of them.
+    Class {
+        ranges: Vec<RangeInclusive<char>>,
+        is_negated: bool,
+    },
+    /// `*` in a path: any text without a slash.
+    Name,
+    /// `**/`: any number of directories.
+    Directories,
+    Anything,
+}
+
+impl Token {
+    fn literal(c: char) -> Self {
+        Self::Class { ranges: vec![c..=c], is_negated: false }
+    }
+}
+
+/// A pattern with wildcards. Matching never backtracks, so no pattern takes exponential time.
+#[derive(Clone, Debug)]
+pub(crate) struct Glob(Vec<Token>);
+
+pub(crate) fn has_wildcards(text: &str) -> bool {
+    text.contains(['*', '?', '['])
+}
+
+impl Glob {
+    /// Parses the syntax of Go's `filepath.Match`, and `**`.
+    pub(crate) fn for_path(pattern: &str) -> Self {
+        let (mut tokens, mut chars) = (Vec::new(), pattern.chars().peekable());
+        while let Some(c) = chars.next() {
+            tokens.push(match c {
+                '*' if chars.next_if_eq(&'*').is_none() => Token::Name,
+                '*' if chars.next_if_eq(&'/').is_some() => Token::Directories,
+                '*' => Token::Anything,
+                '?' => Token::Class { ranges: vec!['/'..='/'], is_negated: true },
+                '\\' => Token::literal(chars.next().unwrap_or(c)),
+                '[' if chars.clone().any(|c| c == ']') => {
+                    let (is_negated, mut ranges) = (chars.next_if_eq(&'^').is_some(), Vec::new());
+                    while let Some(low) = chars.next().filter(|c| *c != ']') {
+                        let low = if low == '\\' { chars.next().unwrap_or(low) } else { low };
+                        let high = chars.next_if_eq(&'-').and_then(|_| chars.next_if(|c| *c != ']'));
+                        ranges.push(low..=high.unwrap_or(low));
+                    }
+                    Token::Class { ranges, is_negated }
+                }
+                c => Token::literal(c),
+            });
+        }
+        Self(tokens)
+    }
+
+    /// Parses the pattern of `${name#pattern}`, in which `*` and `?` match slashes, too.
+    pub(crate) fn for_text(pattern: &str) -> Self {
+        let (mut tokens, mut chars) = (Vec::new(), pattern.chars());
+        while let Some(c) = chars.next() {
+            tokens.push(match c {
+                '*' => Token::Anything,
+                '?' => Token::Class { ranges: Vec::new(), is_negated: true },
+                '\\' => Token::literal(chars.next().unwrap_or(c)),
+                c => Token::literal(c),
+            });
+        }
+        Self(tokens)
+    }
+
+    pub(crate) fn reversed(mut self) -> Self {
+        self.0.reverse();
+        self
+    }
+
+    /// Returns the lengths of all prefixes of `text` that match, in ascending order.
+    pub(crate) fn prefixes(&self, text: &str) -> Vec<usize> {
+        let mut ends = vec![0];
+        for token in &self.0 {
+            let Some(&first) = ends.first() else { break };
+            if let Token::Class { ranges, is_negated } = token {
+                let fits = |c: &char| ranges.iter().any(|range| range.contains(c)) != *is_negated;
+                ends.retain_mut(|end| text[*end..].chars().next().filter(fits).map(|c| *end += c.len_utf8()).is_some());
+                continue;
+            }
+            let starts = std::mem::replace(&mut ends, vec![first]);
+            for (at, c) in text[first..].char_indices().map(|(at, c)| (first + at, c)) {
+                let is_reached = match token {
+                    Token::Name => c != '/' && ends.last() == Some(&at),
+                    Token::Directories => c == '/',
+                    _ => true,
+                };
+                ends.extend(Some(at + c.len_utf8()).filter(|end| is_reached || starts.binary_search(end).is_ok()));
+            }
+        }
+        ends
+    }
+
+    /// Returns whether the pattern matches the path or one of its parent directories.
+    pub(crate) fn covers(&self, path: &str) -> bool {
+        self.prefixes(path).into_iter().any(|end| end == path.len() || path[end..].starts_with('/'))
+    }
+}
+
+/// Cleans a path, and removes its leading slash. The root is the empty text.
+pub fn relative(path: &str) -> String {
+    skep_model::path::clean(path).split_off(1)
+}
+
+/// Returns the patterns of a `.dockerignore`.
+pub fn ignore_patterns(text: &str) -> Vec<String> {
+    let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);
+    let pattern = |line: &str| {
+        let (mark, path) = line.strip_prefix('!').map_or(("", line), |path| ("!", path.trim()));
+        // A pattern above the root matches nothing.
+        Some(relative(path)).filter(|clean| !clean.is_empty() && !path.starts_with("../")).map(|p| format!("{mark}{p}"))
+    };
+    lines.filter_map(pattern).collect()
+}
+
+/// Patterns of excluded paths. The last one that matches decides; one that begins with `!` includes the path again.
+#[derive(Clone, Debug, Default)]
+pub struct Excludes(Vec<(Glob, bool)>);
+
+impl Excludes {
+    pub fn new(patterns: &[String]) -> Self {
+        let parse = |pattern: &String| {
+            let exception = pattern.strip_prefix('!');
+            (Glob::for_path(&relative(exception.unwrap_or(pattern))), exception.is_some())
+        };
+        Self(patterns.iter().map(parse).collect())
+    }
+
+    pub fn covers(&self, path: &str) -> bool {
+        !path.is_empty() && self.0.iter().rfind(|(glob, _)| glob.covers(path)).is_some_and(|(_, exception)| !exception)
+    }
+
+    pub(crate) fn has_exceptions(&self) -> bool {
+        self.0.iter().any(|(_, is_exception)| *is_exception)
+    }
+}

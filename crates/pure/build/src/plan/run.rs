@@ -1,0 +1,88 @@
+//! Plans `RUN`.
+
+use serde_json::Value;
+
+use super::Planner;
+use super::copy::file_name;
+use crate::config::{absolute, in_shell, text};
+use crate::error::{Result, fail};
+use crate::source::Source;
+use crate::step::{Input, Mount, MountKind, Run};
+use crate::text::{Instruction, boolean, json_list, words_with_markers};
+use crate::word::Scope;
+
+/// Build arguments that need no `ARG`, in either case.
+const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
+/// Directory of a heredoc that is a program of its own.
+const SCRIPTS: &str = "/dev/pipes";
+
+impl Planner<'_> {
+    pub(super) fn run(&mut self, instruction: &Instruction, config: &Value, scope: &Scope) -> Result<Run> {
+        let mut mounts = Vec::new();
+        for flag in instruction.flags("mount") {
+            mounts.push(self.mount(flag, config, scope, &mounts)?);
+        }
+        let command = json_list(&instruction.arguments);
+        let command = command.unwrap_or_else(|| in_shell(config, &script(instruction, &mut mounts)));
+        if command.is_empty() {
+            return fail("RUN requires at least one argument");
+        }
+        let mut run = Run {
+            command,
+            environment: scope.values.clone(),
+            directory: absolute(config, "."),
+            user: text(&config["User"]).to_owned(),
+            hostname: match self.options.argument("BUILDKIT_SANDBOX_HOSTNAME") {
+                "" => "buildkitsandbox".to_owned(),
+                name => name.to_owned(),
+            },
+            network: match instruction.flag("network").unwrap_or("default") {
+                "default" => self.options.network.clone(),
+                mode @ ("none" | "host") => mode.to_owned(),
+                other => return fail(format!("invalid network mode {other:?}: use default, none or host")),
+            },
+            is_privileged: match instruction.flag("security").unwrap_or("sandbox") {
+                "sandbox" => false,
+                "insecure" => true,
+                other => return fail(format!("security {other:?} is not valid: use sandbox or insecure")),
+            },
+            devices: instruction.flags("device").map(device).collect::<Result<_>>()?,
+            mounts,
+            ..Run::default()
+        };
+        for name in PROXIES {
+            let names = [name.to_owned(), name.to_uppercase()];
+            let given = |name| self.options.arguments.get(name).cloned();
+            let value = |name| given(name).or_else(|| names.iter().find_map(given));
+            run.proxies.extend(names.iter().filter_map(|name| Some((name.clone(), value(name)?))));
+        }
+        Ok(run)
+    }
+}
+
+/// Returns the text for the shell. A heredoc alone is that text, or a program if it begins with `#!`.
+fn script(instruction: &Instruction, mounts: &mut Vec<Mount>) -> String {
+    let ([heredoc], [_]) = (&instruction.heredocs[..], &words_with_markers(&instruction.arguments)[..]) else {
+        return instruction.with_heredocs();
+    };
+    if !heredoc.content.starts_with("#!") {
+        return heredoc.content.clone();
+    }
+    let name = file_name(&heredoc.name);
+    let source = Source::Inline { name: name.to_owned(), content: heredoc.content.clone(), mode: 0o755 };
+    mounts.push(Mount {
+        target: SCRIPTS.to_owned(),
+        is_read_only: true,
+        kind: MountKind::Bind(Input::path(source, "/")),
+    });
+    format!("{SCRIPTS}/{name}")
+}
+
+/// Parses `name[,required]`.
+fn device(flag: &str) -> Result<(String, bool)> {
+    let (name, option) = flag.split_once(',').unwrap_or((flag, "required=false"));
+    match option.split_once('=').unwrap_or((option, "true")) {
+        ("required", value) => Ok((name.trim_start_matches("name=").to_owned(), boolean("required", value)?)),
+        (key, _) => fail(format!("unexpected key '{key}' in '{flag}'")),
+    }
+}

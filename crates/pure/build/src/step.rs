@@ -1,0 +1,179 @@
+//! A plan as values: stages, their steps, and what each step does.
+//!
+//! A step's cache key has every field of its [`Action`] that is not marked `serde(skip)`. So a new field is in the key
+//! unless someone decides otherwise.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::error::Lines;
+use crate::source::Source;
+use crate::tree::Selection;
+
+#[derive(Clone, Debug, Default)]
+pub struct Stage {
+    /// In lower case; `stage-<index>` if it has none.
+    pub name: String,
+    /// The `FROM` line as written.
+    pub text: String,
+    pub base: Source,
+    pub steps: Vec<Step>,
+    /// The image config after the last step. Its layers and history are still those of the base image.
+    pub image: Value,
+    pub ignores_cache: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub text: String,
+    pub lines: Lines,
+    /// Entry for `docker history`.
+    pub history: String,
+    /// `None` if the step only changes the image config.
+    pub action: Option<Action>,
+}
+
+/// Work that makes a layer.
+#[derive(Clone, Debug, Serialize)]
+pub enum Action {
+    Run(Run),
+    Copy(Copy),
+    MakeDirectory { path: String, owner: String },
+}
+
+impl Action {
+    /// Returns the files that the action reads besides the layers below it.
+    pub fn inputs(&self) -> Vec<&Input> {
+        match self {
+            Self::Run(run) => run.mounts.iter().filter_map(Mount::input).collect(),
+            Self::Copy(copy) => copy.inputs.iter().collect(),
+            Self::MakeDirectory { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns whether the layer is the same whatever is below it.
+    pub fn is_independent(&self) -> bool {
+        matches!(self, Self::Copy(Copy { is_linked: true, .. }))
+    }
+
+    pub fn uses_secrets(&self) -> bool {
+        let is_secret = |mount: &Mount| matches!(mount.kind, MountKind::Secret { .. } | MountKind::Ssh(_));
+        matches!(self, Self::Run(run) if run.mounts.iter().any(is_secret))
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Input {
+    /// The key has the content of the selected files instead.
+    #[serde(skip)]
+    pub source: Source,
+    pub selection: Selection,
+    /// Extract archives instead of copying them.
+    pub unpacks: bool,
+}
+
+impl Input {
+    /// Selects one file or directory.
+    pub fn path(source: Source, path: &str) -> Self {
+        Self { source, selection: Selection::path(path), unpacks: false }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Copy {
+    pub inputs: Vec<Input>,
+    /// An absolute path. It ends with a slash if it must be a directory.
+    pub destination: String,
+    pub owner: String,
+    pub chmod: String,
+    pub is_linked: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Run {
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    #[serde(skip)]
+    pub proxies: BTreeMap<String, String>,
+    pub directory: String,
+    pub user: String,
+    pub hostname: String,
+    /// `none`, `host`, a network's name, or empty for the default bridge.
+    pub network: String,
+    pub is_privileged: bool,
+    /// CDI devices, and whether each is required.
+    pub devices: Vec<(String, bool)>,
+    pub mounts: Vec<Mount>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Mount {
+    /// Empty for a secret that is only a variable.
+    pub target: String,
+    pub is_read_only: bool,
+    pub kind: MountKind,
+}
+
+impl Mount {
+    pub fn input(&self) -> Option<&Input> {
+        match &self.kind {
+            MountKind::Bind(input) => Some(input),
+            MountKind::Cache(cache) => cache.seed.as_ref(),
+            MountKind::Tmpfs { .. } | MountKind::Secret { .. } | MountKind::Ssh(_) => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub enum MountKind {
+    Bind(Input),
+    Cache(CacheMount),
+    /// Zero bytes means the kernel's default size.
+    Tmpfs {
+        bytes: u64,
+    },
+    Secret {
+        secret: Secret,
+        variable: String,
+    },
+    Ssh(Secret),
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct CacheMount {
+    pub id: String,
+    pub sharing: Sharing,
+    /// Files with which a new cache is filled.
+    pub seed: Option<Input>,
+    /// The part of the cache that is mounted.
+    pub subpath: String,
+    pub permissions: Permissions,
+}
+
+/// Behaviour of a step whose cache mount another step is using.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub enum Sharing {
+    /// Use it at the same time.
+    Shared,
+    /// Use another directory.
+    Private,
+    /// Wait.
+    Locked,
+}
+
+/// A secret or an SSH agent of the client.
+#[derive(Clone, Debug, Serialize)]
+pub struct Secret {
+    pub id: String,
+    pub is_required: bool,
+    pub permissions: Permissions,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Permissions {
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+}
