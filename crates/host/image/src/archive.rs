@@ -9,7 +9,7 @@ use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
 use tokio::sync::mpsc;
 
-use super::compress::decompress;
+use super::compress::decompress_archive;
 use super::disk::Scratch;
 use super::types::ByteStream;
 use super::{ImageError, Result};
@@ -113,7 +113,7 @@ impl Members {
     pub(super) fn read(input: impl Read + Send, scratch: Scratch) -> Result<Self> {
         let broken = |error: io::Error| ImageError::Invalid(format!("the archive cannot be read: {error}"));
         let mut members = Self { scratch, files: BTreeMap::new(), links: BTreeMap::new() };
-        let mut archive = tar::Archive::new(decompress(input).map_err(broken)?.1);
+        let mut archive = tar::Archive::new(decompress_archive(input).map_err(broken)?);
         for (index, entry) in archive.entries().map_err(broken)?.enumerate() {
             let mut entry = entry.map_err(broken)?;
             let name = clean("", &String::from_utf8_lossy(&entry.path_bytes()));

@@ -1,5 +1,6 @@
 //! Registry credentials as clients send them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use base64::Engine as _;
@@ -32,19 +33,26 @@ impl RegistryAuth {
             return Ok(None);
         }
         let bad = |what: &str| ImageError::Invalid(format!("invalid X-Registry-Auth header: {what}"));
-        let bytes = URL_SAFE
-            .decode(value)
-            .or_else(|_| STANDARD.decode(value))
-            .or_else(|_| base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(value.trim_end_matches('=')))
-            .map_err(|_| bad("not base64"))?;
+        let bytes = decode(value).ok_or_else(|| bad("not base64"))?;
         if bytes.is_empty() || bytes == b"null" {
             return Ok(None);
         }
         let not_json = |_| bad("not a JSON object of credentials");
-        let mut members: serde_json::Map<_, _> = serde_json::from_slice(&bytes).map_err(not_json)?;
-        members.retain(|_, value| !value.is_null());
-        let auth: Self = serde_json::from_value(members.into()).map_err(not_json)?;
-        Ok(Some(auth.normalised()))
+        serde_json::from_slice(&bytes).and_then(Self::from_members).map(Some).map_err(not_json)
+    }
+
+    /// Parses `X-Registry-Config`, which has credentials by registry. As in moby, one that cannot be read means none.
+    pub fn by_domain(header: &str) -> BTreeMap<String, Self> {
+        let all = decode(header).and_then(|bytes| serde_json::from_slice::<BTreeMap<String, _>>(&bytes).ok());
+        let entry =
+            |(address, members): (String, _)| Some((domain_of(&address).to_owned(), Self::from_members(members).ok()?));
+        all.into_iter().flatten().filter_map(entry).collect()
+    }
+
+    /// Go ignores the case of member names.
+    fn from_members(members: serde_json::Map<String, serde_json::Value>) -> serde_json::Result<Self> {
+        let set = members.into_iter().filter(|(_, value)| !value.is_null());
+        serde_json::from_value(set.map(|(name, value)| (name.to_lowercase(), value)).collect()).map(Self::normalised)
     }
 
     fn normalised(mut self) -> Self {
@@ -66,6 +74,22 @@ impl RegistryAuth {
 impl fmt::Debug for RegistryAuth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("RegistryAuth(..)")
+    }
+}
+
+fn decode(value: &str) -> Option<Vec<u8>> {
+    URL_SAFE
+        .decode(value)
+        .or_else(|_| STANDARD.decode(value))
+        .or_else(|_| base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(value.trim_end_matches('=')))
+        .ok()
+}
+
+/// Returns the domain of a registry's address, as references have it.
+pub(crate) fn domain_of(address: &str) -> &str {
+    match address.trim_start_matches("https://").trim_start_matches("http://").split('/').next() {
+        None | Some("" | "index.docker.io") => "docker.io",
+        Some(host) => host,
     }
 }
 

@@ -103,7 +103,12 @@ impl ImageStore {
         Ok(id)
     }
 
-    async fn name_new(&self, reference: Option<&Reference>, id: &ImageId, action: &'static str) -> Result<()> {
+    pub(super) async fn name_new(
+        &self,
+        reference: Option<&Reference>,
+        id: &ImageId,
+        action: &'static str,
+    ) -> Result<()> {
         if let Some(reference) = reference {
             self.add_tag(reference, id).await?;
             self.emit("tag", id.as_str(), id, &tag_key(reference).familiar());

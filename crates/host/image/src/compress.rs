@@ -56,12 +56,46 @@ pub(super) fn decompress<'a>(mut input: impl Read + Send + 'a) -> io::Result<(Co
     Ok((compression, reader))
 }
 
+/// Same as `decompress`, but also reads bzip2 and xz, which users' archives have and registries' blobs do not.
+pub fn decompress_archive<'a>(mut input: impl Read + Send + 'a) -> io::Result<Box<dyn Read + Send + 'a>> {
+    let mut head = Vec::new();
+    (&mut input).take(LONGEST_MAGIC_BYTES).read_to_end(&mut head)?;
+    let whole = io::Cursor::new(head.clone()).chain(input);
+    Ok(match head[..] {
+        [b'B', b'Z', b'h', ..] => Box::new(bzip2::read::MultiBzDecoder::new(whole)),
+        [0xfd, b'7', b'z', b'X', b'Z', 0] => Box::new(lzma_rust2::XzReader::new(BufReader::new(whole), true)),
+        _ => decompress(whole)?.1,
+    })
+}
+
 /// Passes `input` to `read`, while another thread compresses what was read into `output`.
 pub(super) fn read_and_compress<T>(
     input: impl Read,
     output: File,
     read: impl FnOnce(&mut dyn Read) -> T,
 ) -> io::Result<T> {
+    compress_chunks(output, |copies| read(&mut BufReader::with_capacity(READ_BUFFER_BYTES, Tee { input, copies })))
+}
+
+/// Runs `write`, while another thread compresses what was written into `output`.
+pub(super) fn write_and_compress<T>(output: File, write: impl FnOnce(&mut dyn io::Write) -> T) -> io::Result<T> {
+    compress_chunks(output, |chunks| write(&mut io::BufWriter::with_capacity(READ_BUFFER_BYTES, Chunks(chunks))))
+}
+
+struct Chunks(SyncSender<Vec<u8>>);
+
+impl io::Write for Chunks {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.send(bytes.to_vec()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn compress_chunks<T>(output: File, produce: impl FnOnce(SyncSender<Vec<u8>>) -> T) -> io::Result<T> {
     const CHUNKS_AHEAD: usize = 8;
     let (copies, chunks) = sync_channel::<Vec<u8>>(CHUNKS_AHEAD);
     std::thread::scope(|scope| {
@@ -70,7 +104,7 @@ pub(super) fn read_and_compress<T>(
             chunks.iter().try_for_each(|chunk| encoder.write_all(&chunk))?;
             encoder.finish()
         });
-        let result = read(&mut BufReader::with_capacity(READ_BUFFER_BYTES, Tee { input, copies }));
+        let result = produce(copies);
         compressing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|_| result)
     })
 }

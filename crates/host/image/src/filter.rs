@@ -50,7 +50,8 @@ impl<'a> Filter<'a> {
     }
 }
 
-fn parse_instant(text: &str, now: Timestamp) -> Option<Timestamp> {
+/// Parses a timestamp, Unix seconds, or a duration before `now`.
+pub fn parse_instant(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Ok(seconds) = text.parse::<f64>() {
         #[expect(clippy::cast_possible_truncation, reason = "seconds of a date")]
         return Some(Timestamp((seconds * 1e9) as i64));

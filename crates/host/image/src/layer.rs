@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use skep_os::file::{Durability, write};
 
 use super::ImageError;
-use super::compress::{Compression, HashReader, HashWriter, decompress, read_and_compress};
+use super::compress::{
+    Compression, HashReader, HashWriter, decompress, decompress_archive, read_and_compress, write_and_compress,
+};
 use super::disk::Scratch;
 use super::id::{DiffId, Digest};
 use super::{pack, unpack};
@@ -123,6 +125,11 @@ impl Layers {
         self.dir(diff_id).join("blob")
     }
 
+    /// Returns the path of an empty file that keeps the layer for the build cache, also through a restart.
+    pub(super) fn pin_path(&self, diff_id: &DiffId) -> PathBuf {
+        self.dir(diff_id).join("pinned")
+    }
+
     /// Unpacks and verifies a layer. After a failure, nothing of it remains. `consumed` is called with the number of
     /// bytes read from the file.
     pub(super) fn register(
@@ -168,10 +175,27 @@ impl Layers {
         lease: impl FnOnce(&[DiffId]) -> L,
     ) -> Result<(DiffId, L), ImageError> {
         let scratch = self.scratch()?;
-        let (_, tar) = decompress(input).map_err(|error| ImageError::Layer(error.to_string()))?;
+        let tar = decompress_archive(input).map_err(|error| ImageError::Layer(error.to_string()))?;
         let layer = unpack_and_keep(tar, &scratch)?;
         let lease = lease(std::slice::from_ref(&layer.diff_id));
         Ok((self.place(&scratch, layer)?.diff_id.clone(), lease))
+    }
+
+    /// Makes an overlay's upper directory a layer by renaming it. `lease` runs before garbage collection can see it.
+    pub(super) fn register_upper<L>(&self, upper: &Path, lease: impl FnOnce(&[DiffId]) -> L) -> Result<L, ImageError> {
+        let scratch = self.scratch()?;
+        let (diff, blob) = (scratch.join("diff"), scratch.join("blob"));
+        fs::rename(upper, &diff).map_err(ImageError::io("move", upper))?;
+        let output = File::create(&blob).map_err(ImageError::io("create", &blob))?;
+        let packed = write_and_compress(output, |output| {
+            let mut tar = HashWriter::new(output);
+            let size_bytes = pack::upper_dir(&diff, &mut tar)?;
+            let (diff_id, tar_bytes) = tar.finish().map_err(ImageError::io("write", &blob))?;
+            Ok::<_, ImageError>(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept })
+        });
+        let layer = packed.map_err(ImageError::io("write", &blob))??;
+        let lease = lease(std::slice::from_ref(&layer.diff_id));
+        self.place(&scratch, layer).map(|_| lease)
     }
 
     /// Creates a layer with a single file. If possible, the file is a hard link to `exe`, so that containers and the

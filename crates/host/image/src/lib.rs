@@ -42,7 +42,9 @@ mod query;
 mod remove;
 
 mod archive;
+mod building;
 mod builtin;
+mod bundle;
 mod changes;
 mod commit;
 mod diff;
@@ -60,17 +62,19 @@ use async_recursion::async_recursion as boxed;
 
 pub use archive::{BodyReader, BodyWriter};
 pub use auth::RegistryAuth;
+pub use bundle::{Bundle, BundleOptions};
+pub use compress::decompress_archive;
 pub use config::{History, ImageFile, RootFs};
 pub use diff::{ChangeKind, FileChange, changes};
 pub use error::ImageError;
 pub use event::{EventSink, ObjectEvent, ObjectKind, no_events};
-pub use filter::Filter;
+pub use filter::{Filter, parse_instant};
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
-pub use pack::{is_incomplete, tree as pack_tree};
-pub use platform::check_platform;
+pub use pack::{is_image_xattr, is_incomplete, tree as pack_tree, xattrs};
+pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
 pub use registry::{Proxies, RegistryConfig};
-pub use store::{ImageStore, ImageStoreConfig};
+pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,
     ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem,

@@ -137,8 +137,7 @@ fn of_platforms(images: Vec<Found>, platforms: &[Platform]) -> Result<Vec<Found>
     let mut kept = Vec::new();
     for image in images {
         let file = parse_config(&image.config)?;
-        let actual =
-            Platform { architecture: file.architecture, os: file.os, variant: file.variant, ..Platform::default() };
+        let actual = Platform::of(&file);
         kept.extend(platforms.iter().any(|wanted| fit(wanted, &actual) > 0).then_some(image));
     }
     if kept.is_empty() {

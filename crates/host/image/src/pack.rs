@@ -33,20 +33,27 @@ pub(super) fn single_file(name: &str, path: &Path) -> Result<impl Read + Send + 
 }
 
 /// Writes an overlay's upper directory as a layer, with whiteouts for deleted files. Sorted, so that the same tree
-/// always has the same tar.
+/// always has the same tar. Returns the size of its regular files.
 ///
 /// The container may be running and changing the tree. So every entry is opened once, below the root and without
 /// following symlinks, and everything is read through that descriptor. A directory that is replaced by a symlink cannot
 /// lead elsewhere.
-pub(super) fn upper_dir(root: &Path, output: impl Write) -> Result<(), ImageError> {
+pub(super) fn upper_dir(root: &Path, output: impl Write) -> Result<u64, ImageError> {
+    let mut size_bytes = 0;
     let top = open_directory(root)?;
     let mut builder = tar::Builder::new(output);
     let mut links = Links::new();
     walk(&top, Path::new(""), root, |relative, entry| match relative.as_os_str().is_empty() {
         true => Ok(()),
-        false => append(&mut builder, relative, entry, &mut links),
+        false => {
+            if entry.meta.is_file() && !links.contains_key(&(entry.meta.dev(), entry.meta.ino())) {
+                size_bytes += entry.meta.len();
+            }
+            append(&mut builder, relative, entry, &mut links)
+        }
     })?;
-    builder.finish().map_err(ImageError::io("pack", root))
+    builder.finish().map_err(ImageError::io("pack", root))?;
+    Ok(size_bytes)
 }
 
 /// Writes `start` below `top`, with everything below it, as a tar in which it is called `name`. An empty `start` is
@@ -223,23 +230,34 @@ pub fn is_incomplete(path: &Path) -> bool {
 }
 
 fn append_xattrs(builder: &mut tar::Builder<impl Write>, path: &Path) -> io::Result<()> {
-    // An empty buffer asks for the size. Most files have no xattrs.
-    let Ok(size @ 1..) = rustix::fs::listxattr(path, &mut [0_u8; 0]) else { return Ok(()) };
-    let mut names = vec![0; size];
-    let Ok(length) = rustix::fs::listxattr(path, &mut names[..]) else { return Ok(()) };
-    let mut records = Vec::new();
-    for name in names[..length].split(|&b| b == 0).filter(|name| !name.is_empty()) {
-        let Ok(key) = std::str::from_utf8(name) else { continue };
-        if key != "security.capability" && !key.starts_with("user.") || key.starts_with("user.overlay.") {
-            continue; // same as moby: security labels of the host and overlayfs's own xattrs do not belong to the image
-        }
-        let mut value = vec![0; 65536];
-        let length = rustix::fs::getxattr(path, std::ffi::OsStr::from_bytes(name), &mut value[..])?;
-        value.truncate(length);
-        records.push((format!("SCHILY.xattr.{key}"), value));
-    }
+    let records: Vec<_> =
+        xattrs(path)?.into_iter().map(|(key, value)| (format!("SCHILY.xattr.{key}"), value)).collect();
     if records.is_empty() {
         return Ok(());
     }
     builder.append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_slice())))
+}
+
+/// Same as moby: security labels of the host and overlayfs's own xattrs do not belong to an image.
+pub fn is_image_xattr(name: &str) -> bool {
+    name == "security.capability" || name.starts_with("user.") && !name.starts_with("user.overlay.")
+}
+
+/// Returns the extended attributes that belong to an image. Follows a link.
+pub fn xattrs(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
+    // An empty buffer asks for the size. Most files have no xattrs.
+    let Ok(size @ 1..) = rustix::fs::listxattr(path, &mut [0_u8; 0]) else { return Ok(Vec::new()) };
+    let mut names = vec![0; size];
+    let length = rustix::fs::listxattr(path, &mut names[..]).unwrap_or(0);
+    let read = |name: &str| {
+        let mut value = vec![0; 65536];
+        let length = rustix::fs::getxattr(path, name, &mut value[..])?;
+        Ok((name.to_owned(), value[..length].to_vec()))
+    };
+    names[..length]
+        .split(|&b| b == 0)
+        .flat_map(std::str::from_utf8)
+        .filter(|name| is_image_xattr(name))
+        .map(read)
+        .collect()
 }

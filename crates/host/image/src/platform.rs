@@ -42,6 +42,11 @@ fn words(platform: &Platform) -> String {
     if variant.is_empty() { format!("{os}/{architecture}") } else { format!("{os}/{architecture}/{variant}") }
 }
 
+/// Returns `os/arch[/variant]` without a default variant. The empty text means this host.
+pub fn normalize_platform(text: &str) -> Result<String> {
+    Ok(words(&parse_platform(Some(text))?).replace("arm64/v8", "arm64").replace("amd64/v1", "amd64"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

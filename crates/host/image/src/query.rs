@@ -114,7 +114,11 @@ impl ImageStore {
 
     /// Returns the disk usage of all images.
     pub fn usage(&self) -> ImageUsage {
-        ImageUsage { layers_bytes: self.inner.layers.total_bytes() }
+        // Layers that only the build cache has are counted there.
+        let needed = self.state().needed_layers();
+        ImageUsage {
+            layers_bytes: needed.iter().filter_map(|id| self.inner.layers.get(id)).map(|layer| layer.size_bytes).sum(),
+        }
     }
 }
 

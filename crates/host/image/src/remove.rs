@@ -37,7 +37,8 @@ impl ImageStore {
         let containers = in_use(&image.id);
         let mut items = Vec::new();
         let names = self.names(&image.id);
-        let by_id = image.id.hex().starts_with(name_or_id.strip_prefix("sha256:").unwrap_or(name_or_id));
+        let hex = name_or_id.strip_prefix("sha256:").unwrap_or(name_or_id);
+        let by_id = image.id.hex().starts_with(hex) || format!("sha256:{hex}").parse::<Digest>().is_ok();
         let mut quiet = false;
         if by_id {
             if is_single(&names) {

@@ -20,10 +20,20 @@ use crate::boxed;
 /// One entry of `manifest.json`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+pub(super) struct Listed {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Vec<String>,
+}
+
+impl Listed {
+    pub(super) fn new(manifest: &manifest::Manifest, names: &BTreeSet<Reference>) -> Self {
+        Self {
+            config: blob_name(&manifest.config.digest),
+            repo_tags: (!names.is_empty()).then(|| names.iter().map(Reference::familiar).collect()),
+            layers: manifest.layers.iter().map(|layer| blob_name(&layer.digest)).collect(),
+        }
+    }
 }
 
 impl ImageStore {
@@ -78,9 +88,9 @@ impl ImageStore {
     }
 
     fn write_archive(&self, images: &[(Image, Vec<u8>, BTreeSet<Reference>)], output: &mut BodyWriter) -> Result<()> {
-        let mut archive = Archive { builder: tar::Builder::new(output), written: BTreeSet::new() };
+        let mut archive = Archive::new(output);
         let mut listed = Vec::new();
-        let mut index = Index { schema_version: 2, media_type: Some(OCI_INDEX.to_owned()), manifests: Vec::new() };
+        let mut manifests = Vec::new();
         for (image, raw, references) in images {
             let mut layers = Vec::new();
             for diff_id in &image.file.rootfs.diff_ids {
@@ -94,26 +104,19 @@ impl ImageStore {
             }
             let config = archive.blob(raw)?;
             let config = Descriptor::new(OCI_CONFIG, config, raw.len() as u64);
-            listed.push(Listed {
-                config: blob_name(&config.digest),
-                repo_tags: (!references.is_empty()).then(|| references.iter().map(Reference::familiar).collect()),
-                layers: layers.iter().map(|layer| blob_name(&layer.digest)).collect(),
-            });
             let manifest =
                 manifest::Manifest { schema_version: 2, media_type: Some(OCI_MANIFEST.to_owned()), config, layers };
+            listed.push(Listed::new(&manifest, references));
             let manifest = json(&manifest)?;
             let descriptor = Descriptor::new(OCI_MANIFEST, archive.blob(&manifest)?, manifest.len() as u64);
-            index.manifests.extend(described(&descriptor, references));
+            manifests.extend(described(&descriptor, references));
         }
-        archive.file("index.json", &json(&index)?)?;
-        archive.file("manifest.json", &json(&listed)?)?;
-        archive.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
-        archive.builder.finish().map_err(ImageError::io("write", "the archive"))
+        archive.finish(manifests, &listed)
     }
 }
 
 /// Returns one descriptor per name, or one without a name.
-fn described(descriptor: &Descriptor, references: &BTreeSet<Reference>) -> Vec<Descriptor> {
+pub(super) fn described(descriptor: &Descriptor, references: &BTreeSet<Reference>) -> Vec<Descriptor> {
     if references.is_empty() {
         return vec![descriptor.clone()];
     }
@@ -127,13 +130,27 @@ fn described(descriptor: &Descriptor, references: &BTreeSet<Reference>) -> Vec<D
     annotated.collect()
 }
 
-struct Archive<W: Write> {
+pub(super) struct Archive<W: Write> {
     builder: tar::Builder<W>,
     written: BTreeSet<Digest>,
 }
 
 impl<W: Write> Archive<W> {
-    fn append(&mut self, name: &str, size: u64, data: impl Read) -> Result<()> {
+    pub(super) fn new(output: W) -> Self {
+        Self { builder: tar::Builder::new(output), written: BTreeSet::new() }
+    }
+
+    pub(super) fn finish(mut self, manifests: Vec<Descriptor>, listed: &[Listed]) -> Result<()> {
+        let index = Index { schema_version: 2, media_type: Some(OCI_INDEX.to_owned()), manifests };
+        self.file("index.json", &json(&index)?)?;
+        if !listed.is_empty() {
+            self.file("manifest.json", &json(&listed)?)?;
+        }
+        self.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
+        self.builder.finish().map_err(ImageError::io("write", "the archive"))
+    }
+
+    pub(super) fn append(&mut self, name: &str, size: u64, data: impl Read) -> Result<()> {
         let mut header = tar::Header::new_ustar();
         header.set_entry_type(tar::EntryType::Regular);
         header.set_mode(0o644);
@@ -147,7 +164,7 @@ impl<W: Write> Archive<W> {
         self.append(name, bytes.len() as u64, bytes)
     }
 
-    fn blob(&mut self, bytes: &[u8]) -> Result<Digest> {
+    pub(super) fn blob(&mut self, bytes: &[u8]) -> Result<Digest> {
         let digest = Digest::of(bytes);
         if self.written.insert(digest.clone()) {
             self.file(&blob_name(&digest), bytes)?;
@@ -164,7 +181,7 @@ impl<W: Write> Archive<W> {
     }
 }
 
-fn blob_name(digest: &Digest) -> String {
+pub(super) fn blob_name(digest: &Digest) -> String {
     format!("blobs/sha256/{}", digest.hex())
 }
 

@@ -33,6 +33,9 @@ pub(super) struct Kept {
     pub(super) manifest: Option<Digest>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_tagged: Option<Timestamp>,
+    /// True if `docker build` made it on this host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) built: bool,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +95,7 @@ impl State {
     pub(super) fn add(&mut self, image: Image) {
         match self.images.get_mut(&image.id) {
             Some(there) => {
+                there.kept.built |= image.kept.built;
                 there.kept.manifest = image.kept.manifest.or(there.kept.manifest.take());
             }
             None => {
@@ -150,10 +154,16 @@ impl State {
         self.references.keys().filter(same)
     }
 
+    /// Finds an image by its id, or by a digest that a registry knows it by.
+    pub(super) fn with_digest(&self, digest: &Digest) -> Option<&Image> {
+        let named = || self.references.iter().find(|(name, _)| name.digest.as_deref() == Some(digest.as_str()));
+        self.images.get(digest).or_else(|| self.images.get(named()?.1))
+    }
+
     /// Finds an image by reference, id, or unique id prefix.
     pub(super) fn find(&self, text: &str) -> Result<&Image, Lookup> {
         let hex = text.strip_prefix("sha256:").unwrap_or(text);
-        if let Some(image) = format!("sha256:{hex}").parse::<Digest>().ok().and_then(|id| self.images.get(&id)) {
+        if let Some(image) = format!("sha256:{hex}").parse::<Digest>().ok().and_then(|id| self.with_digest(&id)) {
             return Ok(image);
         }
         // A name takes precedence over an id prefix, as in moby.

@@ -152,9 +152,12 @@ impl ImageStore {
         self.state().find(name_or_id).cloned().map_err(ImageError::from)
     }
 
-    fn layer_dirs(&self, diff_ids: &[DiffId]) -> Result<Vec<PathBuf>> {
+    /// Returns the directories of these layers from the top down.
+    pub fn layer_dirs(&self, diff_ids: &[DiffId]) -> Result<Vec<PathBuf>> {
         let dir = |id| self.inner.layers.need(id).map(|layer| self.inner.layers.diff_dir(&layer.diff_id));
-        diff_ids.iter().rev().map(dir).collect()
+        // overlayfs refuses a directory twice. The upper one hides the lower one anyway.
+        let mut seen = std::collections::BTreeSet::new();
+        diff_ids.iter().rev().filter(|id| seen.insert(*id)).map(dir).collect()
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -233,7 +236,7 @@ impl ImageStore {
     }
 
     /// Returns the original bytes of the config.
-    pub(super) fn raw_config(&self, id: &ImageId) -> Result<Vec<u8>> {
+    pub fn raw_config(&self, id: &ImageId) -> Result<Vec<u8>> {
         let path = self.config_path(id);
         fs::read(&path).map_err(ImageError::io("read", path))
     }
@@ -308,7 +311,7 @@ impl ImageStore {
         // Holds the state's lock, so that nobody can lease a layer that is about to be removed.
         let state = self.state();
         let needed = state.needed_layers();
-        self.inner.layers.unlist(|id| !needed.contains(id))
+        self.inner.layers.unlist(|id| !needed.contains(id) && !self.inner.layers.pin_path(id).exists())
     }
 
     /// Removes configs and manifests of deleted images.
@@ -325,9 +328,22 @@ impl ImageStore {
 }
 
 /// Keeps layers during an operation. If they do not belong to an image afterwards, the next removal collects them.
-pub(super) struct Lease {
+#[derive(Debug)]
+pub struct Lease {
     store: ImageStore,
     diff_ids: Vec<DiffId>,
+}
+
+impl Lease {
+    pub fn layers(&self) -> &[DiffId] {
+        &self.diff_ids
+    }
+}
+
+impl Clone for Lease {
+    fn clone(&self) -> Self {
+        self.store.lease(&self.diff_ids)
+    }
 }
 
 impl Drop for Lease {

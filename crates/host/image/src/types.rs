@@ -33,6 +33,13 @@ pub struct Platform {
     pub variant: String,
 }
 
+impl Platform {
+    pub(crate) fn of(image: &ImageFile) -> Self {
+        let ImageFile { architecture, os, os_version, variant, .. } = image.clone();
+        Self { architecture, os, os_version, variant, os_features: Vec::new() }
+    }
+}
+
 /// One row of `docker images`. The engine counts the containers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ImageSummary {

@@ -24,7 +24,7 @@ use tar::EntryType;
 
 use self::pax::{PaxReader, Record, Records};
 use super::ImageError;
-use super::compress::decompress;
+use super::compress::decompress_archive;
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
@@ -56,7 +56,7 @@ pub struct Placement {
 
 /// Unpacks a tar, which may be compressed, into a directory below `root`.
 pub fn files(tar: impl Read + Send, root: OwnedFd, placement: Placement) -> Result<(), ImageError> {
-    unpack_entries(decompress(tar).map_err(broken)?.1, root, Some(placement)).map(drop)
+    unpack_entries(decompress_archive(tar).map_err(broken)?, root, Some(placement)).map(drop)
 }
 
 /// `placement` is `None` for a layer.

@@ -105,10 +105,9 @@ impl Document {
     }
 }
 
-/// Creates a manifest for an image's blobs. Uses Docker's media types if all layers are compressed with gzip, and OCI's
-/// otherwise.
-pub(crate) fn compose(config: (Digest, u64), layers: &[(Compression, Digest, u64)]) -> Manifest {
-    let docker = layers.iter().all(|(compression, ..)| *compression == Compression::Gzip);
+/// Creates a manifest for an image's blobs. Docker's media types need layers that are compressed with gzip.
+pub(crate) fn compose(config: (Digest, u64), layers: &[(Compression, Digest, u64)], prefers_docker: bool) -> Manifest {
+    let docker = prefers_docker && layers.iter().all(|(compression, ..)| *compression == Compression::Gzip);
     let (manifest_type, config_type) =
         if docker { (DOCKER_MANIFEST, DOCKER_CONFIG) } else { (OCI_MANIFEST, OCI_CONFIG) };
     let layers = layers.iter().map(|(compression, digest, size)| {

@@ -96,6 +96,11 @@ impl Settings {
             return build(self.builder().tls_danger_accept_invalid_certs(true));
         }
         let certificates = HostCertificates::read(&self.config.certificates.join(endpoint.host()))?;
+        self.client_with(certificates)
+    }
+
+    /// Returns a client that trusts the host's roots, and these certificates.
+    fn client_with(&self, certificates: Option<HostCertificates>) -> Result<reqwest::Client> {
         match (certificates, self.client.get()) {
             (None, Some(client)) => Ok(client.clone()),
             (None, None) => {
@@ -104,6 +109,10 @@ impl Settings {
             }
             (certificates, _) => self.checking_client(certificates),
         }
+    }
+
+    pub(super) fn web_client(&self) -> Result<reqwest::Client> {
+        self.client_with(None)
     }
 
     fn checking_client(&self, certificates: Option<HostCertificates>) -> Result<reqwest::Client> {

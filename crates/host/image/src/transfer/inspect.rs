@@ -15,12 +15,7 @@ impl ImageStore {
         if self.is_builtin(&reference) {
             let (id, _) = self.remake_builtin(&reference).await?;
             let file = self.image_config(id.as_str())?;
-            let platform = Platform {
-                architecture: file.architecture.clone(),
-                os: file.os.clone(),
-                variant: file.variant.clone(),
-                ..Platform::default()
-            };
+            let platform = Platform::of(&file);
             let media_type = DOCKER_MANIFEST.to_owned();
             return Ok(Distribution { media_type, digest: None, size: 0, platforms: vec![platform] });
         }
@@ -32,13 +27,7 @@ impl ImageStore {
             }
             Document::Manifest(manifest) => {
                 let file = parse_config(&session.small_blob(&manifest.config.digest).await?)?;
-                let platform = Platform {
-                    architecture: file.architecture,
-                    os: file.os,
-                    variant: file.variant,
-                    os_version: file.os_version,
-                    ..Platform::default()
-                };
+                let platform = Platform::of(&file);
                 (DOCKER_MANIFEST, vec![platform])
             }
         };
@@ -49,9 +38,7 @@ impl ImageStore {
     /// `POST /auth`: checks credentials with the registry that they name. Returns Docker's status text.
     #[boxed]
     pub async fn login(&self, auth: RegistryAuth) -> Result<String> {
-        let address = auth.serveraddress.trim_start_matches("https://").trim_start_matches("http://");
-        let host = address.split('/').next().unwrap_or_default();
-        let domain = if host.is_empty() || host == "index.docker.io" { "docker.io" } else { host };
+        let domain = crate::auth::domain_of(&auth.serveraddress);
         if auth.username.is_empty() && auth.identitytoken.is_empty() {
             return Err(ImageError::Invalid("username is empty".to_owned()));
         }

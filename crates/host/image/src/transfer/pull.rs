@@ -19,7 +19,7 @@ use crate::progress::{Progress, ProgressSender};
 use crate::registry::manifest::{Descriptor, Document, Manifest, parse_platform};
 use crate::registry::session::{Fetched, Session};
 use crate::state::{Kept, digest_key, tag_key};
-use crate::store::{parse_config, parse_reference};
+use crate::store::{Lease, parse_config, parse_reference};
 use crate::types::{Platform, PullOptions};
 use crate::{ImageError, ImageStore, Result};
 
@@ -51,13 +51,30 @@ impl ImageStore {
         if outcome.is_err() {
             self.collect_garbage().await?;
         }
-        let id = outcome?;
+        let (config, manifest, _lease) = outcome?;
+        let id = self.add_image(config, Kept::default(), Some(manifest)).await?;
         let updated = self.take_names(&reference, &top.digest, &id).await?;
         progress.send(Progress::message(format!("Digest: {}", top.digest))).await;
         progress.send(status(&reference, updated)).await;
         let name = reference.familiar();
         self.emit("pull", &name, &id, &reference.familiar_name());
         Ok(id)
+    }
+
+    /// Downloads an image without adding it to the store, and returns its config and layers.
+    #[boxed]
+    pub async fn pull_layers(
+        &self,
+        reference: &Reference,
+        options: PullOptions,
+        progress: ProgressSender,
+    ) -> Result<(Vec<u8>, Lease)> {
+        let wanted = parse_platform(options.platform.as_deref())?;
+        let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
+        let (session, top) =
+            Session::find(&self.inner.registries.settings(), reference, options.auth.as_ref(), by).await?;
+        let (config, _, lease) = self.fetch(&session, reference, &top, &wanted, &progress).await?;
+        Ok((config, lease))
     }
 
     /// Pulls every tag of a repository, one after the other.
@@ -71,7 +88,7 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Downloads everything that the manifest refers to, and adds the image without a name.
+    /// Downloads everything that the manifest refers to, and returns config, manifest and layers.
     async fn fetch(
         &self,
         session: &Session,
@@ -79,7 +96,7 @@ impl ImageStore {
         top: &Fetched,
         wanted: &Platform,
         progress: &ProgressSender,
-    ) -> Result<ImageId> {
+    ) -> Result<(Vec<u8>, Vec<u8>, Lease)> {
         let (manifest, bytes) = choose(session, reference, top, wanted).await?;
         let id = manifest.config.digest.clone();
         let known = self.state().image(&id).map(|image| image.file.clone());
@@ -104,7 +121,7 @@ impl ImageStore {
                 diff_ids.len()
             )));
         }
-        let _lease = self.lease(diff_ids);
+        let lease = self.lease(diff_ids);
         let mut missing = Vec::new();
         for (descriptor, diff_id) in manifest.layers.iter().zip(diff_ids) {
             if self.inner.layers.get(diff_id).is_some() {
@@ -121,7 +138,7 @@ impl ImageStore {
         while let Some(outcome) = transfers.next().await {
             outcome?;
         }
-        self.add_image(raw, Kept::default(), Some(bytes)).await
+        Ok((raw, bytes, lease))
     }
 
     async fn layer(

@@ -16,6 +16,7 @@ use tokio_util::io::ReaderStream;
 
 use super::pull::PROGRESS_INTERVAL;
 use crate::boxed;
+use crate::bundle::Bundle;
 use crate::compress::Compression;
 use crate::id::{DiffId, Digest};
 use crate::progress::{Progress, ProgressSender};
@@ -46,6 +47,34 @@ impl ImageStore {
             self.emit("push", &tag.familiar(), &image.id, &tag.familiar_name());
         }
         Ok(())
+    }
+
+    /// Pushes the result of a build. Without a tag in `name`, the registry knows it only by its digest.
+    #[boxed]
+    pub async fn push_bundle(
+        &self,
+        bundle: &Bundle,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+        progress: ProgressSender,
+    ) -> Result<()> {
+        let session = Session::open(&self.inner.registries.settings(), name, auth.as_ref(), "pull,push").await?;
+        let layers: FuturesUnordered<_> =
+            bundle.layers.keys().map(|id| self.push_layer(&session, id, &progress)).collect();
+        layers.try_collect::<Vec<_>>().await?;
+        for blob in &bundle.blobs {
+            push_bytes(&session, blob).await?;
+        }
+        for (descriptor, bytes) in &bundle.manifests {
+            let tag = name.tag.as_deref().filter(|_| descriptor == bundle.top());
+            push_manifest(&session, tag.unwrap_or(descriptor.digest.as_str()), &descriptor.media_type, bytes).await?;
+        }
+        self.change(|state| {
+            if let Some(stored) = bundle.images.iter().find(|image| state.image(&image.config.digest).is_some()) {
+                state.name(digest_key(name, &bundle.top().digest), stored.config.digest.clone(), now());
+            }
+        })
+        .await
     }
 
     fn tags_to_push(&self, reference: &Reference) -> Result<Vec<(Reference, Image)>> {
@@ -97,19 +126,12 @@ impl ImageStore {
 
         let config = self.raw_config(&image.id)?;
         let config_size = config.len() as u64;
-        if !has_blob(session, &image.id).await? {
-            let body = move || Body::from(config.clone());
-            upload(session, &image.id, config_size, &body).await?;
-        }
+        push_bytes(session, &config).await?;
         let (bytes, media_type) = self.manifest_of(image, &blobs, config_size).await?;
         let size = bytes.len();
         let digest = Digest::of(&bytes);
         let name = tag.tag.clone().unwrap_or_default();
-        let body = move || Body::from(bytes.clone());
-        let url = session.url(&format!("manifests/{name}"));
-        let request = Request::new(Method::PUT, url).header("content-type", &media_type).body(&body);
-        session.send_ok(&request).await?.map_err(Refusal::into_error)?;
-
+        push_manifest(session, &name, &media_type, &bytes).await?;
         let by_digest = digest_key(tag, &digest);
         if self.state().named(&by_digest) != Some(&image.id) {
             self.change(|state| state.name(by_digest.clone(), image.id.clone(), now())).await?;
@@ -160,10 +182,25 @@ impl ImageStore {
             let media_type = manifest.media_type.unwrap_or_else(|| OCI_MANIFEST.to_owned());
             return Ok((bytes, media_type));
         }
-        let manifest = manifest::compose((image.id.clone(), config_size), blobs);
+        let manifest = manifest::compose((image.id.clone(), config_size), blobs, true);
         let bytes = serde_json::to_vec_pretty(&manifest).map_err(|error| ImageError::Internal(error.to_string()))?;
         Ok((bytes, manifest.media_type.unwrap_or_default()))
     }
+}
+
+async fn push_bytes(session: &Session, bytes: &[u8]) -> Result<()> {
+    let digest = Digest::of(bytes);
+    if !has_blob(session, &digest).await? {
+        upload(session, &digest, bytes.len() as u64, &|| Body::from(bytes.to_vec())).await?;
+    }
+    Ok(())
+}
+
+async fn push_manifest(session: &Session, name: &str, media_type: &str, bytes: &[u8]) -> Result<()> {
+    let body = || Body::from(bytes.to_vec());
+    let url = session.url(&format!("manifests/{name}"));
+    let request = Request::new(Method::PUT, url).header("content-type", media_type).body(&body);
+    session.send_ok(&request).await?.map(drop).map_err(Refusal::into_error)
 }
 
 async fn has_blob(session: &Session, digest: &Digest) -> Result<bool> {
