@@ -36,9 +36,10 @@ mod throttle;
 use async_recursion::async_recursion as boxed;
 
 pub use config::{ContainerDefaults, EngineConfig, SandboxDriver, SeccompDefault};
-pub use engine::{Engine, ExtractOptions, FileStat};
+pub use engine::{BuildStep, Engine, ExtractOptions, FileStat, Workspace};
 pub use error::{EngineError, Result};
 pub use event::{EngineEvent, EventBus, EventKind};
 pub use kernel::check as check_kernel;
 pub use rootfs::overlay::file_system;
+pub use rootfs::size_of as directory_size;
 pub use spec::support::Limit;

@@ -159,7 +159,7 @@ impl RootDir {
 }
 
 /// Total size of the regular files below a directory, in bytes.
-pub(crate) fn size_of(directory: &Path) -> u64 {
+pub fn size_of(directory: &Path) -> u64 {
     let mut total = 0;
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let Ok(metadata) = entry.metadata() else { continue };

@@ -1,7 +1,7 @@
 //! Container records: the state stored on disk and the view that the API returns.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -237,9 +237,13 @@ impl ContainerRecord {
         use std::hash::{BuildHasher, Hasher};
         let mut hash = std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default().build_hasher();
         hash.write(name.as_bytes());
+        Self::new(ContainerId::from_bits([hash.finish().into(), 0]), name.to_owned(), Path::new(""))
+    }
+
+    /// Returns a record without settings, whose files are in `dir`.
+    pub(crate) fn new(id: ContainerId, name: String, dir: &Path) -> Self {
         Self {
-            id: ContainerId::from_bits([hash.finish().into(), 0]),
-            name: name.to_owned(),
+            name,
             created_at: Timestamp(0),
             image_id: String::new(),
             config: ContainerConfig::default(),
@@ -254,12 +258,13 @@ impl ContainerRecord {
             manually_stopped: false,
             mounts: Vec::new(),
             sandbox: None,
-            log_path: PathBuf::new(),
-            hostname_path: PathBuf::new(),
-            hosts_path: PathBuf::new(),
-            resolv_conf_path: PathBuf::new(),
+            log_path: dir.join(format!("{id}-json.log")),
+            hostname_path: dir.join("hostname"),
+            hosts_path: dir.join("hosts"),
+            resolv_conf_path: dir.join("resolv.conf"),
             exec_ids: Vec::new(),
             graph: GraphDirs::default(),
+            id,
         }
     }
 }

@@ -243,6 +243,7 @@ impl Engine {
                 group.kill_all();
                 group.remove();
             }
+            engine.remove_workspaces();
             let folders =
                 [inner.config.exec_root.join("bundles"), crate::supervisor::state_root(&inner.config.exec_root)];
             for entry in folders.iter().flat_map(std::fs::read_dir).flatten().flatten() {

@@ -59,28 +59,16 @@ impl Engine {
         }
         let files = task.as_mut().map(|t| std::mem::take(&mut t.files)).unwrap_or_default();
         let record = ContainerRecord {
-            name: name.clone(),
             created_at: skep_os::clock::now(),
             image_id: image_id.to_string(),
             config,
             host_config,
             endpoints,
-            disconnected: false,
             task,
             path,
             args,
-            state: ContainerState::default(),
-            restart_count: 0,
-            manually_stopped: false,
             mounts,
-            sandbox: None,
-            log_path: dir.join(format!("{id}-json.log")),
-            hostname_path: dir.join("hostname"),
-            hosts_path: dir.join("hosts"),
-            resolv_conf_path: dir.join("resolv.conf"),
-            exec_ids: Vec::new(),
-            graph: GraphDirs::default(),
-            id: id.clone(),
+            ..ContainerRecord::new(id.clone(), name.clone(), &dir)
         };
         let saved = {
             let (dir, record) = (dir.clone(), record.clone());

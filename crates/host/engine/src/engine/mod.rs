@@ -21,6 +21,7 @@ mod security;
 mod shutdown;
 mod start;
 mod validate;
+mod workspace;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -35,6 +36,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use self::files::{ExtractOptions, FileStat};
+pub use self::start::step::BuildStep;
+pub use self::workspace::Workspace;
 use crate::boxed;
 use crate::cgroup::Cgroup;
 use crate::config::{EngineConfig, SandboxDriver};

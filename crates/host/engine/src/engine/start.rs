@@ -2,6 +2,7 @@
 //! a step fails, everything is undone.
 
 mod secrets;
+pub(super) mod step;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,0 +1,123 @@
+//! Runs a build step in a container that has no record on disk, no log and no events. The next daemon kills a process
+//! without a record, and removes what it has left.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use skep_model::ContainerId;
+use skep_model::container::{ContainerConfig, HostConfig};
+use skep_os::try_blocking;
+use tokio::io::Interest;
+use tokio_util::sync::CancellationToken;
+
+use super::Preparation;
+use crate::container::{ContainerRecord, MountRecord, StdStream, TaskFile, asynchronous, read_chunk};
+use crate::engine::Engine;
+use crate::engine::workspace::Workspace;
+use crate::error::{EngineError, Result};
+use crate::handle::{Container, locked};
+use crate::spec::mounts::SpecMount;
+use crate::supervisor::protocol::Launch;
+
+#[derive(Default)]
+pub struct BuildStep {
+    /// Has the command in `cmd`.
+    pub config: ContainerConfig,
+    pub host_config: HostConfig,
+    /// Each binds `subpath` of the directory `source`. Links do not lead out of that directory.
+    pub binds: Vec<MountRecord>,
+    pub secrets: Vec<TaskFile>,
+}
+
+type Output<'a> = &'a (dyn Fn(StdStream, &[u8]) + Sync);
+
+impl Engine {
+    /// Runs the step in `root`, which needs at least one layer, and returns its exit code. The future must not be
+    /// dropped: `cancel` kills the step.
+    #[boxed]
+    pub async fn run_step(
+        &self,
+        root: &Workspace,
+        step: BuildStep,
+        output: &(dyn Fn(StdStream, &[u8]) + Sync),
+        cancel: &CancellationToken,
+    ) -> Result<i32> {
+        let _closing_waits = self.inner.tasks.token();
+        let BuildStep { config, mut host_config, binds, secrets } = step;
+        for warning in self.validate(&config, &mut host_config)? {
+            output(StdStream::Stderr, format!("WARNING: {warning}\n").as_bytes());
+        }
+        let (path, args) = crate::engine::merge::command(&config)?;
+        let id = ContainerId::from_bits(rand::random());
+        let blank = ContainerRecord::new(id.clone(), format!("build-{}", id.short()), &root.directory);
+        let record =
+            ContainerRecord { config, host_config, path, args, mounts: binds, graph: root.graph.clone(), ..blank };
+        let container = Arc::new(Container::new(root.directory.clone(), record));
+        let ran =
+            async { self.launch_step(self.prepare_step(container.record(), secrets).await?, output, cancel).await };
+        let code = ran.await;
+        self.clean_up(&container).await;
+        // The upper directory must be free before it is mounted as a layer.
+        let unmounting = locked(&container.unmounting).take();
+        if let Some(unmounting) = unmounting {
+            let _ = unmounting.await;
+        }
+        code
+    }
+
+    async fn prepare_step(&self, record: Arc<ContainerRecord>, files: Vec<TaskFile>) -> Result<Launch> {
+        let features = self.inner.features.clone();
+        self.inner.tasks.spawn_blocking(move || crate::cgroup::warm_up(&features));
+        let sandbox = self.inner.sandboxes.setup(&self.sandbox_request(&record)?).await?;
+        let mut mounts = Vec::new();
+        for bind in &record.mounts {
+            let source = self.subpath(&record, bind, bind.source.clone().into()).await?;
+            mounts.push(SpecMount::bind(&bind.destination, source, "rprivate", !bind.rw));
+        }
+        let job = Preparation {
+            engine: self.clone(),
+            graph: record.graph.clone(),
+            namespaces: self.namespaces(&record, &sandbox)?,
+            record,
+            mounts,
+            files,
+            sandbox,
+            linked: Vec::new(),
+            seals: false,
+            sealed: Vec::new(),
+        };
+        try_blocking(move || job.prepare()).await
+    }
+
+    async fn launch_step(&self, launch: Launch, output: Output<'_>, cancel: &CancellationToken) -> Result<i32> {
+        let (connection, id) = (self.connection()?, launch.id.clone());
+        let launched = connection.launch(launch).await?;
+        let stdio = launched
+            .map_err(|failure| EngineError::StartFailed { message: failure.message, exit_code: failure.exit_code })?
+            .stdio;
+        let exit = async {
+            // One wait for both cases: the exit would be lost between two.
+            let mut exited = std::pin::pin!(connection.exited(&id, ""));
+            tokio::select! {
+                exit = &mut exited => return exit,
+                () = cancel.cancelled() => {}
+                () = self.inner.closing.cancelled() => {}
+            }
+            connection.signal(&id, "", libc::SIGKILL).await?;
+            exited.await
+        };
+        let (stdout, stderr) =
+            (pump(stdio.stdout, StdStream::Stdout, output), pump(stdio.stderr, StdStream::Stderr, output));
+        let (exit, (), ()) = tokio::try_join!(exit, stdout, stderr)?;
+        connection.forget(&id, "").await?;
+        Ok(exit.code)
+    }
+}
+
+async fn pump(pipe: Option<OwnedFd>, stream: StdStream, output: Output<'_>) -> Result<()> {
+    if let Some(Ok(pipe)) = pipe.map(|pipe| asynchronous(pipe, Interest::READABLE)) {
+        while read_chunk(&pipe, |data| output(stream, data)).await.is_some() {}
+    }
+    Ok(())
+}
