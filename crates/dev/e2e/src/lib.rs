@@ -9,6 +9,7 @@
 //! `cargo xtask conformance` makes docs/conformance.md.
 
 pub mod api;
+pub mod build;
 mod cluster;
 pub mod compare;
 mod leftovers;
@@ -376,6 +377,13 @@ impl Following {
             }
         });
         Self { child, seen }
+    }
+
+    /// Sends SIGINT to the command and its plugins, as Ctrl-C does.
+    pub fn interrupt(&self) {
+        let pid = self.child.id().to_string();
+        Command::new("pkill").args(["-INT", "-P", &pid]).status().expect("pkill runs");
+        Command::new("kill").args(["-INT", &pid]).status().expect("kill runs");
     }
 
     pub fn seen(&self) -> String {

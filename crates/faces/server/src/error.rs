@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use skep_api::{ConvertError, ErrorResponse};
+use skep_builder::BuildError;
 use skep_engine::EngineError;
 use skep_engine::volume::VolumeError;
 use skep_image::ImageError;
@@ -83,6 +84,12 @@ impl From<EngineError> for ApiError {
 impl From<ImageError> for ApiError {
     fn from(error: ImageError) -> Self {
         Self::new(status(error.kind()), error.sentence())
+    }
+}
+
+impl From<BuildError> for ApiError {
+    fn from(error: BuildError) -> Self {
+        Self::new(status(error.kind), error.to_string())
     }
 }
 

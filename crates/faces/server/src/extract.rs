@@ -19,7 +19,7 @@ const MAX_JSON_BYTES: usize = 16 * 1024 * 1024;
 
 /// The query string. Malformed pairs are skipped, as in Go.
 #[derive(Debug, Default)]
-pub(crate) struct Params(BTreeMap<String, Vec<String>>);
+pub(crate) struct Params(pub(crate) BTreeMap<String, Vec<String>>);
 
 impl<S: Send + Sync> FromRequestParts<S> for Params {
     type Rejection = Infallible;

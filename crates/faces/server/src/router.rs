@@ -19,6 +19,7 @@ pub(crate) fn router(state: ServerState) -> Router {
         .merge(routes::archive::routes())
         .merge(routes::images::routes())
         .merge(routes::image_transfer::routes())
+        .merge(routes::build::routes())
         .merge(routes::networks::routes())
         .merge(routes::doctor::routes())
         .merge(routes::volumes::routes())

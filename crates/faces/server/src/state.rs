@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use skep_builder::Builder;
 use skep_engine::Engine;
 use skep_engine::volume::VolumeStore;
 use skep_image::ImageStore;
@@ -49,6 +50,7 @@ pub struct ServerState {
 struct Inner {
     node: Node,
     engine: Engine,
+    builder: Builder,
     about: RwLock<Arc<About>>,
     /// Execs on other nodes that were made through this one, oldest first.
     execs: Mutex<VecDeque<(String, NodeId)>>,
@@ -59,12 +61,13 @@ struct Inner {
 }
 
 impl ServerState {
-    pub fn new(node: Node, about: About) -> Self {
+    pub fn new(node: Node, builder: Builder, about: About) -> Self {
         let engine = node.engine().clone();
         Self {
             inner: Arc::new(Inner {
                 node,
                 engine,
+                builder,
                 about: RwLock::new(Arc::new(about)),
                 execs: Mutex::default(),
                 stop: CancellationToken::new(),
@@ -79,6 +82,10 @@ impl ServerState {
 
     pub(crate) fn engine(&self) -> &Engine {
         &self.inner.engine
+    }
+
+    pub(crate) fn builder(&self) -> &Builder {
+        &self.inner.builder
     }
 
     pub(crate) fn execs(&self) -> &Mutex<VecDeque<(String, NodeId)>> {

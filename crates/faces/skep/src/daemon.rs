@@ -12,6 +12,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use skep_builder::Builder;
 use skep_consensus::Beats;
 use skep_engine::{Engine, EngineConfig};
 use skep_model::kernel::DisabledFeatures;
@@ -184,6 +185,7 @@ async fn serve(
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
     let net = Net::open(settings.net_config()?).await.context("cannot set up the network")?;
+    let builder_config = config.builder(net.host_gateways());
     let sandboxes = NetSandboxes::new(net);
     let mut engine_config = settings.engine_config()?;
     engine_config.supervisor_args.extend(["--open-files".to_owned(), open_files.to_string()]);
@@ -194,6 +196,7 @@ async fn serve(
         tracing::warn!(error = &error as &dyn std::error::Error, "cannot import the built-in image skep/whoami");
     }
 
+    let builder = Builder::open(engine.clone(), builder_config).await;
     let mut node_config = NodeConfig::new(&config.data_root, &config.exec_root, Hostname::OfHost);
     node_config.default_advertise = config.swarm_default_advertise_addr.clone();
     node_config.labels.send_replace(config.labels()?);
@@ -226,7 +229,7 @@ async fn serve(
         ..About::default()
     };
     let stop = CancellationToken::new();
-    let state = ServerState::new(node.clone(), about);
+    let state = ServerState::new(node.clone(), builder, about);
     if !config.metrics_addr.is_empty() {
         // In Go, `:9323` means every address.
         let address =

@@ -105,6 +105,11 @@ impl Net {
         report
     }
 
+    /// Addresses behind `host-gateway` in `--add-host`.
+    pub fn host_gateways(&self) -> Vec<std::net::IpAddr> {
+        self.host.host_gateways()
+    }
+
     /// Creates a container's sandbox, or returns the existing one.
     #[boxed]
     pub async fn setup_sandbox(&self, request: &SandboxRequest) -> Result<Sandbox> {

@@ -84,12 +84,17 @@ pub fn disk_usage(usage: &crate::info::DiskUsage, version: ApiVersion, verbose: 
         .iter()
         .filter_map(|volume| volume.usage_data.as_ref())
         .map(|data| (data.ref_count > 0, bytes(data.size)));
+    let cached = |entry: &Value| entry["Size"].as_u64().unwrap_or(0);
+    let builds = usage
+        .build_cache
+        .iter()
+        .map(|entry| (entry["InUse"] == true, if entry["Shared"] == true { 0 } else { cached(entry) }));
     // Each item says whether it is in use, and its size.
     for (name, list, items, total) in [
-        ("ImageUsage", "Images", images.collect(), Some(usage.layers_size)),
+        ("ImageUsage", "Images", images.collect::<Vec<_>>(), Some(usage.layers_size)),
         ("ContainerUsage", "Containers", containers.collect(), None),
         ("VolumeUsage", "Volumes", volumes.collect(), None),
-        ("BuildCacheUsage", "BuildCache", Vec::new(), None),
+        ("BuildCacheUsage", "BuildCache", builds.collect(), Some(usage.build_cache.iter().map(cached).sum())),
     ] {
         let size = |used: bool| items.iter().filter(|item| item.0 == used).map(|item| item.1).sum::<u64>();
         let total = total.unwrap_or(size(true) + size(false));

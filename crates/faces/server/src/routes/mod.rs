@@ -3,6 +3,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
+pub(crate) mod build;
 pub(crate) mod containers;
 pub(crate) mod doctor;
 pub(crate) mod events;

@@ -47,8 +47,8 @@ async fn ping(State(state): State<ServerState>) -> Response {
             (header::CACHE_CONTROL.as_str(), "no-cache, no-store, must-revalidate"),
             (header::PRAGMA.as_str(), "no-cache"),
             (header::CONTENT_TYPE.as_str(), "text/plain; charset=utf-8"),
-            // The classic builder: with it the CLI sends no BuildKit requests.
-            ("builder-version", "1"),
+            // BuildKit. Only clients before Docker 23 read this.
+            ("builder-version", "2"),
             ("swarm", swarm),
         ],
         "OK",
@@ -240,6 +240,9 @@ async fn disk_usage(
     }
     if wanted("volume") {
         usage.volumes = super::volumes::list_with_sizes(&state).await?;
+    }
+    if wanted("build-cache") {
+        usage.build_cache = super::build::usage(&state).await;
     }
     Ok(Json(skep_api::shape::disk_usage(&usage, version, query.flag("verbose"))))
 }

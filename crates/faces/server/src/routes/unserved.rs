@@ -1,7 +1,7 @@
 //! Routes of Docker's API that skep does not support. Each says so, so that it does not look like a mistyped path.
 
 use axum::extract::Path;
-use axum::routing::{any, get, post};
+use axum::routing::{any, get};
 use axum::{Json, Router};
 
 use crate::error::{ApiError, Result};
@@ -9,11 +9,6 @@ use crate::state::ServerState;
 
 pub(crate) fn routes() -> Router<ServerState> {
     Router::new()
-        .route("/build", post(|| refuse("building images (docker build)")))
-        .route("/build/prune", post(prune_builds))
-        .route("/build/cancel", post(|| refuse("building images (docker build)")))
-        .route("/session", post(|| refuse("building images (BuildKit's session)")))
-        .route("/grpc", post(|| refuse("building images (BuildKit's gRPC)")))
         .route("/images/search", get(|| refuse("searching Docker Hub (docker search)")))
         .route("/plugins", get(no_plugins))
         .route("/plugins/privileges", get(no_plugins))
@@ -36,9 +31,4 @@ async fn no_plugins() -> Json<[(); 0]> {
 async fn no_plugin(Path(rest): Path<String>) -> ApiError {
     let name = rest.strip_suffix("/json").unwrap_or(&rest);
     ApiError::not_found(format!("plugin {name:?} not found"))
-}
-
-/// `docker system prune` prunes the build cache, too. There is none.
-async fn prune_builds() -> Json<serde_json::Value> {
-    Json(serde_json::json!({ "CachesDeleted": null, "SpaceReclaimed": 0 }))
 }

@@ -21,6 +21,7 @@ pub(crate) struct DaemonConfig {
     pub(crate) bip: String,
     pub(crate) metrics_addr: String,
     pub(crate) bridge: String,
+    pub(super) builder: serde_json::Value,
     pub(crate) cdi_spec_dirs: Vec<PathBuf>,
     pub(crate) cgroup_parent: String,
     pub(crate) data_root: PathBuf,
@@ -90,6 +91,7 @@ impl Default for DaemonConfig {
     fn default() -> Self {
         Self {
             bip: String::new(),
+            builder: serde_json::Value::Null,
             metrics_addr: String::new(),
             bridge: String::new(),
             cdi_spec_dirs: Vec::new(),

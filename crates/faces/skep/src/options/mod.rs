@@ -3,6 +3,7 @@
 //! [`table`] lists every option and how skep handles it. An option that skep does not obey needs no other code. One
 //! that it obeys has a field in [`DaemonConfig`], too.
 
+mod builder;
 mod config;
 mod file;
 mod flags;

@@ -146,14 +146,7 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
         NFTABLES,
         "In bridge networks, accept packets with this firewall mark/mask",
     ),
-    row(
-        "",
-        "builder",
-        Object,
-        Ignored("skep has no build cache to configure"),
-        "Garbage collection of the build cache",
-    )
-    .reloadable(),
+    row("", "builder", Object, Obeyed, "Size of the build cache, and entitlements of builds"),
     row("cdi-spec-dir", "cdi-spec-dirs", List, Obeyed, "CDI specification directories to use"),
     row("cgroup-parent", "cgroup-parent", Text, Obeyed, "Set parent cgroup for all containers"),
     row("config-file", "", Text, Obeyed, "Daemon configuration file"),

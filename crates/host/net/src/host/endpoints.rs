@@ -420,7 +420,7 @@ impl Host {
     }
 
     /// Addresses that `host-gateway` stands for.
-    pub(super) fn host_gateways(&self) -> Vec<IpAddr> {
+    pub(crate) fn host_gateways(&self) -> Vec<IpAddr> {
         if !self.config.host_gateways.is_empty() {
             return self.config.host_gateways.clone();
         }

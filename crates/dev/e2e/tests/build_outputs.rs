@@ -1,0 +1,162 @@
+//! Where builds read from and write to, other than a directory and the image store.
+
+use std::fs::File;
+use std::process::Command;
+
+use skep_e2e::build::{Context, Protocol, by_both_protocols};
+use skep_e2e::{Following, Lab, Registry, SOON, eventually};
+
+/// Serves the context's directory on the host's own port 8000.
+fn serve(context: &Context<'_>) -> Following {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net=/run/netns/skep-{}-node1", context.lab.name()));
+    command.args(["busybox", "httpd", "-f", "-p", "8000"]).current_dir(context.path(""));
+    let server = Following::start(command);
+    eventually(SOON, "the server answers", || {
+        context.lab.curl(&format!("{}:8000/f", context.lab.address(1))).code == 0
+    });
+    server
+}
+
+#[test]
+fn files_and_contexts_are_downloaded() {
+    // conformance: works | docker build with ADD of a URL, --checksum; a context or Dockerfile by URL or on standard input
+    by_both_protocols(|context| {
+        let (_server, url) = (serve(context), format!("http://{}:8000", context.lab.address(1)));
+        let sum = context.shell("touch -d @1000000000 f; sha256sum f | cut -c-64");
+        context.on_busybox(&format!("ADD --checksum=sha256:{sum} {url}/f /f\nADD {url}/t.tgz /t/"), "").ok();
+        assert_eq!(context.run("stat -c %a:%Y /f; ls /t"), "600:1000000000 t.tgz");
+        context
+            .on_busybox(&format!("ADD --checksum=sha256:{} {url}/f /f", "0".repeat(64)), "")
+            .fails("digest mismatch");
+        context.on_busybox(&format!("ADD {url}/missing /"), "").fails("404");
+        for text in ["new", "new", "newer"] {
+            context.shell(&format!("echo {text} >f; touch -d @5 f"));
+            context.on_busybox(&format!("ADD {url}/f /"), "").ok();
+            assert_eq!(context.run("cat /f"), text);
+        }
+        context.write("Dockerfile", "FROM busybox\nARG AT\nCOPY f $AT");
+        context.shell("tar czf all.tgz Dockerfile f");
+        let mut ways = vec![format!("{url}/all.tgz"), "-".to_owned()];
+        ways.extend((context.protocol == Protocol::BuildKit).then(|| format!("-f {url}/Dockerfile .")));
+        for (number, way) in ways.iter().enumerate() {
+            let mut build = context.command(&format!("build -t built --build-arg AT=/{number} {way}"));
+            let output = build.stdin(File::open(context.path("all.tgz")).unwrap()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            assert_eq!(context.run(&format!("cat /{number}")), "newer");
+        }
+    });
+}
+
+#[test]
+fn git_repositories_are_sources_and_contexts() {
+    // conformance: works | docker build with ADD of a git repository, or one as the context | needs git on the host, as dockerd does
+    by_both_protocols(|context| {
+        context.write("d/Dockerfile", "FROM busybox\nCOPY a.txt /");
+        context.shell(
+            "cd d; git init -qb main; git add .; commit='git -c user.name=a -c user.email=a@b commit -qam x'; $commit; \
+             git tag v1; echo later | tee a.txt >s/c.txt; $commit; git clone -q --bare . ../r.git",
+        );
+        let backend = format!(
+            "#!/bin/sh\nGIT_HTTP_EXPORT_ALL=1 GIT_PROJECT_ROOT={} exec git http-backend",
+            context.path("").display()
+        );
+        context.write("cgi-bin/git", &backend);
+        context.shell("chmod +x cgi-bin/git");
+        let (_server, url) = (serve(context), format!("http://{}:8000/cgi-bin/git/r.git", context.lab.address(1)));
+        let steps = format!("ADD {url}#v1:s /g\nADD --keep-git-dir {url} /k\nADD {url} /n");
+        context.on_busybox(&steps, "").ok();
+        assert_eq!(context.run("ls -A /g; cat /g/* /k/a.txt; ls -d /*/.git"), "c.txt text of d/s/c.txt later /k/.git");
+        let id = context.inspect("{{.Id}}");
+        assert_eq!(context.docker("build -q .").ok(), id);
+        context.on_busybox(&format!("ADD {url}#nothing /"), "").fails("nothing");
+        context.docker(&format!("build -t built {url}#main")).ok();
+        assert_eq!(context.run("cat /a.txt"), "later");
+    });
+}
+
+#[test]
+fn targets_and_named_contexts_feed_other_builds() {
+    let lab = Lab::host(&[]);
+    let Some(context) = Context::buildkit(&lab) else { return };
+    // conformance: works | docker build --build-context | directories, images, URLs; not oci-layout
+    context
+        .build(
+            "FROM base\nCOPY --from=more c.txt /",
+            "--build-context base=docker-image://busybox --build-context more=d/s",
+        )
+        .ok();
+    assert_eq!(context.run("cat /c.txt"), "text of d/s/c.txt");
+    // conformance: works | docker buildx bake | with linked targets, which compose uses for `service:` contexts
+    context.write("base", "FROM busybox\nENV A=inherited\nCOPY f /");
+    context.write("Dockerfile", "FROM first\nCOPY d/a.txt /");
+    let targets = r#"{"target": {"base": {"dockerfile": "base", "tags": ["base"]},
+        "app": {"contexts": {"first": "target:base"}, "tags": ["built"]}}}"#;
+    context.write("docker-bake.json", targets);
+    context.docker("buildx bake base app").ok();
+    assert_eq!(context.run("cat /f /a.txt; echo $A"), "text of f text of d/a.txt inherited");
+    assert_eq!(context.docker("run --rm base cat f").ok(), "text of f");
+}
+
+#[test]
+fn results_go_to_directories_archives_and_registries() {
+    let lab = Lab::host(&[]);
+    let (_registry, Some(context)) = (Registry::start_private(&lab), Context::buildkit(&lab)) else { return };
+    // conformance: works | docker build --output of type local and tar
+    context.shell("ln -s a.txt d/link; head -c 5000000 /dev/urandom >d/big; chmod 750 d/big");
+    context.write("Dockerfile", "FROM scratch\nCOPY --chown=5:5 d /");
+    context.docker("build -o ../out -o type=tar,dest=../out.tar .").ok();
+    assert_eq!(context.shell("diff -r --no-dereference d ../out; stat -c %u:%a ../out/big"), "0:750");
+    context.shell("tar xOf ../out.tar big | cmp - d/big");
+    // conformance: works | docker build --push, --pull | with the client's logins
+    context.write("Dockerfile", "FROM busybox\nCOPY f /");
+    context.docker("build --push -t localhost:5000/app .").fails("no basic auth credentials");
+    context.docker("login -u bee -p honey localhost:5000").ok();
+    context.docker("build --push -t localhost:5000/app .").ok();
+    let mut context = context;
+    for protocol in [Protocol::Classic, Protocol::BuildKit] {
+        context.protocol = protocol;
+        context.docker("tag busybox localhost:5000/app").ok();
+        context.build("FROM localhost:5000/app\nRUN cat /f", "--pull").ok();
+    }
+    if lab.is_dockerd() {
+        return;
+    }
+    // conformance: works | docker build --output of type oci and docker
+    for kind in ["oci", "docker"] {
+        context.on_busybox(&format!("RUN echo {kind} >/kind"), &format!("-o type={kind},dest=../image.tar")).ok();
+        context.docker("load -i ../image.tar").ok();
+        assert_eq!(context.run("cat /kind"), kind);
+    }
+    // conformance: differs | docker build with several --platform, --provenance, --annotation | registries and archives get all; the image store keeps one platform's image
+    context.write("Dockerfile", "FROM --platform=$BUILDPLATFORM busybox\nARG TARGETARCH\nRUN echo $TARGETARCH >/arch\nFROM scratch\nCOPY --from=0 /arch /");
+    context.docker("build --platform linux/s390x,linux/riscv64 --provenance=true --annotation index:a=b --push -t localhost:5000/many .").ok();
+    let index = context.shell(&format!(
+        "curl -su bee:honey -H 'Accept: application/vnd.oci.image.index.v1+json' {}:5000/v2/many/manifests/latest",
+        lab.address(1)
+    ));
+    assert!(index.matches("attestation-manifest").count() == 2 && index.contains(r#""a":"b""#), "{index}");
+    context.build("FROM localhost:5000/many", "--platform linux/s390x,linux/riscv64 -o ../many").ok();
+    assert_eq!(context.shell("cd ../many; grep . */arch"), "linux_riscv64/arch:riscv64\nlinux_s390x/arch:s390x");
+}
+
+#[test]
+fn checks_warn_and_questions_are_answered() {
+    let lab = Lab::host(&[]);
+    let Some(context) =
+        Context::buildkit(&lab).filter(|context| context.docker("build --help").ok().contains("--check"))
+    else {
+        return;
+    };
+    // conformance: works | docker build --check, --call=outline, --call=targets
+    let file = "# app is the server\nFROM busybox as app\n# PORT to listen on\nARG PORT=80\nENV A=$TYPO";
+    let said = context.build(file, "").ok();
+    assert!(said.contains("FromAsCasing: 'as' and 'FROM' keywords' casing do not match (line 2)"), "{said}");
+    let checked = context.build(file, "--check");
+    assert!(checked.code == 1 && checked.stdout.contains("5 | >>> ENV A=$TYPO"), "{checked:?}");
+    assert!(context.build(file, "--call=outline").ok().contains("to listen on"));
+    assert!(context.build(file, "--call=targets").ok().contains("app (default) is the server"));
+    context
+        .build(&format!("# check=skip=FromAsCasing;error=true\n{file}"), "")
+        .fails("lint violation found for rules: UndefinedVar");
+}

@@ -1,0 +1,97 @@
+//! The builder's public API.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use futures_util::stream::BoxStream;
+use hyper::upgrade::Upgraded;
+use skep_engine::Engine;
+
+use crate::cache::{Cache, CachePeers, Prune, Record, Usage};
+use crate::classic::{Builds, ClassicRequest};
+use crate::error::Result;
+use crate::grpc::Service;
+use crate::job::{BuilderConfig, Host};
+
+/// Time from the end of a build until the cache is trimmed, which reads all of it. The next build often follows at
+/// once.
+const TRIM_DELAY: Duration = Duration::from_secs(5);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Builder {
+    host: Arc<Host>,
+    grpc: Arc<Service>,
+    classic: Arc<Builds>,
+}
+
+impl Builder {
+    #[boxed]
+    pub async fn open(engine: Engine, config: BuilderConfig) -> Self {
+        let (root, images) = (engine.config().data_root.join("build"), engine.images().clone());
+        let cache = Arc::new(skep_os::blocking(move || Cache::open(root, images)).await);
+        let (sessions, build_ended) = Default::default();
+        let host = Arc::new(Host { config, engine, cache, sessions, peers: OnceLock::new(), build_ended });
+        tokio::spawn(keep_trimmed(host.clone()));
+        Self { grpc: Arc::new(Service::new(host.clone())), classic: Arc::default(), host }
+    }
+
+    /// `POST /build`. Returns the lines of the response once the Dockerfile has been read. Dropping them cancels.
+    #[boxed]
+    pub async fn build(&self, request: ClassicRequest) -> Result<BoxStream<'static, serde_json::Value>> {
+        self.classic.start(self.host.clone(), request).await
+    }
+
+    pub fn cancel(&self, build_id: &str) {
+        self.classic.cancel(build_id);
+    }
+
+    /// Serves the connection of `POST /grpc`.
+    #[boxed]
+    pub async fn serve_grpc(self, connection: Upgraded) -> hyper::Result<()> {
+        self.grpc.serve(connection).await
+    }
+
+    /// Uses the connection of `POST /session` until the client closes it.
+    #[boxed]
+    pub async fn serve_session(self, id: String, shared_key: String, connection: Upgraded) -> hyper::Result<()> {
+        self.host.sessions.serve(id, shared_key, Box::new(connection)).await
+    }
+
+    pub fn has_session(&self, id: &str) -> bool {
+        self.host.sessions.find(id).is_some()
+    }
+
+    #[boxed]
+    pub async fn usage(&self) -> Vec<Usage> {
+        let cache = self.host.cache.clone();
+        skep_os::blocking(move || cache.usage()).await
+    }
+
+    /// Returns the removed entries, each with the bytes that it freed.
+    #[boxed]
+    pub async fn prune(&self, prune: Prune) -> Result<Vec<Usage>> {
+        self.host.cache.clone().prune(prune).await
+    }
+
+    /// Lets builds search the caches of other hosts. Only the first call counts.
+    pub fn use_peers(&self, peers: Arc<dyn CachePeers>) {
+        let _ = self.host.peers.set(peers);
+    }
+
+    /// Returns the result of a step for another host.
+    pub fn shared_record(&self, key: &str) -> Option<Record> {
+        self.host.cache.record(key).filter(|record| !record.is_private)
+    }
+}
+
+async fn keep_trimmed(host: Arc<Host>) {
+    loop {
+        if let Err(error) = host.cache.clone().trim(host.config.cache_limit).await {
+            tracing::warn!(%error, "could not trim the build cache");
+        }
+        host.build_ended.notified().await;
+        tokio::time::sleep(TRIM_DELAY).await;
+    }
+}

@@ -1,0 +1,209 @@
+//! The build cache: results of steps, and directories that builds use again.
+//!
+//! Each entry is a directory `build/<id>` with `entry.json`. A step's entry names a layer, which is pinned in the image
+//! store. Cache mounts, contexts and downloads have their files in `data`.
+
+mod prune;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use skep_image::{DiffId, ImageStore, Lease};
+use skep_model::Timestamp;
+use skep_os::clock::now;
+use skep_os::file::{Durability, write};
+use tokio::sync::RwLock;
+
+pub use self::prune::{CacheLimit, Prune, Usage};
+use crate::error::Result;
+
+// Kinds of entries, by the names that `docker buildx du` shows.
+pub(crate) const STEP: &str = "regular";
+pub(crate) const MOUNT: &str = "exec.cachemount";
+pub(crate) const CONTEXT: &str = "source.local";
+pub(crate) const DOWNLOAD: &str = "source.http";
+
+const ENTRY: &str = "entry.json";
+/// File with the id of the boot during which the cache was last written.
+const BOOT: &str = "boot";
+/// Time within which the kernel writes data to disk. Builds do not wait for that.
+const WRITEBACK: Duration = Duration::from_secs(60);
+
+/// The result of a step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The step's key by content. The record may be stored under a second key, too.
+    pub(crate) key: String,
+    pub layer: DiffId,
+    pub(crate) created: Timestamp,
+    /// True if the step had secrets. Other hosts do not get it.
+    pub(crate) is_private: bool,
+}
+
+/// The caches of other hosts.
+pub trait CachePeers: Send + Sync {
+    /// Begins the search of one build.
+    fn search(&self) -> Option<Box<dyn CacheSearch>>;
+}
+
+#[async_trait]
+pub trait CacheSearch: Send + Sync {
+    /// Finds a step on a trusted host, and brings its layer here.
+    async fn fetch(&self, key: &str) -> Option<(Record, Lease)>;
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Entry {
+    kind: String,
+    description: String,
+    record: Option<Record>,
+    created: Timestamp,
+    last_used: Timestamp,
+    uses: u64,
+    /// Size of `data`, if it has been measured since its last use.
+    #[serde(skip)]
+    bytes: Option<u64>,
+}
+
+/// The place of an entry, which may be empty. Nothing removes the entry while a build holds this.
+pub(crate) struct Slot {
+    directory: PathBuf,
+    entry: Mutex<Option<Entry>>,
+    /// Take this before reading or changing the entry.
+    pub(crate) lock: Arc<RwLock<()>>,
+}
+
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Slot {
+    pub(crate) fn data(&self) -> PathBuf {
+        self.directory.join("data")
+    }
+
+    /// Returns whether builds hold the slot, apart from one reference of the caller.
+    pub(crate) fn has_other_users(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 2
+    }
+
+    fn entry(&self) -> Option<Entry> {
+        locked(&self.entry).clone()
+    }
+
+    fn remove(&self) {
+        *locked(&self.entry) = None;
+        // The entry goes first: a directory without one is removed at the next start.
+        let _ = fs::remove_file(self.directory.join(ENTRY));
+        let _ = fs::remove_dir_all(&self.directory);
+    }
+}
+
+pub(crate) struct Cache {
+    root: PathBuf,
+    images: ImageStore,
+    slots: Mutex<BTreeMap<String, Arc<Slot>>>,
+    /// Held while pins and the entries that need them disagree.
+    pinning: Mutex<()>,
+    has_marked_boot: OnceLock<()>,
+}
+
+fn boot_id() -> Vec<u8> {
+    fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
+impl Cache {
+    /// Drops entries that cannot be read, and those that a power failure may have cut short. Blocks.
+    pub(crate) fn open(root: PathBuf, images: ImageStore) -> Self {
+        let cache =
+            Self { root, images, slots: Mutex::default(), pinning: Mutex::default(), has_marked_boot: OnceLock::new() };
+        for directory in
+            fs::read_dir(&cache.root).into_iter().flatten().flatten().filter(|file| file.file_name() != BOOT)
+        {
+            let slot = cache.slot(&directory.file_name().to_string_lossy());
+            *locked(&slot.entry) =
+                serde_json::from_slice(&fs::read(slot.directory.join(ENTRY)).unwrap_or_default()).ok();
+        }
+        let has_rebooted = fs::read(cache.root.join(BOOT)).is_ok_and(|id| id != boot_id());
+        let slots: Vec<_> = locked(&cache.slots).values().cloned().collect();
+        let newest = slots.iter().filter_map(|slot| Some(slot.entry()?.last_used)).max().unwrap_or_default();
+        let is_doubtful = |entry: Entry| match entry.kind.as_str() {
+            // Its content is in no key, and package managers check their own files.
+            MOUNT => false,
+            STEP => has_rebooted && newest.since(entry.created) < WRITEBACK,
+            _ => has_rebooted,
+        };
+        slots.iter().filter(|slot| slot.entry().is_none_or(is_doubtful)).for_each(|slot| slot.remove());
+        if has_rebooted {
+            let _ = fs::remove_file(cache.root.join(BOOT));
+        }
+        cache
+    }
+
+    /// `id` is a hash.
+    pub(crate) fn slot(&self, id: &str) -> Arc<Slot> {
+        let empty = || Arc::new(Slot { directory: self.root.join(id), entry: Mutex::default(), lock: Arc::default() });
+        locked(&self.slots).entry(id.to_owned()).or_insert_with(empty).clone()
+    }
+
+    pub(crate) fn record(&self, key: &str) -> Option<Record> {
+        locked(&self.slots).get(key)?.entry()?.record
+    }
+
+    /// Stores the result of a step, or notes that it was used again. The caller has leased its layer. Blocks.
+    pub(crate) fn keep_record(&self, slot: &Slot, description: &str, record: &Record) -> Result<()> {
+        let _pinning = locked(&self.pinning);
+        self.images.pin(&record.layer)?;
+        self.keep(slot, STEP, description, Some(record))
+    }
+
+    /// Notes the use of a directory. A new one is created and passed to `fill`. Blocks.
+    pub(crate) fn keep_directory(
+        &self,
+        slot: &Slot,
+        kind: &str,
+        description: &str,
+        fill: &dyn Fn() -> Result<()>,
+    ) -> Result<()> {
+        // Steps that share a new cache mount arrive here together.
+        static FILLING: Mutex<()> = Mutex::new(());
+        let _filling = slot.entry().is_none().then(|| locked(&FILLING));
+        if slot.entry().is_none() {
+            self.prepare_root()?;
+            skep_os::file::empty_directory(&slot.data())?;
+            fill()?;
+        }
+        self.keep(slot, kind, description, None)
+    }
+
+    fn keep(&self, slot: &Slot, kind: &str, description: &str, record: Option<&Record>) -> Result<()> {
+        let mut entry = slot.entry().filter(|entry| entry.record.as_ref() == record).unwrap_or_else(|| Entry {
+            kind: kind.to_owned(),
+            description: description.to_owned(),
+            record: record.cloned(),
+            created: now(),
+            ..Entry::default()
+        });
+        (entry.last_used, entry.uses, entry.bytes) = (now(), entry.uses + 1, None);
+        self.prepare_root()?;
+        fs::create_dir_all(&slot.directory)?;
+        write(&slot.directory.join(ENTRY), serde_json::json!(entry).to_string().as_bytes(), Durability::Renamed)?;
+        *locked(&slot.entry) = Some(entry);
+        Ok(())
+    }
+
+    fn prepare_root(&self) -> Result<()> {
+        use std::os::unix::fs::DirBuilderExt;
+        if self.has_marked_boot.get().is_none() {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
+            write(&self.root.join(BOOT), &boot_id(), Durability::Synced)?;
+            let _ = self.has_marked_boot.set(());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,74 @@
+//! `POST /build`: the context as a tar, the progress as lines of JSON. With `version=2` (Docker 20.10, some SDKs) the
+//! context may come from a session, and the lines carry BuildKit's progress.
+
+mod lines;
+mod query;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use serde_json::Value;
+use skep_image::ByteStream;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+
+use self::lines::Lines;
+use self::query::Query;
+use crate::cache::locked;
+use crate::error::{Result, invalid, unsupported};
+use crate::job::{Host, Job};
+use crate::progress::Progress;
+
+pub struct ClassicRequest {
+    pub query: BTreeMap<String, Vec<String>>,
+    /// The header `X-Registry-Config`.
+    pub logins: String,
+    pub context: ByteStream,
+}
+
+/// Running builds, by the ids with which `POST /build/cancel` names them.
+#[derive(Default)]
+pub(crate) struct Builds(Mutex<Vec<(String, CancellationToken)>>);
+
+impl Builds {
+    pub(crate) fn cancel(&self, id: &str) {
+        locked(&self.0).iter().filter(|(other, _)| other == id && !id.is_empty()).for_each(|(_, token)| token.cancel());
+    }
+
+    /// Returns once the Dockerfile has been read. Dropping the stream cancels the build.
+    pub(crate) async fn start(&self, host: Arc<Host>, request: ClassicRequest) -> Result<BoxStream<'static, Value>> {
+        let (query, (progress, mut events)) = (Query(request.query), Progress::channel());
+        let (job, outputs) = (Job::new(host, query.request(&request.logins)?, progress), query.outputs()?);
+        outputs.check()?;
+        let definition = match query.text("remote") {
+            "upload-request" => return Err(unsupported("a context on standard input from this client (use buildx)")),
+            "" => job.read_upload(request.context).boxed().await?,
+            _ => job.read_definition().boxed().await?,
+        };
+        let ((sender, receiver), cancel) = (mpsc::channel(16), CancellationToken::new());
+        locked(&self.0).retain(|(_, token)| !token.is_cancelled());
+        locked(&self.0).push((query.text("buildid").to_owned(), cancel.clone()));
+        let (cancels, mut lines) = (cancel.clone().drop_guard(), Lines::new(job.request.is_classic, query.flag("q")));
+        let build = async move { outputs.write(&job, job.build(&definition).await?).await }.boxed();
+        let mut build = tokio::spawn(cancel.run_until_cancelled_owned(build));
+        tokio::spawn(async move {
+            let _cancels = cancels;
+            let result = loop {
+                tokio::select! {
+                    biased;
+                    () = sender.closed() => return,
+                    Some(event) = events.recv() => drop(sender.send(lines.of_event(event)).await),
+                    result = &mut build => break result.ok().flatten().unwrap_or_else(|| Err(invalid("context canceled"))),
+                }
+            };
+            let mut last: Vec<_> =
+                std::iter::from_fn(|| events.try_recv().ok()).flat_map(|e| lines.of_event(e)).collect();
+            last.extend(lines.of_result(&result, query.all("t")));
+            let _ = sender.send(last).await;
+        });
+        Ok(ReceiverStream::new(receiver).flat_map(stream::iter).boxed())
+    }
+}

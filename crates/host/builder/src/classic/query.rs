@@ -1,0 +1,111 @@
+//! Translates the parameters of `POST /build` to BuildKit's attributes.
+//!
+//! `rm` and `forcerm` change nothing: a step's container never stays.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use skep_image::RegistryAuth;
+use skep_model::container::Ulimit;
+
+use crate::error::{Result, invalid, unsupported};
+use crate::export::Outputs;
+use crate::request::{CONTEXT, Request};
+use crate::wire::proto::Location;
+
+const SAME_NAME: [&str; 9] =
+    ["target", "platform", "memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
+const RENAMED: [(&str, &str); 6] = [
+    ("dockerfile", "filename"),
+    ("networkmode", "force-network-mode"),
+    ("shmsize", "shm-size"),
+    ("cgroupparent", "cgroup-parent"),
+    ("extrahosts", "add-hosts"),
+    ("remote", CONTEXT),
+];
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Output {
+    r#type: String,
+    attrs: Option<BTreeMap<String, String>>,
+}
+
+pub(super) struct Query(pub(super) BTreeMap<String, Vec<String>>);
+
+impl Query {
+    pub(super) fn all(&self, name: &str) -> &[String] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn text(&self, name: &str) -> &str {
+        self.all(name).first().map_or("", String::as_str)
+    }
+
+    pub(super) fn flag(&self, name: &str) -> bool {
+        !matches!(self.text(name).to_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
+    }
+
+    fn json<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T> {
+        match self.text(name) {
+            "" | "null" => Ok(T::default()),
+            text => serde_json::from_str(text).map_err(|error| invalid(format!("error reading {name}: {error}"))),
+        }
+    }
+
+    fn is_classic(&self) -> bool {
+        self.text("version") != "2"
+    }
+
+    pub(super) fn request(&self, logins: &str) -> Result<Request> {
+        if self.flag("squash") {
+            return Err(unsupported("--squash (use a multi-stage build)"));
+        } else if !matches!(self.text("isolation"), "" | "default") {
+            return Err(invalid(format!("Unsupported isolation: {:?}", self.text("isolation"))));
+        } else if !matches!(self.text("version"), "" | "1" | "2") {
+            return Err(invalid(format!("invalid version {:?}", self.text("version"))));
+        }
+        let names = SAME_NAME.map(|name| (name, name)).into_iter().chain(RENAMED);
+        let mut attributes: BTreeMap<_, _> =
+            names.map(|(from, to)| (to.to_owned(), self.all(from).join(","))).collect();
+        attributes.retain(|name, value| !(name == CONTEXT && value == "client-session"));
+        for (name, prefix) in [("buildargs", "build-arg"), ("labels", "label")] {
+            let values = self.json::<BTreeMap<String, Option<String>>>(name)?.into_iter();
+            attributes.extend(values.filter_map(|(key, value)| Some((format!("{prefix}:{key}"), value?))));
+        }
+        let ulimits = self.json::<Vec<Ulimit>>("ulimits")?.into_iter();
+        attributes.insert(
+            "ulimit".into(),
+            ulimits.map(|limit| format!("{}={}:{},", limit.name, limit.soft, limit.hard)).collect(),
+        );
+        attributes.extend(self.flag("nocache").then(|| ("no-cache".to_owned(), String::new())));
+        attributes.extend(self.flag("pull").then(|| ("image-resolve-mode".to_owned(), "pull".to_owned())));
+        let imports = self.json::<Vec<String>>("cachefrom")?;
+        Ok(Request {
+            attributes,
+            session: if self.is_classic() { "" } else { self.text("session") }.to_owned(),
+            entitlements: (self.text("networkmode") == "host").then(|| "network.host".to_owned()).into_iter().collect(),
+            logins: RegistryAuth::by_domain(logins),
+            cache_imports: imports.iter().map(|name| Location::with("registry", "ref", name)).collect(),
+            is_classic: self.is_classic(),
+            ..Request::default()
+        })
+    }
+
+    pub(super) fn outputs(&self) -> Result<Outputs> {
+        let mut result = Location::with("moby", "name", &self.all("t").join(","));
+        if let Some(Output { r#type, attrs }) = self.json::<Vec<_>>("outputs")?.pop() {
+            result.kind = r#type;
+            result.attributes.extend(attrs.unwrap_or_default());
+        }
+        // Any image of the classic builder can be another build's `--cache-from`.
+        let inline = self.is_classic().then(|| Location { kind: "inline".to_owned(), ..Location::default() });
+        let results = Some(result).filter(|result| result.kind != "cacheonly");
+        Ok(Outputs {
+            results: results.into_iter().collect(),
+            caches: inline.into_iter().collect(),
+            ..Outputs::default()
+        })
+    }
+}

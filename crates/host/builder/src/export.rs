@@ -1,0 +1,263 @@
+//! Outputs of a build: the image store, registries, archives, the client's disk, and exported caches.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
+use skep_image::{Bundle, BundleOptions, Digest, normalize_platform};
+use skep_model::reference::Reference;
+
+use crate::cache::locked;
+use crate::error::{Result, invalid, unsupported};
+use crate::files::{Destination, Disk, Selected};
+use crate::job::{CACHE_MEMBER, Job, Snapshot};
+use crate::progress::Task;
+use crate::wire::proto::Location;
+
+pub(crate) const IMAGE_ID: &str = "containerimage.config.digest";
+const IMAGE_DIGEST: &str = "containerimage.digest";
+
+/// Attributes of which only one value is served.
+const FIXED_ATTRIBUTES: [(&str, &str); 7] = [
+    ("compression", "gzip"),
+    ("compression-level", "6"),
+    ("force-compression", "false"),
+    ("rewrite-timestamp", "false"),
+    ("registry.insecure", "false"),
+    ("oci-artifact", "false"),
+    ("tar", "true"),
+];
+
+/// Facts about the outputs, as `--metadata-file` has them.
+pub(crate) type Exported = BTreeMap<String, String>;
+
+#[derive(Clone, Default)]
+pub(crate) struct Outputs {
+    pub(crate) results: Vec<Location>,
+    pub(crate) caches: Vec<Location>,
+    /// Values of `--attest` by type.
+    pub(crate) attestations: BTreeMap<String, String>,
+}
+
+impl Outputs {
+    /// Refuses before the build what would fail after it.
+    pub(crate) fn check(&self) -> Result<()> {
+        for output in &self.results {
+            names(output, "name")?;
+            if !["moby", "image", "oci", "docker", "local", "tar"].contains(&output.kind.as_str()) {
+                return Err(unsupported(format!("--output type={}", output.kind)));
+            }
+        }
+        if let Some(cache) = self.caches.iter().find(|cache| !["inline", "registry"].contains(&cache.kind.as_str())) {
+            return Err(unsupported(format!("--cache-to type={} (use type=registry or type=inline)", cache.kind)));
+        }
+        for (name, value) in self.results.iter().chain(&self.caches).flat_map(|output| &output.attributes) {
+            let is_fixed = FIXED_ATTRIBUTES.iter().any(|fixed| fixed.0 == name && fixed.1 != value);
+            if is_fixed || name.starts_with("annotation") && annotation(name).is_none() {
+                return Err(unsupported(format!("the output option {name}={value}")));
+            }
+        }
+        match self.attestations.keys().find(|kind| *kind != "provenance") {
+            Some(kind) => Err(unsupported(format!("--attest type={kind}"))),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn write(&self, job: &Arc<Job>, mut images: Vec<Snapshot>) -> Result<Exported> {
+        let is_inline = matches!(job.request.get("build-arg:BUILDKIT_INLINE_CACHE"), "1" | "true");
+        if is_inline || self.caches.iter().any(|cache| cache.kind == "inline") {
+            images.iter_mut().for_each(|image| embed_records(job, &mut image.image));
+        }
+        let mut export = Export { job, images, provenance: None, exported: Exported::new() };
+        // buildx asks for provenance with every build, and marks that default as `inline-only`.
+        if let Some(options) =
+            self.attestations.get("provenance").filter(|options| !options.contains("inline-only=true"))
+        {
+            export.provenance = Some(job.provenance(options));
+        }
+        for (position, output) in self.results.iter().enumerate() {
+            let title = match output.kind.as_str() {
+                "local" => "client directory",
+                "tar" => "client tarball",
+                "oci" | "docker" => &format!("{} image format", output.kind),
+                _ => "image",
+            };
+            let task = job.progress.start(format!("exporting to {title}"), None);
+            task.finish(match output.kind.as_str() {
+                "local" | "tar" => export.files(position, output).await,
+                "oci" | "docker" => export.archive(position, output).await,
+                _ => export.image(output, &task).await,
+            })?;
+        }
+        for cache in self.caches.iter().filter(|cache| cache.kind == "registry") {
+            let task = job.progress.start("exporting cache to registry".to_owned(), None);
+            let pushed = task.finish(export.cache(cache, &task).await);
+            if cache.switch("ignore-error") != Some(true) {
+                pushed?;
+            }
+        }
+        Ok(export.exported)
+    }
+}
+
+fn names(output: &Location, attribute: &str) -> Result<Vec<Reference>> {
+    let parse = |name: &str| match name
+        .parse::<Reference>()
+        .map_err(|error| invalid(format!("invalid tag {name:?}: {error}")))?
+    {
+        Reference { digest: Some(_), .. } => Err(invalid("build tag cannot contain a digest")),
+        name if output.switch("push-by-digest") == Some(true) => Ok(Reference { tag: None, ..name }),
+        name => Ok(Reference { tag: name.tag_or_latest().map(str::to_owned), ..name }),
+    };
+    output.get(attribute).split(',').filter(|name| !name.is_empty()).map(parse).collect()
+}
+
+/// Returns whether the annotation is for the index, and its name.
+fn annotation(attribute: &str) -> Option<(bool, &str)> {
+    match attribute.split_once('.')? {
+        ("annotation" | "annotation-manifest", name) => Some((false, name)),
+        ("annotation-index", name) => Some((true, name)),
+        _ => None,
+    }
+}
+
+/// Adds the records of the steps that made an image's layers to its config.
+fn embed_records(job: &Job, image: &mut Value) {
+    let (records, layers) = (locked(&job.records), image["rootfs"]["diff_ids"].as_array().cloned().unwrap_or_default());
+    let own = records.iter().filter(|(_, (record, _))| layers.contains(&json!(record.layer)));
+    image[CACHE_MEMBER] = own.map(|(key, (record, _))| (key, json!(record))).collect();
+}
+
+impl Snapshot {
+    pub(crate) fn platform(&self) -> String {
+        let parts = ["os", "architecture", "variant"].into_iter().filter_map(|name| self.image[name].as_str());
+        normalize_platform(parts.collect::<Vec<_>>().join("/").trim_end_matches('/')).unwrap_or_default()
+    }
+
+    fn config(&self) -> Vec<u8> {
+        self.image.to_string().into_bytes()
+    }
+}
+
+struct Export<'a> {
+    job: &'a Arc<Job>,
+    /// One for each platform; never empty.
+    images: Vec<Snapshot>,
+    provenance: Option<Value>,
+    exported: Exported,
+}
+
+impl Export<'_> {
+    async fn image(&mut self, output: &Location, task: &Task) -> Result<()> {
+        let (names, host) = (names(output, "name")?, normalize_platform("")?);
+        if output.switch("store") != Some(false) {
+            let image = self.images.iter().find(|image| image.platform() == host).unwrap_or(&self.images[0]);
+            let tags: Vec<_> = names.iter().filter(|name| name.tag.is_some()).cloned().collect();
+            let id = self.job.images().add_built(image.config(), &tags).await?;
+            task.note(format!("writing image {id}"));
+            tags.iter().for_each(|name| task.note(format!("naming to {name}")));
+            if self.images.len() > 1 || self.provenance.is_some() {
+                task.note(format!("the image store keeps only the {} image; --push keeps all", image.platform()));
+            }
+            self.exported.extend([IMAGE_ID, IMAGE_DIGEST].map(|key| (key.to_owned(), id.to_string())));
+        }
+        if !names.is_empty() {
+            self.exported
+                .insert("image.name".into(), names.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        }
+        if output.switch("push") == Some(true) {
+            let bundle = self.bundle(output).await?;
+            self.push(&bundle, &names, task).await?;
+        }
+        Ok(())
+    }
+
+    async fn bundle(&mut self, output: &Location) -> Result<Bundle> {
+        let mut options = BundleOptions::default();
+        for ((is_index, name), value) in
+            output.attributes.iter().filter_map(|(key, value)| Some((annotation(key)?, value)))
+        {
+            let annotations = if is_index { &mut options.index_annotations } else { &mut options.manifest_annotations };
+            annotations.insert(name.to_owned(), value.clone());
+        }
+        let has_annotations = !options.index_annotations.is_empty() || !options.manifest_annotations.is_empty();
+        let needs_oci = output.kind == "oci" || has_annotations || self.provenance.is_some();
+        options.prefers_docker_types = !output.switch("oci-mediatypes").unwrap_or(needs_oci);
+        let images = self.images.iter().map(|image| (image.config(), self.provenance.clone())).collect();
+        let bundle = self.job.blocking(move |job| Ok(job.images().bundle(images, &options)?)).await?;
+        let descriptor = bundle.descriptor();
+        self.exported.insert(IMAGE_DIGEST.into(), descriptor["digest"].as_str().unwrap_or_default().to_owned());
+        self.exported.insert("containerimage.descriptor".into(), BASE64_STANDARD.encode(descriptor.to_string()));
+        if let [image] = &self.images[..] {
+            self.exported.insert(IMAGE_ID.into(), Digest::of(&image.config()).to_string());
+        }
+        Ok(bundle)
+    }
+
+    async fn push(&self, bundle: &Bundle, names: &[Reference], task: &Task) -> Result<()> {
+        if names.is_empty() {
+            return Err(invalid("a name is needed to push to a registry"));
+        }
+        for name in names {
+            let login = self.job.login(name).await?;
+            let pushed = task.transfer(|progress| self.job.images().push_bundle(bundle, name, login, progress)).await;
+            pushed.map_err(|error| crate::error::BuildError::from(error).context(format!("failed to push {name}")))?;
+            task.note(format!(
+                "pushing manifest for {name}@{}",
+                bundle.descriptor()["digest"].as_str().unwrap_or_default()
+            ));
+        }
+        Ok(())
+    }
+
+    async fn archive(&mut self, position: usize, output: &Location) -> Result<()> {
+        let (names, bundle) = (names(output, "name")?, self.bundle(output).await?);
+        let session = self.job.host.sessions.get(&self.job.request.session).await?;
+        let send = move |job: &Job| {
+            session.send_stream(position, &|out| Ok(job.images().write_bundle(&bundle, &names, out)?))
+        };
+        self.job.blocking(send).await
+    }
+
+    async fn files(&self, position: usize, output: &Location) -> Result<()> {
+        let session = self.job.host.sessions.get(&self.job.request.session).await?;
+        let (images, provenance, is_tar) = (self.images.clone(), self.provenance.clone(), output.kind == "tar");
+        let is_split = output.switch("platform-split").unwrap_or(images.len() > 1);
+        let send = move |job: &Job| {
+            let root = if is_split { job.scratch()? } else { job.mount(&images[0].layers)? };
+            for image in images.iter().skip(usize::from(!is_split)) {
+                let directory = if is_split { image.platform().replace('/', "_") } else { String::new() };
+                let files = Selected::all(Arc::new(Disk::from(job.mount(&image.layers)?)))?;
+                Destination::new(root.root()).copy(&[files], &directory)?;
+            }
+            if let Some(provenance) = provenance {
+                serde_json::to_writer_pretty(File::create_new(root.root().join("provenance.json"))?, &provenance)
+                    .map_err(invalid)?;
+            }
+            if !is_tar {
+                return session.send_files(position, &Selected::all(Arc::new(Disk::from(root)))?);
+            }
+            let (top, all) = (File::open(root.root())?.into(), Path::new(""));
+            session.send_stream(position, &|out| Ok(skep_image::pack_tree(&top, all, all, out)?))
+        };
+        self.job.blocking(send).await
+    }
+
+    /// Pushes the cache as an image whose layers are the results of steps: those of all stages with `mode=max`.
+    async fn cache(&self, cache: &Location, task: &Task) -> Result<()> {
+        let mut layers: BTreeSet<_> =
+            locked(&self.job.records).values().map(|(record, _)| record.layer.clone()).collect();
+        layers.retain(|layer| {
+            cache.get("mode") == "max" || self.images.iter().any(|i| i.layers.layers().contains(layer))
+        });
+        let mut image =
+            json!({ "architecture": "unknown", "os": "linux", "rootfs": { "type": "layers", "diff_ids": layers } });
+        embed_records(self.job, &mut image);
+        let images = vec![(image.to_string().into_bytes(), None)];
+        let bundle = self.job.blocking(move |job| Ok(job.images().bundle(images, &BundleOptions::default())?)).await?;
+        self.push(&bundle, &names(cache, "ref")?, task).await
+    }
+}

@@ -1,0 +1,166 @@
+//! Writes selected files into a tree, by the rules of `COPY` and `ADD`.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
+use skep_build::step::Input;
+use skep_build::tree::{Entry, Item, Kind, Match, Tree, is_directory, resolve, select};
+
+use super::{Disk, Files, is_archive, unpack};
+
+/// The files that an input names.
+#[derive(Clone)]
+pub(crate) struct Selected {
+    pub(crate) files: Arc<dyn Files>,
+    pub(crate) matches: Vec<Match>,
+    unpacks: bool,
+}
+
+impl Selected {
+    pub(crate) fn new(files: Arc<dyn Files>, input: &Input) -> io::Result<Self> {
+        Ok(Self { matches: select(&*files, &input.selection)?, files, unpacks: input.unpacks })
+    }
+
+    pub(crate) fn all(files: Arc<dyn Files>) -> io::Result<Self> {
+        Self::new(files, &Input::path(Default::default(), "/"))
+    }
+}
+
+/// A tree that is written. A directory in it is never replaced during the copy of a match, so resolved paths stay so.
+pub(crate) struct Destination<'a> {
+    tree: Disk,
+    /// Owner of everything that is written, instead of that in the source.
+    pub(crate) owner: Option<(u32, u32)>,
+    pub(crate) chmod: &'a str,
+}
+
+impl Destination<'_> {
+    pub(crate) fn new(root: &Path) -> Self {
+        Self { tree: Disk::at(root), owner: None, chmod: "" }
+    }
+
+    /// Creates a directory with its missing parents, and returns its resolved path.
+    pub(crate) fn make_directory(&self, path: &Path) -> io::Result<PathBuf> {
+        let mut done = PathBuf::new();
+        for name in &resolve(&self.tree, path)? {
+            done.push(name);
+            match self.tree.entry(&done)?.map(|entry| entry.kind) {
+                Some(Kind::Directory) => {}
+                Some(_) => return Err(io::Error::other(format!("/{} is not a directory", done.display()))),
+                None => {
+                    let (path, (uid, gid)) = (self.tree.location(&done), self.owner.unzip());
+                    fs::create_dir(&path)?;
+                    lchown(&path, uid, gid)?;
+                    fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
+                }
+            }
+        }
+        Ok(done)
+    }
+
+    /// Creates an empty file or directory, unless the path exists.
+    pub(crate) fn make_mount_point(&self, path: &str, is_directory: bool) -> io::Result<()> {
+        let path = resolve(&self.tree, Path::new(path))?;
+        match (self.tree.entry(&path)?, path.parent()) {
+            (None, Some(parent)) if !is_directory => {
+                self.make_directory(parent)?;
+                File::create_new(self.tree.location(&path)).map(drop)
+            }
+            (None, _) => self.make_directory(&path).map(drop),
+            (Some(_), _) => Ok(()),
+        }
+    }
+
+    pub(crate) fn copy(&self, inputs: &[Selected], destination: &str) -> io::Result<()> {
+        let matches: Vec<_> = inputs.iter().flat_map(|input| input.matches.iter().map(move |m| (input, m))).collect();
+        for (input, found) in &matches {
+            let Some(top) = found.items.first() else { continue };
+            let mut target = resolve(&self.tree, Path::new(destination))?;
+            if input.unpacks && top.entry.kind == Kind::File && is_archive(&input.files.location(&top.path))? {
+                let mut archive = File::open(input.files.location(&top.path))?;
+                unpack(&mut archive, &self.tree.root, &self.make_directory(&target)?, self.owner)?;
+                continue;
+            }
+            let is_file = top.entry.kind != Kind::Directory;
+            if is_file && (destination.ends_with('/') || is_directory(&self.tree, &target)?) {
+                target.push(&found.name);
+            } else if is_file && matches.len() > 1 {
+                return Err(io::Error::other(
+                    "When using COPY with more than one source file, the destination must be a directory and end with a /",
+                ));
+            }
+            self.make_directory(target.parent().unwrap_or(&target))?;
+            self.copy_items(&*input.files, &found.items, &target)?;
+        }
+        Ok(())
+    }
+
+    fn copy_items(&self, files: &dyn Files, items: &[Item], top: &Path) -> io::Result<()> {
+        let mut directories: HashMap<&Path, PathBuf> = HashMap::new();
+        let (mut first_names, mut unfinished) = (HashMap::new(), Vec::new());
+        for item in items {
+            let parent = item.relative.parent().and_then(|parent| directories.get(parent));
+            let target =
+                parent.zip(item.relative.file_name()).map_or(top.to_owned(), |(parent, name)| parent.join(name));
+            if item.entry.kind == Kind::Directory {
+                // The destination itself keeps its attributes if it exists.
+                let takes_attributes = parent.is_some() || !is_directory(&self.tree, &target)?;
+                let directory = self.make_directory(&target)?;
+                unfinished.extend(takes_attributes.then(|| (self.tree.location(&directory), &item.entry)));
+                directories.insert(&item.relative, directory);
+                continue;
+            }
+            let path = self.tree.location(&target);
+            let first = item.entry.inode.map(|inode| &*first_names.entry(inode).or_insert_with(|| path.clone()));
+            let create = || match first.filter(|first| **first != path) {
+                Some(first) => fs::hard_link(first, &path),
+                None => create(files, item, &path).and_then(|()| self.set_attributes(&path, &item.entry)),
+            };
+            let created = create().or_else(|error| match error.kind() {
+                io::ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create()),
+                _ => Err(error),
+            });
+            created.map_err(|error| io::Error::other(format!("cannot write /{}: {error}", target.display())))?;
+        }
+        // Directories come last, because creating files in them changes their times.
+        unfinished.iter().rev().try_for_each(|(path, entry)| self.set_attributes(path, entry))
+    }
+
+    /// Sets the owner first, because changing it clears set-id bits and file capabilities.
+    fn set_attributes(&self, path: &Path, entry: &Entry) -> io::Result<()> {
+        let (uid, gid) = self.owner.unwrap_or((entry.uid, entry.gid));
+        lchown(path, Some(uid), Some(gid))?;
+        if !matches!(entry.kind, Kind::Symlink(_)) {
+            let mode = skep_build::chmod::apply(self.chmod, entry.mode, entry.kind == Kind::Directory);
+            fs::set_permissions(path, PermissionsExt::from_mode(mode.unwrap_or(entry.mode)))?;
+        }
+        for (name, value) in &entry.xattrs {
+            match rustix::fs::lsetxattr(path, name, value, XattrFlags::empty()) {
+                // As in moby, attributes that this file cannot have are dropped.
+                Err(rustix::io::Errno::NOTSUP | rustix::io::Errno::PERM) => {}
+                result => result?,
+            }
+        }
+        // Whole seconds, as the layer's tar has them: the image is then the same on hosts that unpack it.
+        let time = Timespec { tv_sec: entry.modified.0.max(0) / 1_000_000_000, tv_nsec: 0 };
+        let times = Timestamps { last_access: time, last_modification: time };
+        Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+}
+
+/// Fails if the path exists, even as a link.
+fn create(files: &dyn Files, item: &Item, path: &Path) -> io::Result<()> {
+    match &item.entry.kind {
+        Kind::File => io::copy(&mut File::open(files.location(&item.path))?, &mut File::create_new(path)?).map(drop),
+        Kind::Directory => fs::create_dir(path),
+        Kind::Symlink(target) => symlink(target, path),
+        Kind::Special { format, device } => {
+            Ok(rustix::fs::mknodat(CWD, path, FileType::from_raw_mode(*format), Mode::empty(), *device)?)
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The service `Control`: the outputs and the progress of a build, and the cache's usage.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use hyper_util::rt::TokioIo;
+use tokio_util::io::{ReaderStream, StreamReader};
+use tonic::Status;
+
+use super::{Replies, Service, Solve};
+use crate::cache::{self, Prune, Usage, locked};
+use crate::error::unsupported;
+use crate::job::Content;
+use crate::session::ARRIVAL_DEADLINE;
+use crate::wire::{decode, encode, proto};
+
+impl Service {
+    pub(super) async fn export(&self, request: proto::SolveRequest) -> Result<proto::SolveResponse, Status> {
+        let solve = self.solve(&request.id);
+        solve.request.set(request.clone()).map_err(|_| Status::already_exists("a build with this id exists"))?;
+        let (_ends, kept) = (solve.ended.clone().drop_guard(), solve.clone());
+        tokio::spawn(async move {
+            kept.ended.cancelled().await;
+            locked(&kept.results).clear();
+            // `Control/Status` of a short build may still be on its way.
+            tokio::time::sleep(ARRIVAL_DEADLINE).await;
+        });
+        let outputs = request.outputs();
+
+        let outcome = self.outcome(&solve, request).await?;
+        let (mut builder, mut images) = (None, Vec::new());
+        for result in outcome.single.iter().chain(outcome.by_platform.iter().flat_map(|all| all.refs.values())) {
+            if let Ok((job, Content::Layers(image))) = solve.result(&result.id) {
+                builder = Some(job);
+                images.push(image);
+            }
+        }
+        let Some(job) = builder else { return Ok(proto::SolveResponse::default()) };
+        Ok(proto::SolveResponse { exported: outputs.write(&job, images).await? })
+    }
+
+    /// buildx builds by calls of its own, and returns the result. Other clients name the frontend here.
+    async fn outcome(&self, solve: &Solve, request: proto::SolveRequest) -> Result<proto::Outcome, Status> {
+        let proto::SolveRequest { frontend, definition, attributes, .. } = request;
+        if definition.is_some_and(|definition| !definition.operations.is_empty()) {
+            return Err(unsupported("building from LLB instead of a Dockerfile").into());
+        } else if !frontend.is_empty() {
+            return self.build(solve, proto::FrontendRequest { frontend, attributes, ..Default::default() }).await;
+        }
+        let proto::ReturnRequest { outcome, error } = solve.returned.wait().await.clone();
+        error.map_or(Ok(outcome.unwrap_or_default()), |error| Err(error.into()))
+    }
+
+    pub(super) async fn status(&self, build: proto::Id) -> Result<Replies, Status> {
+        let solve = self.solve(&build.id);
+        solve.request().await?;
+        let events =
+            locked(&solve.events).take().ok_or_else(|| Status::already_exists("another call reads the progress"))?;
+        let events = stream::unfold((events, solve.ended.clone()), |(mut events, ended)| async move {
+            let event = ended.run_until_cancelled(events.recv()).await.flatten().or_else(|| events.try_recv().ok())?;
+            Some((event, (events, ended)))
+        });
+        Ok(events.flat_map(|event| stream::iter(event.into_status())).map(|update| Ok(encode(&update))).boxed())
+    }
+
+    /// Runs a session inside this call. bake opens one like this for a directory that several targets use.
+    pub(super) fn session(&self, id: String, shared_key: String, messages: tonic::Streaming<Bytes>) -> Replies {
+        let incoming = messages
+            .map(|message| message.and_then(decode).map(|proto::Data { data }| data).map_err(std::io::Error::other));
+        let ((writer, outgoing), host) = (tokio::io::duplex(64 << 10), self.host.clone());
+        let connection = Box::new(TokioIo::new(tokio::io::join(StreamReader::new(incoming), writer)));
+        tokio::spawn(async move { host.sessions.serve(id, shared_key, connection).await });
+        ReaderStream::new(outgoing).map(|data| Ok(encode(&proto::Data { data: data? }))).boxed()
+    }
+
+    pub(super) async fn usage(&self, request: proto::UsageRequest) -> Result<proto::UsageResponse, Status> {
+        let (cache, wanted) = (self.host.cache.clone(), selection(&request.filters, request.unused_nanos));
+        let mut records = Vec::new();
+        for row in skep_os::blocking(move || cache.usage()).await {
+            records.extend(wanted.matches(&row)?.then(|| record(row)));
+        }
+        Ok(proto::UsageResponse { records })
+    }
+
+    pub(super) async fn prune(&self, request: proto::PruneRequest) -> Result<Replies, Status> {
+        let proto::PruneRequest { filters, all, unused_nanos, reserved_bytes, max_bytes, min_free_bytes } = request;
+        let prune = Prune { all, reserved_bytes, max_bytes, min_free_bytes, ..selection(&filters, unused_nanos) };
+        let removed = self.host.cache.clone().prune(prune).await?;
+        Ok(stream::iter(removed).map(|row| Ok(encode(&record(row)))).boxed())
+    }
+}
+
+fn selection(filters: &[String], unused_nanos: u64) -> Prune {
+    let filters = filters.iter().flat_map(|all| all.split_terminator(',')).map(str::to_owned).collect();
+    Prune { filters, unused_for: Duration::from_nanos(unused_nanos), ..Prune::default() }
+}
+
+fn record(row: Usage) -> proto::UsageRecord {
+    proto::UsageRecord {
+        mutable: row.kind != cache::STEP,
+        id: row.id,
+        in_use: row.is_in_use,
+        bytes: row.bytes,
+        created: Some(row.created.into()),
+        last_used: Some(row.last_used.into()),
+        uses: row.uses,
+        description: row.description,
+        kind: row.kind,
+        shared: row.is_shared,
+    }
+}

@@ -1,0 +1,105 @@
+//! Downloads a file for `ADD` or as a context. The cache keeps it, and the server is asked whether it has changed.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use http::{StatusCode, header};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use skep_build::source::without_credentials;
+use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
+
+use super::Job;
+use crate::cache;
+use crate::error::{Result, invalid};
+use crate::files::Disk;
+use crate::progress::{Change, Task};
+
+/// A server that sends nothing for this long counts as broken.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const PROGRESS_STEP_BYTES: u64 = 1 << 20;
+const CONTENT: &str = "content";
+/// File that describes the content. It exists only while that is complete.
+const VERSION: &str = "version.json";
+
+#[derive(Default, Serialize, Deserialize)]
+struct Version {
+    digest: String,
+    etag: Option<String>,
+}
+
+impl Job {
+    /// Returns a directory with the file `name`.
+    pub(super) async fn download(self: &Arc<Self>, url: &str, name: &str, checksum: &str, task: &Task) -> Result<Disk> {
+        if !checksum.is_empty() {
+            checksum.parse::<skep_image::Digest>().map_err(invalid)?;
+        }
+        let shown = without_credentials(url.split('?').next().unwrap_or(url));
+        let slot = self.host.cache.slot(&skep_build::key::hash(&(cache::DOWNLOAD, url)));
+        let _alone = slot.lock.write().await;
+        let (kept, description) = (slot.clone(), format!("download of {shown}"));
+        self.blocking(move |job| job.host.cache.keep_directory(&kept, cache::DOWNLOAD, &description, &|| Ok(())))
+            .await?;
+        let mut version: Version =
+            serde_json::from_slice(&fs::read(slot.data().join(VERSION)).unwrap_or_default()).unwrap_or_default();
+        if checksum.is_empty() || checksum != version.digest {
+            let updated = self.update(url, &slot.data(), version, task).await;
+            version = updated.map_err(|error| error.context(format!("failed to download {shown}")))?;
+        }
+        if !checksum.is_empty() && checksum != version.digest {
+            return Err(invalid(format!("digest mismatch: {shown} has {}, not {checksum}", version.digest)));
+        }
+        let files = Disk::from(self.scratch()?);
+        fs::hard_link(slot.data().join(CONTENT), files.root.join(Path::new(name).file_name().unwrap_or_default()))?;
+        Ok(files)
+    }
+
+    async fn update(&self, url: &str, directory: &Path, known: Version, task: &Task) -> Result<Version> {
+        let mut request = self.images().web_client()?.get(url);
+        if let Some(etag) = &known.etag {
+            request = request.header(header::IF_NONE_MATCH, etag);
+        }
+        let response = timeout(READ_TIMEOUT, request.send()).await.map_err(io::Error::from)?;
+        let mut response = response.map_err(|error| io::Error::other(error.without_url()))?;
+        match response.status() {
+            StatusCode::NOT_MODIFIED if known.etag.is_some() => return Ok(known),
+            status if !status.is_success() => {
+                return Err(invalid(format!("invalid response status {}", status.as_u16())));
+            }
+            _ => {}
+        }
+        // The old content is unlinked, not overwritten: other builds may have links to it.
+        [VERSION, CONTENT].iter().for_each(|name| _ = fs::remove_file(directory.join(name)));
+        let mut file = tokio::fs::File::create_new(directory.join(CONTENT)).await?;
+        let (mut hasher, mut bytes) = (Sha256::new(), 0);
+        let report = |bytes, is_done| task.report(Change::Transfer { name: "downloading".to_owned(), bytes, is_done });
+        while let Some(chunk) =
+            timeout(READ_TIMEOUT, response.chunk()).await.map_err(io::Error::from)?.map_err(io::Error::other)?
+        {
+            hasher.update(&chunk);
+            file.write_all(&chunk).await?;
+            bytes += chunk.len() as u64;
+            if bytes % PROGRESS_STEP_BYTES < chunk.len() as u64 {
+                report(bytes, false);
+            }
+        }
+        file.flush().await?;
+        report(bytes, true);
+        let (file, header) = (file.into_std().await, |name| response.headers().get(name)?.to_str().ok());
+        file.set_permissions(PermissionsExt::from_mode(0o600))?;
+        file.set_modified(
+            header(header::LAST_MODIFIED).and_then(|t| httpdate::parse_http_date(t).ok()).unwrap_or(UNIX_EPOCH),
+        )?;
+        let version = Version {
+            digest: format!("sha256:{}", hex::encode(hasher.finalize())),
+            etag: header(header::ETAG).map(Into::into),
+        };
+        fs::write(directory.join(VERSION), serde_json::json!(version).to_string())?;
+        Ok(version)
+    }
+}

@@ -1,0 +1,112 @@
+//! Images that a build reads: bases, and the caches of `--cache-from`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::Value;
+use skep_build::key;
+use skep_image::{DiffId, Lease, PullOptions, RegistryAuth, check_platform, normalize_platform};
+use skep_model::Timestamp;
+use skep_model::reference::Reference;
+
+use super::{Job, Snapshot};
+use crate::cache::Record;
+use crate::error::{Result, invalid, unsupported};
+use crate::progress::Task;
+
+/// Member of an image config with the records of the steps that made its layers, by key.
+pub(crate) const CACHE_MEMBER: &str = "skep.cache.v1";
+/// Members of an image config that images built on it keep.
+const INHERITED: [&str; 8] = ["architecture", "os", "os.version", "variant", "author", "config", "created", "history"];
+
+impl Job {
+    /// Leases the layers of an image config.
+    pub(super) fn snapshot(&self, config: &[u8]) -> Result<Snapshot> {
+        let image: Value = serde_json::from_slice(config).map_err(invalid)?;
+        let layers: Option<Vec<DiffId>> =
+            serde_json::from_value(image["rootfs"]["diff_ids"].clone()).map_err(invalid)?;
+        let layers = layers.unwrap_or_default();
+        Ok(Snapshot {
+            chain: key::hash(&(&layers, &image["architecture"])),
+            layers: self.images().lease_layers(&layers)?,
+            image: INHERITED.into_iter().filter_map(|name| Some((name, image.get(name)?.clone()))).collect(),
+        })
+    }
+
+    pub(crate) async fn login(&self, reference: &Reference) -> Result<Option<RegistryAuth>> {
+        match (self.request.logins.get(&reference.domain), self.session().await?) {
+            (None, Some(session)) => session.login(&reference.domain).await,
+            (login, _) => Ok(login.cloned().filter(|login| !login.is_empty())),
+        }
+    }
+
+    fn stored_config(&self, name: &str, platform: &str) -> Result<Vec<u8>> {
+        check_platform(name, &*self.images().image_config(name)?, platform)?;
+        Ok(self.images().raw_config(&self.images().resolve(name)?)?)
+    }
+
+    pub(super) async fn base_image(self: &Arc<Self>, name: &str, platform: &str, task: &Task) -> Result<Snapshot> {
+        if self.request.get("image-resolve-mode") != "pull"
+            && let Ok(config) = self.stored_config(name, platform)
+        {
+            return self.snapshot(&config);
+        }
+        let pull = async {
+            // A name stands for one platform in the store, and keeps standing for this host's.
+            if normalize_platform(platform)? != normalize_platform("")? {
+                let (config, _layers) = self.pull_into_cache(name, platform, task).await?;
+                return self.snapshot(&config);
+            }
+            let options = PullOptions { auth: self.login(&name.parse().map_err(invalid)?).await?, platform: None };
+            let id = task.transfer(|progress| self.images().pull(name, options, progress)).await?;
+            self.snapshot(&self.images().raw_config(&id)?)
+        };
+        pull.await.map_err(|error| error.context(format!("failed to resolve source metadata for {name}")))
+    }
+
+    /// Downloads an image whose layers only the cache keeps.
+    async fn pull_into_cache(self: &Arc<Self>, name: &str, platform: &str, task: &Task) -> Result<(Vec<u8>, Lease)> {
+        let reference = name.parse().map_err(invalid)?;
+        let options = PullOptions { auth: self.login(&reference).await?, platform: Some(platform.to_owned()) };
+        let (config, layers) =
+            task.transfer(|progress| self.images().pull_layers(&reference, options, progress)).await?;
+        self.blocking(move |job| {
+            for layer in layers.layers().iter().cloned() {
+                let record = Record { key: key::hash(&layer), layer, created: Timestamp::ZERO, is_private: true };
+                job.host.cache.keep_record(
+                    &job.host.cache.slot(&record.key),
+                    &format!("pulled from {reference}"),
+                    &record,
+                )?;
+            }
+            Ok((config, layers))
+        })
+        .await
+    }
+
+    /// A cache that cannot be read is shown as a failed task, and the build goes on: the first build has none yet.
+    pub(super) async fn import_caches(self: &Arc<Self>) -> Result<BTreeMap<String, (Record, Lease)>> {
+        let mut records = BTreeMap::new();
+        for import in self.request.cache_imports.iter().rev() {
+            if import.kind != "registry" {
+                return Err(unsupported(format!("--cache-from type={} (use type=registry)", import.kind)));
+            }
+            let task = self.progress.start(format!("importing cache manifest from {}", import.get("ref")), None);
+            records.extend(task.finish(self.import_cache(import.get("ref"), &task).await).unwrap_or_default());
+        }
+        Ok(records)
+    }
+
+    async fn import_cache(self: &Arc<Self>, name: &str, task: &Task) -> Result<Vec<(String, (Record, Lease))>> {
+        let platform = self.request.get("platform").split(',').next().unwrap_or_default();
+        let config = match self.stored_config(name, "") {
+            Err(_) if !self.request.is_classic => self.pull_into_cache(name, platform, task).await?.0,
+            stored => stored?,
+        };
+        let (own, image) = (self.snapshot(&config)?.layers, serde_json::from_slice::<Value>(&config).map_err(invalid)?);
+        let records: BTreeMap<String, Record> = serde_json::from_value(image[CACHE_MEMBER].clone()).unwrap_or_default();
+        // An image must not name layers of other images on this host.
+        let records = records.into_iter().filter(|(_, record)| own.layers().contains(&record.layer));
+        records.map(|(key, record)| Ok((key, (record.clone(), self.images().lease_layers(&[record.layer])?)))).collect()
+    }
+}

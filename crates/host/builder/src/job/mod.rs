@@ -1,0 +1,195 @@
+//! One build: reads the Dockerfile, has it planned, and runs its stages. Dropping the future cancels the build.
+
+mod download;
+mod git;
+mod images;
+mod provenance;
+mod run;
+mod sources;
+mod stages;
+mod step;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use futures_util::future::try_join_all;
+use serde_json::Value;
+use skep_build::pattern::{Excludes, ignore_patterns};
+use skep_build::plan::{Options, Plan};
+use skep_build::source::Source;
+use skep_build::text::{self, Dockerfile};
+use skep_engine::{Engine, Workspace};
+use skep_image::{ImageStore, Lease};
+use skep_os::try_blocking;
+use tokio::sync::{Notify, OnceCell};
+
+pub(crate) use self::images::CACHE_MEMBER;
+use crate::cache::{Cache, CacheLimit, CachePeers, CacheSearch, Record};
+use crate::error::{BuildError, Result, SourceFile, invalid};
+use crate::files::Files;
+use crate::progress::{Change, Progress, Task};
+use crate::request::Request;
+use crate::session::{Session, Sessions};
+
+#[derive(Clone, Debug, Default)]
+pub struct BuilderConfig {
+    pub cache_limit: CacheLimit,
+    pub allows_insecure: bool,
+    pub forbids_host_network: bool,
+    /// Addresses behind `host-gateway` in `--add-host`.
+    pub host_gateways: Vec<std::net::IpAddr>,
+}
+
+/// State that all builds share.
+pub(crate) struct Host {
+    pub(crate) config: BuilderConfig,
+    pub(crate) engine: Engine,
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) sessions: Sessions,
+    pub(crate) peers: OnceLock<Arc<dyn CachePeers>>,
+    /// Notified at the end of every build.
+    pub(crate) build_ended: Notify,
+}
+
+/// A base image, or the result of a stage.
+#[derive(Clone)]
+pub(crate) struct Snapshot {
+    pub(crate) layers: Lease,
+    /// Hash of the layers and of the steps that made them.
+    chain: String,
+    /// The image config.
+    pub(crate) image: Value,
+}
+
+#[derive(Clone)]
+pub(crate) enum Content {
+    Layers(Snapshot),
+    Files(Arc<dyn Files>),
+}
+
+/// A Dockerfile that has been read.
+pub(crate) struct Definition {
+    pub(crate) file: Arc<SourceFile>,
+    pub(crate) parsed: Dockerfile,
+    /// Options for each platform.
+    pub(crate) options: Vec<Options>,
+    task: Task,
+}
+
+pub(crate) struct Job {
+    pub(crate) host: Arc<Host>,
+    pub(crate) request: Request,
+    pub(crate) progress: Progress,
+    /// Steps that this build has run or found, by key.
+    pub(crate) records: Mutex<BTreeMap<String, (Record, Lease)>>,
+    /// Steps from `--cache-from`, by key.
+    imported: OnceLock<BTreeMap<String, (Record, Lease)>>,
+    search: Option<Box<dyn CacheSearch>>,
+    /// Each source is fetched once.
+    sources: Mutex<BTreeMap<Source, Arc<OnceCell<Content>>>>,
+    /// Patterns of the main context's `.dockerignore`.
+    ignored: OnceLock<Vec<String>>,
+    plans: OnceLock<Vec<Plan>>,
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.host.build_ended.notify_one();
+    }
+}
+
+impl Job {
+    pub(crate) fn new(host: Arc<Host>, request: Request, progress: Progress) -> Arc<Self> {
+        let search = host.peers.get().and_then(|peers| peers.search());
+        let (records, imported, sources, ignored, plans) = Default::default();
+        Arc::new(Self { host, request, progress, records, imported, search, sources, ignored, plans })
+    }
+
+    pub(crate) fn images(&self) -> &ImageStore {
+        self.host.engine.images()
+    }
+
+    pub(crate) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let job = self.clone();
+        try_blocking(move || work(&job)).await
+    }
+
+    /// Returns an empty directory.
+    pub(crate) fn scratch(&self) -> Result<Workspace> {
+        Ok(self.host.engine.workspace(Vec::new())?)
+    }
+
+    /// Blocks.
+    pub(crate) fn mount(&self, layers: &Lease) -> Result<Workspace> {
+        Ok(self.host.engine.workspace(self.images().layer_dirs(layers.layers())?)?)
+    }
+
+    /// Returns `None` for a client that has no session.
+    async fn session(&self) -> Result<Option<Session>> {
+        match self.request.session.as_str() {
+            "" => Ok(None),
+            id => self.host.sessions.get(id).await.map(Some),
+        }
+    }
+
+    pub(crate) async fn read_definition(self: &Arc<Self>) -> Result<Definition> {
+        let (mut options, name) = (self.request.options()?, self.request.get_or("filename", "Dockerfile"));
+        let task = self.progress.start(format!("[internal] load build definition from {name}"), None);
+        let names = [name.to_owned(), name.replace("Dockerfile", "dockerfile"), format!("{name}.dockerignore")];
+        let (source, context) = (self.request.dockerfile()?, self.request.context()?);
+        let read = async { task.finish(self.read_texts(&source, &names, &task).await) };
+        let (mut texts, common) = tokio::try_join!(read, self.read_ignored(&context))?;
+        let ignored = self.ignored.get_or_init(|| texts.pop().flatten().map_or(common, |own| ignore_patterns(&own)));
+        options.iter_mut().for_each(|options| options.ignored = Excludes::new(ignored));
+        let text = texts.into_iter().flatten().next().ok_or_else(|| match self.request.is_classic {
+            true => invalid(format!("Cannot locate specified Dockerfile: {name}")),
+            false => invalid(format!("failed to read dockerfile: open {name}: no such file or directory")),
+        })?;
+        let file = Arc::new(SourceFile { name: name.to_owned(), text });
+        let parsed = text::parse(&file.text).map_err(|error| BuildError::in_file(error, &file))?;
+        Ok(Definition { file, parsed, options, task })
+    }
+
+    /// Plans for one platform, and fetches the base images.
+    pub(crate) async fn plan(self: &Arc<Self>, definition: &Definition, options: &Options) -> Result<Plan> {
+        let mut images = BTreeMap::new();
+        loop {
+            let (parsed, options, known) = (definition.parsed.clone(), options.clone(), images.clone());
+            let plan = skep_os::blocking(move || skep_build::plan::plan(&parsed, &options, &known)).await;
+            let plan = plan.map_err(|error| BuildError::in_file(error, &definition.file))?;
+            if plan.missing.is_empty() {
+                return Ok(plan);
+            }
+            let fetched = plan.missing.into_iter().map(|(source, lines)| async move {
+                match self.fetch(&source).await.map_err(|error| error.at(&definition.file, &lines))? {
+                    Content::Layers(base) => Ok::<_, BuildError>((source, base.image)),
+                    Content::Files(_) => Ok((source, Value::Null)),
+                }
+            });
+            images.extend(try_join_all(fetched).await?);
+        }
+    }
+
+    /// Returns an image for each platform.
+    pub(crate) async fn build(self: &Arc<Self>, definition: &Definition) -> Result<Vec<Snapshot>> {
+        let plans = try_join_all(definition.options.iter().map(|options| self.plan(definition, options))).await?;
+        let plans = self.plans.get_or_init(|| plans);
+        for plan in plans.iter().take(1) {
+            plan.warnings.iter().for_each(|warning| definition.task.report(Change::Warning(warning.clone())));
+            if let Some(first) = plan.warnings.first().filter(|_| plan.is_strict) {
+                let rules = plan.warnings.iter().map(|warning| warning.rule).collect::<Vec<_>>().join(", ");
+                return Err(
+                    invalid(format!("lint violation found for rules: {rules}")).at(&definition.file, &first.lines)
+                );
+            }
+        }
+        let _ = self.imported.set(self.import_caches().await?);
+        self.blocking(Self::empty_cache_mounts).await?;
+        let label = |options: &Options| if plans.len() > 1 { format!("{} ", options.platform) } else { String::new() };
+        let platforms = plans.iter().zip(&definition.options);
+        try_join_all(platforms.map(|(plan, options)| self.run_stages(plan, &definition.file, label(options)))).await
+    }
+}

@@ -1,0 +1,296 @@
+//! Performs `RUN`: prepares its mounts, has the engine run it, and turns the changed files into a layer.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use skep_build::key;
+use skep_build::step::{Action, CacheMount, Mount, MountKind, Permissions, Run, Secret, Sharing};
+use skep_build::tree::{is_directory, resolve};
+use skep_engine::container::{MountRecord, StdStream, TaskFile};
+use skep_engine::{BuildStep, Workspace};
+use skep_image::Lease;
+use skep_model::container::{DeviceRequest, StringOrList};
+use skep_model::secret::SecretBytes;
+use tokio_util::sync::CancellationToken;
+
+use super::{Content, Job};
+use crate::cache::{self, Slot};
+use crate::error::{BuildError, Result, invalid};
+use crate::files::{Destination, Disk, Selected};
+use crate::progress::Task;
+use crate::session::Agent;
+
+/// A container that is being set up.
+#[derive(Default)]
+struct Setup {
+    step: BuildStep,
+    environment: BTreeMap<String, String>,
+    /// Directories, locks and sockets that must outlive the process.
+    held: Vec<Box<dyn Send + Sync>>,
+}
+
+impl Setup {
+    fn bind(&mut self, mount: &Mount, directory: &Path, subpath: &str) {
+        self.step.binds.push(MountRecord {
+            source: directory.to_string_lossy().into_owned(),
+            subpath: subpath.to_owned(),
+            destination: mount.target.clone(),
+            rw: !mount.is_read_only,
+            ..MountRecord::default()
+        });
+    }
+}
+
+fn description(cache: &CacheMount) -> String {
+    format!("cache mount {}", cache.id.trim_start_matches('/'))
+}
+
+impl Job {
+    pub(super) fn check_entitlements(&self, run: &Run) -> Result<()> {
+        let config = &self.host.config;
+        let mut needed = Vec::new();
+        needed.extend((run.network == "host").then(|| ("network.host".to_owned(), !config.forbids_host_network)));
+        needed.extend(run.is_privileged.then(|| ("security.insecure".to_owned(), config.allows_insecure)));
+        needed.extend(run.devices.iter().map(|(name, _)| (format!("device={name}"), true)));
+        for (name, is_permitted) in needed {
+            let grants = |given: &String| *given == name || name.starts_with(&format!("{given}="));
+            if !is_permitted {
+                let key = name.replace('.', "-");
+                return Err(invalid(format!("{name} is not allowed: set builder.entitlements.{key} in daemon.json")));
+            } else if !self.request.entitlements.iter().any(grants) {
+                return Err(invalid(format!("{name} is not allowed: build with --allow {name}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// `--no-cache` also empties the cache mounts of the stages that it covers. Blocks.
+    pub(super) fn empty_cache_mounts(&self) -> Result<()> {
+        let stages = self.plans.get().into_iter().flatten().flat_map(|plan| &plan.stages);
+        for step in stages.filter(|stage| stage.ignores_cache).flat_map(|stage| &stage.steps) {
+            let Some(Action::Run(run)) = &step.action else { continue };
+            for mount in &run.mounts {
+                if let MountKind::Cache(cache) = &mount.kind {
+                    self.host.cache.remove_matching(&|entry, _| entry == description(cache));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        run: Run,
+        below: Lease,
+        inputs: Vec<(Content, Selected)>,
+        task: &Task,
+    ) -> Result<Lease> {
+        let mut setup = self.set_up(&run, inputs).await?;
+        let (setup, root) =
+            self.blocking(move |job| job.mount_root(&mut setup, below).map(|root| (setup, root))).await?;
+        let (engine, task, cancel) = (self.host.engine.clone(), task.clone(), CancellationToken::new());
+        let _kills_when_dropped = cancel.clone().drop_guard();
+        // A task of its own cleans up after the process, also if the build is cancelled.
+        let running = tokio::spawn(async move {
+            let output = |stream, data: &[u8]| task.output(data, stream == StdStream::Stderr);
+            let code = engine.run_step(&root, setup.step, &output, &cancel).await;
+            drop(setup.held);
+            (root, code)
+        });
+        let command = run.command.join(" ");
+        let failed = format!("process {command:?} did not complete successfully");
+        match running.await.map_err(std::io::Error::other)? {
+            (root, Ok(0)) => self.blocking(move |job| Ok(job.images().adopt_layer(root.unmount())?)).await,
+            (_, Ok(code)) => {
+                Err(BuildError { exit: Some((command, code)), ..invalid(format!("{failed}: exit code: {code}")) })
+            }
+            (_, Err(error)) => Err(BuildError::from(error).context(failed)),
+        }
+    }
+
+    async fn set_up(self: &Arc<Self>, run: &Run, inputs: Vec<(Content, Selected)>) -> Result<Setup> {
+        let mut setup = Setup { environment: run.proxies.clone(), ..Setup::default() };
+        setup.environment.extend(run.environment.clone());
+        setup.step.host_config = self.request.host_config()?;
+        let (mut inputs, mut caches) = (inputs.into_iter(), Vec::new());
+        for mount in &run.mounts {
+            match (&mount.kind, mount.input().and_then(|_| inputs.next())) {
+                (MountKind::Bind(input), Some((content, selected))) => {
+                    let path = input.selection.path.clone();
+                    let (files, subpath) = self.blocking(move |job| job.bound_files(&content, selected, path)).await?;
+                    setup.bind(mount, files.root(), &subpath);
+                    setup.held.push(Box::new(files));
+                }
+                (MountKind::Bind(_), None) => return Err(invalid("a bind mount has no source")),
+                (MountKind::Cache(cache), seed) => caches.push((cache, mount, seed)),
+                (MountKind::Tmpfs { bytes }, _) => {
+                    let size = if *bytes > 0 { format!(",size={bytes}") } else { String::new() };
+                    let access = if mount.is_read_only { "ro" } else { "rw" };
+                    setup.step.host_config.tmpfs.insert(mount.target.clone(), format!("exec,{access}{size}"));
+                }
+                (MountKind::Secret { secret, variable }, _) => {
+                    self.add_secret(&mut setup, mount, secret, variable).await?
+                }
+                (MountKind::Ssh(agent), _) => self.add_agent(&mut setup, mount, agent).await?,
+            }
+        }
+        self.add_caches(&mut setup, caches).await?;
+        let BuildStep { config, host_config, .. } = &mut setup.step;
+        config.cmd = Some(StringOrList(run.command.clone()));
+        config.env = setup.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        (config.user, config.working_dir, config.hostname) =
+            (run.user.clone(), run.directory.clone(), run.hostname.clone());
+        (host_config.network_mode, host_config.privileged) = (run.network.clone(), run.is_privileged);
+        let devices = run
+            .devices
+            .iter()
+            .filter(|(name, is_required)| *is_required || self.host.engine.cdi_devices().contains(name));
+        let request = |name: &String| DeviceRequest {
+            driver: "cdi".into(),
+            device_ids: vec![name.clone()],
+            ..Default::default()
+        };
+        host_config.device_requests = Some(devices.map(|(name, _)| request(name)).collect());
+        Ok(setup)
+    }
+
+    /// Returns a tree whose changes are thrown away, and the path in it to mount. Blocks.
+    fn bound_files(&self, content: &Content, selected: Selected, path: String) -> Result<(Workspace, String)> {
+        if let Content::Layers(snapshot) = content {
+            return Ok((self.mount(&snapshot.layers)?, path));
+        }
+        let copy = self.scratch()?;
+        Destination::new(copy.root()).copy(&[selected], "/source")?;
+        Ok((copy, "source".to_owned()))
+    }
+
+    /// Mounts the step's root. Mount points are in a layer of their own below the writable one, so that none gets into
+    /// the image and nothing has to be removed from a tree that the step has changed. Blocks.
+    fn mount_root(&self, setup: &mut Setup, below: Lease) -> Result<Workspace> {
+        let (points, step) = (self.mount(&below)?, &setup.step);
+        let destination = Destination::new(points.root());
+        for path in ["/dev", "/proc", "/sys"].into_iter().chain(step.host_config.tmpfs.keys().map(String::as_str)) {
+            destination.make_mount_point(path, true)?;
+        }
+        for bind in &step.binds {
+            // Another step may be changing a shared cache. That can only make this answer wrong, and the mount fail.
+            let source = Disk::at(Path::new(&bind.source));
+            let is_directory = is_directory(&source, &resolve(&source, Path::new(&bind.subpath))?)?;
+            destination.make_mount_point(&bind.destination, is_directory)?;
+        }
+        let secrets = step.secrets.iter().filter_map(|secret| secret.target.to_str());
+        for path in ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"].into_iter().chain(secrets) {
+            destination.make_mount_point(path, false)?;
+        }
+        let lower = [vec![points.unmount().to_owned()], self.images().layer_dirs(below.layers())?].concat();
+        setup.held.push(Box::new((points, below)));
+        Ok(self.host.engine.workspace(lower)?)
+    }
+
+    pub(super) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
+        match self.session().await? {
+            Some(session) => session.secret(id).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn add_secret(&self, setup: &mut Setup, mount: &Mount, secret: &Secret, variable: &str) -> Result<()> {
+        let data = match self.secret(&secret.id).await? {
+            Some(data) => data,
+            None if secret.is_required => return Err(invalid(format!("secret {}: not found", secret.id))),
+            None => return Ok(()),
+        };
+        if !variable.is_empty() {
+            // The runtime's own error would repeat the value.
+            let text = str::from_utf8(&data).ok().filter(|text| !text.contains('\0'));
+            let text = text.ok_or_else(|| invalid(format!("secret {} is not text: mount it as a file", secret.id)))?;
+            setup.environment.insert(variable.to_owned(), text.to_owned());
+        }
+        if !mount.target.is_empty() {
+            let Permissions { uid, gid, mode } = secret.permissions;
+            setup.step.secrets.push(TaskFile {
+                target: (&mount.target).into(),
+                uid,
+                gid,
+                mode,
+                data: SecretBytes(data),
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn agent(&self, id: &str, permissions: Permissions) -> Result<Option<(Agent, Workspace)>> {
+        let Some(session) = self.session().await? else { return Ok(None) };
+        let directory = self.scratch()?;
+        Ok(session.agent(id, directory.root(), permissions).await?.map(|agent| (agent, directory)))
+    }
+
+    async fn add_agent(
+        &self,
+        setup: &mut Setup,
+        mount: &Mount,
+        Secret { id, is_required, permissions }: &Secret,
+    ) -> Result<()> {
+        if let Some((agent, directory)) = self.agent(id, *permissions).await? {
+            setup.bind(mount, directory.root(), Agent::SOCKET);
+            setup.environment.entry("SSH_AUTH_SOCK".to_owned()).or_insert_with(|| mount.target.clone());
+            setup.held.push(Box::new((agent, directory)));
+        } else if *is_required {
+            return Err(invalid(format!("no SSH key {id:?} forwarded from the client: build with --ssh {id}")));
+        }
+        Ok(())
+    }
+
+    /// Takes each cache once, and all in the order of their ids, so that two steps never wait for each other.
+    async fn add_caches(self: &Arc<Self>, setup: &mut Setup, mut caches: Vec<CacheUse<'_>>) -> Result<()> {
+        caches.sort_by_key(|(cache, ..)| &cache.id);
+        for uses in caches.chunk_by(|a, b| a.0.id == b.0.id) {
+            let (cache, seed) = (uses[0].0.clone(), uses[0].2.clone());
+            let seed_layers = match &seed {
+                Some((Content::Layers(snapshot), _)) => snapshot.layers.layers(),
+                _ => &[],
+            };
+            let identity = key::hash(&(cache::MOUNT, &cache.id, cache.permissions, &cache.seed, seed_layers));
+            let slot = self.lock_cache(setup, &identity, cache.sharing).await;
+            uses.iter().for_each(|(cache, mount, _)| setup.bind(mount, &slot.data(), &cache.subpath));
+            let prepare = move |job: &Self| {
+                let fill = || {
+                    let Permissions { uid, gid, mode } = cache.permissions;
+                    let mut destination = Destination::new(&slot.data());
+                    destination.copy(seed.as_ref().map_or(&[], |(_, files)| std::slice::from_ref(files)), "/")?;
+                    destination.owner = Some((uid, gid));
+                    destination.make_directory(Path::new(&cache.subpath))?;
+                    std::os::unix::fs::chown(slot.data(), Some(uid), Some(gid))?;
+                    Ok(std::fs::set_permissions(slot.data(), PermissionsExt::from_mode(mode))?)
+                };
+                job.host.cache.keep_directory(&slot, cache::MOUNT, &description(&cache), &fill).map(|()| slot.clone())
+            };
+            setup.held.push(Box::new(self.blocking(prepare).await?));
+        }
+        Ok(())
+    }
+
+    async fn lock_cache(&self, setup: &mut Setup, identity: &str, sharing: Sharing) -> Arc<Slot> {
+        let mut id = identity.to_owned();
+        loop {
+            let slot = self.host.cache.slot(&id);
+            match (sharing, slot.lock.clone()) {
+                (Sharing::Shared, lock) => setup.held.push(Box::new(lock.read_owned().await)),
+                (Sharing::Locked, lock) => setup.held.push(Box::new(lock.write_owned().await)),
+                (Sharing::Private, lock) => match lock.try_write_owned() {
+                    Ok(guard) => setup.held.push(Box::new(guard)),
+                    Err(_) => {
+                        id = key::hash(&id);
+                        continue;
+                    }
+                },
+            }
+            return slot;
+        }
+    }
+}
+
+/// A cache, its mount, and the files that fill it when it is new.
+type CacheUse<'a> = (&'a CacheMount, &'a Mount, Option<(Content, Selected)>);

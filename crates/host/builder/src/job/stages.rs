@@ -1,0 +1,113 @@
+//! Runs the stages of a plan at the same time, each as far as its inputs allow, and writes their history.
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+use skep_build::key;
+use skep_build::plan::Plan;
+use skep_build::source::Source;
+use skep_build::step::{Stage, Step};
+use skep_model::Timestamp;
+use tokio::sync::SetOnce;
+
+use super::{Content, Job, Snapshot};
+use crate::error::{Result, SourceFile, invalid};
+use crate::progress::{Change, Task};
+
+struct Stages<'a> {
+    job: &'a Arc<Job>,
+    plan: &'a Plan,
+    file: &'a Arc<SourceFile>,
+    /// Prefix of titles, which tells platforms apart.
+    label: String,
+    results: Vec<SetOnce<Snapshot>>,
+}
+
+impl Job {
+    pub(super) async fn run_stages(
+        self: &Arc<Self>,
+        plan: &Plan,
+        file: &Arc<SourceFile>,
+        label: String,
+    ) -> Result<Snapshot> {
+        let stages = Stages { job: self, plan, file, label, results: vec![SetOnce::new(); plan.stages.len()] };
+        let mut results = try_join_all((0..plan.stages.len()).map(|index| stages.run(index))).await?;
+        results.pop().ok_or_else(|| invalid("the plan has no stage"))
+    }
+}
+
+impl Stages<'_> {
+    async fn content(&self, source: &Source) -> Result<Content> {
+        match source {
+            Source::Stage(index) => Ok(Content::Layers(self.results[*index].wait().await.clone())),
+            other => self.job.fetch(other).await,
+        }
+    }
+
+    /// Starts the task of a stage's step, counted from 1. Step 0 is `FROM`.
+    fn start(&self, index: usize, step: usize) -> Task {
+        let stage = &self.plan.stages[index];
+        let count = |stages: &[Stage]| stages.iter().map(|stage| 1 + stage.steps.len()).sum::<usize>();
+        let shown = |steps: &[Step]| 1 + steps.iter().filter(|step| step.action.is_some()).count();
+        let (text, is_shown) =
+            stage.steps[..step].last().map_or((&stage.text, true), |s| (&s.text, s.action.is_some()));
+        let name = if self.plan.stages.len() > 1 { format!("{} ", stage.name) } else { String::new() };
+        let title = format!("[{}{name}{}/{}] {text}", self.label, shown(&stage.steps[..step]), shown(&stage.steps));
+        let number = count(&self.plan.stages[..index]) + step + 1;
+        let line = format!("Step {number}/{} : {text}", count(&self.plan.stages));
+        self.job.progress.start(if is_shown { title } else { String::new() }, Some((number, line)))
+    }
+
+    async fn run(&self, index: usize) -> Result<Snapshot> {
+        let (job, stage) = (self.job, &self.plan.stages[index]);
+        let Content::Layers(mut snapshot) = self.content(&stage.base).await? else {
+            return Err(invalid("the base of a stage must be an image"));
+        };
+        self.start(index, 0).finish(Ok(()))?;
+        let epoch = job.request.number("build-arg:SOURCE_DATE_EPOCH")?.map(Timestamp::from_secs);
+        let mut history = history_of(&snapshot);
+        // A step without a layer has the time of the step before it, so that a cached build has the same id.
+        let mut created = epoch.map_or(snapshot.image["created"].clone(), time);
+        let mut is_cached = !stage.ignores_cache && job.has_cache();
+        for (number, step) in (1..).zip(&stage.steps) {
+            let at_step = |error: crate::error::BuildError| error.at(self.file, &step.lines);
+            let sources =
+                step.action.iter().flat_map(|action| action.inputs()).map(|input| self.content(&input.source));
+            let inputs = try_join_all(sources.collect::<Vec<_>>()).await;
+            let task = self.start(index, number);
+            let mut entry = json!({ "created_by": step.history, "comment": "buildkit.dockerfile.v0" });
+            if let Some(action) = &step.action {
+                let work = async { job.step(stage, &step.text, action, &snapshot, inputs?, &task).await };
+                let done = Box::pin(work).await.or_else(|error| task.finish(Err(at_step(error))))?;
+                snapshot.layers =
+                    job.images().lease_layers(&[snapshot.layers.layers(), done.layer.layers()].concat())?;
+                snapshot.chain = key::hash(&(&snapshot.chain, &done.record.key, &done.record.layer));
+                (created, is_cached) = (time(epoch.unwrap_or(done.record.created)), done.is_cached);
+            } else {
+                entry["empty_layer"] = true.into();
+            }
+            task.report(Change::Finished { is_cached, error: String::new() });
+            entry["created"] = created.clone();
+            history.push(entry);
+        }
+        snapshot.image = stage.image.clone();
+        snapshot.image["created"] = created;
+        snapshot.image["history"] = history.into();
+        snapshot.image["rootfs"] = json!({ "type": "layers", "diff_ids": snapshot.layers.layers() });
+        let _ = self.results[index].set(snapshot.clone());
+        Ok(snapshot)
+    }
+}
+
+fn time(time: Timestamp) -> Value {
+    if time.is_zero() { json!("1970-01-01T00:00:00Z") } else { json!(time.to_string()) }
+}
+
+/// Returns the history with an entry for every layer. Some tools make images without one.
+fn history_of(base: &Snapshot) -> Vec<Value> {
+    let mut history = base.image["history"].as_array().cloned().unwrap_or_default();
+    let described = history.iter().filter(|entry| entry["empty_layer"] != true).count();
+    history.extend(base.layers.layers().iter().skip(described).map(|_| json!({})));
+    history
+}

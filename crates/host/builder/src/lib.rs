@@ -1,0 +1,31 @@
+//! `docker build`: carries out the plans of `skep-build` in the engine's containers, and keeps the build cache.
+//!
+//! Must not decide what a Dockerfile means, and must not know about swarms: other hosts' caches come from
+//! [`CachePeers`].
+//!
+//! ```text
+//!   classic (POST /build) --+                +-- session: files, secrets and logins of the client
+//!                           +--> request --> job --> export
+//!   grpc (POST /grpc) ------+                +-- cache, files
+//! ```
+//!
+//! Read first: [`Builder`], then `job`, then `job::step`.
+
+mod builder;
+mod cache;
+mod classic;
+mod error;
+mod export;
+mod files;
+mod grpc;
+mod job;
+mod progress;
+mod request;
+mod session;
+mod wire;
+
+pub use builder::Builder;
+pub use cache::{CacheLimit, CachePeers, CacheSearch, Prune, Record, Usage};
+pub use classic::ClassicRequest;
+pub use error::BuildError;
+pub use job::BuilderConfig;

@@ -1,0 +1,105 @@
+//! A client's directory on this host: the names in memory, the contents in files named by their digests. A client's
+//! names never become paths on this host.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use skep_build::tree::{Entry, Kind, Tree};
+
+use super::stat;
+use crate::error::{Result, invalid};
+use crate::files::Files;
+use crate::wire::proto::Stat;
+
+const MAX_ENTRIES: usize = 2_000_000;
+
+pub(crate) struct Listing {
+    /// Each entry with the names below it. A file's inode is the position of its first name in the transfer.
+    entries: HashMap<PathBuf, (Entry, BTreeSet<OsString>)>,
+    /// Digests by inode.
+    pub(super) contents: HashMap<u64, String>,
+    pub(super) store: PathBuf,
+    /// Keeps `store` from being removed.
+    _owner: Box<dyn Send + Sync>,
+}
+
+impl Listing {
+    pub(crate) fn new(store: PathBuf, owner: Box<dyn Send + Sync>) -> Self {
+        let root = (PathBuf::new(), (Entry { mode: 0o755, ..Entry::default() }, BTreeSet::new()));
+        Self { entries: [root].into(), contents: HashMap::new(), store, _owner: owner }
+    }
+
+    /// Adds the next entry of a transfer. Returns its position if it has content of its own.
+    pub(super) fn add(&mut self, stat: &Stat) -> Result<Option<u32>> {
+        let (path, mut entry, position) = (stat::path(&stat.path), stat::to_entry(stat), self.entries.len() - 1);
+        if position == MAX_ENTRIES {
+            return Err(invalid(format!(
+                "the context has more than {MAX_ENTRIES} files: exclude some in .dockerignore"
+            )));
+        }
+        let refused = || invalid(format!("the client sent the invalid path {path:?}"));
+        let has_content = entry.kind == Kind::File && stat.link.is_empty();
+        if has_content {
+            entry.inode = Some(position as u64);
+        } else if entry.kind == Kind::File {
+            entry.inode = Some(self.inode(&stat::path(&stat.link)).ok_or_else(refused)?);
+        }
+        let parent = path.parent().and_then(|parent| self.entries.get_mut(parent));
+        let (_, names) = parent.filter(|(parent, _)| parent.kind == Kind::Directory).ok_or_else(refused)?;
+        if !names.insert(path.file_name().ok_or_else(refused)?.to_owned()) {
+            return Err(refused());
+        }
+        self.entries.insert(path, (entry, BTreeSet::new()));
+        Ok(has_content.then_some(position as u32))
+    }
+
+    fn inode(&self, file: &Path) -> Option<u64> {
+        self.entries.get(file)?.0.inode
+    }
+}
+
+impl Tree for Listing {
+    fn entry(&self, path: &Path) -> io::Result<Option<Entry>> {
+        Ok(self.entries.get(path).map(|(entry, _)| entry.clone()))
+    }
+
+    fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        Ok(self.entries.get(directory).into_iter().flat_map(|(_, names)| names).cloned().collect())
+    }
+
+    fn digest(&self, file: &Path) -> io::Result<String> {
+        self.inode(file).and_then(|inode| self.contents.get(&inode)).cloned().ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Files for Listing {
+    fn location(&self, file: &Path) -> PathBuf {
+        self.store.join(self.digest(file).unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_cannot_name_a_file_outside_its_directory() {
+        let mut listing = Listing::new(PathBuf::new(), Box::new(()));
+        let mut add = |path: &'static str, mode, link: &'static str| {
+            listing.add(&Stat { path: path.into(), mode, link: link.into(), ..Stat::default() }).ok()
+        };
+        assert_eq!(
+            [add("d", 1 << 31, ""), add("l", 1 << 27, "/etc"), add("d/f", 0, "")],
+            [None, None, Some(2)].map(Some)
+        );
+        for path in ["", "..", "../x", "/etc/x", "/x", "d/..", "d/../x", "l/passwd", "d/f/x", "d/f", "d", "new/x"] {
+            assert_eq!(add(path, 0, ""), None, "{path}");
+        }
+        for target in ["/etc/passwd", "l/passwd", "l", "d"] {
+            assert_eq!(add("hard", 0, target), None, "{target}");
+        }
+        assert_eq!(add("hard", 0, "d/f"), Some(None));
+    }
+}

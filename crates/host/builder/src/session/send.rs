@@ -1,0 +1,79 @@
+//! Sends the result of a build to the client: a directory, or one stream of bytes.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Read, Write};
+
+use bytes::Bytes;
+use skep_build::tree;
+use tokio::sync::mpsc;
+
+use super::{Call, LONG_QUEUE, SHORT_QUEUE, Session, stat};
+use crate::error::{Result, invalid};
+use crate::files::Selected;
+use crate::wire::encode;
+use crate::wire::proto::packet::Kind;
+use crate::wire::proto::{Data, Packet};
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+struct Chunks(mpsc::Sender<Bytes>);
+
+impl Write for Chunks {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        let sent = self.0.blocking_send(encode(&Data { data: Bytes::copy_from_slice(chunk) }));
+        sent.map(|()| chunk.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Session {
+    /// `output` is the position of the `--output` flag among its kind.
+    fn call_output(&self, output: usize) -> Call {
+        let metadata = [("buildkit-attachable-exporter-id", &*output.to_string())];
+        self.call("/moby.filesync.v1.FileSend/DiffCopy", &metadata, (SHORT_QUEUE, LONG_QUEUE))
+    }
+
+    /// Blocks until the client has stored everything.
+    pub(crate) fn send_stream(&self, output: usize, write: &dyn Fn(&mut dyn Write) -> Result<()>) -> Result<()> {
+        let Call { outgoing, mut incoming } = self.call_output(output);
+        let mut writer = BufWriter::with_capacity(CHUNK_BYTES, Chunks(outgoing));
+        let written = write(&mut writer).and_then(|()| Ok(writer.flush()?));
+        drop(writer);
+        incoming.blocking_recv().transpose()?;
+        written
+    }
+
+    /// Blocks until the client has stored everything.
+    pub(crate) fn send_files(&self, output: usize, selected: &Selected) -> Result<()> {
+        let mut call = self.call_output(output);
+        let items: Vec<_> = selected.matches.iter().flat_map(|found| found.items.iter().skip(1)).collect();
+        for item in &items {
+            let size = selected.files.location(&item.path).symlink_metadata()?.len();
+            let stat = Some(stat::from_entry(&item.relative, &item.entry, size));
+            call.send(Kind::Stat, Packet { stat, ..Packet::default() });
+        }
+        call.send(Kind::Stat, Packet::default());
+        while let request = call.next_packet()?
+            && request.kind() == Kind::Request
+        {
+            let item = items.get(request.id as usize).filter(|item| item.entry.kind == tree::Kind::File);
+            let item = item.ok_or_else(|| invalid("the client asked for a file that was not offered"))?;
+            let (mut file, mut buffer) = (File::open(selected.files.location(&item.path))?, vec![0; CHUNK_BYTES]);
+            loop {
+                let length = file.read(&mut buffer)?;
+                let data = Bytes::copy_from_slice(&buffer[..length]);
+                if !call.send(Kind::Data, Packet { id: request.id, data, ..Packet::default() }) || length == 0 {
+                    break;
+                }
+            }
+        }
+        call.send(Kind::Finish, Packet::default());
+        drop(call.outgoing);
+        call.incoming.blocking_recv().transpose()?;
+        Ok(())
+    }
+}
