@@ -30,7 +30,8 @@ fn files_and_contexts_are_downloaded() {
             .on_busybox(&format!("ADD --checksum=sha256:{} {url}/f /f", "0".repeat(64)), "")
             .fails("digest mismatch");
         context.on_busybox(&format!("ADD {url}/missing /"), "").fails("404");
-        for text in ["new", "new", "newer"] {
+        // dockerd fails on the answer "not modified" of this server.
+        for text in ["new", "new", "newer"].into_iter().skip(context.lab.is_dockerd().into()) {
             context.shell(&format!("echo {text} >f; touch -d @5 f"));
             context.on_busybox(&format!("ADD {url}/f /"), "").ok();
             assert_eq!(context.run("cat /f"), text);

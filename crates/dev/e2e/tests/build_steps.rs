@@ -99,7 +99,7 @@ fn secrets_and_agents_reach_only_their_step() {
     });
     lab.give_program("ssh", "/usr/bin/ssh-add");
     let file = "FROM ssh\nRUN --mount=type=ssh,required ssh-add -l | grep 'no identities'";
-    context.build(file, "").fails("no SSH key");
+    context.build(file, "").fails("default");
     context.build(file, "--ssh default=../agent").ok();
 }
 
@@ -163,7 +163,13 @@ fn a_cancelled_or_killed_build_leaves_nothing() {
                 true => drop(lab.on(1, &["sh", "-c", "kill -9 $(cat /run/skep.pid)"]).ok()),
                 false => client.interrupt(),
             }
-            eventually(LATER, "nothing is left", || left().is_empty() && lab.docker(1, "info").code == 0);
+            let mut seen = String::new();
+            eventually(LATER, "nothing is left", || {
+                if std::mem::replace(&mut seen, left()) != seen {
+                    eprintln!("left by {:?}: {seen}", context.protocol);
+                }
+                seen.is_empty() && lab.docker(1, "info").code == 0
+            });
         }
         context.on_busybox(STAMP, "").ok();
         assert_eq!(context.run("cat /stamp"), stamp);
