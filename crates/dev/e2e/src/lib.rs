@@ -174,7 +174,7 @@ impl Lab {
     fn launch(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         let name = format!("e2e-{}", std::process::id());
         let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new() };
-        let mut words = vec!["lab", "up", "--name", &lab.name];
+        let mut words = vec!["lab", "up", "--isolated", "--name", &lab.name];
         let other = other_daemon();
         if let Some(daemon) = &other {
             words.extend(["--daemon", daemon]);

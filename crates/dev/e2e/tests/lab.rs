@@ -55,7 +55,7 @@ fn a_lab_of_five_hosts_leaves_nothing_behind() {
 fn a_lab_can_be_removed_after_the_first_ip_netns_add() {
     let name = format!("e2e-{}", std::process::id());
     let script = format!(
-        "umount -l /run/netns 2>/dev/null; \"$1\" lab up --name {name} --managers 1 --workers 0 --no-swarm || exit
+        "umount -l /run/netns 2>/dev/null; \"$1\" lab up --isolated --name {name} --workers 0 --no-swarm || exit
          ip netns add {name}-probe; ip netns del {name}-probe; \"$1\" lab down --name {name}"
     );
     // A separate mount namespace stands for the machine.
@@ -127,4 +127,30 @@ fn daemons_are_paused_packets_are_lost_and_disks_fill() {
     let name = lab.name().to_owned();
     drop(lab);
     eventually(LATER, "nothing is left", || traces(&name).is_empty());
+}
+
+/// The "machine" is host 1 of another lab, so that this machine's firewall stays as it is. Host 2 is the outside.
+#[test]
+fn a_lab_reaches_the_outside_and_gets_the_machines_images() {
+    let outer = Lab::hosts(2);
+    if outer.is_dockerd() {
+        return;
+    }
+    outer.give_busybox();
+    outer.docker(2, "run -d -p 80:80 busybox httpd -f -h /etc").ok();
+    let script = r#"lab() { verb=$1; shift; "$0" lab $verb --name $name "$@"; }; name=$1
+        printf 'nameserver 127.0.0.53\nnameserver %s\n' $2 >/etc/resolv.conf
+        iptables -P FORWARD DROP; echo 0 >/proc/sys/net/ipv4/ip_forward
+        trap 'lab down >/dev/null; nft list ruleset | grep -c skeplab || true' EXIT
+        lab up --workers 0 >/dev/null
+        lab load busybox
+        lab load nothing 2>&1 | grep -o 'neither a file nor an image'
+        lab exec node1 -- cat /etc/resolv.conf
+        lab exec node1 -- docker run --rm busybox timeout 10 wget -qO- $2/group | head -1"#;
+    let (skep, name, outside) = (skep_e2e::skep_binary(), format!("{}-inner", outer.name()), outer.address(2));
+    let said = outer.on(1, &["sh", "-ec", script, skep.to_str().unwrap(), &name, outside]).ok();
+    assert_eq!(
+        said,
+        format!("node1: Loaded image: busybox:latest\nneither a file nor an image\nnameserver {outside}\nroot:x:0:\n0")
+    );
 }

@@ -16,6 +16,7 @@ mod disk;
 mod machine;
 mod state;
 mod sys;
+mod uplink;
 mod wire;
 
 use std::io;

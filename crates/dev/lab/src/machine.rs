@@ -14,7 +14,7 @@ use skep_client::BlockingClient;
 
 use crate::host::HostSpec;
 use crate::state::{self, HostFile, HostPaths, LabFile, Loss, Role};
-use crate::{LabError, Result, cgroup, disk, file, wire};
+use crate::{LabError, Result, cgroup, disk, file, uplink, wire};
 
 /// Time limit for a daemon to answer on its socket.
 const DAEMON_DEADLINE: Duration = Duration::from_secs(20);
@@ -29,6 +29,8 @@ pub struct UpOptions {
     pub disk_bytes: Option<u64>,
     /// Do not join the daemons to a swarm.
     pub no_swarm: bool,
+    /// Give the hosts no connection to the outside.
+    pub isolated: bool,
     /// Program and first arguments of the daemon: `skep daemon`, or `dockerd` for comparisons.
     pub daemon: Vec<String>,
     /// Further arguments for every daemon.
@@ -104,6 +106,7 @@ impl Lab {
             name: name.into(),
             subnet_index,
             hosts,
+            has_uplink: !options.isolated,
             cut_off: vec![],
             loss: BTreeMap::new(),
             disk_bytes: options.disk_bytes,
@@ -115,6 +118,9 @@ impl Lab {
         let lab = Self { root: root.to_owned(), file };
         let made = (|| {
             wire::make_switch(&lab.file)?;
+            if lab.file.has_uplink {
+                uplink::connect(&lab.file)?;
+            }
             for host in &lab.file.hosts {
                 if let Some(size) = options.disk_bytes {
                     disk::make(&lab.paths(host).data, size)?;
@@ -173,9 +179,7 @@ impl Lab {
         }
         std::fs::write(&hostname_file, format!("{}\n", host.name)).map_err(file("cannot write", &hostname_file))?;
         std::fs::write(&hosts_file, hosts).map_err(file("cannot write", &hosts_file))?;
-        // A lab has no connection to the outside, so other names must fail at once instead of after a timeout.
-        std::fs::write(&resolv_conf, "# a lab host has no name server\n")
-            .map_err(file("cannot write", &resolv_conf))?;
+        std::fs::write(&resolv_conf, uplink::resolv_conf(&self.file)).map_err(file("cannot write", &resolv_conf))?;
 
         wire::connect_host(&self.file, host)?;
         if !self.file.cut_off.is_empty() {
@@ -417,6 +421,9 @@ impl Lab {
         });
         for host in &self.file.hosts {
             disk::remove(&self.paths(host).data);
+        }
+        if self.file.has_uplink {
+            uplink::disconnect(&self.file);
         }
         wire::drop_switch(&self.file);
         cgroup::remove(&self.file.name, None);

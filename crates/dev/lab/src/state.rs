@@ -23,6 +23,9 @@ pub(crate) struct LabFile {
     /// Third octet of the lab's network, 10.91.x.0/24.
     pub(crate) subnet_index: u8,
     pub(crate) hosts: Vec<HostFile>,
+    /// True if this machine routes the hosts' traffic to the outside.
+    #[serde(default)]
+    pub(crate) has_uplink: bool,
     /// Hosts that a partition cuts off.
     #[serde(default)]
     pub(crate) cut_off: Vec<String>,

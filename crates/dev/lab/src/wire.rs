@@ -180,7 +180,7 @@ fn connect(
 }
 
 /// This machine's interface in the lab's network.
-fn machine_link(lab: &LabFile) -> String {
+pub(crate) fn machine_link(lab: &LabFile) -> String {
     format!("skeplab{}", lab.subnet_index)
 }
 

@@ -2,10 +2,10 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use skep_lab::{DEFAULT_ROOT, HostInfo, HostState, Lab, Loss, Role, UpOptions};
 
 use crate::args::LabCommand;
@@ -17,14 +17,14 @@ fn program() -> anyhow::Result<PathBuf> {
 pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
     let root = Path::new(DEFAULT_ROOT);
     match command {
-        LabCommand::Up { managers, workers, which, disk, no_swarm, daemon, daemon_args } => {
+        LabCommand::Up { managers, workers, which, disk, no_swarm, isolated, daemon, daemon_args } => {
             let begun = Instant::now();
             let program = program()?;
             let daemon = match daemon {
                 Some(other) => vec![other],
                 None => vec![program.to_string_lossy().into_owned(), "daemon".to_owned()],
             };
-            let options = UpOptions { managers, workers, disk_bytes: disk, no_swarm, daemon, daemon_args };
+            let options = UpOptions { managers, workers, disk_bytes: disk, no_swarm, isolated, daemon, daemon_args };
             let lab = Lab::up(root, &which.name, &options, &program)?;
             let hosts = lab.hosts();
             println!("Lab {} is up: {} hosts in {:.2} s", lab.name(), hosts.len(), begun.elapsed().as_secs_f64());
@@ -44,6 +44,13 @@ pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
             let command = if command.is_empty() { vec!["/bin/sh".to_owned()] } else { command };
             let code = Lab::open(root, &which.name)?.exec(&node, &command)?;
             return Ok(ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)));
+        }
+        LabCommand::Load { which, images } => {
+            for host in Lab::open(root, &which.name)?.hosts().iter().filter(|host| host.state != HostState::Killed) {
+                images.iter().try_for_each(|image| {
+                    load(image, host).with_context(|| format!("cannot load {image} on {}", host.name))
+                })?;
+            }
         }
         LabCommand::Kill { which, nodes } => {
             let lab = Lab::open(root, &which.name)?;
@@ -84,6 +91,33 @@ pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn load(image: &str, host: &HostInfo) -> anyhow::Result<()> {
+    let (mut save, mut load) = (Command::new("docker"), Command::new("docker"));
+    load.args(["--host", &host.docker_host, "load", "--quiet"]).env_remove("DOCKER_TLS_VERIFY");
+    // `lab up` tells users to point this variable at the lab.
+    if std::env::var("DOCKER_HOST").is_ok_and(|address| address.contains(DEFAULT_ROOT)) {
+        save.env_remove("DOCKER_HOST");
+    }
+    let mut saving = None;
+    if Path::new(image).is_file() {
+        load.args(["--input", image]);
+    } else {
+        let child = saving
+            .insert(save.args(["save", "--", image]).stdout(Stdio::piped()).spawn().context("cannot run docker")?);
+        load.stdin(child.stdout.take().context("docker save has no output")?);
+    }
+    let loaded = load.output().context("cannot run docker")?;
+    // The command has the pipe open, which would keep `docker save` waiting after a failure.
+    drop(load);
+    if let Some(mut saving) = saving {
+        // A signal ends it if the load has failed first.
+        ensure!(saving.wait()?.code().unwrap_or(0) == 0, "it is neither a file nor an image of this machine's Docker");
+    }
+    ensure!(loaded.status.success(), "{}", String::from_utf8_lossy(&loaded.stderr).trim());
+    String::from_utf8_lossy(&loaded.stdout).lines().for_each(|line| println!("{}: {line}", host.name));
+    Ok(())
 }
 
 fn print_table(hosts: &[HostInfo]) -> std::io::Result<()> {

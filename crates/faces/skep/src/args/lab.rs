@@ -21,6 +21,9 @@ pub(crate) enum LabCommand {
         /// Start the daemons without forming a swarm
         #[arg(long)]
         no_swarm: bool,
+        /// Give the hosts no connection to the outside, and leave this machine's firewall and IP forwarding alone
+        #[arg(long)]
+        isolated: bool,
         /// Program to run on the hosts instead of skep, such as `dockerd` for a comparison
         #[arg(long, value_name = "PROGRAM")]
         daemon: Option<String>,
@@ -46,6 +49,13 @@ pub(crate) enum LabCommand {
         node: String,
         #[arg(last = true)]
         command: Vec<String>,
+    },
+    /// Copy images to every host, from this machine's Docker or from files of `docker save`
+    Load {
+        #[command(flatten)]
+        which: LabName,
+        #[arg(required = true, value_name = "IMAGE|FILE")]
+        images: Vec<String>,
     },
     /// Kill whole hosts, as a power failure does
     Kill {
