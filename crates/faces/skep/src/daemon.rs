@@ -202,7 +202,8 @@ async fn serve(
     node_config.labels.send_replace(config.labels()?);
     node_config.generic_resources = config.generic_resources()?;
     (node_config.runtimes.cluster, node_config.timing.beats) = cluster;
-    let node = Node::start(node_config, engine.clone(), sandboxes).await.context("cannot start the node")?;
+    let node =
+        Node::start(node_config, engine.clone(), builder.clone(), sandboxes).await.context("cannot start the node")?;
 
     let mut listeners = Vec::new();
     let tls = config.tls()?;

@@ -54,7 +54,7 @@ impl ImageStore {
     pub async fn add_built(&self, config: Vec<u8>, names: &[Reference]) -> Result<ImageId> {
         let id = Digest::of(&config);
         if !self.state().image(&id).is_some_and(|image| image.kept.built) {
-            self.add_image(config, Kept { built: true, ..Kept::default() }, None).await?;
+            self.add_image(config, Kept { built: true, ..Kept::default() }, Vec::new()).await?;
             self.emit("create", id.as_str(), &id, id.as_str());
         }
         for name in names {

@@ -78,7 +78,7 @@ impl ImageStore {
         if self.state().named(&tag_key(reference)) == Some(&id) {
             return Ok(id);
         }
-        self.add_image(raw, Kept::default(), None).await?;
+        self.add_image(raw, Kept::default(), Vec::new()).await?;
         let before =
             self.change(|state| state.name(tag_key(reference), id.clone(), skep_model::Timestamp::ZERO)).await?;
         if let Some(before) = before.filter(|before| *before != id) {

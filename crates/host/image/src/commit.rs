@@ -46,7 +46,7 @@ impl ImageStore {
             ..History::default()
         });
         file.rootfs.diff_ids.push(layer);
-        let id = self.add_image(to_json(&file)?, Kept::default(), None).await?;
+        let id = self.add_image(to_json(&file)?, Kept::default(), Vec::new()).await?;
         self.name_new(reference.as_ref(), &id, "import").await?;
         Ok(id)
     }
@@ -98,7 +98,7 @@ impl ImageStore {
         });
         file.rootfs.diff_ids.push(layer);
         let kept = Kept { parent: options.parent, ..Kept::default() };
-        let id = self.add_image(to_json(&file)?, kept, None).await?;
+        let id = self.add_image(to_json(&file)?, kept, Vec::new()).await?;
         self.name_new(reference.as_ref(), &id, "commit").await?;
         Ok(id)
     }

@@ -24,6 +24,7 @@ mod config;
 mod error;
 mod event;
 mod id;
+mod peers;
 mod platform;
 mod progress;
 mod types;
@@ -71,13 +72,14 @@ pub use event::{EventSink, ObjectEvent, ObjectKind, no_events};
 pub use filter::{Filter, parse_instant};
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
 pub use pack::{is_image_xattr, is_incomplete, tree as pack_tree, xattrs};
+pub use peers::{LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
 pub use registry::{Proxies, RegistryConfig};
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,
-    ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem,
+    ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem, Unpublished,
 };
 pub use unpack::{Placement, files as unpack_files};
 

@@ -71,7 +71,7 @@ impl ImageStore {
 
     async fn load_one(&self, members: &Arc<Members>, image: Found, progress: &ProgressSender) -> Result<ImageId> {
         let _lease = self.register_all(members.clone(), &image, progress.clone()).await?;
-        let id = self.add_image(image.config, Kept::default(), image.manifest).await?;
+        let id = self.add_image(image.config, Kept::default(), image.manifest.into_iter().collect()).await?;
         self.emit("load", id.as_str(), &id, id.as_str());
         for name in &image.names {
             let key = tag_key(name);

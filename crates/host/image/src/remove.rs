@@ -157,10 +157,12 @@ impl ImageStore {
         Ok(())
     }
 
-    /// `POST /images/prune`. Supported filters: dangling (default true), until, label, label!.
+    /// `POST /images/prune`. Supported filters: dangling (default true), until, label, label!. The images in
+    /// `kept` stay.
     pub async fn prune(
         &self,
         filters: &Filters,
+        kept: &[ImageId],
         in_use: impl Fn(&ImageId) -> Vec<ContainerUse> + Send,
     ) -> Result<ImagePruneReport> {
         let filter = Filter::new(filters, &PRUNE_FILTERS).map_err(ImageError::Invalid)?;
@@ -175,7 +177,7 @@ impl ImageStore {
                     && until.is_none_or(|t| image.file.created_at() < t)
                     && filter.labels_match(&image.file.config.labels)
             };
-            state.images().filter(unneeded).cloned().collect()
+            state.images().filter(unneeded).filter(|image| !kept.contains(&image.id)).cloned().collect()
         };
         let before = self.inner.layers.total_bytes();
         let mut report = ImagePruneReport::default();

@@ -36,6 +36,12 @@ pub(super) struct Kept {
     /// True if `docker build` made it on this host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) built: bool,
+    /// True if it came from another host of the swarm.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) received: bool,
+    /// Manifest or index by which it was pulled without credentials. Other hosts may ask for it by this digest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) public: Option<Digest>,
 }
 
 #[derive(Debug, Default)]
@@ -91,11 +97,13 @@ impl State {
         self.images.values()
     }
 
-    /// Adds an image. If it exists, only its manifest is updated.
+    /// Adds an image. If it exists, only the facts about its origin are updated.
     pub(super) fn add(&mut self, image: Image) {
         match self.images.get_mut(&image.id) {
             Some(there) => {
                 there.kept.built |= image.kept.built;
+                there.kept.received &= image.kept.received;
+                there.kept.public = image.kept.public.or(there.kept.public.take());
                 there.kept.manifest = image.kept.manifest.or(there.kept.manifest.take());
             }
             None => {
@@ -173,6 +181,11 @@ impl State {
         {
             return self.images.get(image).ok_or_else(|| Lookup::Missing(reference.familiar()));
         }
+        // A service pins an image that no registry has by its id.
+        if let Some(image) = parsed.as_ref().ok().and_then(|name| self.images.get(&name.digest.as_ref()?.parse().ok()?))
+        {
+            return Ok(image);
+        }
         if !hex.is_empty() && hex.len() <= 64 && hex.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b)) {
             let mut matching = self.images.values().filter(|image| image.id.hex().starts_with(hex));
             if let (Some(image), None) = (matching.next(), matching.next()) {
@@ -244,7 +257,7 @@ impl State {
     }
 
     pub(super) fn manifests(&self) -> BTreeSet<Digest> {
-        self.images.values().filter_map(|image| image.kept.manifest.clone()).collect()
+        self.images.values().flat_map(|image| image.kept.manifest.iter().chain(&image.kept.public)).cloned().collect()
     }
 }
 

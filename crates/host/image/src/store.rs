@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{fmt, fs};
 
 use skep_model::reference::Reference;
@@ -16,6 +16,7 @@ use super::config::ImageFile;
 use super::event::{EventSink, ObjectEvent, ObjectKind};
 use super::id::{DiffId, Digest, ImageId};
 use super::layer::{Layer, Layers};
+use super::peers::Peers;
 use super::registry::{Registries, RegistryConfig};
 use super::state::{Image, Kept, Lookup, Saved, State, VERSION, tag_key};
 use super::{ImageError, Result};
@@ -66,6 +67,7 @@ pub(super) struct Inner {
     unsaved: AtomicBool,
     pub(super) registries: Registries,
     pub(super) builtin: Mutex<Option<Builtin>>,
+    pub(super) peers: OnceLock<Arc<dyn Peers>>,
 }
 
 impl ImageStore {
@@ -99,6 +101,7 @@ impl ImageStore {
                 unsaved: AtomicBool::new(false),
                 registries,
                 builtin: Mutex::default(),
+                peers: OnceLock::new(),
             };
             let store = Self { inner: Arc::new(inner) };
             // Layers of containers whose image was removed are in `orphans` until the engine has reported its
@@ -214,14 +217,15 @@ impl ImageStore {
         .await
     }
 
-    /// Adds an image for a config whose layers are all present. The caller holds a lease on them.
-    pub(super) async fn add_image(&self, raw: Vec<u8>, kept: Kept, manifest: Option<Vec<u8>>) -> Result<ImageId> {
+    /// Adds an image for a config whose layers are all present. The caller holds a lease on them. `manifests` ends
+    /// with its own manifest, if it has one; an index may come before.
+    pub(super) async fn add_image(&self, raw: Vec<u8>, kept: Kept, manifests: Vec<Vec<u8>>) -> Result<ImageId> {
         let id = Digest::of(&raw);
         let file = parse_config(&raw)?;
         let size_bytes = size_of(&self.inner.layers, &file)?;
-        let kept = Kept { manifest: manifest.as_deref().map(Digest::of), ..kept };
+        let kept = Kept { manifest: manifests.last().map(|bytes| Digest::of(bytes)), ..kept };
         let files = std::iter::once((self.config_path(&id), raw))
-            .chain(manifest.map(|bytes| (self.manifest_path(&Digest::of(&bytes)), bytes)));
+            .chain(manifests.into_iter().map(|bytes| (self.manifest_path(&Digest::of(&bytes)), bytes)));
         let image = Image { id: id.clone(), file: Arc::new(file), size_bytes, kept };
         self.change_with(files.collect(), |state| state.add(image)).await?;
         Ok(id)

@@ -187,7 +187,7 @@ async fn the_builtin_image_is_created_once_with_the_same_id_everywhere() {
 
     // No prune removes it, and a pull restores it after a removal.
     let all = Filters::from([("dangling".to_owned(), vec!["false".to_owned()])]);
-    assert!(one.store.prune(&all, |_| vec![]).await.unwrap().items.is_empty());
+    assert!(one.store.prune(&all, &[], |_| vec![]).await.unwrap().items.is_empty());
     one.store.remove(name, RemoveOptions::default(), |_| vec![]).await.unwrap();
     assert!(one.store.resolve(name).is_err());
     assert_eq!(one.store.pull(name, PullOptions::default(), ProgressSender::silent()).await.unwrap(), id);

@@ -157,3 +157,19 @@ pub struct ImageUsage {
     /// Size of all layers, each counted once.
     pub layers_bytes: u64,
 }
+
+/// An image that a host has by a name, but no registry.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Unpublished {
+    pub id: ImageId,
+    pub platform: Platform,
+    pub tagged: Timestamp,
+    pub is_built: bool,
+}
+
+impl From<Unpublished> for Distribution {
+    fn from(image: Unpublished) -> Self {
+        let media_type = "application/vnd.oci.image.config.v1+json".to_owned();
+        Self { media_type, digest: Some(image.id), size: 0, platforms: vec![image.platform] }
+    }
+}

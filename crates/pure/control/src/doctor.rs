@@ -281,7 +281,8 @@ fn blocked_ports(needs: &Needs, asked: &[ProbedHost], pairs: &[PairChecks], find
 
 fn purpose(port: &str) -> &'static str {
     match port {
-        "7946/tcp" | "7946/udp" => "hosts detect dead hosts through it, which now takes longer",
+        "7946/tcp" => "hosts share images through it, and detect dead hosts, which now takes longer",
+        "7946/udp" => "hosts detect dead hosts through it, which now takes longer",
         _ if port.ends_with("/tcp") => "a host that cannot reach a manager cannot switch to it when the leader dies",
         _ => "containers on overlay networks cannot reach each other between these hosts",
     }

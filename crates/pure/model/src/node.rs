@@ -123,3 +123,7 @@ pub struct ManagerInfo {
     /// Address of its cluster RPC.
     pub address: SocketAddr,
 }
+
+/// Node label. With `true`, other nodes trust a worker's build cache and image names as they trust a manager's. With
+/// `false`, they use neither.
+pub const BUILDER_LABEL: &str = "skep.builder";

@@ -10,6 +10,7 @@ use crate::container::HealthConfig;
 pub use crate::error::Invalid;
 use crate::error::invalid;
 pub use crate::names::name;
+use crate::node::BUILDER_LABEL;
 use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
 pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
@@ -105,7 +106,10 @@ fn known_labels(kind: &str, labels: &Labels, known: &[&str]) -> Result<(), Inval
 
 /// Checks a node's labels.
 pub fn node_labels(labels: &Labels) -> Result<(), Invalid> {
-    known_labels("node", labels, &[traffic::WEIGHT_LABEL])?;
+    known_labels("node", labels, &[traffic::WEIGHT_LABEL, BUILDER_LABEL])?;
+    if let Some(value) = labels.get(BUILDER_LABEL).filter(|value| value.parse::<bool>().is_err()) {
+        return invalid(format!("label {BUILDER_LABEL}={value}: must be true or false"));
+    }
     traffic::weight(labels).map(drop)
 }
 
@@ -307,7 +311,7 @@ mod tests {
         let labels = Labels::from([("skep.weight".to_owned(), "2".to_owned())]);
         assert_eq!(
             node_labels(&labels).unwrap_err().0,
-            "unknown label skep.weight: a node can have skep.balance.weight"
+            "unknown label skep.weight: a node can have skep.balance.weight, skep.builder"
         );
     }
 

@@ -280,3 +280,22 @@ pub struct LogsCall {
     pub tasks: Vec<TaskId>,
     pub request: LogRequest,
 }
+
+/// A question of one member to another about images and build caches. Digests and references are text.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Question {
+    /// Asks for the host's rank as a source of the image with this digest, if it has the image or is getting it.
+    Rank(String),
+    /// Asks for the image's manifests and config. The answer waits until the host has the image.
+    Documents(String),
+    /// Asks for the result of the build step with this key.
+    Step(String),
+    /// From a manager: asks for the image of this name, if no registry is known to have it.
+    Name(String),
+    /// To a manager: asks for the id of an image of the caller's tasks.
+    TaskImage { image: String, may_pull: bool },
+    /// To a manager: asks for the nodes whose build caches are trusted.
+    Builders,
+    /// To a manager: asks which of these images, each an id with its tags, services use.
+    InUse(Vec<(String, Vec<String>)>),
+}

@@ -31,6 +31,7 @@ mod backup;
 mod state;
 
 mod sandboxes;
+mod sharing;
 
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use skep_builder::Builder;
 use skep_cluster::ca::{CertificateFiles, JoinToken, NodeKey, Signer, new_tokens, new_unlock_key};
 use skep_cluster::gossip::Gossip;
 use skep_cluster::message::{IssueReply, IssueRequest, RemoteManager};
@@ -35,12 +36,14 @@ use crate::lifecycle::locked::Locked;
 use crate::manager::{Manager, ManagerConfig, listen, new_raft_id};
 use crate::member::Member;
 use crate::sandboxes::{CurrentMember, NetSandboxes};
+use crate::sharing::Sharing;
 use crate::state::{SavedState, StateFiles};
 
 /// moby's `swarmConnectTimeout`.
 const JOIN_DEADLINE: Duration = Duration::from_secs(20);
 
-struct Host {
+pub(crate) struct Host {
+    pub(crate) sharing: Arc<Sharing>,
     engine: Engine,
     sandboxes: NetSandboxes,
 }
@@ -76,10 +79,17 @@ impl CurrentMember for Inner {
 }
 
 impl Inner {
-    pub(crate) async fn start(config: NodeConfig, engine: Engine, sandboxes: NetSandboxes) -> Result<Arc<Self>> {
+    pub(crate) async fn start(
+        config: NodeConfig,
+        engine: Engine,
+        builder: Builder,
+        sandboxes: NetSandboxes,
+    ) -> Result<Arc<Self>> {
         let (sender, connections) = tokio::sync::mpsc::channel(1);
         let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), sandboxes.net().clone(), sender));
-        let inner = Self::start_with(config, executor, Some(Host { engine, sandboxes: sandboxes.clone() })).await?;
+        let sharing = Sharing::new(engine.images().clone(), builder);
+        let inner =
+            Self::start_with(config, executor, Some(Host { sharing, engine, sandboxes: sandboxes.clone() })).await?;
         sandboxes.serve(&(inner.clone() as _));
         *inner.connections.lock().unwrap_or_else(PoisonError::into_inner) = Some(connections);
         Ok(inner)
@@ -103,6 +113,9 @@ impl Inner {
             membership: RwLock::default(),
             transition: tokio::sync::Mutex::default(),
         });
+        if let Some(host) = &inner.host {
+            host.sharing.serve(&(inner.clone() as _));
+        }
         let _guard = inner.transition.lock().await;
         inner.undo_half_a_restore();
         inner.take_up().await;
@@ -130,20 +143,16 @@ impl Inner {
         });
     }
 
+    pub(crate) fn host(&self) -> &Host {
+        self.host.as_ref().expect("a node started by the daemon has a host; only tests of this crate start without")
+    }
+
     pub(crate) fn engine(&self) -> &Engine {
-        &self
-            .host
-            .as_ref()
-            .expect("a node started by the daemon has a host; only tests of this crate start without")
-            .engine
+        &self.host().engine
     }
 
     pub(crate) fn net(&self) -> &Net {
-        self.host
-            .as_ref()
-            .expect("a node started by the daemon has a host; only tests of this crate start without")
-            .sandboxes
-            .net()
+        self.host().sandboxes.net()
     }
 
     fn get(&self) -> Membership {
@@ -239,6 +248,7 @@ impl Inner {
             self.executor.clone(),
             self.events.clone(),
             self.gossip.clone(),
+            crate::sharing::router(self.host.as_ref().map(|host| host.sharing.clone())),
         );
         if let Some(host) = &self.host {
             host.sandboxes.keep_attachments(&member);

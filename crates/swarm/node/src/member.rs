@@ -14,11 +14,13 @@ use skep_cluster::gossip::Gossip;
 use skep_cluster::message::{IssueReply, IssueRequest, RemoteManager, Trust};
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_cluster::{NodeError, Result};
+use skep_control::dispatch::Gossip as Opinion;
 use skep_model::NodeId;
 use skep_model::node::Role;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::transport::server::Router;
 
 use crate::agent_loop::{Assignments, Executor, InForce, REMOVED, SessionLoop, SharedReports, WorkerLoop, run_plane};
 use crate::audit::AuditLog;
@@ -78,6 +80,7 @@ impl Member {
         executor: Arc<dyn Executor>,
         events: Arc<EventLog>,
         gossip: Gossip,
+        sharing: Router,
     ) -> Arc<Self> {
         let node_id = state.node_id.clone();
         let saved = state_files.load_assignments();
@@ -136,11 +139,22 @@ impl Member {
         tasks.spawn(plane);
         tasks.spawn_on(session.run(cancel.clone()), &config.runtimes.cluster);
         let listen = state.listen.ip();
+        // Layers would delay heartbeats on the cluster's thread.
+        let (main, tracker, server_tls, stop) =
+            (config.runtimes.main.clone(), tasks.clone(), tls.clone(), cancel.clone());
+        let serve = move |listener| {
+            tracker.spawn_on(
+                stop.clone()
+                    .run_until_cancelled_owned(skep_cluster::transport::serve(listener, server_tls, sharing, stop)),
+                &main,
+            )
+        };
         let gossiping = gossip.clone().run(
             state.node_id.clone(),
             listen,
             assignments.subscribe(),
             |assignments| addresses(assignments.as_ref()),
+            serve,
             cancel.clone(),
         );
         tasks.spawn_on(gossiping, &config.runtimes.cluster);
@@ -188,6 +202,20 @@ impl Member {
     /// Addresses of the managers that this node knows.
     pub(crate) fn manager_addresses(&self) -> Vec<String> {
         self.managers.borrow().iter().map(|manager| manager.addr.clone()).collect()
+    }
+
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, Ipv4Addr> {
+        addresses(self.assignments.borrow().as_ref())
+    }
+
+    pub(crate) fn knows_manager(&self, id: &NodeId) -> bool {
+        self.managers.borrow().iter().any(|manager| manager.node_id == *id)
+    }
+
+    /// Returns whether gossip has not reached the node for longer than a busy host explains.
+    pub(crate) fn has_lost(&self, id: &NodeId) -> bool {
+        const LOST_FOR: Duration = Duration::from_secs(10);
+        matches!(self.gossip.says().get(id), Some(Opinion::Lost { lasting }) if *lasting > LOST_FOR)
     }
 
     pub(crate) fn node_id(&self) -> NodeId {

@@ -157,7 +157,8 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<P
     let filters = query.filters()?;
     filters.validate(&["dangling", "label", "label!", "until"])?;
     filters.flag("dangling")?;
-    let report = state.images().prune(&engine_filters(&filters), containers_using(&state)).await?;
+    let kept = state.node().images_of_services().await;
+    let report = state.images().prune(&engine_filters(&filters), &kept, containers_using(&state)).await?;
     let items: Vec<_> = report.items.iter().map(convert::image::removed).collect();
     Ok(Json(PruneReport {
         images_deleted: Some(items).filter(|i| !i.is_empty()),
@@ -173,6 +174,6 @@ async fn distribution(
     let Some(name) = rest.strip_suffix("/json") else { return Err(ApiError::not_found("page not found")) };
     let reference: skep_model::reference::Reference =
         name.parse().map_err(|e: skep_model::reference::InvalidReference| ConvertError::Invalid(e.to_string()))?;
-    let found = state.images().distribution_inspect(&reference.to_string(), registry_auth(&headers)).await?;
+    let found = state.node().resolve_image(&reference, registry_auth(&headers)).await?;
     Ok(Json(convert::image::distribution(&found)).into_response())
 }

@@ -143,12 +143,12 @@ async fn pin(state: &ServerState, version: ApiVersion, spec: &mut model::Service
     // Unreadable credentials are ignored, as in moby.
     let text = container.pull_auth.as_ref().map(|auth| String::from_utf8_lossy(&auth.0)).unwrap_or_default();
     let auth = RegistryAuth::from_header(&text).ok().flatten().filter(|auth| !auth.is_empty());
-    let name = reference.to_string();
-    let asked = state.images().distribution_inspect(&name, auth);
+
+    let asked = state.node().resolve_image(&reference, auth);
     match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {
         Ok(Ok(found)) => {
             if let Some(digest) = found.digest {
-                *image = Reference { digest: Some(digest.to_string()), ..reference }.familiar();
+                *image = Reference { digest: Some(digest.to_string()), ..reference.clone() }.familiar();
             }
             Vec::new()
         }

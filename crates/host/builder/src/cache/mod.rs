@@ -40,7 +40,7 @@ pub struct Record {
     /// The step's key by content. The record may be stored under a second key, too.
     pub(crate) key: String,
     pub layer: DiffId,
-    pub(crate) created: Timestamp,
+    pub created: Timestamp,
     /// True if the step had secrets. Other hosts do not get it.
     pub(crate) is_private: bool,
 }

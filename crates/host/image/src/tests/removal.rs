@@ -105,14 +105,14 @@ async fn prune_removes_unnamed_and_unused_images() {
     let fixture = Fixture::new().await;
     let old = fixture.import("a:1", &[("a", "12345")], &[]).await;
     fixture.import("a:1", &[("b", "1")], &["LABEL keep=yes"]).await;
-    let report = fixture.store.prune(&Filters::new(), nobody).await.unwrap();
+    let report = fixture.store.prune(&Filters::new(), &[], nobody).await.unwrap();
     assert_eq!(report.reclaimed_bytes, 5);
     assert_eq!(report.items[0], RemovedItem::Deleted(old));
     let all = Filters::from([("dangling".to_owned(), vec!["false".to_owned()])]);
-    assert!(fixture.store.prune(&all, by(false)).await.unwrap().items.is_empty(), "in use");
+    assert!(fixture.store.prune(&all, &[], by(false)).await.unwrap().items.is_empty(), "in use");
     let mut labelled = all.clone();
     labelled.insert("label!".to_owned(), vec!["keep".to_owned()]);
-    assert!(fixture.store.prune(&labelled, nobody).await.unwrap().items.is_empty());
-    assert_eq!(fixture.store.prune(&all, nobody).await.unwrap().items[0], RemovedItem::Untagged("a:1".into()));
+    assert!(fixture.store.prune(&labelled, &[], nobody).await.unwrap().items.is_empty());
+    assert_eq!(fixture.store.prune(&all, &[], nobody).await.unwrap().items[0], RemovedItem::Untagged("a:1".into()));
     assert_eq!(fixture.on_disk(), (0, 0, 0));
 }

@@ -9,14 +9,16 @@ use futures_util::stream::FuturesUnordered;
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;
+use tokio::sync::OnceCell;
 
 use super::download::download;
+use crate::auth::RegistryAuth;
 use crate::boxed;
 use crate::disk::Scratch;
 use crate::id::{DiffId, Digest, ImageId};
 use crate::layer::Incoming;
 use crate::progress::{Progress, ProgressSender};
-use crate::registry::manifest::{Descriptor, Document, Manifest, parse_platform};
+use crate::registry::manifest::{Descriptor, Document, Manifest, fit, host_platform, parse_platform};
 use crate::registry::session::{Fetched, Session};
 use crate::state::{Kept, digest_key, tag_key};
 use crate::store::{Lease, parse_config, parse_reference};
@@ -42,23 +44,67 @@ impl ImageStore {
             progress.send(status(&reference, made)).await;
             return Ok(id);
         }
-        let by = reference.digest.clone().or_else(|| reference.tag_or_latest().map(str::to_owned)).unwrap_or_default();
-        let settings = self.inner.registries.settings();
-        let (session, top) = Session::find(&settings, &reference, options.auth.as_ref(), &by).await?;
-        progress.send(Progress::about(&by, format!("Pulling from {}", shown_path(&reference)))).await;
-
-        let outcome = self.fetch(&session, &reference, &top, &wanted, &progress).await;
-        if outcome.is_err() {
-            self.collect_garbage().await?;
-        }
-        let (config, manifest, _lease) = outcome?;
-        let id = self.add_image(config, Kept::default(), Some(manifest)).await?;
-        let updated = self.take_names(&reference, &top.digest, &id).await?;
-        progress.send(Progress::message(format!("Digest: {}", top.digest))).await;
+        let (digest, id) = self.obtain(&reference, options.auth.as_ref(), &wanted, &progress).await?;
+        let updated = self.take_names(&reference, &digest, &id).await?;
+        progress.send(Progress::message(format!("Digest: {digest}"))).await;
         progress.send(status(&reference, updated)).await;
         let name = reference.familiar();
         self.emit("pull", &name, &id, &reference.familiar_name());
         Ok(id)
+    }
+
+    /// Gets an image from other hosts of the swarm, or else from its registry. Only the registry resolves a tag.
+    async fn obtain(
+        &self,
+        reference: &Reference,
+        auth: Option<&RegistryAuth>,
+        wanted: &Platform,
+        progress: &ProgressSender,
+    ) -> Result<(Digest, ImageId)> {
+        let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
+        let heading = Progress::about(by, format!("Pulling from {}", shown_path(reference)));
+        let settings = self.inner.registries.settings();
+        let registry = OnceCell::new();
+        let connect = || registry.get_or_try_init(|| Session::find(&settings, reference, auth, by));
+        let digest = match by.parse() {
+            Ok(digest) => digest,
+            Err(_) => connect().await?.1.digest.clone(),
+        };
+        let is_native = fit(&host_platform(), wanted) > 0;
+        let turn = match self.inner.peers.get().filter(|_| is_native) {
+            Some(peers) => peers.fetch(&digest).await,
+            None => None,
+        };
+        if let Some(image) = self.offered(&digest).filter(|_| turn.is_some()) {
+            progress.send(heading).await;
+            return Ok((digest, image.id));
+        }
+        // The registry decides who gets a private image, so other hosts need not wait for this one.
+        let is_public = is_native && auth.is_none_or(RegistryAuth::is_empty);
+        let _turn = turn.filter(|_| is_public);
+        let (session, top) = connect().await?;
+        progress.send(heading).await;
+        let outcome = self.fetch(session, reference, top, wanted, progress).await;
+        if outcome.is_err() {
+            self.collect_garbage().await?;
+        }
+        let (config, manifest, _lease) = outcome?;
+        let index = Some(top.bytes.clone()).filter(|top| is_public && *top != manifest);
+        let kept = Kept { public: is_public.then(|| digest.clone()), ..Kept::default() };
+        Ok((digest, self.add_image(config, kept, index.into_iter().chain([manifest]).collect()).await?))
+    }
+
+    /// Same as [`Self::pull`], but asks the swarm's managers if that fails.
+    #[boxed]
+    pub async fn pull_for_task(&self, image: &str, auth: Option<RegistryAuth>) -> Result<()> {
+        let pulled = self.pull(image, PullOptions { auth, platform: None }, ProgressSender::silent()).await;
+        let (Err(error), Some(peers)) = (&pulled, self.inner.peers.get()) else { return pulled.map(drop) };
+        let reference = parse_reference(image)?;
+        let Some(id) = peers.fetch_for_task(&reference, matches!(error, ImageError::Registry(_))).await else {
+            return pulled.map(drop);
+        };
+        let name = if reference.digest.is_some() { Reference { tag: None, ..reference } } else { tag_key(&reference) };
+        self.change(|state| drop(state.name(name, id, now()))).await
     }
 
     /// Downloads an image without adding it to the store, and returns its config and layers.

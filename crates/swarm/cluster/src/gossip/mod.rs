@@ -88,13 +88,15 @@ impl Gossip {
 
     /// Takes part in gossip until cancelled.
     ///
-    /// `nodes` returns the swarm's nodes and their addresses from what `members` has.
-    pub async fn run<T>(
+    /// `nodes` returns the swarm's nodes and their addresses from what `members` has. `serve` gets the TCP port,
+    /// and must accept connections: they are the probes.
+    pub async fn run<T, F: Future>(
         self,
         node_id: NodeId,
         listen: IpAddr,
         members: watch::Receiver<T>,
         nodes: impl Fn(&T) -> BTreeMap<NodeId, Ipv4Addr>,
+        serve: impl FnOnce(TcpListener) -> F,
         cancel: CancellationToken,
     ) {
         let run = async {
@@ -111,7 +113,7 @@ impl Gossip {
                     }
                 }
             };
-            tokio::join!(port_probe::accept_probes(listener), self.talk(node_id, &socket, members, nodes));
+            tokio::join!(serve(listener), self.talk(node_id, &socket, members, nodes));
         };
         tokio::select! { () = cancel.cancelled() => {}, () = run => {} }
         self.publish(None);

@@ -6,13 +6,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use skep_control::dispatch::PortProbe;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 /// Time to wait for a kernel's answer: a round trip around the world.
 const SOON: Duration = Duration::from_millis(200);
 /// Extra time in which a late answer still counts.
 const LATE: Duration = Duration::from_secs(1);
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Connects once and reports the outcome; a late answer is reported as well.
 pub async fn probe_port(at: SocketAddr, mut report: impl AsyncFnMut(PortProbe)) {
@@ -33,13 +32,4 @@ pub async fn probe_port(at: SocketAddr, mut report: impl AsyncFnMut(PortProbe)) 
         Err(_) => PortProbe::Unanswered,
     })
     .await;
-}
-
-/// Accepts connections and drops them: a probe only needs to connect.
-pub(super) async fn accept_probes(listener: TcpListener) {
-    loop {
-        if listener.accept().await.is_err() {
-            tokio::time::sleep(ACCEPT_RETRY).await;
-        }
-    }
 }

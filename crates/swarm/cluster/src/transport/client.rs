@@ -1,4 +1,4 @@
-//! Client side of cluster RPC: one HTTP/2 connection to one manager.
+//! Client side of cluster RPC: one HTTP/2 connection to one member.
 
 use std::io;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
+use skep_model::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -17,6 +18,7 @@ use super::proto::ca_client::CaClient;
 use super::proto::control_client::ControlClient;
 use super::proto::dispatcher_client::DispatcherClient;
 use super::proto::raft_client::RaftClient;
+use super::proto::sharing_client::SharingClient;
 use super::tls::{joiner_config, stranger_config};
 use super::{LiveTls, MAX_MESSAGE_BYTES, pack, unpack};
 use crate::error::{NodeError, Result};
@@ -36,16 +38,26 @@ impl Connection {
     /// Returns a connection for a member. It connects on first use.
     pub fn lazy(address: &str, tls: &LiveTls) -> Result<Self> {
         let tls = tls.clone();
-        Self::build(address, move || tls.current().client.clone())
+        Self::build(address, MANAGER_NAME, move || tls.current().client.clone())
+    }
+
+    /// Returns a connection to any member, whose certificate must be that node's. It connects on first use.
+    pub fn to_node(node_id: &NodeId, address: &str, tls: &LiveTls) -> Result<Self> {
+        let tls = tls.clone();
+        Self::build(address, node_id.as_str(), move || tls.current().client.clone())
     }
 
     /// Returns a connection for a host that knows the swarm's root and has no certificate.
     pub fn joining(address: &str, root_pem: &str) -> Result<Self> {
         let config = joiner_config(root_pem)?;
-        Self::build(address, move || config.clone())
+        Self::build(address, MANAGER_NAME, move || config.clone())
     }
 
-    fn build(address: &str, config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) -> Result<Self> {
+    fn build(
+        address: &str,
+        name: &str,
+        config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
+    ) -> Result<Self> {
         let address: Arc<str> = address.into();
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|e| NodeError::BadRequest(format!("invalid manager address {address}: {e}")))?
@@ -56,13 +68,14 @@ impl Connection {
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(4 << 20);
         let config = Arc::new(config);
+        let name = ServerName::try_from(name.to_owned()).map_err(|error| NodeError::Certificate(error.to_string()))?;
         let connector = tower::service_fn(move |_: Uri| {
-            let (address, config) = (address.clone(), config());
+            let (address, name, config) = (address.clone(), name.clone(), config());
             async move {
                 let connect = async {
                     let stream = TcpStream::connect(&*address).await?;
                     tune(&stream);
-                    let name = ServerName::try_from(MANAGER_NAME).map_err(io::Error::other)?;
+
                     TlsConnector::from(config).connect(name, stream).await
                 };
                 let stream = tokio::time::timeout(CONNECT_DEADLINE, connect).await.map_err(|_| {
@@ -76,6 +89,10 @@ impl Connection {
 
     pub fn ca(&self) -> CaClient<Channel> {
         CaClient::new(self.channel.clone())
+    }
+
+    pub fn sharing(&self) -> SharingClient<Channel> {
+        SharingClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub fn raft(&self) -> RaftClient<Channel> {
@@ -101,7 +118,7 @@ impl Connection {
 #[boxed]
 pub async fn fetch_root(address: &str) -> Result<String> {
     let config = stranger_config()?;
-    let connection = Connection::build(address, move || config.clone())?;
+    let connection = Connection::build(address, MANAGER_NAME, move || config.clone())?;
     let call = async { connection.ca().get_root(pack(&())).await };
     let reply = tokio::time::timeout(CONNECT_DEADLINE + Duration::from_secs(1), call)
         .await

@@ -15,7 +15,7 @@ use skep_engine::container::{
     StopOptions, TaskExtras, TaskFile, WaitCondition,
 };
 use skep_engine::{Engine, EngineError};
-use skep_image::{ProgressSender, PullOptions, RegistryAuth};
+use skep_image::RegistryAuth;
 use skep_model::ErrorKind;
 use skep_model::generic::GenericResource;
 use skep_model::kernel;
@@ -213,9 +213,8 @@ impl Executor for EngineExecutor {
             }
             None => None,
         };
-        let pulled = images.pull(&request.image, PullOptions { auth, platform: None }, ProgressSender::silent()).await;
-        match pulled {
-            Ok(_) => Ok(()),
+        match images.pull_for_task(&request.image, auth).await {
+            Ok(()) => Ok(()),
             Err(error) => {
                 tracing::warn!(task.id = %task.id, image = request.image, %error, "cannot pull");
                 Err(format!("No such image: {}", familiar(&request.image)))

@@ -6,6 +6,7 @@
 //! [`Node::view`] has it.
 
 mod doctor;
+mod images;
 mod info;
 mod join_tokens;
 mod logs;
@@ -19,6 +20,7 @@ mod tasks;
 
 use std::sync::Arc;
 
+use skep_builder::Builder;
 use skep_cluster::Result;
 use skep_engine::Engine;
 use skep_model::Labels;
@@ -46,8 +48,8 @@ pub struct Node {
 impl Node {
     /// Resumes the state of the last run: a member of a swarm returns as the same member and adopts its containers.
     #[boxed]
-    pub async fn start(config: NodeConfig, engine: Engine, sandboxes: NetSandboxes) -> Result<Self> {
-        Ok(Self { inner: Inner::start(config, engine, sandboxes).await? })
+    pub async fn start(config: NodeConfig, engine: Engine, builder: Builder, sandboxes: NetSandboxes) -> Result<Self> {
+        Ok(Self { inner: Inner::start(config, engine, builder, sandboxes).await? })
     }
 
     /// Asks the leader to keep this host's tasks here while the daemon restarts. The caller must call

@@ -1,0 +1,181 @@
+//! Sends images to other hosts, and receives them. The receiver checks everything against the digest that it asked for.
+
+use std::fs::{self, File};
+use std::io;
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use futures_util::{StreamExt, TryStreamExt};
+use skep_model::reference::Reference;
+use skep_os::try_blocking;
+use tokio_util::io::ReaderStream;
+
+use crate::Result;
+use crate::archive::BodyReader;
+use crate::compress::HashWriter;
+use crate::error::ImageError;
+use crate::id::{DiffId, Digest, ImageId};
+use crate::layer::{Incoming, Source};
+use crate::peers::{LayerSource, Peers};
+use crate::registry::manifest::{Descriptor, Document, host_platform};
+use crate::state::{Image, Kept};
+use crate::store::{ImageStore, Lease, parse_config};
+use crate::types::{ByteStream, Platform, Unpublished};
+
+const CHUNK_BYTES: usize = 256 * 1024;
+const LAYERS_AT_ONCE: usize = 3;
+
+impl ImageStore {
+    /// Only the first call counts.
+    pub fn use_peers(&self, peers: Arc<dyn Peers>) {
+        let _ = self.inner.peers.set(peers);
+    }
+
+    /// Finds an image by its id, or by its digest in a registry that asked for no credentials.
+    pub(super) fn offered(&self, digest: &Digest) -> Option<Image> {
+        self.state().images().find(|image| image.id == *digest || image.kept.public.as_ref() == Some(digest)).cloned()
+    }
+
+    /// Returns `None` unless other hosts can have this image; otherwise whether it came from one of them.
+    pub fn offers_copy(&self, digest: &Digest) -> Option<bool> {
+        self.offered(digest).map(|image| image.kept.received)
+    }
+
+    /// Finds an image that was built, loaded or tagged here, and that the name's registry is not known to have.
+    pub fn unpublished(&self, name: &Reference) -> Option<Unpublished> {
+        let image = self.image(&name.to_string()).ok().filter(|_| !self.is_builtin(name))?;
+        let is_own = |digest: &String| digest == image.id.as_str();
+        let is_registrys = |other: &Reference| other.name() == name.name() && !other.digest.iter().all(is_own);
+        let is_elsewhere = self.state().names_of(&image.id).any(is_registrys) || image.kept.received;
+        (!is_elsewhere || name.digest.iter().any(is_own)).then(|| Unpublished {
+            platform: Platform::of(&image.file),
+            tagged: image.kept.last_tagged.unwrap_or_default(),
+            is_built: image.kept.built,
+            id: image.id,
+        })
+    }
+
+    /// Returns the documents from `digest` down to the config: an index, a manifest, the config, or the last of them.
+    pub fn documents(&self, digest: &Digest) -> Result<Vec<Vec<u8>>> {
+        let image = self.offered(digest).ok_or_else(|| ImageError::NoSuchImage(digest.to_string()))?;
+        let mut manifests: Vec<_> =
+            image.kept.public.iter().chain(&image.kept.manifest).filter(|_| image.id != *digest).collect();
+        manifests.dedup();
+        let read =
+            |digest| fs::read(self.manifest_path(digest)).map_err(ImageError::io("read", self.manifest_path(digest)));
+        manifests.into_iter().map(read).chain([self.raw_config(&image.id)]).collect()
+    }
+
+    #[boxed]
+    pub async fn send_layer(&self, id: DiffId) -> Result<ByteStream> {
+        let store = self.clone();
+        let file = try_blocking(move || {
+            let (layers, path) = (&store.inner.layers, store.inner.layers.blob_path(&id));
+            if let Source::SingleFile { .. } = layers.need(&id)?.source {
+                layers.blob(&id)?;
+            }
+            File::open(&path).map_err(ImageError::io("open", path))
+        });
+        Ok(ReaderStream::with_capacity(tokio::fs::File::from_std(file.await?), CHUNK_BYTES).boxed())
+    }
+
+    /// Adds an image without a name, from another host's [`Self::documents`] and the layers that are missing here.
+    #[boxed]
+    pub async fn receive(
+        &self,
+        digest: &Digest,
+        mut documents: Vec<Vec<u8>>,
+        from: &dyn LayerSource,
+    ) -> Result<ImageId> {
+        let config = documents.pop().unwrap_or_default();
+        let blobs = check_chain(digest, &documents, &config)?;
+        let layers = parse_config(&config)?.rootfs.diff_ids;
+        let blob = |position: usize| blobs.get(position).map(|blob| blob.digest.clone());
+        let transfers: Vec<_> =
+            layers.iter().enumerate().map(|(at, id)| self.receive_layer(id, blob(at), from)).collect();
+        let _leases: Vec<_> =
+            futures_util::stream::iter(transfers).buffer_unordered(LAYERS_AT_ONCE).try_collect().await?;
+        let kept = Kept { received: true, public: documents.first().map(|_| digest.clone()), ..Kept::default() };
+        self.add_image(config, kept, documents).await
+    }
+
+    /// Fetches a layer unless it is here. `blob` is its digest in a registry, if it has one.
+    #[boxed]
+    pub async fn receive_layer(&self, id: &DiffId, blob: Option<Digest>, from: &dyn LayerSource) -> Result<Lease> {
+        let (lease, lock) = (self.lease(std::slice::from_ref(id)), self.inner.registries.lock(&format!("layer {id}")));
+        let _alone = lock.lock().await;
+        if self.inner.layers.get(id).is_none() {
+            let data = BodyReader::new(from.layer(id).await.map_err(ImageError::io("receive", id.as_str()))?);
+            let (store, id) = (self.clone(), id.clone());
+            try_blocking(move || store.store_layer(id, blob, data)).await?;
+        }
+        Ok(lease)
+    }
+
+    fn store_layer(&self, id: DiffId, blob: Option<Digest>, mut data: BodyReader) -> Result<()> {
+        let layers = &self.inner.layers;
+        let unpack = |data: &mut (dyn io::Read + Send)| match layers.register_new(data, |_| ())?.0 {
+            actual if actual == id => Ok(()),
+            actual => Err(ImageError::DiffIdMismatch { expected: id.to_string(), actual: actual.to_string() }),
+        };
+        let Some(blob) = blob else { return unpack(&mut data) };
+        // A registry's blob is kept as it is, so that a push of the image has the same digest.
+        let scratch = layers.scratch()?;
+        let file = &scratch.join("blob");
+        let mut output = HashWriter::new(File::create(file).map_err(ImageError::io("create", file))?);
+        let received =
+            io::copy(&mut data, &mut output).and_then(|_| output.finish()).map_err(ImageError::io("write", file))?;
+        match received.0 == blob {
+            true => layers.register(&Incoming { file, digest: Some(received), diff_id: Some(id) }, drop).map(drop),
+            false => unpack(&mut File::open(file).map_err(ImageError::io("open", file))?),
+        }
+    }
+}
+
+/// Checks that each document has the digest that the one before it names. Returns the manifest's layers.
+fn check_chain(digest: &Digest, manifests: &[Vec<u8>], config: &[u8]) -> Result<Vec<Descriptor>> {
+    let check = |expected: &Digest, bytes: &[u8]| match Digest::of(bytes) {
+        actual if actual == *expected => Ok(()),
+        actual => Err(ImageError::DigestMismatch { expected: expected.to_string(), actual: actual.to_string() }),
+    };
+    let (mut next, mut layers) = (digest.clone(), Vec::new());
+    for bytes in manifests {
+        check(&next, bytes)?;
+        match Document::parse(bytes)? {
+            Document::Manifest(manifest) => (next, layers) = (manifest.config.digest, manifest.layers),
+            Document::Index(index) => {
+                let chosen = index.choose(&host_platform());
+                next = chosen
+                    .ok_or_else(|| ImageError::NotFound("the image is not for this platform".into()))?
+                    .digest
+                    .clone();
+            }
+        }
+    }
+    // A manifest in place of the config would pass for an image without layers.
+    if parse_config(config)?.rootfs.kind != "layers" {
+        return Err(ImageError::Invalid("the last document is not an image config".into()));
+    }
+    check(&next, config).map(|()| layers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::registry::manifest::compose;
+
+    #[test]
+    fn a_peer_cannot_swap_or_leave_out_a_document() {
+        let [config, other] =
+            ["a", "b"].map(|os| format!(r#"{{"os": "{os}", "rootfs": {{"type": "layers"}}}}"#).into_bytes());
+        let [manifest, forged] =
+            [&config, &other].map(|c| [serde_json::to_vec(&compose((Digest::of(c), 1), &[], true)).unwrap()]);
+        let digest = Digest::of(&manifest[0]);
+        assert!(
+            check_chain(&digest, &manifest, &config).is_ok() && check_chain(&Digest::of(&config), &[], &config).is_ok()
+        );
+        assert!(check_chain(&digest, &manifest, &other).is_err());
+        assert!(check_chain(&digest, &forged, &other).is_err());
+        assert!(check_chain(&digest, &[], &manifest[0]).is_err());
+    }
+}

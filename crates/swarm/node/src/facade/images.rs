@@ -1,0 +1,25 @@
+//! Images as the swarm sees them.
+
+use async_recursion::async_recursion as boxed;
+use skep_image::{Distribution, ImageError, ImageId, RegistryAuth};
+use skep_model::reference::Reference;
+
+use super::Node;
+
+impl Node {
+    /// Returns the digest to pin a service to: the registry's or, on a manager, the id of an image that a node has.
+    #[boxed]
+    pub async fn resolve_image(
+        &self,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Distribution, ImageError> {
+        self.inner.host().sharing.resolve(name, auth).await
+    }
+
+    /// Returns the images that a prune must keep, because services could get them nowhere else.
+    #[boxed]
+    pub async fn images_of_services(&self) -> Vec<ImageId> {
+        self.inner.host().sharing.images_of_services().await
+    }
+}

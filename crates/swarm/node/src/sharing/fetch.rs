@@ -1,0 +1,94 @@
+//! Fetches an image from the members that have it.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use serde_bytes::ByteBuf;
+use skep_cluster::message::Question;
+use skep_image::{Digest, ImageId, Peers, Turn};
+use skep_model::Timestamp;
+use skep_model::reference::Reference;
+use skep_os::clock::now;
+use tokio::sync::watch;
+
+use super::Sharing;
+use super::peer::{ANSWER_DEADLINE, DOWNLOAD_DEADLINE, Peer};
+use crate::member::Member;
+
+/// An entry of [`Sharing::fetching`], removed when this is dropped.
+struct Fetching {
+    all: watch::Sender<BTreeMap<Digest, Timestamp>>,
+    digest: Digest,
+    since: Timestamp,
+}
+
+impl Drop for Fetching {
+    fn drop(&mut self) {
+        self.all.send_modify(|all| _ = all.remove(&self.digest));
+    }
+}
+
+impl Sharing {
+    /// Waits for another fetch of the image on this host, and begins this one.
+    async fn begin(&self, digest: &Digest) -> Fetching {
+        loop {
+            self.fetched(digest).await;
+            let mut begun = None;
+            self.fetching.send_modify(|all| _ = all.entry(digest.clone()).or_insert_with(|| *begun.insert(now())));
+            if let Some(since) = begun {
+                return Fetching { all: self.fetching.clone(), digest: digest.clone(), since };
+            }
+        }
+    }
+
+    /// Returns this host's rank as a source: the origin first, then copies, then fetches by their beginning.
+    pub(super) fn rank(&self, digest: &Digest) -> Option<Timestamp> {
+        // In this order, because a fetch adds the image before it ends.
+        let since = self.fetching.borrow().get(digest).copied();
+        self.images.offers_copy(digest).map(|is_copy| Timestamp(is_copy.into())).or(since)
+    }
+
+    async fn try_sources(&self, member: &Member, Fetching { digest, since, .. }: &Fetching) {
+        let (own, question) = ((*since, member.node_id()), Question::Rank(digest.to_string()));
+        let peers = Peer::all(member, |id| *id != own.1 && !member.has_lost(id));
+        let ranks = join_all(peers.iter().map(|peer| peer.ask::<Option<_>>(&question, ANSWER_DEADLINE))).await;
+        let ranked = ranks.into_iter().zip(&peers).filter_map(|(rank, peer)| Some((rank??, peer.id.clone())));
+        let question = Question::Documents(digest.to_string());
+        for id in skep_control::sharing::sources(&own, ranked.collect()) {
+            let Some(peer) = peers.iter().find(|peer| peer.id == id) else { continue };
+            let Some(documents) = peer.ask::<Vec<ByteBuf>>(&question, DOWNLOAD_DEADLINE).await else { continue };
+            match self.images.receive(digest, documents.into_iter().map(ByteBuf::into_vec).collect(), peer).await {
+                Ok(_) => return tracing::info!(%digest, node.id = %id, "received an image from another node"),
+                Err(error) => {
+                    tracing::warn!(%digest, node.id = %id, error = error.sentence(), "could not receive an image")
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Peers for Sharing {
+    async fn fetch(&self, digest: &Digest) -> Option<Turn> {
+        let member = self.member()?;
+        let fetching = self.begin(digest).await;
+        if self.images.offers_copy(digest).is_none() {
+            self.try_sources(&member, &fetching).await;
+        }
+        Some(Box::new(fetching))
+    }
+
+    async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Option<ImageId> {
+        let member = self.member()?;
+        for manager in Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id)) {
+            let question =
+                Question::TaskImage { image: image.to_string(), may_pull: may_pull && manager.id != member.node_id() };
+            if let Some(Some(id)) = manager.ask(&question, DOWNLOAD_DEADLINE).await {
+                self.fetch(&id).await;
+                return self.images.offers_copy(&id).map(|_| id);
+            }
+        }
+        None
+    }
+}

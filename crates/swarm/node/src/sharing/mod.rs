@@ -1,0 +1,58 @@
+//! Images and build caches between the members of a swarm (ADR 0019). `control::sharing` decides whom to ask.
+//!
+//! Nothing is stored about who has what: a host asks the others when it needs something, so a swarm at rest pays
+//! nothing.
+
+mod cache;
+mod fetch;
+mod names;
+mod peer;
+mod serve;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use skep_builder::Builder;
+use skep_image::{Digest, ImageStore};
+use skep_model::Timestamp;
+use tokio::sync::watch;
+
+pub(crate) use self::serve::router;
+use crate::member::Member;
+use crate::sandboxes::CurrentMember;
+
+pub(crate) struct Sharing {
+    images: ImageStore,
+    builder: Builder,
+    node: OnceLock<Weak<dyn CurrentMember>>,
+    /// Images that this host is getting, with the time at which it began.
+    fetching: watch::Sender<BTreeMap<Digest, Timestamp>>,
+}
+
+impl Sharing {
+    pub(crate) fn new(images: ImageStore, builder: Builder) -> Arc<Self> {
+        let sharing = Arc::new(Self { images, builder, node: OnceLock::new(), fetching: watch::Sender::default() });
+        sharing.images.use_peers(sharing.clone());
+        sharing.builder.use_peers(sharing.clone());
+        sharing
+    }
+
+    pub(crate) fn serve(&self, node: &Arc<dyn CurrentMember>) {
+        let _ = self.node.set(Arc::downgrade(node));
+    }
+
+    fn member(&self) -> Option<Arc<Member>> {
+        self.node.get()?.upgrade()?.current_member()
+    }
+
+    /// Waits while this host is getting the image.
+    async fn fetched(&self, digest: &Digest) {
+        let _ = self.fetching.subscribe().wait_for(|all| !all.contains_key(digest)).await;
+    }
+}
+
+impl std::fmt::Debug for Sharing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sharing").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,94 @@
+//! Answers other members. Any member gets content whose digest or key it knows. Only managers may look up names, so a
+//! worker cannot browse other hosts.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use serde_bytes::ByteBuf;
+use skep_cluster::ca::Identity;
+use skep_cluster::message::Question;
+use skep_cluster::transport::proto::{Envelope, sharing_server};
+use skep_cluster::transport::{PING_DEADLINE, PING_PERIOD, pack, peer_of, unpack};
+use skep_control::sharing::{Trust, trust};
+use skep_model::node::Role;
+use tonic::transport::server::{Router, Server};
+use tonic::{Request, Response, Status};
+
+use super::Sharing;
+use super::names::in_use;
+use crate::member::Member;
+
+const MAX_QUESTION_BYTES: usize = 1 << 20;
+
+/// Without `sharing`, the port only takes the probes of gossip.
+pub(crate) fn router(sharing: Option<Arc<Sharing>>) -> Router {
+    let service =
+        sharing.map(|it| sharing_server::SharingServer::from_arc(it).max_decoding_message_size(MAX_QUESTION_BYTES));
+    Server::builder()
+        .http2_keepalive_interval(Some(PING_PERIOD))
+        .http2_keepalive_timeout(Some(PING_DEADLINE))
+        .add_optional_service(service)
+}
+
+fn parse<T: std::str::FromStr>(text: &str) -> Result<T, Status> {
+    text.parse().map_err(|_| Status::invalid_argument(format!("invalid digest or reference: {text}")))
+}
+
+impl Sharing {
+    /// Accepts the nodes that the leader lists.
+    fn admit(&self, request: &Request<Envelope>) -> Result<(Arc<Member>, Identity), Status> {
+        let member = self.member().ok_or_else(|| Status::unavailable("this host is not in a swarm"))?;
+        let caller = peer_of(request)?.identity.filter(|caller| {
+            caller.cluster_id == member.tls().current().identity.cluster_id
+                && !caller.has_expired(crate::clock::now())
+                && member.addresses().contains_key(&caller.node_id)
+        });
+        Ok((member, caller.ok_or_else(|| Status::permission_denied("only members of the swarm may call this"))?))
+    }
+}
+
+#[tonic::async_trait]
+impl sharing_server::Sharing for Sharing {
+    async fn ask(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
+        let (member, caller) = self.admit(&request)?;
+        let view = || member.manager().map(|it| it.view()).ok_or_else(|| Status::failed_precondition("not a manager"));
+        Ok(Response::new(match unpack(request.get_ref())? {
+            Question::Rank(digest) => pack(&self.rank(&parse(&digest)?)),
+            Question::Documents(digest) => {
+                self.fetched(&parse(&digest)?).await;
+                let documents =
+                    self.images.documents(&parse(&digest)?).map_err(|error| Status::not_found(error.sentence()))?;
+                pack(&documents.into_iter().map(ByteBuf::from).collect::<Vec<_>>())
+            }
+            Question::Step(key) => pack(&self.builder.shared_record(&key)),
+            Question::Name(name) if caller.role == Role::Manager && member.knows_manager(&caller.node_id) => {
+                pack(&self.images.unpublished(&parse(&name)?))
+            }
+            Question::Name(_) => return Err(Status::permission_denied("only managers may call this")),
+            Question::TaskImage { image, may_pull } => {
+                pack(&self.provide(&member, &caller.node_id, &parse(&image)?, may_pull).await)
+            }
+            Question::Builders => pack(
+                &view()?
+                    .nodes()
+                    .filter(|node| trust(node) == Trust::Everything)
+                    .map(|node| &node.id)
+                    .collect::<Vec<_>>(),
+            ),
+            Question::InUse(images) => pack(&in_use(&view()?, images)),
+        }))
+    }
+
+    type LayerStream = BoxStream<'static, Result<Envelope, Status>>;
+
+    async fn layer(&self, request: Request<Envelope>) -> Result<Response<Self::LayerStream>, Status> {
+        self.admit(&request)?;
+        let blob = self
+            .images
+            .send_layer(unpack(request.get_ref())?)
+            .await
+            .map_err(|error| Status::not_found(error.sentence()))?;
+        Ok(Response::new(blob.map(|piece| Ok(Envelope { body: piece? })).boxed()))
+    }
+}
