@@ -54,6 +54,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "docker tag",
         ],
     ),
+    ("Builds", &["docker build"]),
     ("Networks", &["docker network"]),
     ("docker service create", &["docker service create"]),
     ("docker service update", &["docker service update"]),

@@ -1,8 +1,7 @@
 //! One host's engine: the stock docker CLI's commands, timed from start to end.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 
@@ -64,22 +63,7 @@ pub(super) fn files(busybox: &ImageTar) -> anyhow::Result<tempfile::TempDir> {
 
 pub(super) fn measure(skep: &Path, daemon: Option<&str>, files: &Path, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "engine", daemon, 1, 0)?;
-    let run = |script: &str| {
-        let mut shell = Command::new(skep);
-        shell
-            .args(["lab", "exec", "--name", lab.name, "node1", "--", "sh", "-ec", &format!("cd \"$0\"\n{script}")])
-            .arg(files);
-        ensure!(shell.stdout(Stdio::null()).status()?.success(), "failed: {script}");
-        Ok(())
-    };
-    for (name, prepare, timed) in STEPS {
-        run(prepare)?;
-        run("sync")?;
-        let begun = Instant::now();
-        run(timed)?;
-        out.entry(format!("cli_{name}_s")).or_default().push(begun.elapsed().as_secs_f64());
-    }
-    Ok(())
+    lab.time(files, "cli", &STEPS, out)
 }
 
 /// Containers inside the engine, without API or swarm: `skep bench-engine` prints milliseconds.

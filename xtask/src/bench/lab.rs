@@ -2,10 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, bail};
 use serde_json::Value;
 
+use super::Figures;
 use super::api::Api;
 
 /// A lab that is removed when the value is dropped.
@@ -36,7 +38,7 @@ impl<'a> Lab<'a> {
     ) -> anyhow::Result<Self> {
         let _ = Command::new(skep).args(["lab", "down", "--name", name]).output();
         let mut command = Command::new(skep);
-        command.args(["lab", "up", "--name", name]);
+        command.args(["lab", "up", "--isolated", "--name", name]);
         command.args(["--managers", &managers.to_string(), "--workers", &workers.to_string()]);
         command.args(daemon.iter().flat_map(|d| ["--daemon", d]));
         let output = command.output()?;
@@ -60,6 +62,29 @@ impl<'a> Lab<'a> {
             bail!("lab {subcommand}: {}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// Runs a script in a folder on the first host.
+    pub(super) fn shell(&self, folder: &Path, script: &str) -> anyhow::Result<()> {
+        let script = format!("cd \"$0\"; exec >/dev/null\n{script}");
+        self.run("exec", &["node1", "--", "sh", "-ec", &script, &folder.to_string_lossy()]).map(drop).context(script)
+    }
+
+    /// Each step has the name of its figure, a script that prepares it, and the script that is timed.
+    pub(super) fn time(
+        &self,
+        folder: &Path,
+        prefix: &str,
+        steps: &[(&str, &str, &str)],
+        out: &mut Figures,
+    ) -> anyhow::Result<()> {
+        for (name, prepare, timed) in steps {
+            self.shell(folder, &format!("{prepare}\nsync"))?;
+            let begun = Instant::now();
+            self.shell(folder, timed)?;
+            out.entry(format!("{prefix}_{name}_s")).or_default().push(begun.elapsed().as_secs_f64());
+        }
+        Ok(())
     }
 
     pub(super) fn api(&self, host: usize) -> anyhow::Result<Api> {

@@ -4,6 +4,7 @@
 //! Each time is measured from the request until polling `/tasks` every 10 ms shows the wanted state.
 
 mod api;
+mod build;
 mod cluster;
 mod drops;
 mod engine;
@@ -27,6 +28,8 @@ use services::ImageTar;
 enum Part {
     /// One host: run, exec, logs, cp, import, load and pull; needs docker-registry and 12 GB of disk
     Engine,
+    /// docker build with and without its cache, and a built image's way to other nodes; needs buildx
+    Build,
     /// Services on one manager and two workers
     Services,
     /// Three managers: killed leaders and hosts, writes, reads, a restart with 10,000 tasks
@@ -107,6 +110,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
                 engine::measure(&skep, peer, files.path(), &mut theirs)?;
             }
         }
+    }
+    if wanted(Part::Build) {
+        build::measure(&skep, None, &tar, &mut ours)?;
+        if peer.is_some() {
+            build::measure(&skep, peer, &tar, &mut theirs)?;
+        }
+        build::spread(&skep, &tar, &mut ours)?;
     }
     if wanted(Part::Services) {
         for _ in 0..options.rounds {
