@@ -1,5 +1,7 @@
 //! Forming a swarm: init, join, tokens, node ls and leave, and refusals.
 
+use serde_json::{Value, json};
+use skep_e2e::api::{Answer, call};
 use skep_e2e::{LATER, Lab, eventually};
 
 #[test]
@@ -127,4 +129,20 @@ fn a_refused_join_gives_the_reason_and_leaves_the_host_outside() {
     lab.docker(2, &format!("swarm join --token {fresh} {remote}")).ok();
     lab.docker(2, &format!("swarm join --token {fresh} {remote}")).fails("This node is already part of a swarm.");
     lab.docker(2, "node ls").fails("Worker nodes can't be used to view or modify cluster state.");
+}
+
+#[test]
+fn a_node_can_be_updated_right_after_init() {
+    let lab = Lab::hosts(1);
+    let ask = |method, path: &str, body: &Value| match call(lab.socket(1), method, path, body, LATER) {
+        Answer::Given(200, body) => body,
+        other => panic!("{path}: {other:?}"),
+    };
+    for _ in 0..10 {
+        ask("POST", "/swarm/init", &json!({ "ListenAddr": lab.address(1) }));
+        let node = &ask("GET", "/nodes", &Value::Null)[0];
+        let id = node["ID"].as_str().expect("an id");
+        ask("POST", &format!("/nodes/{id}/update?version={}", node["Version"]["Index"]), &node["Spec"]);
+        lab.docker(1, "swarm leave --force").ok();
+    }
 }

@@ -248,7 +248,19 @@ impl Member {
 
     pub(crate) async fn wait_connected(&self, limit: Duration) {
         let mut connected = self.connected.clone();
-        let _ = tokio::time::timeout(limit, connected.wait_for(|now| *now)).await;
+        let settled = async {
+            let _ = connected.wait_for(|now| *now).await;
+            // Once the node's address is known, the allocator puts it on the ingress network. That changes its version,
+            // which would fail a `docker node update` that follows at once.
+            let Some(manager) = self.manager() else { return };
+            let mut events = manager.consensus().events();
+            let is_pending = || {
+                manager.view().ingress_network().is_some()
+                    && manager.view().nodes().any(|node| node.attachments.is_empty())
+            };
+            while is_pending() && events.next().await.is_some() {}
+        };
+        let _ = tokio::time::timeout(limit, settled).await;
     }
 
     /// Waits until the swarm counts this node in its role. After `limit` the join goes on in the background.
