@@ -28,9 +28,10 @@ pub(super) async fn quiet(pid: i32, at_most: Duration) {
 
 /// Returns when the container listens on one of the ports or has ended, at the latest after `at_most`.
 pub(super) async fn listening(pid: i32, ports: &[u16], at_most: Duration, runs: impl Fn() -> bool) {
-    let deadline = Instant::now() + at_most;
-    while !listens(&tables(pid), ports) && runs() && Instant::now() < deadline {
-        sleep(LOOK).await;
+    let begun = Instant::now();
+    while !listens(&tables(pid), ports) && runs() && begun.elapsed() < at_most {
+        // Each look walks a table of the whole host, which would slow down the start that it waits for.
+        sleep((begun.elapsed() / 2).clamp(LOOK, 20 * LOOK)).await;
     }
 }
 
