@@ -3,16 +3,19 @@
 //! The member follows the role in its certificate: a promoted worker starts a manager, a demoted one stops it. It
 //! renews the certificate after 50 to 80 percent of its lifetime.
 
+mod certificate;
+mod departure;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use skep_agent::role::{ManagerState, RETRY as ROLE_RETRY, RoleAction, RoleState, renew_in};
-use skep_cluster::ca::{CertificateFiles, NodeKey, check_chain};
+use skep_agent::role::{ManagerState, RETRY as ROLE_RETRY, RoleAction, RoleState};
+use skep_cluster::ca::CertificateFiles;
 use skep_cluster::gossip::Gossip;
-use skep_cluster::message::{IssueReply, IssueRequest, RemoteManager, Trust};
-use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
+use skep_cluster::message::{RemoteManager, Trust};
+use skep_cluster::transport::LiveTls;
 use skep_cluster::{NodeError, Result};
 use skep_control::dispatch::Gossip as Opinion;
 use skep_model::NodeId;
@@ -24,7 +27,6 @@ use tonic::transport::server::Router;
 
 use crate::agent_loop::{Assignments, Executor, InForce, REMOVED, SessionLoop, SharedReports, WorkerLoop, run_plane};
 use crate::audit::AuditLog;
-use crate::clock::now;
 use crate::config::NodeConfig;
 use crate::events::EventLog;
 use crate::info::{LocalState, SwarmInfo};
@@ -36,10 +38,6 @@ const RENEW_RETRY: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Delay before consensus restarts after it ended on this host; long enough to limit the load if it keeps failing.
 const BEGIN_AGAIN: Duration = Duration::from_secs(5);
-/// Longest time to announce a departure: all managers may be gone.
-const GOODBYE_DEADLINE: Duration = Duration::from_secs(5);
-/// Longest time to announce a restart: the leader may be gone, and the service manager waits.
-const ANNOUNCE_DEADLINE: Duration = Duration::from_secs(2);
 
 pub(crate) struct Member {
     config: NodeConfig,
@@ -404,20 +402,6 @@ impl Member {
         }
     }
 
-    /// Returns false if the caller has to try again.
-    async fn follow_trust(&self, wanted: Option<Trust>) -> Result<bool> {
-        let have = self.tls.current();
-        match wanted {
-            Some(wanted) if wanted.issuer_key != have.issuer.key => {
-                self.renew().await?;
-                // A manager that has not learned of the new root yet issues a certificate of the old one.
-                Ok(self.tls.current().issuer.key == wanted.issuer_key)
-            }
-            Some(wanted) if wanted.root_pem != have.root_pem => self.adopt_root(&wanted.root_pem).map(|()| true),
-            Some(_) | None => Ok(true),
-        }
-    }
-
     /// Returns the role in the certificate.
     fn role(&self) -> Role {
         self.tls.current().identity.role
@@ -434,11 +418,6 @@ impl Member {
         }
     }
 
-    fn renew_in(&self, random: u16) -> Duration {
-        let identity = &self.tls.current().identity;
-        renew_in(identity.issued_at(), identity.not_after, now().0 / 1_000_000_000, random)
-    }
-
     fn manager_state(&self, manager: Option<&Manager>) -> ManagerState {
         match manager {
             None => ManagerState::Absent,
@@ -446,56 +425,6 @@ impl Member {
             Some(manager) if !self.is_announced(manager) => ManagerState::Outside,
             Some(_) => ManagerState::Voting,
         }
-    }
-
-    async fn renew(&self) -> Result<()> {
-        let key = NodeKey::generate()?;
-        let issue = IssueRequest {
-            request_pem: key.request_pem()?,
-            token: None,
-            availability: skep_model::node::Availability::Active,
-            format: self.config.format,
-            hostname: self.config.hostname.get(),
-        };
-        let managers = self.managers.borrow().clone();
-        let mut last = NodeError::NoLeader(String::new());
-        for remote in &managers {
-            let connection = Connection::lazy(&remote.addr, &self.tls)?;
-            let mut request = tonic::Request::new(pack(&issue));
-            request.set_timeout(Duration::from_secs(5));
-            match connection.ca().issue(request).await {
-                Ok(reply) => {
-                    let reply: IssueReply = unpack(reply.get_ref()).map_err(|s| NodeError::Internal(s.to_string()))?;
-                    return self.take_up(&reply, &key);
-                }
-                Err(status) => last = NodeError::Internal(status.to_string()),
-            }
-        }
-        // Once all managers' certificates have expired, no other manager can issue one.
-        match self.manager().filter(|_| self.tls.current().identity.has_expired(now())) {
-            Some(manager) => self.take_up(&manager.issue_to_itself(&issue.request_pem).await?, &key),
-            None => Err(last),
-        }
-    }
-
-    fn take_up(&self, reply: &IssueReply, key: &NodeKey) -> Result<()> {
-        check_chain(&reply.root_pem, &reply.cert_pem)?;
-        let material = TlsMaterial::new(&reply.root_pem, &reply.cert_pem, &key.pem())?;
-        self.certificates.take(reply, key)?;
-        self.tls.replace(material);
-        tracing::info!(role = ?reply.role, "certificate renewed");
-        Ok(())
-    }
-
-    /// Adopts a new root. This node's certificate must be valid for peers that trust only the new root.
-    fn adopt_root(&self, root_pem: &str) -> Result<()> {
-        let Some((_, cert_pem, key_pem)) = self.certificates.load()? else { return Ok(()) };
-        check_chain(root_pem, &cert_pem)?;
-        let material = TlsMaterial::new(root_pem, &cert_pem, &key_pem)?;
-        self.certificates.save(root_pem, &cert_pem, &key_pem, material.identity.role)?;
-        self.tls.replace(material);
-        tracing::info!("the new root certificate is trusted from now on");
-        Ok(())
     }
 
     async fn become_worker(&self, manager: &Manager) -> Result<()> {
@@ -570,85 +499,6 @@ impl Member {
         let manager = Manager::start(config, listener).await?;
         self.set_manager(Some(manager));
         Ok(())
-    }
-
-    /// Announces the departure, removes this host's tasks and stops.
-    pub(crate) async fn leave(&self) {
-        // An open session would make the node ready again.
-        self.cancel.cancel();
-        if let Some(manager) = self.started_manager() {
-            manager.hand_over().await;
-        }
-        let managers = self.managers.borrow().clone();
-        let alone = self.manager().is_some_and(|m| m.consensus().members().len() <= 1);
-        if !alone {
-            let goodbye = self.goodbye(&managers);
-            let _ = tokio::time::timeout(GOODBYE_DEADLINE, goodbye).await;
-        }
-        self.stop().await;
-        take_away(self.executor.as_ref()).await;
-    }
-
-    /// Leaves consensus first, then the swarm. Only the leader accepts these calls, and a new leader may need a moment.
-    async fn goodbye(&self, managers: &[RemoteManager]) {
-        let request = |seconds| {
-            let mut request = tonic::Request::new(pack(&()));
-            request.set_timeout(Duration::from_secs(seconds));
-            request
-        };
-        let mut manages = self.started_manager().is_some();
-        loop {
-            for remote in managers {
-                let Ok(connection) = Connection::lazy(&remote.addr, &self.tls) else { continue };
-                if manages && connection.control().leave_raft(request(5)).await.is_ok() {
-                    manages = false;
-                }
-                if !manages && connection.dispatcher().leave(request(2)).await.is_ok() {
-                    return;
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    }
-
-    /// Tells the leader that this daemon restarts while its containers keep running, so that their tasks stay here for
-    /// a while. The caller must call [`Self::stop`] next.
-    pub(crate) async fn announce_restart(&self) {
-        // An open session would count as the node's return.
-        self.cancel.cancel();
-        if let Some(manager) = self.started_manager() {
-            if manager.consensus().members().len() <= 1 {
-                return;
-            }
-            manager.hand_over().await;
-        }
-        let managers = self.managers.borrow().clone();
-        if tokio::time::timeout(ANNOUNCE_DEADLINE, self.tell_of_restart(&managers)).await.is_err() {
-            tracing::info!("could not announce the restart to the leader: tasks move after three seconds");
-        }
-    }
-
-    async fn tell_of_restart(&self, managers: &[RemoteManager]) {
-        loop {
-            let mut is_known = false;
-            for remote in managers {
-                let Ok(connection) = Connection::lazy(&remote.addr, &self.tls) else { continue };
-                let mut request = tonic::Request::new(pack(&()));
-                request.set_timeout(ANNOUNCE_DEADLINE / 2);
-                match connection.dispatcher().restart(request).await {
-                    Ok(_) => return,
-                    Err(status) => {
-                        is_known |= status.code() != tonic::Code::Unimplemented;
-                        tracing::debug!(manager = remote.addr, %status, "not told of the restart");
-                    }
-                }
-            }
-            // All managers run a release without this call.
-            if !is_known {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
     }
 
     #[cfg(test)]
