@@ -418,3 +418,19 @@ fn a_folder_of_the_host_at_dev_is_left_alone() {
     assert_eq!(lab.docker_words(1, &["run", "--rm", "-v", &volume, "busybox", "ls", "-A", "/dev"]).ok(), "mark");
     assert_eq!(std::fs::read_dir(folder.path()).expect("a folder").count(), 1);
 }
+
+#[test]
+fn a_user_other_than_root_opens_its_streams_by_name() {
+    let lab = Lab::host(&[]);
+    lab.docker(1, "run -d --name box busybox sleep 600").ok();
+    for command in
+        ["run --rm -u alice busybox", "run --rm -tu alice busybox", "exec -iu alice box", "exec -tu alice box"]
+    {
+        let words: Vec<_> = command
+            .split(' ')
+            .chain(["sh", "-c", "test -r /dev/stdin && echo open >/dev/stdout 2>/dev/stderr"])
+            .collect();
+        assert_eq!(lab.docker_words(1, &words).ok(), "open");
+    }
+    assert_eq!(lab.on(1, &["stat", "-c", "%u", "/dev/null"]).ok(), "0");
+}

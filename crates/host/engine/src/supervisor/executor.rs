@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -108,6 +109,7 @@ impl SkepExecutor {
             sys::process::set_rlimit(limit.resource, limit.soft, limit.hard)
                 .map_err(|e| failed("error setting rlimit", &e))?;
         }
+        own_stdio(process.user().uid());
         sys::process::reset_signals();
         // In runc's order. Without no_new_privs, loading a filter needs CAP_SYS_ADMIN, so it comes before the
         // capabilities are dropped. Otherwise it comes last.
@@ -122,6 +124,18 @@ impl SkepExecutor {
             }
         }
         Ok((path, args, env))
+    }
+}
+
+/// Gives the pipes or the terminal to the process's user, as runc does. Only their owner can open `/dev/stdout`, to
+/// which many images log. A stream that is neither is the host's `/dev/null`.
+fn own_stdio(uid: u32) {
+    for fd in [std::io::stdin().as_fd(), std::io::stdout().as_fd(), std::io::stderr().as_fd()] {
+        let is_pipe = || rustix::fs::fstat(fd).is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFIFO);
+        if uid != 0 && (is_pipe() || rustix::termios::isatty(fd)) {
+            // The streams themselves work without it.
+            let _ = std::os::unix::fs::fchown(fd, Some(uid), None);
+        }
     }
 }
 
