@@ -69,7 +69,7 @@ fn the_cache_travels_through_a_registry_only_when_asked() {
     let stages = format!("{STAMP}\nFROM busybox\nCOPY --from=0 /stamp /");
     let both = "--cache-from localhost:5000/cache --cache-to type=registry,ref=localhost:5000/cache,mode=max";
     assert_eq!(fresh(&context, &stages, both), fresh(&context, &stages, both));
-    // conformance: absent | docker build --cache-to and --cache-from of type local, gha, s3; --sbom; --squash | refused
+    // conformance: absent | docker build --cache-to of type local, gha, s3; --sbom; --squash | refused
     context.on_busybox("", "--cache-to type=local,dest=../cache").fails("--cache-to type=local");
     context.on_busybox("", "--sbom=true").fails("--attest type=sbom is not supported");
     assert_eq!(lab.api("POST", "/build?squash=1", &Value::Null).0, 501);

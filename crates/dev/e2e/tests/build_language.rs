@@ -78,15 +78,15 @@ fn copy_and_add_follow_dockers_rules() {
     // conformance: works | docker build with COPY and ADD | --from, --chown, --chmod, --link, --parents, --exclude, --unpack; gzip, bzip2, xz
     by_both_protocols(|context| {
         context.shell(
-            "chmod 700 d/s; chmod 600 d/b.md; ln -s d/a.txt link; tar cJf t.txz f; tar c f | busybox bzip2 >t.tbz",
+            "chmod 700 d d/s; chmod 600 d/b.md; ln -s d/a.txt link; tar cJf t.txz f; tar c f | busybox bzip2 >t.tbz",
         );
         let steps = "COPY d /x/\nCOPY --chown=1:2 --chmod=u=rwX,go=rX d /d\nCOPY --chown=alice:wheel link /new/name\n\
             ADD t.tgz t.txz /u/\nADD t.tbz /b\nRUN ln -s /x /to\nCOPY f none* /to\nCOPY --link d/*.md /l/\n\
             COPY --from=busybox /etc/group /x/";
         context.on_busybox(steps, "").ok();
         assert_eq!(context.run("ls /x; ls /u; ls /b; ls /l"), "a.txt b.md f group s d f f b.md");
-        let owners = context.run("stat -c %u:%g:%a /d /d/s /d/b.md /x/s /new /new/name");
-        assert_eq!(owners, "1:2:755 1:2:755 1:2:644 0:0:700 1000:10:755 1000:10:644");
+        let owners = context.run("stat -c %u:%g:%a /d /d/s /d/b.md /x /x/s /new /new/name");
+        assert_eq!(owners, "1:2:755 1:2:755 1:2:644 0:0:755 0:0:700 1000:10:755 1000:10:644");
         // dockerd 28 has these flags only in a frontend that it would have to pull.
         if !context.lab.is_dockerd() {
             let steps = "COPY --parents ./d/./s/*.txt /p/\nCOPY --exclude=*.md d /q/\nADD --unpack=false t.tgz /v/\n\

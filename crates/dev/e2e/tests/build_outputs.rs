@@ -161,3 +161,19 @@ fn checks_warn_and_questions_are_answered() {
         .build(&format!("# check=skip=FromAsCasing;error=true\n{file}"), "")
         .fails("lint violation found for rules: UndefinedVar");
 }
+
+/// The requests of Docker 20.10 for `docker build - <context.tar`.
+#[test]
+fn the_context_of_a_build_may_come_in_a_second_request() {
+    let lab = Lab::host(&[]);
+    if lab.is_dockerd() {
+        return;
+    }
+    let context = Context::new(&lab, Protocol::Classic);
+    context.write("Dockerfile", "FROM busybox\nCOPY f /");
+    let post = format!("curl -sSf -XPOST --unix-socket {} 'localhost/build?version=2&buildid", lab.socket(1));
+    let said = context
+        .shell(&format!("tar c . | {post}=upload-request:1' -T- & {post}=1&remote=upload-request&t=built'; wait $!"));
+    assert!(said.contains("moby.buildkit.trace") && said.contains("moby.image.id"), "{said}");
+    assert_eq!(context.run("cat /f"), "text of f");
+}

@@ -43,6 +43,10 @@ impl BuildError {
         Self { message: format!("{what}: {self}"), ..self }
     }
 
+    pub(crate) fn hint(self, advice: &str) -> Self {
+        Self { message: format!("{self}: {advice}"), ..self }
+    }
+
     pub(crate) fn at(self, file: &Arc<SourceFile>, lines: &Lines) -> Self {
         Self { place: Some((file.clone(), lines.clone())), ..self }
     }

@@ -52,7 +52,7 @@ impl Outputs {
             }
         }
         if let Some(cache) = self.caches.iter().find(|cache| !["inline", "registry"].contains(&cache.kind.as_str())) {
-            return Err(unsupported(format!("--cache-to type={} (use type=registry or type=inline)", cache.kind)));
+            return Err(unsupported(format!("--cache-to type={}", cache.kind)).hint("use type=registry or type=inline"));
         }
         for (name, value) in self.results.iter().chain(&self.caches).flat_map(|output| &output.attributes) {
             let is_fixed = FIXED_ATTRIBUTES.iter().any(|fixed| fixed.0 == name && fixed.1 != value);

@@ -119,16 +119,18 @@ pub(crate) fn first_word(text: &str) -> (&str, &str) {
     text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim_start()))
 }
 
-/// Decodes a text file as editors save it: UTF-8 with or without a byte-order mark, or UTF-16 with one.
+/// Decodes a text file as editors save it: UTF-8 with or without a byte-order mark, or UTF-16 with one. Lines may
+/// end with CR alone.
 pub fn decode(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
-    match bytes {
+    let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    }
+    };
+    if text.contains('\n') { text } else { text.replace('\r', "\n") }
 }
 
 /// Accepts the names of Docker's own frontend, whatever their tag: the newest language is built in.
@@ -285,5 +287,5 @@ fn read_heredoc<'a>(heredoc: &mut Heredoc, lines: &mut impl Iterator<Item = (usi
         }
         heredoc.content.extend([line, "\n"]);
     }
-    fail("unterminated heredoc")
+    fail(format!("unterminated heredoc: end it with a line that has only {}, without spaces", heredoc.name))
 }

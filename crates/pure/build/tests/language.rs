@@ -46,6 +46,7 @@ fn lines_and_scopes_are_read_as_in_docker() {
         ("FROM base AS a\nONBUILD LABEL l=1\nFROM a", "1"),
     ] {
         assert_eq!(label(text), value, "{text}");
+        assert_eq!(label(&decode(text.replace('\n', "\r").as_bytes())), value, "{text}");
         let utf16: Vec<u8> =
             format!("\u{feff}{text}").replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(label(&decode(&utf16)), value, "{text}");

@@ -11,16 +11,17 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use serde_json::Value;
 use skep_image::ByteStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use self::lines::Lines;
-use self::query::Query;
+use self::query::{Query, UPLOAD};
 use crate::cache::locked;
 use crate::error::{Result, invalid, unsupported};
 use crate::job::{Host, Job};
 use crate::progress::Progress;
+use crate::session::ARRIVAL_DEADLINE;
 
 pub struct ClassicRequest {
     pub query: BTreeMap<String, Vec<String>>,
@@ -29,28 +30,59 @@ pub struct ClassicRequest {
     pub context: ByteStream,
 }
 
-/// Running builds, by the ids with which `POST /build/cancel` names them.
 #[derive(Default)]
-pub(crate) struct Builds(Mutex<Vec<(String, CancellationToken)>>);
+pub(crate) struct Builds {
+    /// Running builds, by the ids with which `POST /build/cancel` names them.
+    running: Mutex<Vec<(String, CancellationToken)>>,
+    /// Builds that wait for their context, by the id of the request that brings it.
+    waiting: watch::Sender<BTreeMap<String, mpsc::Sender<std::io::Result<bytes::Bytes>>>>,
+}
 
 impl Builds {
     pub(crate) fn cancel(&self, id: &str) {
-        locked(&self.0).iter().filter(|(other, _)| other == id && !id.is_empty()).for_each(|(_, token)| token.cancel());
+        locked(&self.running)
+            .iter()
+            .filter(|(other, _)| other == id && !id.is_empty())
+            .for_each(|(_, token)| token.cancel());
+    }
+
+    /// Docker 20.10 sends a context from its standard input in a request of its own.
+    async fn await_context(&self, build_id: &str) -> Result<ByteStream> {
+        let (id, (sender, mut chunks)) = (format!("{UPLOAD}:{build_id}"), mpsc::channel(1));
+        self.waiting.send_modify(|all| _ = all.insert(id.clone(), sender));
+        let first = tokio::time::timeout(ARRIVAL_DEADLINE, chunks.recv()).await;
+        self.waiting.send_modify(|all| _ = all.remove(&id));
+        Ok(stream::iter(first.map_err(|_| invalid("the client sent no context"))?)
+            .chain(ReceiverStream::new(chunks))
+            .boxed())
+    }
+
+    async fn pass_context(&self, id: &str, mut context: ByteStream) -> Result<()> {
+        let _ =
+            tokio::time::timeout(ARRIVAL_DEADLINE, self.waiting.subscribe().wait_for(|all| all.contains_key(id))).await;
+        let build = self.waiting.borrow().get(id).cloned().ok_or_else(|| invalid("no build waits for this context"))?;
+        while let Some(chunk) = context.next().await
+            && build.send(chunk).await.is_ok()
+        {}
+        Ok(())
     }
 
     /// Returns once the Dockerfile has been read. Dropping the stream cancels the build.
     pub(crate) async fn start(&self, host: Arc<Host>, request: ClassicRequest) -> Result<BoxStream<'static, Value>> {
         let (query, (progress, mut events)) = (Query(request.query), Progress::channel());
+        if query.text("buildid").starts_with(UPLOAD) {
+            return self.pass_context(query.text("buildid"), request.context).await.map(|()| stream::empty().boxed());
+        }
         let (job, outputs) = (Job::new(host, query.request(&request.logins)?, progress), query.outputs()?);
         outputs.check()?;
         let definition = match query.text("remote") {
-            "upload-request" => return Err(unsupported("a context on standard input from this client (use buildx)")),
+            UPLOAD => job.read_upload(self.await_context(query.text("buildid")).await?).boxed().await?,
             "" => job.read_upload(request.context).boxed().await?,
             _ => job.read_definition().boxed().await?,
         };
         let ((sender, receiver), cancel) = (mpsc::channel(16), CancellationToken::new());
-        locked(&self.0).retain(|(_, token)| !token.is_cancelled());
-        locked(&self.0).push((query.text("buildid").to_owned(), cancel.clone()));
+        locked(&self.running).retain(|(_, token)| !token.is_cancelled());
+        locked(&self.running).push((query.text("buildid").to_owned(), cancel.clone()));
         let (cancels, mut lines) = (cancel.clone().drop_guard(), Lines::new(job.request.is_classic, query.flag("q")));
         let build = async move { outputs.write(&job, job.build(&definition).await?).await }.boxed();
         let mut build = tokio::spawn(cancel.run_until_cancelled_owned(build));

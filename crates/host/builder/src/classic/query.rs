@@ -14,6 +14,8 @@ use crate::export::Outputs;
 use crate::request::{CONTEXT, Request};
 use crate::wire::proto::Location;
 
+/// Value of `remote` for a context that comes in a second request, and the prefix of that request's `buildid`.
+pub(super) const UPLOAD: &str = "upload-request";
 const SAME_NAME: [&str; 9] =
     ["target", "platform", "memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
 const RENAMED: [(&str, &str); 6] = [
@@ -60,7 +62,7 @@ impl Query {
 
     pub(super) fn request(&self, logins: &str) -> Result<Request> {
         if self.flag("squash") {
-            return Err(unsupported("--squash (use a multi-stage build)"));
+            return Err(unsupported("--squash").hint("use a multi-stage build"));
         } else if !matches!(self.text("isolation"), "" | "default") {
             return Err(invalid(format!("Unsupported isolation: {:?}", self.text("isolation"))));
         } else if !matches!(self.text("version"), "" | "1" | "2") {
@@ -69,7 +71,7 @@ impl Query {
         let names = SAME_NAME.map(|name| (name, name)).into_iter().chain(RENAMED);
         let mut attributes: BTreeMap<_, _> =
             names.map(|(from, to)| (to.to_owned(), self.all(from).join(","))).collect();
-        attributes.retain(|name, value| !(name == CONTEXT && value == "client-session"));
+        attributes.retain(|name, value| !(name == CONTEXT && ["client-session", UPLOAD].contains(&value.as_str())));
         for (name, prefix) in [("buildargs", "build-arg"), ("labels", "label")] {
             let values = self.json::<BTreeMap<String, Option<String>>>(name)?.into_iter();
             attributes.extend(values.filter_map(|(key, value)| Some((format!("{prefix}:{key}"), value?))));

@@ -56,7 +56,10 @@ impl Destination<'_> {
                     let (path, (uid, gid)) = (self.tree.location(&done), self.owner.unzip());
                     fs::create_dir(&path)?;
                     lchown(&path, uid, gid)?;
-                    fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
+                    fs::set_permissions(
+                        &path,
+                        PermissionsExt::from_mode(skep_build::chmod::apply(self.chmod, 0o755, true).unwrap_or(0o755)),
+                    )?;
                 }
             }
         }
@@ -108,10 +111,9 @@ impl Destination<'_> {
             let target =
                 parent.zip(item.relative.file_name()).map_or(top.to_owned(), |(parent, name)| parent.join(name));
             if item.entry.kind == Kind::Directory {
-                // The destination itself keeps its attributes if it exists.
-                let takes_attributes = parent.is_some() || !is_directory(&self.tree, &target)?;
+                // As in Docker, a directory's content is copied, but not its own owner and mode.
                 let directory = self.make_directory(&target)?;
-                unfinished.extend(takes_attributes.then(|| (self.tree.location(&directory), &item.entry)));
+                unfinished.extend(parent.map(|_| (self.tree.location(&directory), &item.entry)));
                 directories.insert(&item.relative, directory);
                 continue;
             }

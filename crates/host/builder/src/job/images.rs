@@ -13,6 +13,7 @@ use super::{Job, Snapshot};
 use crate::cache::Record;
 use crate::error::{Result, invalid, unsupported};
 use crate::progress::Task;
+use crate::wire::proto::Location;
 
 /// Member of an image config with the records of the steps that made its layers, by key.
 pub(crate) const CACHE_MEMBER: &str = "skep.cache.v1";
@@ -85,19 +86,22 @@ impl Job {
     }
 
     /// A cache that cannot be read is shown as a failed task, and the build goes on: the first build has none yet.
-    pub(super) async fn import_caches(self: &Arc<Self>) -> Result<BTreeMap<String, (Record, Lease)>> {
+    pub(super) async fn import_caches(self: &Arc<Self>) -> BTreeMap<String, (Record, Lease)> {
         let mut records = BTreeMap::new();
         for import in self.request.cache_imports.iter().rev() {
-            if import.kind != "registry" {
-                return Err(unsupported(format!("--cache-from type={} (use type=registry)", import.kind)));
-            }
-            let task = self.progress.start(format!("importing cache manifest from {}", import.get("ref")), None);
-            records.extend(task.finish(self.import_cache(import.get("ref"), &task).await).unwrap_or_default());
+            let task = self
+                .progress
+                .start(format!("importing cache manifest from {} {}", import.kind, import.get("ref")), None);
+            records.extend(task.finish(self.import_cache(import, &task).await).unwrap_or_default());
         }
-        Ok(records)
+        records
     }
 
-    async fn import_cache(self: &Arc<Self>, name: &str, task: &Task) -> Result<Vec<(String, (Record, Lease))>> {
+    async fn import_cache(self: &Arc<Self>, import: &Location, task: &Task) -> Result<Vec<(String, (Record, Lease))>> {
+        if import.kind != "registry" {
+            return Err(unsupported(format!("--cache-from type={}", import.kind)));
+        }
+        let name = import.get("ref");
         let platform = self.request.get("platform").split(',').next().unwrap_or_default();
         let config = match self.stored_config(name, "") {
             Err(_) if !self.request.is_classic => self.pull_into_cache(name, platform, task).await?.0,

@@ -186,7 +186,7 @@ impl Job {
                 );
             }
         }
-        let _ = self.imported.set(self.import_caches().await?);
+        let _ = self.imported.set(self.import_caches().await);
         self.blocking(Self::empty_cache_mounts).await?;
         let label = |options: &Options| if plans.len() > 1 { format!("{} ", options.platform) } else { String::new() };
         let platforms = plans.iter().zip(&definition.options);

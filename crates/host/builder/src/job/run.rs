@@ -181,7 +181,7 @@ impl Job {
             destination.make_mount_point(&bind.destination, is_directory)?;
         }
         let secrets = step.secrets.iter().filter_map(|secret| secret.target.to_str());
-        for path in ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"].into_iter().chain(secrets) {
+        for path in ["/etc/hosts", "/etc/resolv.conf"].into_iter().chain(secrets) {
             destination.make_mount_point(path, false)?;
         }
         let lower = [vec![points.unmount().to_owned()], self.images().layer_dirs(below.layers())?].concat();

@@ -504,7 +504,7 @@ impl Preparation {
             (&record.hosts_path, self.sandbox.hosts_file.clone(), "/etc/hosts"),
             (&record.resolv_conf_path, self.sandbox.resolv_conf.clone(), "/etc/resolv.conf"),
         ];
-        for (path, text, target) in files {
+        for (path, text, target) in files.into_iter().filter(|(path, ..)| !path.as_os_str().is_empty()) {
             // Written in place, because a container that joins this one's network binds the same file.
             std::fs::write(path, text).map_err(EngineError::file("failed to write", path))?;
             if !self.mounts.iter().any(|m| m.destination == Path::new(target)) {

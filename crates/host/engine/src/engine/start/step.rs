@@ -50,7 +50,9 @@ impl Engine {
         }
         let (path, args) = crate::engine::merge::command(&config)?;
         let id = ContainerId::from_bits(rand::random());
-        let blank = ContainerRecord::new(id.clone(), format!("build-{}", id.short()), &root.directory);
+        let mut blank = ContainerRecord::new(id.clone(), format!("build-{}", id.short()), &root.directory);
+        // As in BuildKit, a step sees and may change the image's own `/etc/hostname`.
+        blank.hostname_path.clear();
         let record =
             ContainerRecord { config, host_config, path, args, mounts: binds, graph: root.graph.clone(), ..blank };
         let container = Arc::new(Container::new(root.directory.clone(), record));
