@@ -434,3 +434,12 @@ fn a_user_other_than_root_opens_its_streams_by_name() {
     }
     assert_eq!(lab.on(1, &["stat", "-c", "%u", "/dev/null"]).ok(), "0");
 }
+
+#[test]
+fn a_container_has_the_files_by_which_programs_detect_docker() {
+    let lab = Lab::host(&[]);
+    assert!(
+        lab.docker(1, "run --name box --read-only busybox cat /.dockerenv /etc/mtab").ok().starts_with("overlay /")
+    );
+    assert_eq!(lab.docker(1, "diff box").ok(), "");
+}

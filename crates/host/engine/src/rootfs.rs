@@ -103,6 +103,20 @@ impl RootDir {
         Ok(rustix::mount::mount_bind_recursive(source, format!("/proc/self/fd/{}", target.as_raw_fd()))?)
     }
 
+    /// Creates `/.dockerenv`, by which programs detect a container, and `/etc/mtab`. Neither replaces the image's own,
+    /// and a container starts without them, for example on a full disk.
+    pub(crate) fn add_docker_files(&self) {
+        let _ = rustix::fs::mknodat(
+            &self.0,
+            ".dockerenv",
+            rustix::fs::FileType::RegularFile,
+            Mode::from_raw_mode(0o755),
+            0,
+        );
+        let etc = self.create_dir_all(Path::new("/etc")).and_then(|()| self.directory(Path::new("/etc")));
+        let _ = etc.map(|etc| rustix::fs::symlinkat("/proc/mounts", etc, "mtab"));
+    }
+
     pub(crate) fn try_clone(&self) -> std::io::Result<OwnedFd> {
         self.0.try_clone()
     }

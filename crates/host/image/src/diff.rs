@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use super::Result;
 use super::pack::{Entry, open_directory, walk};
 
-/// Mount points that the engine makes in every container. Docker has them in a layer of their own.
-const MOUNT_POINTS: [&str; 12] = [
+/// Mount points and files that the engine makes in every container. Docker has them in a layer of their own.
+const MOUNT_POINTS: [&str; 13] = [
     ".dockerenv",
     "dev",
     "dev/console",
@@ -19,6 +19,7 @@ const MOUNT_POINTS: [&str; 12] = [
     "etc",
     "etc/hostname",
     "etc/hosts",
+    "etc/mtab",
     "etc/resolv.conf",
     "proc",
     "sys",

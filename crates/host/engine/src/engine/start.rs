@@ -112,7 +112,8 @@ impl Engine {
         let mounting = {
             let (graph, durability, overlay) = (graph.clone(), super::durability(record), self.inner.overlay);
             try_blocking(move || {
-                overlay.mount(&graph, durability).map_err(EngineError::file("failed to mount", &graph.merged))
+                let root = overlay.mount(&graph, durability).and_then(|()| RootDir::open(&graph.merged));
+                root.map(|root| root.add_docker_files()).map_err(EngineError::file("failed to mount", &graph.merged))
             })
         };
         let request = self.sandbox_request(record)?;
