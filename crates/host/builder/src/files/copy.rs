@@ -1,6 +1,6 @@
 //! Writes selected files into a tree, by the rules of `COPY` and `ADD`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, lchown, symlink};
@@ -12,6 +12,10 @@ use skep_build::step::Input;
 use skep_build::tree::{Entry, Item, Kind, Match, Tree, is_directory, resolve, select};
 
 use super::{Disk, Files, is_archive, unpack};
+
+const THREADS: usize = 4;
+/// Fewer files are not worth another thread.
+const FILES_PER_THREAD: usize = 64;
 
 /// The files that an input names.
 #[derive(Clone)]
@@ -105,7 +109,7 @@ impl Destination<'_> {
 
     fn copy_items(&self, files: &dyn Files, items: &[Item], top: &Path) -> io::Result<()> {
         let mut directories: HashMap<&Path, PathBuf> = HashMap::new();
-        let (mut first_names, mut unfinished) = (HashMap::new(), Vec::new());
+        let (mut others, mut unfinished) = (BTreeMap::new(), Vec::new());
         for item in items {
             let parent = item.relative.parent().and_then(|parent| directories.get(parent));
             let target =
@@ -115,22 +119,51 @@ impl Destination<'_> {
                 let directory = self.make_directory(&target)?;
                 unfinished.extend(parent.map(|_| (self.tree.location(&directory), &item.entry)));
                 directories.insert(&item.relative, directory);
-                continue;
+            } else {
+                others.insert(target, item);
             }
-            let path = self.tree.location(&target);
-            let first = item.entry.inode.map(|inode| &*first_names.entry(inode).or_insert_with(|| path.clone()));
-            let create = || match first.filter(|first| **first != path) {
-                Some(first) => fs::hard_link(first, &path),
-                None => create(files, item, &path).and_then(|()| self.set_attributes(&path, &item.entry)),
-            };
-            let created = create().or_else(|error| match error.kind() {
-                io::ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create()),
-                _ => Err(error),
-            });
-            created.map_err(|error| io::Error::other(format!("cannot write /{}: {error}", target.display())))?;
+        }
+        let mut first_names = HashMap::new();
+        let (mut contents, mut links) = (Vec::new(), Vec::new());
+        for (target, item) in &others {
+            match item
+                .entry
+                .inode
+                .map(|inode| *first_names.entry(inode).or_insert(target))
+                .filter(|first| *first != target)
+            {
+                Some(first) => links.push((target, first)),
+                None => contents.push((target, item)),
+            }
+        }
+        let write = |(target, item): &(&PathBuf, &&Item)| {
+            self.replace(target, &|path| {
+                create(files, item, path).and_then(|()| self.set_attributes(path, &item.entry))
+            })
+        };
+        // Each target is another name in a real directory, so the threads cannot redirect each other's writes.
+        std::thread::scope(|scope| {
+            let parts = contents.chunks(contents.len().div_ceil(THREADS).max(FILES_PER_THREAD));
+            let threads: Vec<_> = parts.map(|part| scope.spawn(|| part.iter().try_for_each(write))).collect();
+            threads
+                .into_iter()
+                .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })?;
+        for (target, first) in links {
+            self.replace(target, &|path| fs::hard_link(self.tree.location(first), path))?;
         }
         // Directories come last, because creating files in them changes their times.
         unfinished.iter().rev().try_for_each(|(path, entry)| self.set_attributes(path, entry))
+    }
+
+    /// Creates a file in place of anything but a directory.
+    fn replace(&self, target: &Path, create: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        let path = self.tree.location(target);
+        let created = create(&path).or_else(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => fs::remove_file(&path).and_then(|()| create(&path)),
+            _ => Err(error),
+        });
+        created.map_err(|error| io::Error::other(format!("cannot write /{}: {error}", target.display())))
     }
 
     /// Sets the owner first, because changing it clears set-id bits and file capabilities.
