@@ -5,7 +5,11 @@ use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
 
 /// One manager and two workers, with a registry's name allowed and no images.
 fn swarm() -> Option<Lab> {
-    Some(Lab::up(&["--", "--insecure-registry", "node1:5000"])).filter(|lab| !lab.is_dockerd())
+    let lab = Some(Lab::up(&["--", "--insecure-registry", "node1:5000"])).filter(|lab| !lab.is_dockerd())?;
+    // A node that has run a task knows the others.
+    create(&lab, "first", "--mode global skep/whoami");
+    lab.await_running("first", 3);
+    Some(lab)
 }
 
 fn import(lab: &Lab, node: usize, name: &str) -> String {
@@ -43,7 +47,10 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
     lab.scale(1, "app", 3);
     lab.await_running("app", 3);
     for node in 1..=3 {
-        assert_eq!(lab.docker(node, &format!("exec {} cat /version", lab.docker(node, "ps -q").ok())).ok(), "1");
+        assert_eq!(
+            lab.docker(node, &format!("exec {} cat /version", lab.docker(node, "ps -qf name=app").ok())).ok(),
+            "1"
+        );
     }
     // SDKs send the name as it is.
     create(&lab, "loose", "--no-resolve-image --mode global built");

@@ -32,10 +32,10 @@ impl ImageStore {
         fs::write(&path, "").map_err(ImageError::io("write", path))
     }
 
-    /// Returns whether a layer lost its pin, so that [`Self::sweep`] may free space. Blocks.
-    pub fn unpin_others(&self, kept: &BTreeSet<DiffId>) -> bool {
+    /// Call [`Self::sweep`] next to free the space. Blocks.
+    pub fn unpin_others(&self, kept: &BTreeSet<DiffId>) {
         let others = self.inner.layers.ids().into_iter().filter(|id| !kept.contains(id));
-        others.filter(|id| fs::remove_file(self.inner.layers.pin_path(id)).is_ok()).count() > 0
+        others.for_each(|id| _ = fs::remove_file(self.inner.layers.pin_path(&id)));
     }
 
     /// Returns the size of a layer's files and its blob, or `None` if it is missing.

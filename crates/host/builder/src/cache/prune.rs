@@ -127,10 +127,9 @@ impl Cache {
     /// Returns the removed rows, each with the bytes that it freed.
     pub(crate) async fn prune(self: Arc<Self>, prune: Prune) -> Result<Vec<Usage>> {
         let images = self.images.clone();
-        let (removed, has_unpinned) = skep_os::blocking(move || (self.remove_rows(&prune), self.unpin_layers())).await;
-        if has_unpinned {
-            images.sweep().await?;
-        }
+        let (removed, ()) = skep_os::blocking(move || (self.remove_rows(&prune), self.unpin_layers())).await;
+        // This also removes the layers of steps that were cancelled before they had an entry.
+        images.sweep().await?;
         removed
     }
 
@@ -181,13 +180,13 @@ impl Cache {
         alone.map(|_guard| slot.remove()).is_some()
     }
 
-    /// Unpins the layers that no entry names, and returns whether there were any.
-    fn unpin_layers(&self) -> bool {
+    /// Unpins the layers that no entry names.
+    fn unpin_layers(&self) {
         let _pinning = locked(&self.pinning);
         let mut slots = locked(&self.slots);
         slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.entry().is_some());
         let needed = slots.values().filter_map(|slot| Some(slot.entry()?.record?.layer)).collect();
         drop(slots);
-        self.images.unpin_others(&needed)
+        self.images.unpin_others(&needed);
     }
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use self::lines::Lines;
 use self::query::{Query, UPLOAD};
 use crate::cache::locked;
-use crate::error::{Result, invalid, unsupported};
+use crate::error::{Result, invalid};
 use crate::job::{Host, Job};
 use crate::progress::Progress;
 use crate::session::ARRIVAL_DEADLINE;

@@ -1,12 +1,12 @@
 //! Performs `RUN`: prepares its mounts, has the engine run it, and turns the changed files into a layer.
 
+mod cache_mounts;
+
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use skep_build::key;
-use skep_build::step::{Action, CacheMount, Mount, MountKind, Permissions, Run, Secret, Sharing};
+use skep_build::step::{Mount, MountKind, Permissions, Run, Secret};
 use skep_build::tree::{is_directory, resolve};
 use skep_engine::container::{MountRecord, StdStream, TaskFile};
 use skep_engine::{BuildStep, Workspace};
@@ -16,7 +16,6 @@ use skep_model::secret::SecretBytes;
 use tokio_util::sync::CancellationToken;
 
 use super::{Content, Job};
-use crate::cache::{self, Slot};
 use crate::error::{BuildError, Result, invalid};
 use crate::files::{Destination, Disk, Selected};
 use crate::progress::Task;
@@ -43,10 +42,6 @@ impl Setup {
     }
 }
 
-fn description(cache: &CacheMount) -> String {
-    format!("cache mount {}", cache.id.trim_start_matches('/'))
-}
-
 impl Job {
     pub(super) fn check_entitlements(&self, run: &Run) -> Result<()> {
         let config = &self.host.config;
@@ -61,20 +56,6 @@ impl Job {
                 return Err(invalid(format!("{name} is not allowed: set builder.entitlements.{key} in daemon.json")));
             } else if !self.request.entitlements.iter().any(grants) {
                 return Err(invalid(format!("{name} is not allowed: build with --allow {name}")));
-            }
-        }
-        Ok(())
-    }
-
-    /// `--no-cache` also empties the cache mounts of the stages that it covers. Blocks.
-    pub(super) fn empty_cache_mounts(&self) -> Result<()> {
-        let stages = self.plans.get().into_iter().flatten().flat_map(|plan| &plan.stages);
-        for step in stages.filter(|stage| stage.ignores_cache).flat_map(|stage| &stage.steps) {
-            let Some(Action::Run(run)) = &step.action else { continue };
-            for mount in &run.mounts {
-                if let MountKind::Cache(cache) = &mount.kind {
-                    self.host.cache.remove_matching(&|entry, _| entry == description(cache));
-                }
             }
         }
         Ok(())
@@ -242,55 +223,4 @@ impl Job {
         }
         Ok(())
     }
-
-    /// Takes each cache once, and all in the order of their ids, so that two steps never wait for each other.
-    async fn add_caches(self: &Arc<Self>, setup: &mut Setup, mut caches: Vec<CacheUse<'_>>) -> Result<()> {
-        caches.sort_by_key(|(cache, ..)| &cache.id);
-        for uses in caches.chunk_by(|a, b| a.0.id == b.0.id) {
-            let (cache, seed) = (uses[0].0.clone(), uses[0].2.clone());
-            let seed_layers = match &seed {
-                Some((Content::Layers(snapshot), _)) => snapshot.layers.layers(),
-                _ => &[],
-            };
-            let identity = key::hash(&(cache::MOUNT, &cache.id, cache.permissions, &cache.seed, seed_layers));
-            let slot = self.lock_cache(setup, &identity, cache.sharing).await;
-            uses.iter().for_each(|(cache, mount, _)| setup.bind(mount, &slot.data(), &cache.subpath));
-            let prepare = move |job: &Self| {
-                let fill = || {
-                    let Permissions { uid, gid, mode } = cache.permissions;
-                    let mut destination = Destination::new(&slot.data());
-                    destination.copy(seed.as_ref().map_or(&[], |(_, files)| std::slice::from_ref(files)), "/")?;
-                    destination.owner = Some((uid, gid));
-                    destination.make_directory(Path::new(&cache.subpath))?;
-                    std::os::unix::fs::chown(slot.data(), Some(uid), Some(gid))?;
-                    Ok(std::fs::set_permissions(slot.data(), PermissionsExt::from_mode(mode))?)
-                };
-                job.host.cache.keep_directory(&slot, cache::MOUNT, &description(&cache), &fill).map(|()| slot.clone())
-            };
-            setup.held.push(Box::new(self.blocking(prepare).await?));
-        }
-        Ok(())
-    }
-
-    async fn lock_cache(&self, setup: &mut Setup, identity: &str, sharing: Sharing) -> Arc<Slot> {
-        let mut id = identity.to_owned();
-        loop {
-            let slot = self.host.cache.slot(&id);
-            match (sharing, slot.lock.clone()) {
-                (Sharing::Shared, lock) => setup.held.push(Box::new(lock.read_owned().await)),
-                (Sharing::Locked, lock) => setup.held.push(Box::new(lock.write_owned().await)),
-                (Sharing::Private, lock) => match lock.try_write_owned() {
-                    Ok(guard) => setup.held.push(Box::new(guard)),
-                    Err(_) => {
-                        id = key::hash(&id);
-                        continue;
-                    }
-                },
-            }
-            return slot;
-        }
-    }
 }
-
-/// A cache, its mount, and the files that fill it when it is new.
-type CacheUse<'a> = (&'a CacheMount, &'a Mount, Option<(Content, Selected)>);

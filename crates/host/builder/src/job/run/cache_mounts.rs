@@ -1,0 +1,85 @@
+//! Directories of `RUN --mount=type=cache`: which one a step gets, and who may use it at the same time.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use skep_build::key;
+use skep_build::step::{Action, CacheMount, Mount, MountKind, Permissions, Sharing};
+
+use super::Setup;
+use crate::cache::{self, Slot};
+use crate::error::Result;
+use crate::files::{Destination, Selected};
+use crate::job::{Content, Job};
+
+/// A cache, its mount, and the files that fill it when it is new.
+type CacheUse<'a> = (&'a CacheMount, &'a Mount, Option<(Content, Selected)>);
+
+fn description(cache: &CacheMount) -> String {
+    format!("cache mount {}", cache.id.trim_start_matches('/'))
+}
+
+impl Job {
+    /// `--no-cache` also empties the cache mounts of the stages that it covers. Blocks.
+    pub(in crate::job) fn empty_cache_mounts(&self) -> Result<()> {
+        let stages = self.plans.get().into_iter().flatten().flat_map(|plan| &plan.stages);
+        for step in stages.filter(|stage| stage.ignores_cache).flat_map(|stage| &stage.steps) {
+            let Some(Action::Run(run)) = &step.action else { continue };
+            for mount in &run.mounts {
+                if let MountKind::Cache(cache) = &mount.kind {
+                    self.host.cache.remove_matching(&|entry, _| entry == description(cache));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes each cache once, and all in the order of their ids, so that two steps never wait for each other.
+    pub(super) async fn add_caches(self: &Arc<Self>, setup: &mut Setup, mut caches: Vec<CacheUse<'_>>) -> Result<()> {
+        caches.sort_by_key(|(cache, ..)| &cache.id);
+        for uses in caches.chunk_by(|a, b| a.0.id == b.0.id) {
+            let (cache, seed) = (uses[0].0.clone(), uses[0].2.clone());
+            let seed_layers = match &seed {
+                Some((Content::Layers(snapshot), _)) => snapshot.layers.layers(),
+                _ => &[],
+            };
+            let identity = key::hash(&(cache::MOUNT, &cache.id, cache.permissions, &cache.seed, seed_layers));
+            let slot = self.lock_cache(setup, &identity, cache.sharing).await;
+            uses.iter().for_each(|(cache, mount, _)| setup.bind(mount, &slot.data(), &cache.subpath));
+            let prepare = move |job: &Self| {
+                let fill = || {
+                    let Permissions { uid, gid, mode } = cache.permissions;
+                    let mut destination = Destination::new(&slot.data());
+                    destination.copy(seed.as_ref().map_or(&[], |(_, files)| std::slice::from_ref(files)), "/")?;
+                    destination.owner = Some((uid, gid));
+                    destination.make_directory(Path::new(&cache.subpath))?;
+                    std::os::unix::fs::chown(slot.data(), Some(uid), Some(gid))?;
+                    Ok(std::fs::set_permissions(slot.data(), PermissionsExt::from_mode(mode))?)
+                };
+                job.host.cache.keep_directory(&slot, cache::MOUNT, &description(&cache), &fill).map(|()| slot.clone())
+            };
+            setup.held.push(Box::new(self.blocking(prepare).await?));
+        }
+        Ok(())
+    }
+
+    async fn lock_cache(&self, setup: &mut Setup, identity: &str, sharing: Sharing) -> Arc<Slot> {
+        let mut id = identity.to_owned();
+        loop {
+            let slot = self.host.cache.slot(&id);
+            match (sharing, slot.lock.clone()) {
+                (Sharing::Shared, lock) => setup.held.push(Box::new(lock.read_owned().await)),
+                (Sharing::Locked, lock) => setup.held.push(Box::new(lock.write_owned().await)),
+                (Sharing::Private, lock) => match lock.try_write_owned() {
+                    Ok(guard) => setup.held.push(Box::new(guard)),
+                    Err(_) => {
+                        id = key::hash(&id);
+                        continue;
+                    }
+                },
+            }
+            return slot;
+        }
+    }
+}
