@@ -177,3 +177,17 @@ fn the_context_of_a_build_may_come_in_a_second_request() {
     assert!(said.contains("moby.buildkit.trace") && said.contains("moby.image.id"), "{said}");
     assert_eq!(context.run("cat /f"), "text of f");
 }
+
+/// docker-py sends the text of a Dockerfile outside the context as a second value.
+#[test]
+fn the_first_value_of_a_repeated_parameter_counts() {
+    let lab = Lab::host(&[]);
+    let context = Context::new(&lab, Protocol::Classic);
+    context.write("other", "FROM busybox\nCOPY f /");
+    let url = "localhost/build?dockerfile=other&dockerfile=text";
+    assert!(
+        context
+            .shell(&format!("tar c . | curl -sSf -XPOST -T- --unix-socket {} '{url}'", lab.socket(1)))
+            .contains("Successfully built")
+    );
+}

@@ -18,12 +18,11 @@ use crate::wire::proto::Location;
 pub(super) const UPLOAD: &str = "upload-request";
 const SAME_NAME: [&str; 9] =
     ["target", "platform", "memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
-const RENAMED: [(&str, &str); 6] = [
+const RENAMED: [(&str, &str); 5] = [
     ("dockerfile", "filename"),
     ("networkmode", "force-network-mode"),
     ("shmsize", "shm-size"),
     ("cgroupparent", "cgroup-parent"),
-    ("extrahosts", "add-hosts"),
     ("remote", CONTEXT),
 ];
 
@@ -70,12 +69,13 @@ impl Query {
         }
         let names = SAME_NAME.map(|name| (name, name)).into_iter().chain(RENAMED);
         let mut attributes: BTreeMap<_, _> =
-            names.map(|(from, to)| (to.to_owned(), self.all(from).join(","))).collect();
+            names.map(|(from, to)| (to.to_owned(), self.text(from).to_owned())).collect();
         attributes.retain(|name, value| !(name == CONTEXT && ["client-session", UPLOAD].contains(&value.as_str())));
         for (name, prefix) in [("buildargs", "build-arg"), ("labels", "label")] {
             let values = self.json::<BTreeMap<String, Option<String>>>(name)?.into_iter();
             attributes.extend(values.filter_map(|(key, value)| Some((format!("{prefix}:{key}"), value?))));
         }
+        attributes.insert("add-hosts".into(), self.all("extrahosts").join(","));
         let ulimits = self.json::<Vec<Ulimit>>("ulimits")?.into_iter();
         attributes.insert(
             "ulimit".into(),
