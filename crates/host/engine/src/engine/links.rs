@@ -21,8 +21,8 @@ pub(super) struct Linked {
 }
 
 impl Engine {
-    /// Checks the links of a new container. On the default bridge they get the ids of their containers, which another
-    /// name does not change.
+    /// Checks the links of a new container. On the default bridge, replaces each target's name by its id, so that the
+    /// link survives a rename.
     pub(super) fn resolve_links(&self, host: &mut HostConfig) -> Result<()> {
         if host.links.is_empty() {
             return Ok(());

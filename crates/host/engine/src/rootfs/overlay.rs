@@ -34,8 +34,8 @@ pub(crate) enum Durability {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Overlay {
     volatile: bool,
-    /// True if the kernel's defaults leave incomplete files in upper directories. Roots that an earlier version has
-    /// mounted may have some.
+    /// True if the kernel turns `metacopy` or `redirect_dir` on by default. The first release kept these defaults, so
+    /// its containers may need them.
     incomplete_by_default: bool,
 }
 

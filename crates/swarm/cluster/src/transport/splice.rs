@@ -10,9 +10,11 @@ use tokio_stream::{Stream, StreamExt};
 
 use super::proto::Envelope;
 
-/// Header with a [`Direct`]. `Control.Reach` carries it if the node may call the requesting manager. A node that can do
-/// so sets this header, with any value, on `Dispatcher.Reached`; the leader then refuses that call and returns the
-/// [`Direct`].
+/// Header that lets a node connect to a follower without the leader in between:
+///
+/// 1. The follower sends its [`Direct`] in this header of `Control.Reach`.
+/// 2. The node sets the header, with any value, on `Dispatcher.Reached`.
+/// 3. The leader refuses that call and returns the [`Direct`], which the node then calls.
 pub const DIRECT_HEADER: &str = "skep-direct";
 
 /// Address that a node calls instead of the leader, and the ticket that it presents there.
