@@ -63,6 +63,9 @@ fn copies_serve_on_and_wrong_content_is_refused() {
     let Some(lab) = swarm() else { return };
     let id = import(&lab, 1, "app");
     lab.docker(2, &format!("pull app@{id}")).ok();
+    lab.docker(2, &format!("tag {id} renamed")).ok();
+    create(&lab, "renamed", "--replicas 0 renamed");
+    assert_eq!(image_of(&lab, "renamed"), format!("renamed:latest@{id}"));
     let layer = lab.docker(1, "inspect -f {{.RootFS.Layers}} app").ok();
     let blob = |node| lab.data_root(node).join("layers").join(&layer["[sha256:".len()..layer.len() - 1]).join("blob");
     let good = std::fs::read(blob(2)).unwrap();
@@ -98,6 +101,15 @@ fn only_members_are_answered_and_only_managers_learn_names() {
     eventually(LATER, "a removed node is refused", || ask(Some(3), "Step") == denied);
 }
 
+/// Puts an index in front of the image `first`, as most public images have.
+const MAKE_INDEX: &str = r#"kind=application/vnd.docker.distribution.manifest
+    send() { curl -sSf --noproxy '*' node1:5000/v2/first/manifests/latest "$@"; }
+    send -H "Accept: $kind.v2+json" -o /run/manifest
+    printf '{"schemaVersion": 2, "mediaType": "%s", "manifests": [{"mediaType": "%s", "size": %s, "digest": "sha256:%s",
+        "platform": {"os": "linux", "architecture": "%s"}}]}' $kind.list.v2+json $kind.v2+json $(wc -c </run/manifest) \
+        $(sha256sum /run/manifest | cut -c-64) $(docker version -f '{{.Server.Arch}}') |
+        send -T- -H "Content-Type: $kind.list.v2+json""#;
+
 #[test]
 fn a_public_image_is_pulled_once_and_reaches_a_node_without_a_route() {
     let Some(lab) = swarm() else { return };
@@ -108,8 +120,8 @@ fn a_public_image_is_pulled_once_and_reaches_a_node_without_a_route() {
         lab.docker(1, &format!("rmi {name}")).ok();
         name
     });
-    let count = "iptables -A OUTPUT -p tcp --sport 5000";
-    lab.on(1, &["sh", "-c", count]).ok();
+    lab.on(1, &["sh", "-ec", MAKE_INDEX]).ok();
+    lab.on(1, &["iptables", "-A", "OUTPUT", "-p", "tcp", "--sport", "5000"]).ok();
     // conformance: differs | docker pull of a public image in a swarm | one node downloads it; the others get it from there
     create(&lab, "once", &format!("--mode global {first}"));
     lab.await_running("once", 3);

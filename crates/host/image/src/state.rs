@@ -144,6 +144,13 @@ impl State {
         self.references.insert(reference, id)
     }
 
+    /// Makes a received image this host's own, so that a name which a user gives it here is found in the swarm.
+    pub(super) fn claim(&mut self, id: &ImageId) {
+        if let Some(image) = self.images.get_mut(id) {
+            image.kept.received = false;
+        }
+    }
+
     pub(super) fn unname(&mut self, reference: &Reference) -> Option<ImageId> {
         self.references.remove(reference)
     }

@@ -248,7 +248,11 @@ impl ImageStore {
     /// Gives an image a name, as `docker tag` does. If another image has this name, it loses it.
     pub(super) async fn add_tag(&self, reference: &Reference, id: &ImageId) -> Result<()> {
         let key = tag_key(reference);
-        self.change(|state| state.name(key.clone(), id.clone(), now())).await?;
+        self.change(|state| {
+            state.claim(id);
+            state.name(key.clone(), id.clone(), now())
+        })
+        .await?;
         Ok(())
     }
 

@@ -66,7 +66,8 @@ impl Lines {
             Err(error) => {
                 let detail = match error.exit.as_ref().filter(|_| self.is_classic) {
                     Some((command, code)) => {
-                        json!({ "code": code, "message": format!("The command '{command}' returned a non-zero code: {code}") })
+                        let message = format!("The command '{command}' returned a non-zero code: {code}");
+                        json!({ "code": code, "message": message })
                     }
                     None => json!({ "message": error.message }),
                 };

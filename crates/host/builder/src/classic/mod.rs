@@ -93,9 +93,10 @@ impl Builds {
                     biased;
                     () = sender.closed() => return,
                     Some(event) = events.recv() => drop(sender.send(lines.of_event(event)).await),
-                    result = &mut build => break result.ok().flatten().unwrap_or_else(|| Err(invalid("context canceled"))),
+                    result = &mut build => break result.ok().flatten(),
                 }
             };
+            let result = result.unwrap_or_else(|| Err(invalid("context canceled")));
             let mut last: Vec<_> =
                 std::iter::from_fn(|| events.try_recv().ok()).flat_map(|e| lines.of_event(e)).collect();
             last.extend(lines.of_result(&result, query.all("t")));

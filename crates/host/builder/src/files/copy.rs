@@ -98,7 +98,8 @@ impl Destination<'_> {
                 target.push(&found.name);
             } else if is_file && matches.len() > 1 {
                 return Err(io::Error::other(
-                    "When using COPY with more than one source file, the destination must be a directory and end with a /",
+                    "When using COPY with more than one source file, the destination must be a directory \
+                     and end with a /",
                 ));
             }
             self.make_directory(target.parent().unwrap_or(&target))?;

@@ -8,7 +8,8 @@ const GATEWAY: &str = "solve.base return returnmap readfile statfile importcache
     frontend.inputs frontend.caps gateway.evaluate gateway.solve.evaluate";
 const LLB: &str = "constraints platform meta.description source.http source.git source.git.fullurl \
     source.git.keepgitdir source.git.httpauth source.git.knownsshhosts source.git.mountsshsock source.git.subdir \
-    exporter.multiple exporter.image.annotations exporter.image.attestations exporter.sourcedateepoch gc.freespacefilter";
+    exporter.multiple exporter.image.annotations exporter.image.attestations exporter.sourcedateepoch \
+    gc.freespacefilter file.base";
 /// QEMU's names of architectures, and their platforms.
 const EMULATORS: [(&str, &str); 6] = [
     ("x86_64", "linux/amd64"),

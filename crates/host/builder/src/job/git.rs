@@ -28,7 +28,8 @@ const ENVIRONMENT: [(&str, &str); 8] = [
     // A server that /etc/ssh/ssh_known_hosts lists must have that key. Others are trusted, as in Docker.
     (
         "GIT_SSH_COMMAND",
-        "ssh -F none -o BatchMode=yes -o IdentityFile=none -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new",
+        "ssh -F none -o BatchMode=yes -o IdentityFile=none -o UserKnownHostsFile=/dev/null \
+         -o StrictHostKeyChecking=accept-new",
     ),
 ];
 
