@@ -9,8 +9,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use skep_image::{Bundle, BundleOptions, Digest, normalize_platform};
 use skep_model::reference::Reference;
+use skep_os::locked;
 
-use crate::cache::locked;
 use crate::error::{Result, invalid, unsupported};
 use crate::files::{Destination, Disk, Selected};
 use crate::job::{CACHE_MEMBER, Job, Snapshot};

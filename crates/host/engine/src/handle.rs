@@ -3,10 +3,11 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use skep_model::ContainerId;
 use skep_os::file::Durability;
+use skep_os::locked;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -64,10 +65,6 @@ pub(crate) struct Container {
     pub(crate) failed_starts: AtomicU32,
     /// Secrets of a task, kept only in memory. After a restart of the daemon, the agent sends them again.
     pub(crate) task_files: Mutex<Vec<TaskFile>>,
-}
-
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Container {

@@ -1,6 +1,7 @@
 //! Blocking work (files, netlink, compression) on threads of its own, so that it does not hold up async tasks.
 
 use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -41,4 +42,9 @@ pub fn on_own_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> st
             Err(panic) => std::panic::resume_unwind(panic),
         }
     })
+}
+
+/// Locks a mutex, also after a panic of its last holder.
+pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,5 @@
 //! Small services of the operating system that every other crate needs: files replaced atomically, clocks, threads for
-//! blocking work, the size of the host's memory, and what sockets have sent.
+//! blocking work, the size of the host's memory, and facts about sockets.
 //!
 //! Knows nothing of containers, images or swarms.
 
@@ -11,4 +11,4 @@ pub mod socket;
 mod blocking;
 mod sys;
 
-pub use blocking::{Interrupted, blocking, on_own_thread, try_blocking};
+pub use blocking::{Interrupted, blocking, locked, on_own_thread, try_blocking};

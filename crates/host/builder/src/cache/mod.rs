@@ -8,7 +8,7 @@ mod prune;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use skep_image::{DiffId, ImageStore, Lease};
 use skep_model::Timestamp;
 use skep_os::clock::now;
 use skep_os::file::{Durability, write};
+use skep_os::locked;
 use tokio::sync::RwLock;
 
 pub use self::prune::{CacheLimit, Prune, Usage};
@@ -76,10 +77,6 @@ pub(crate) struct Slot {
     entry: Mutex<Option<Entry>>,
     /// Take this before reading or changing the entry.
     pub(crate) lock: Arc<RwLock<()>>,
-}
-
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Slot {

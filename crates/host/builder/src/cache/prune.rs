@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_os::clock::now;
+use skep_os::locked;
 
-use super::{Cache, locked};
+use super::Cache;
 use crate::error::{Result, invalid};
 
 /// Entries that no build has used for this long are removed, whatever their size.

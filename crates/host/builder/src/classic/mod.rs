@@ -11,13 +11,13 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use serde_json::Value;
 use skep_image::ByteStream;
+use skep_os::locked;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use self::lines::Lines;
 use self::query::{Query, UPLOAD};
-use crate::cache::locked;
 use crate::error::{Result, invalid};
 use crate::job::{Host, Job};
 use crate::progress::Progress;

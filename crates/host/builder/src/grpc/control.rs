@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
+use skep_os::locked;
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::Status;
 
 use super::{Replies, Service, Solve};
-use crate::cache::{self, Prune, Usage, locked};
+use crate::cache::{self, Prune, Usage};
 use crate::error::unsupported;
 use crate::job::Content;
 use crate::session::ARRIVAL_DEADLINE;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use skep_os::locked;
 use tonic::Status;
 
 use super::{Service, Solve, llb, questions};
-use crate::cache::locked;
 use crate::error::{Result, invalid, unsupported};
 use crate::job::{Content, Job};
 use crate::request::Request;

@@ -22,11 +22,11 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use skep_build::Lines;
+use skep_os::locked;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use crate::cache::locked;
 use crate::error::{BuildError, SourceFile};
 use crate::export::Outputs;
 use crate::job::{Content, Host, Job};

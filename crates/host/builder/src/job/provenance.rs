@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use skep_build::source::{Source, without_credentials};
 use skep_os::clock::now;
+use skep_os::locked;
 
 use super::Job;
-use crate::cache::locked;
 
 impl Job {
     /// `options` is the value of `--attest`. Only `mode=max` reveals build arguments and labels.

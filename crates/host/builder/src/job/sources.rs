@@ -12,10 +12,11 @@ use skep_build::source::{Source, without_credentials};
 use skep_build::text::decode;
 use skep_build::tree::resolve;
 use skep_image::{BodyReader, ByteStream};
+use skep_os::locked;
 use tokio::sync::OnceCell;
 
 use super::{Content, Job};
-use crate::cache::{self, locked};
+use crate::cache::{self};
 use crate::error::{Result, invalid};
 use crate::files::{Disk, Files, is_archive, unpack};
 use crate::progress::Task;

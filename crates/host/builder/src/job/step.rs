@@ -10,9 +10,10 @@ use skep_build::key;
 use skep_build::step::{Action, Input, Stage};
 use skep_image::Lease;
 use skep_os::clock::now;
+use skep_os::locked;
 
 use super::{Content, Job, Snapshot};
-use crate::cache::{Record, locked};
+use crate::cache::Record;
 use crate::error::{BuildError, Result};
 use crate::files::{Destination, Selected};
 use crate::progress::Task;

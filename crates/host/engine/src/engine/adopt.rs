@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use skep_image::{EventSink, ImageStore, ImageStoreConfig, ObjectKind};
 use skep_model::ContainerId;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -23,7 +23,7 @@ use crate::config::{EngineConfig, SandboxDriver};
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::event::{EventBus, EventKind};
-use crate::handle::{Container, keep, load, locked};
+use crate::handle::{Container, keep, load};
 use crate::rootfs::overlay::Overlay;
 use crate::supervisor::client::{Connection, Known};
 use crate::supervisor::protocol::Exit;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -11,7 +11,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, locked};
+use crate::handle::Container;
 use crate::logs::LogReader;
 
 /// Blocks of records queued for a slow client.

@@ -6,7 +6,7 @@ use std::time::Instant;
 use skep_image::{ImageError, ImageId, check_platform};
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig};
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 
 use super::Engine;
 use super::merge::{command, merge};
@@ -14,7 +14,7 @@ use super::validate::{check_conflicts, normalize};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, keep, locked, save};
+use crate::handle::{Container, keep, save};
 use crate::volume::VolumeError;
 
 impl Engine {

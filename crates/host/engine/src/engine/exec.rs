@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use skep_model::ContainerId;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio::io::Interest;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,7 +15,7 @@ use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, locked};
+use crate::handle::Container;
 use crate::rootfs::RootDir;
 use crate::spec;
 use crate::supervisor::client::Launched;

@@ -12,14 +12,14 @@ use rustix::fs::AtFlags;
 use skep_image::{BodyReader, BodyWriter, ByteStream, FileChange, Placement};
 use skep_model::Timestamp;
 use skep_model::path::clean;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio::sync::oneshot;
 
 use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, locked};
+use crate::handle::Container;
 use crate::rootfs::{self, RootDir};
 
 /// A file or directory in a container.

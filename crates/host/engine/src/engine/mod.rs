@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use skep_image::{ImageId, ImageStore};
 use skep_model::ContainerId;
 use skep_model::kernel::KernelFeature;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -44,7 +44,7 @@ use crate::config::{EngineConfig, SandboxDriver};
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::event::{EventBus, EventKind};
-use crate::handle::{Container, locked};
+use crate::handle::Container;
 use crate::metrics::{Counters, Metrics};
 use crate::rootfs::overlay::{Durability, Overlay};
 use crate::seccomp::Filters;

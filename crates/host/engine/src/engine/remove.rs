@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 
 use super::Engine;
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, keep, locked};
+use crate::handle::{Container, keep};
 
 impl Engine {
     #[boxed]

@@ -6,15 +6,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_os::clock;
 use skep_os::try_blocking;
+use skep_os::{clock, locked};
 use tokio::io::Interest;
 
 use super::Engine;
 use super::restart::{self, wants_restart};
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, RunIo, locked};
+use crate::handle::{Container, RunIo};
 use crate::logs::{LogWriter, Remote, Spool};
 use crate::supervisor::client::{Connection, Launched, ProcessStdio};
 use crate::supervisor::protocol::Exit;

@@ -11,14 +11,14 @@ use std::time::Instant;
 
 use skep_model::sandbox::{EndpointRequest, NetworkMode, PublishRequest, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 
 use super::links::Linked;
 use super::{Engine, restart};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, locked};
+use crate::handle::Container;
 use crate::rootfs::{self, RootDir};
 use crate::spec::mounts::SpecMount;
 use crate::spec::user::ResolvedUser;

@@ -1,10 +1,11 @@
 //! State of a pair of hosts on one network. Each direction has a lock, since one thread sends and another receives.
 
 use std::net::Ipv4Addr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use skep_model::network::NetworkKeys;
+use skep_os::locked;
 
 use super::open::Receiver;
 use super::seal::{Direction, Sender};
@@ -20,10 +21,6 @@ pub(super) struct Channel {
     pub(super) receiver: Mutex<Receiver>,
     /// Start of the present period, and the hellos sent in it.
     hellos_sent: Mutex<(Instant, u32)>,
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Channel {

@@ -37,9 +37,10 @@ use arc_swap::ArcSwap;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use skep_model::network::{DualStack, NetworkKeys, mac_of};
+use skep_os::locked;
 
 use crate::link::Namespace;
-use channel::{Channel, locked};
+use channel::Channel;
 use open::Content;
 use socket::Socket;
 pub(crate) use tap::Tap;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_recursion::async_recursion as boxed;
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig};
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio::io::Interest;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +16,7 @@ use crate::container::{ContainerRecord, MountRecord, StdStream, TaskFile, asynch
 use crate::engine::Engine;
 use crate::engine::workspace::Workspace;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, locked};
+use crate::handle::Container;
 use crate::spec::mounts::SpecMount;
 use crate::supervisor::protocol::Launch;
 
