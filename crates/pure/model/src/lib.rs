@@ -36,6 +36,8 @@ pub mod validate;
 pub mod assignment;
 pub mod dns;
 pub mod plan;
+pub mod proxy;
+pub mod proxy_protocol;
 
 pub mod container;
 pub mod sandbox;

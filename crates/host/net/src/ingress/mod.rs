@@ -19,7 +19,6 @@
 pub mod alias;
 mod datagrams;
 pub mod leg;
-mod proxy_protocol;
 mod relay;
 pub mod reserve;
 pub mod rules;

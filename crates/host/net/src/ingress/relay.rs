@@ -23,12 +23,12 @@ use std::time::Duration;
 
 use rustix::net::{Shutdown, sockopt};
 use skep_model::plan::{Backend, MeshPort};
+use skep_model::proxy_protocol::header;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::proxy_protocol::header;
 use crate::balance::order;
 use crate::sorted::differences;
 

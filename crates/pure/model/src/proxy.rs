@@ -1,0 +1,168 @@
+//! What the leader tells the hosts' proxies, and what `skep proxy` shows. The crate `routes` gives labels their
+//! meaning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::secret::Secret;
+use crate::{Labels, NetworkId};
+
+/// Service label: the host names under which the proxy serves the service.
+pub const HTTP_LABEL: &str = "skep.http";
+/// Service label: the port on which other services call this one through the proxy.
+pub const EAST_WEST_LABEL: &str = "skep.east-west";
+/// The proxy's settings are the swarm's labels that start with this.
+pub const SETTING_PREFIX: &str = "skep.proxy.";
+/// Secret label: see [`Purpose`].
+pub const PURPOSE_LABEL: &str = "skep.proxy";
+/// Label of a secret that the swarm made: the name, token or server that it is for.
+pub const SUBJECT_LABEL: &str = "skep.proxy.subject";
+/// Port on overlays at which proxies take each other's east-west requests.
+pub const PEER_PORT: u16 = 15443;
+
+/// The domain of a service's east-west certificate, which is for all names directly below it.
+pub fn identity_domain(service: &str) -> String {
+    format!("{}.skep", service.to_lowercase())
+}
+
+/// A service that has routes, or that a route calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoutedService {
+    pub name: String,
+    pub stack: String,
+    pub aliases: BTreeSet<String>,
+    /// Only the labels and environment variables that define routes.
+    pub labels: Labels,
+    /// The network on which proxies reach its tasks.
+    pub network: Option<NetworkId>,
+    /// The lowest port of its tasks that it publishes.
+    pub port: Option<u16>,
+    /// With [`EAST_WEST_LABEL`]: the addresses at which proxies answer in place of the kernel's balancers.
+    pub virtual_ips: BTreeMap<NetworkId, Ipv4Addr>,
+}
+
+/// The addresses that one host's proxy works with. Overlays never overlap, so an address implies its network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Endpoints {
+    /// Tasks that have not ended, by the name of their service.
+    pub pools: BTreeMap<String, Vec<PoolMember>>,
+    /// Tasks of this host that may make east-west calls, each with its [`identity_domain`].
+    pub callers: BTreeMap<Ipv4Addr, String>,
+    /// The addresses at which this proxy takes east-west requests from others.
+    pub own: BTreeSet<Ipv4Addr>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PoolMember {
+    pub address: Ipv4Addr,
+    /// It may get new requests. Otherwise it starts or stops.
+    pub serving: bool,
+    pub is_local: bool,
+    /// The proxy on its host.
+    pub proxy: Option<Ipv4Addr>,
+}
+
+/// What a secret is to the proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A user's key and certificate chain.
+    Certificate,
+    /// The same, also for names without a certificate.
+    DefaultCertificate,
+    /// What an option names in place of a file.
+    File,
+    /// A key and chain that the swarm got or made for a name.
+    Issued,
+    /// A service's key and chain for east-west calls.
+    Identity,
+    /// The answer to an ACME challenge.
+    Challenge,
+    /// The key of an ACME account or of the swarm's own authorities.
+    Signer,
+    /// The reason why the last order for a name failed.
+    Failure,
+}
+
+impl Purpose {
+    const NAMES: [(Self, &str); 8] = [
+        (Self::Certificate, "certificate"),
+        (Self::DefaultCertificate, "default-certificate"),
+        (Self::File, "file"),
+        (Self::Issued, "issued"),
+        (Self::Identity, "identity"),
+        (Self::Challenge, "challenge"),
+        (Self::Signer, "signer"),
+        (Self::Failure, "failure"),
+    ];
+
+    pub fn of(labels: &Labels) -> Option<Self> {
+        let value = labels.get(PURPOSE_LABEL)?;
+        Self::NAMES.into_iter().find(|(_, name)| name == value).map(|(purpose, _)| purpose)
+    }
+
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    /// Whether the swarm makes and removes such secrets itself. `docker secret ls` leaves them out.
+    pub fn is_internal(self) -> bool {
+        !matches!(self, Self::Certificate | Self::DefaultCertificate | Self::File)
+    }
+}
+
+impl Secret {
+    pub fn purpose(&self) -> Option<Purpose> {
+        Purpose::of(&self.labels)
+    }
+
+    /// See [`SUBJECT_LABEL`].
+    pub fn subject(&self) -> &str {
+        self.labels.get(SUBJECT_LABEL).map_or("", String::as_str)
+    }
+
+    pub fn text(&self) -> &str {
+        str::from_utf8(&self.data.0).unwrap_or_default()
+    }
+}
+
+/// The contents of the secrets with [`Purpose::File`], by name.
+pub fn files<'a>(secrets: impl IntoIterator<Item = &'a Secret>) -> BTreeMap<String, String> {
+    let files = secrets.into_iter().filter(|secret| secret.purpose() == Some(Purpose::File));
+    files.map(|secret| (secret.name.clone(), secret.text().to_owned())).collect()
+}
+
+/// Response of `GET /skep/proxy`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProxyStatus {
+    pub settings: Labels,
+    pub routers: Vec<RouterStatus>,
+    pub certificates: Vec<CertificateStatus>,
+    /// PEM of the local authority; empty until it has issued a certificate.
+    pub authority: String,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RouterStatus {
+    pub name: String,
+    pub entry_point: String,
+    pub protocol: String,
+    pub rule: String,
+    pub service: String,
+    pub enabled: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CertificateStatus {
+    pub name: String,
+    pub issuer: String,
+    /// RFC 3339; empty without a certificate.
+    pub expires: String,
+    pub error: String,
+}

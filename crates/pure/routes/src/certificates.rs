@@ -1,0 +1,86 @@
+//! Who issues the certificate for a name, and when the next one is due.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+
+use crate::config::Config;
+use crate::rule::covers;
+use crate::settings::{DEFAULT, Resolver};
+
+/// Top-level domains for which no public authority issues certificates.
+const PRIVATE_DOMAINS: [&str; 8] = ["localhost", "local", "test", "example", "invalid", "internal", "lan", "arpa"];
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Issuer {
+    /// The swarm's authority for private names.
+    Local,
+    /// The swarm's authority for the identities of services.
+    EastWest,
+    Acme(Resolver),
+}
+
+impl Issuer {
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Local => "local",
+            Self::EastWest => "east-west",
+            Self::Acme(resolver) => &resolver.directory,
+        }
+    }
+}
+
+/// A certificate that the swarm has.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    pub names: Vec<String>,
+    /// See [`Issuer::name`]; `None` for a user's own.
+    pub issuer: Option<String>,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+}
+
+/// The names that need a certificate of their own: those that no wanted wildcard covers.
+pub fn wanted(config: &Config) -> BTreeMap<String, Issuer> {
+    let is_covered = |name: &str| {
+        name.split_once('.')
+            .is_some_and(|(first, parent)| first != "*" && config.certificates.contains_key(&format!("*.{parent}")))
+    };
+    let names = config.certificates.iter().filter(|(name, _)| !is_covered(name));
+    names.filter_map(|(name, resolver)| Some((name.clone(), issuer(config, name, resolver)?))).collect()
+}
+
+fn issuer(config: &Config, name: &str, resolver: &str) -> Option<Issuer> {
+    let (settings, public) = (&config.settings, Resolver::default());
+    let chosen = match settings.resolvers.get(resolver) {
+        Some(chosen) => chosen,
+        None if resolver == Issuer::Local.name() => return Some(Issuer::Local),
+        // The resolver may be the one with the problem, and its names must not go to a public authority.
+        None if !settings.problems.is_empty() => return None,
+        None => settings.resolvers.get(DEFAULT).unwrap_or(&public),
+    };
+    let is_private =
+        name.parse::<IpAddr>().is_ok() || name.rsplit_once('.').is_none_or(|(_, top)| PRIVATE_DOMAINS.contains(&top));
+    Some(if is_private && chosen.directory == public.directory { Issuer::Local } else { Issuer::Acme(chosen.clone()) })
+}
+
+/// Returns when a name needs its next certificate: after two thirds of the lifetime of its issuer's last one, or a day
+/// before a user's own expires.
+pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'a Certificate>) -> Timestamp {
+    const DAY: Timestamp = Timestamp::from_secs(86_400);
+    let covering = held.into_iter().filter(|held| held.names.iter().any(|own| covers(own, name)));
+    let times = covering.filter_map(|held| match &held.issuer {
+        None => Some(Timestamp(held.not_after.0 - DAY.0)),
+        Some(own) => {
+            (own == issuer.name()).then(|| held.not_before.plus(held.not_after.since(held.not_before) * 2 / 3))
+        }
+    });
+    times.max().unwrap_or_default()
+}
+
+/// Pause after so many failed orders in a row. Let's Encrypt allows five failures per name and hour.
+pub fn retry_delay(failures: u32) -> Duration {
+    Duration::from_secs(15 * 4_u64.pow(failures.clamp(1, 5)))
+}

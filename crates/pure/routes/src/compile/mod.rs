@@ -1,0 +1,236 @@
+//! Compiles the settings and the labels of all services. A problem disables only what depends on it.
+
+mod east_west;
+mod middlewares;
+mod routers;
+mod services;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use skep_model::proxy::RoutedService;
+use skep_model::{Labels, NetworkId};
+
+use crate::config::{Config, EntryPoint, Problem};
+use crate::middleware::Middleware;
+use crate::options::Options;
+use crate::settings::{Listen, Settings};
+use crate::{Files, Result, dialect, selection};
+
+/// Limit of chains and services that refer to each other in a row. It also ends circles.
+const MAX_DEPTH: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Router,
+    Middleware,
+    Service,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    kind: Kind,
+    /// `http` or `tcp`.
+    protocol: &'static str,
+    /// With its provider: `web@swarm`, or `web@file` from the settings.
+    name: String,
+}
+
+/// The service that has the labels; `None` for the settings.
+type Owner<'a> = Option<&'a RoutedService>;
+
+#[derive(Clone)]
+struct Definition<'a> {
+    owner: Owner<'a>,
+    options: Options,
+}
+
+struct Compiler<'a> {
+    settings: &'a Settings,
+    files: &'a Files,
+    routed: &'a [&'a RoutedService],
+    /// Several swarm services may define the same name.
+    definitions: Rc<BTreeMap<Key, Vec<Definition<'a>>>>,
+    services: BTreeMap<Key, Result<usize>>,
+    middlewares: BTreeMap<Key, Result<Vec<Arc<Middleware>>>>,
+    depth: usize,
+    config: Config,
+}
+
+pub fn compile<'a>(settings: &Labels, routed: impl IntoIterator<Item = &'a RoutedService>, files: &Files) -> Config {
+    let (settings, routed) = (Settings::parse(settings, files), Vec::from_iter(routed));
+    let mut compiler = Compiler {
+        settings: &settings,
+        files,
+        routed: &routed,
+        definitions: Rc::default(),
+        services: BTreeMap::new(),
+        middlewares: BTreeMap::new(),
+        depth: 0,
+        config: Config::default(),
+    };
+    compiler.run();
+    let mut config = compiler.config;
+    config.settings = settings;
+    index(&mut config);
+    config
+}
+
+/// Refuses invalid values of our own labels. References are not checked, since a stack's services come one by one.
+pub fn check_labels(labels: &Labels) -> Result<()> {
+    let mut labels = labels.clone();
+    labels.retain(|key, _| selection::is_own_label(key) && !key.ends_with(".middlewares") && !key.ends_with(".split"));
+    let network = NetworkId::from_bits(0);
+    let virtual_ips = [(network.clone(), Ipv4Addr::UNSPECIFIED)].into();
+    let service = RoutedService {
+        name: "service".into(),
+        labels,
+        network: Some(network),
+        virtual_ips,
+        ..RoutedService::default()
+    };
+    compile(&Labels::new(), [&service], &Files::new())
+        .problems
+        .pop_first()
+        .map_or(Ok(()), |problem| Err(format!("label {}", problem.text)))
+}
+
+impl<'a> Compiler<'a> {
+    fn run(&mut self) {
+        self.report(None, self.settings.problems.clone());
+        self.define(None, self.settings.definitions.clone());
+        let mut east_west = Vec::new();
+        for &service in self.routed {
+            let mut labels = Options::new(&service.labels);
+            let (traefik, problems) = dialect::translate(service, &mut labels);
+            east_west.extend(Some((service, labels.section("skep"))).filter(|(_, own)| !own.is_empty()));
+            self.report(Some(service), problems.into_iter().chain(labels.finish().err()));
+            self.define(Some(service), traefik);
+        }
+        for (name, listen) in &self.settings.entry_points {
+            self.listen(name, listen.clone());
+            let problem = self.redirection(name, listen).err();
+            self.report(None, problem);
+        }
+        for (key, definitions) in &*self.definitions.clone() {
+            let problem = match key.kind {
+                Kind::Router => self.routers(key, definitions).err(),
+                Kind::Middleware => self.middleware(key).err(),
+                Kind::Service => self.service(key).err(),
+            };
+            definitions.iter().for_each(|definition| self.report(definition.owner, problem.clone()));
+        }
+        for (service, labels) in east_west {
+            let problem = self.east_west(service, labels).err();
+            self.report(Some(service), problem);
+        }
+    }
+
+    fn report(&mut self, owner: Owner<'_>, problems: impl IntoIterator<Item = String>) {
+        self.config.problems.extend(problems.into_iter().map(|text| Problem { owner: name_of(owner), text }));
+    }
+
+    fn listen(&mut self, name: &str, listen: Listen) {
+        self.config.entry_points.insert(name.to_owned(), EntryPoint { listen, indexes: Default::default() });
+    }
+
+    fn define(&mut self, owner: Owner<'a>, mut labels: Options) {
+        for protocol in ["http", "tcp"] {
+            let [mut routers, middlewares, mut services] =
+                ["routers", "middlewares", "services"].map(|section| labels.named(&format!("{protocol}.{section}")));
+            if let Some(service) = owner {
+                add_defaults(service, protocol, &mut routers, &mut services);
+            }
+            for (kind, sections) in
+                [(Kind::Router, routers), (Kind::Middleware, middlewares), (Kind::Service, services)]
+            {
+                for (name, options) in sections {
+                    let key = Key { kind, protocol, name: format!("{name}@{}", owner.map_or("file", |_| "swarm")) };
+                    let same = Rc::make_mut(&mut self.definitions).entry(key).or_insert_with(|| Vec::with_capacity(1));
+                    same.push(Definition { owner, options });
+                }
+            }
+        }
+        self.report(owner, labels.finish().err());
+    }
+
+    /// Looks in the provider that the reference means, and then in the other one: what stood in the labels of a deleted
+    /// Traefik service may have moved to the settings.
+    fn find(&self, kind: Kind, protocol: &'static str, reference: &str, from: Owner<'_>) -> Result<Key> {
+        let lower = reference.to_lowercase();
+        let (name, provider) = lower.split_once('@').unwrap_or((&lower, from.map_or("file", |_| "swarm")));
+        let providers = match provider {
+            "file" => ["file", "swarm"],
+            "swarm" | "docker" => ["swarm", "file"],
+            _ => return Err(format!("{reference} is not supported")),
+        };
+        let mut keys = providers.iter().map(|provider| Key { kind, protocol, name: format!("{name}@{provider}") });
+        let noun = if kind == Kind::Service { "service" } else { "middleware" };
+        keys.find(|key| self.definitions.contains_key(key)).ok_or_else(|| {
+            format!("there is no {noun} {reference}; define it in a label or with `skep proxy set {protocol}.{noun}s.{name}.OPTION=VALUE`")
+        })
+    }
+
+    fn nested<T>(&mut self, key: &Key, build: impl FnOnce(&mut Self, Vec<Definition<'a>>) -> Result<T>) -> Result<T> {
+        if self.depth == MAX_DEPTH {
+            return Err(format!("{} refers to itself, or is nested more than {MAX_DEPTH} times", key.name));
+        }
+        self.depth += 1;
+        let built = build(self, self.definitions[key].clone());
+        self.depth -= 1;
+        built
+    }
+}
+
+fn name_of(owner: Owner<'_>) -> String {
+    owner.map(|service| service.name.clone()).unwrap_or_default()
+}
+
+fn check_agreement(key: &Key, definitions: &[Definition<'_>]) -> Result<()> {
+    let Some(other) = definitions.iter().find(|it| it.options != definitions[0].options) else { return Ok(()) };
+    let (first, other) = (name_of(definitions[0].owner), name_of(other.owner));
+    Err(format!("the services {first} and {other} define {} differently; rename one", key.name))
+}
+
+/// Adds what Traefik implies: a service for routers, a router for the only service, and the rule ``Host(`name`)``.
+fn add_defaults(
+    owner: &RoutedService,
+    protocol: &str,
+    routers: &mut BTreeMap<String, Options>,
+    services: &mut BTreeMap<String, Options>,
+) {
+    let name = owner.name.to_lowercase().replace('_', "-");
+    if services.is_empty() && routers.values().any(|router| !router.contains("service")) {
+        services.entry(name.clone()).or_default();
+    }
+    if routers.is_empty() && services.len() == 1 && protocol == "http" {
+        routers.entry(name.clone()).or_default();
+    }
+    for router in routers.values_mut() {
+        if let Some(only) = services.keys().next().filter(|_| services.len() == 1 && !router.contains("service")) {
+            router.set("service", only);
+        }
+        if protocol == "http" && !router.contains("rule") {
+            router.set("rule", format!("Host(`{name}`)"));
+        }
+    }
+}
+
+fn index(config: &mut Config) {
+    config.routers.sort_by(|a, b| (b.priority, &b.name).cmp(&(a.priority, &a.name)));
+    for (position, router) in config.routers.iter().enumerate() {
+        let Some(entry) = config.entry_points.get_mut(&router.entry_point) else { continue };
+        let index = &mut entry.indexes[router.traffic as usize];
+        if router.rule.requires_exact_host() {
+            for host in BTreeSet::from_iter(router.rule.hosts()) {
+                index.by_host.entry(host.clone()).or_default().push(position);
+            }
+        } else {
+            index.others.push(position);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Other ways to ask for a route. Each is translated to the labels of Traefik v3.
+
+mod site;
+mod traefik_v1;
+mod variables;
+
+use skep_model::proxy::{HTTP_LABEL, RoutedService};
+
+use self::site::{Site, any_of};
+use crate::Result;
+use crate::options::Options;
+use crate::rule::{Rule, Scope};
+use crate::settings::DEFAULT;
+
+/// Returns what stands below `traefik.`, with the translations added, and the problems.
+pub(crate) fn translate(service: &RoutedService, labels: &mut Options) -> (Options, Vec<String>) {
+    let mut traefik = labels.section("traefik");
+    let mut sites = traefik_v1::sites(service, &mut traefik);
+    sites.extend(variables::sites(service, labels));
+    let own = labels.section(HTTP_LABEL);
+    match if own.is_empty() { Ok(Vec::new()) } else { own.read(|own| short_form(service, own)) } {
+        Ok(own) => sites.extend(own.into_iter().map(Ok)),
+        Err(problem) => sites.push(Err(problem)),
+    }
+    let mut problems = Vec::new();
+    for (site, number) in sites.into_iter().zip(1..) {
+        match site {
+            Ok(site) => site.write(&format!("{}~{number}", service.name.to_lowercase()), &mut traefik),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    (traefik, problems)
+}
+
+/// `skep.http=app.example.com,https://example.com/app`.
+fn short_form(service: &RoutedService, options: &mut Options) -> Result<Vec<Site>> {
+    let mut common = Site::new(options.get("port")?.or(service.port));
+    common.shared_middlewares = options.words("middlewares");
+    common.resolver = Some(DEFAULT.to_owned());
+    let urls: String = options.required("")?;
+    let site = |url: &str| {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+        let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if !["", "http", "https"].contains(&scheme)
+            || host.contains(':')
+            || Rule::parse(&any_of("Host", [host]), Scope::Http).is_err()
+        {
+            return Err(options.invalid(
+                "",
+                format!(
+                    "{url} must look like [https://]app.example.com[/path]; the task's port goes into skep.http.port"
+                ),
+            ));
+        }
+        let mut site = Site { serves_https: scheme != "http", redirects: scheme == "https", ..common.clone() };
+        site.conditions.push(any_of("Host", [host]));
+        site.conditions.extend((!path.is_empty()).then(|| any_of("PathPrefix", [path])));
+        Ok(site)
+    };
+    urls.split(',').map(str::trim).map(site).collect()
+}

@@ -1,0 +1,101 @@
+//! Traefik v1: `traefik.frontend.*` and `traefik.port`, also in segments such as `traefik.admin.port`.
+
+use skep_model::proxy::RoutedService;
+
+use super::site::{Site, any_of};
+use crate::Result;
+use crate::options::Options;
+
+/// Options of a frontend, with their names in v3.
+const MIDDLEWARES: [(&str, &str); 12] = [
+    ("whitelist.sourcerange", "ipallowlist.sourcerange"),
+    ("whitelistsourcerange", "ipallowlist.sourcerange"),
+    ("redirect.regex", "redirectregex.regex"),
+    ("redirect.replacement", "redirectregex.replacement"),
+    ("redirect.permanent", "redirectregex.permanent"),
+    ("auth.basic", "basicauth.users"),
+    ("auth.basic.users", "basicauth.users"),
+    ("auth.basic.removeheader", "basicauth.removeheader"),
+    ("auth.digest.users", "digestauth.users"),
+    ("auth.forward.address", "forwardauth.address"),
+    ("auth.forward.trustforwardheader", "forwardauth.trustforwardheader"),
+    ("auth.forward.authresponseheaders", "forwardauth.authresponseheaders"),
+];
+
+pub(super) fn sites(service: &RoutedService, labels: &mut Options) -> Vec<Result<Site>> {
+    let segments = labels.clone().split();
+    // Beside newer labels, these are left over, and must not bypass the newer middlewares.
+    if segments.contains_key("http") {
+        return Vec::new();
+    }
+    let mut common = Site::new(service.port);
+    // The backend's name only showed in Traefik's dashboard.
+    labels.text("backend");
+    for (old, new) in
+        [("sticky", "sticky.cookie"), ("stickiness", "sticky.cookie"), ("stickiness.cookiename", "sticky.cookie.name")]
+    {
+        common.balancer.extend(labels.text(&format!("backend.loadbalancer.{old}")).map(|value| (new, value)));
+    }
+    let names = segments.iter().filter(|(_, it)| it.contains("frontend.rule") || it.contains("frontend.entrypoints"));
+    let mut prefixes: Vec<String> = names.map(|(name, _)| format!("{name}.")).collect();
+    if prefixes.is_empty() && labels.contains("frontend.rule") {
+        prefixes.push(String::new());
+    }
+    if prefixes.is_empty() {
+        return Vec::new();
+    }
+    let (frontend, port, protocol) = (labels.section("frontend"), labels.text("port"), labels.text("protocol"));
+    let site = |prefix: &String| {
+        let (mut site, mut frontend) = (common.clone(), frontend.clone());
+        labels.map(&format!("{prefix}frontend")).into_iter().for_each(|(key, value)| frontend.set(&key, value));
+        for (old, new, inherited) in [("port", "server.port", &port), ("protocol", "server.scheme", &protocol)] {
+            site.balancer
+                .extend(labels.text(&format!("{prefix}{old}")).or(inherited.clone()).map(|value| (new, value)));
+        }
+        frontend.read(|frontend| read_frontend(frontend, &mut site)).map(|()| site)
+    };
+    prefixes.iter().map(site).collect()
+}
+
+fn read_frontend(options: &mut Options, site: &mut Site) -> Result<()> {
+    site.priority = options.text("priority");
+    site.balancer.extend(options.text("passhostheader").map(|value| ("passhostheader", value)));
+    let both =
+        [("http", (true, false)), ("https", (false, true)), ("http,https", (true, true)), ("https,http", (true, true))];
+    let entry_points = options.words("entrypoints").join(",");
+    options.set("entrypoints", entry_points);
+    (site.serves_http, site.serves_https) = options.choice("entrypoints", &both)?.unwrap_or((true, true));
+    site.redirects = options.choice("redirect.entrypoint", &[("https", ())])?.is_some();
+    if !options.contains("redirect.regex") {
+        options.flag("redirect.permanent")?;
+    }
+    for (old, new) in MIDDLEWARES {
+        options.text(old).inspect(|value| site.add(new, value));
+    }
+    for (key, value) in options.map("headers") {
+        if !["customrequestheaders", "customresponseheaders", "sslproxyheaders"].contains(&key.as_str()) {
+            site.add(&format!("headers.{key}"), &value);
+            continue;
+        }
+        for (name, value) in value.split("||").map(|pair| pair.split_once(':').unwrap_or((pair, ""))) {
+            site.add(&format!("headers.{key}.{}", name.trim()), value);
+        }
+    }
+    for part in options.required::<String>("rule")?.split(';').filter(|part| !part.trim().is_empty()) {
+        let (function, values) =
+            part.trim().split_once(':').ok_or_else(|| options.invalid("rule", "must look like Host:example.com"))?;
+        match (function, values.trim().split_once(' ')) {
+            ("AddPrefix", _) => site.add("addprefix.prefix", values),
+            ("ReplacePath", _) => site.add("replacepath.path", values),
+            ("ReplacePathRegex", Some((regex, replacement))) => {
+                site.add("replacepathregex.regex", regex);
+                site.add("replacepathregex.replacement", replacement);
+            }
+            _ => site.conditions.push(any_of(function.trim_end_matches("Strip"), values.split(','))),
+        }
+        if function.ends_with("Strip") {
+            site.add("stripprefix.prefixes", values);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,30 @@
+//! The proxy's configuration: Traefik's labels and their dialects, compiled to routers, middlewares and services.
+//!
+//! Decides which router a request belongs to, how a middleware changes it, and which certificates are due. Must not
+//! know sockets, clocks or the swarm's store. Managers compile the same labels as every host's proxy, so
+//! `skep service explain` reports what the proxies do.
+//!
+//! Read first: [`config`] (the result), then [`compile()`].
+#![forbid(unsafe_code)]
+
+pub mod certificates;
+pub mod config;
+pub mod header;
+pub mod middleware;
+pub mod path;
+pub mod rule;
+pub mod selection;
+pub mod settings;
+
+mod compile;
+mod dialect;
+mod expression;
+mod options;
+
+pub use compile::{check_labels, compile};
+
+/// Contents of the secrets that options name in place of files.
+pub type Files = std::collections::BTreeMap<String, String>;
+
+/// The error is a sentence for the author of the labels.
+type Result<T> = std::result::Result<T, String>;

@@ -1,0 +1,119 @@
+//! The circuit breaker: refuses requests while a service's recent responses meet a condition.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use http::StatusCode;
+
+use crate::Result;
+use crate::expression::{Call, Expression};
+use crate::options::Options;
+
+/// The condition sees the responses of this period, and at most [`MAX_SAMPLES`] of them.
+const WINDOW: Duration = Duration::from_secs(10);
+const MAX_SAMPLES: usize = 1000;
+
+pub struct Breaker {
+    condition: Expression<(Measure, &'static str, f64)>,
+    check_period: Duration,
+    /// Time for which all requests are refused.
+    fallback: Duration,
+    /// Time after that in which a growing share passes.
+    recovery: Duration,
+    pub refusal: StatusCode,
+}
+
+enum Measure {
+    NetworkErrors,
+    StatusRatio(Range<f64>, Range<f64>),
+    LatencyPercentile(f64),
+}
+
+#[derive(Default)]
+pub struct Circuit {
+    samples: VecDeque<Sample>,
+    next_check: Duration,
+    opened_at: Option<Duration>,
+}
+
+pub struct Sample {
+    pub at: Duration,
+    pub status: u16,
+    pub latency: Duration,
+}
+
+impl Breaker {
+    pub(super) fn read(options: &mut Options) -> Result<Self> {
+        let comparison = |call: Call<'_>| {
+            let numbers: Vec<f64> = call.arguments.iter().filter_map(|text| text.parse().ok()).collect();
+            let measure = match (call.name, &numbers[..]) {
+                ("NetworkErrorRatio", []) => Measure::NetworkErrors,
+                ("ResponseCodeRatio", &[from, to, all_from, all_to]) => {
+                    Measure::StatusRatio(from..to, all_from..all_to)
+                }
+                ("LatencyAtQuantileMS", &[percent]) => Measure::LatencyPercentile(percent),
+                _ => return Err(call.unknown()),
+            };
+            let (operator, limit) =
+                call.comparison.ok_or_else(|| format!("{} must be compared with a number", call.name))?;
+            Ok(Expression::Call((measure, operator, limit)))
+        };
+        let text: String = options.required("expression")?;
+        Ok(Self {
+            condition: Expression::parse(&text, &comparison).map_err(|error| options.invalid("expression", error))?,
+            check_period: options.duration("checkperiod")?.unwrap_or(Duration::from_millis(100)),
+            fallback: options.duration("fallbackduration")?.unwrap_or(Duration::from_secs(10)),
+            recovery: options.duration("recoveryduration")?.unwrap_or(Duration::from_secs(10)),
+            refusal: options.get("responsecode")?.unwrap_or(StatusCode::SERVICE_UNAVAILABLE),
+        })
+    }
+
+    /// `chance` is a random number from 0 to 1.
+    pub fn admits(&self, circuit: &Circuit, now: Duration, chance: f64) -> bool {
+        circuit.opened_at.is_none_or(|opened| now >= opened + self.fallback + self.recovery.mul_f64(chance))
+    }
+
+    pub fn record(&self, circuit: &mut Circuit, sample: Sample) {
+        let (now, samples) = (sample.at, &mut circuit.samples);
+        while samples.len() >= MAX_SAMPLES || samples.front().is_some_and(|oldest| oldest.at + WINDOW < now) {
+            samples.pop_front();
+        }
+        samples.push_back(sample);
+        if now < circuit.next_check {
+            return;
+        }
+        circuit.next_check = now + self.check_period;
+        let trips = self.condition.holds(&|(measure, operator, limit)| {
+            let operators = match measure.of(samples).total_cmp(limit) {
+                std::cmp::Ordering::Less => ["<", "<=", "!="],
+                std::cmp::Ordering::Equal => ["<=", "==", ">="],
+                std::cmp::Ordering::Greater => [">", ">=", "!="],
+            };
+            operators.contains(operator)
+        });
+        if trips {
+            *circuit = Circuit { opened_at: Some(now), next_check: now + self.fallback, ..Circuit::default() };
+        }
+    }
+}
+
+impl Measure {
+    /// There is at least one sample.
+    fn of(&self, samples: &VecDeque<Sample>) -> f64 {
+        let count =
+            |range: &Range<f64>| samples.iter().filter(|it| range.contains(&f64::from(it.status))).count() as f64;
+        match self {
+            Self::NetworkErrors => {
+                samples.iter().filter(|it| matches!(it.status, 502 | 504)).count() as f64 / samples.len() as f64
+            }
+            Self::StatusRatio(_, all) if count(all) == 0.0 => 0.0,
+            Self::StatusRatio(some, all) => count(some) / count(all),
+            Self::LatencyPercentile(percent) => {
+                let mut latencies: Vec<Duration> = samples.iter().map(|it| it.latency).collect();
+                let rank = ((samples.len() as f64 * percent / 100.0) as usize).min(samples.len() - 1);
+                latencies.select_nth_unstable(rank).1.as_secs_f64() * 1000.0
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The middleware `headers`: custom headers, security headers and CORS.
+
+use http::header::{
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, STRICT_TRANSPORT_SECURITY, VARY,
+};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use regex::Regex;
+
+use crate::options::Options;
+use crate::{Result, header};
+
+/// Option, and the response header that it switches on.
+const SWITCHES: [(&str, &str, &str); 3] = [
+    ("framedeny", "x-frame-options", "DENY"),
+    ("contenttypenosniff", "x-content-type-options", "nosniff"),
+    ("browserxssfilter", "x-xss-protection", "1; mode=block"),
+];
+
+/// Option, and the response header that gets its value.
+const VALUES: [(&str, &str); 8] = [
+    ("customframeoptionsvalue", "x-frame-options"),
+    ("custombrowserxssvalue", "x-xss-protection"),
+    ("contentsecuritypolicy", "content-security-policy"),
+    ("contentsecuritypolicyreportonly", "content-security-policy-report-only"),
+    ("referrerpolicy", "referrer-policy"),
+    ("permissionspolicy", "permissions-policy"),
+    ("featurepolicy", "feature-policy"),
+    ("publickey", "public-key-pins"),
+];
+
+pub struct Headers {
+    /// An empty value removes the header, here and in `response`.
+    request: HeaderMap,
+    response: HeaderMap,
+    hsts: Option<HeaderValue>,
+    forces_hsts: bool,
+    /// Request headers that show that the client uses TLS.
+    tls_signs: HeaderMap,
+    allowed_hosts: Vec<String>,
+    /// Request headers that take the place of `Host`.
+    host_headers: Vec<HeaderName>,
+    /// Traefik v2's redirect to HTTPS.
+    redirect: Option<StatusCode>,
+    redirect_host: Option<String>,
+    origins: Vec<String>,
+    origin_patterns: Vec<Regex>,
+    /// The answer to a CORS preflight request; empty without CORS options.
+    preflight: HeaderMap,
+    varies_by_origin: bool,
+}
+
+pub enum Verdict {
+    /// The request goes on. The headers are for [`Headers::change_response`].
+    Pass(HeaderMap),
+    Preflight(HeaderMap),
+    Redirect(StatusCode, String),
+    BadHost,
+}
+
+pub(crate) fn header_map(options: &mut Options, key: &str) -> Result<HeaderMap> {
+    let pairs = options.map(key).into_iter().map(|(name, value)| {
+        let pair = name.parse().ok().zip(value.trim().parse().ok());
+        pair.ok_or_else(|| options.invalid(key, format!("{name} is not a valid header")))
+    });
+    pairs.collect()
+}
+
+fn assign(headers: &mut HeaderMap, changes: &HeaderMap) {
+    for (name, value) in changes {
+        if value.is_empty() {
+            headers.remove(name)
+        } else {
+            headers.insert(name, value.clone())
+        };
+    }
+}
+
+impl Headers {
+    pub(super) fn read(options: &mut Options) -> Result<Self> {
+        let (mut response, mut preflight) = (HeaderMap::new(), HeaderMap::new());
+        for (key, name, value) in SWITCHES {
+            response
+                .extend(options.flag(key)?.then(|| (HeaderName::from_static(name), HeaderValue::from_static(value))));
+        }
+        for (key, name) in VALUES {
+            response.extend(options.get::<HeaderValue>(key)?.map(|value| (HeaderName::from_static(name), value)));
+        }
+        response.extend(header_map(options, "customresponseheaders")?);
+        for name in ["access-control-allow-headers", "access-control-allow-methods", "access-control-expose-headers"] {
+            let list = options.words(&name.replace('-', "")).join(",");
+            if !list.is_empty() {
+                header::set(
+                    if name.contains("expose") { &mut response } else { &mut preflight },
+                    HeaderName::from_static(name),
+                    &list,
+                );
+            }
+        }
+        if options.flag("accesscontrolallowcredentials")? {
+            for headers in [&mut response, &mut preflight] {
+                headers.insert("access-control-allow-credentials", HeaderValue::from_static("true"));
+            }
+        }
+        let origins = options.words("accesscontrolalloworiginlist");
+        let origin_patterns = options.list("accesscontrolalloworiginlistregex")?;
+        let max_age = options.get::<i64>("accesscontrolmaxage")?;
+        if max_age.is_some() || preflight.len() + origins.len() + origin_patterns.len() > 0 {
+            preflight.insert("access-control-max-age", max_age.unwrap_or(0).into());
+        }
+        let subdomains = if options.flag("stsincludesubdomains")? { "; includeSubDomains" } else { "" };
+        let preload = if options.flag("stspreload")? { "; preload" } else { "" };
+        let temporary = options.flag("ssltemporaryredirect")?.then_some(StatusCode::TEMPORARY_REDIRECT);
+        Ok(Self {
+            request: header_map(options, "customrequestheaders")?,
+            response,
+            hsts: options
+                .get::<u64>("stsseconds")?
+                .and_then(|seconds| format!("max-age={seconds}{subdomains}{preload}").parse().ok()),
+            forces_hsts: options.flag("forcestsheader")?,
+            tls_signs: header_map(options, "sslproxyheaders")?,
+            allowed_hosts: options.words("allowedhosts"),
+            host_headers: options.list("hostsproxyheaders")?,
+            redirect: temporary.or(options.flag("sslredirect")?.then_some(StatusCode::MOVED_PERMANENTLY)),
+            redirect_host: options.text("sslhost"),
+            origins,
+            origin_patterns,
+            preflight,
+            varies_by_origin: options.flag("addvaryheader")?,
+        })
+    }
+
+    pub fn change_request(&self, request: &mut Parts, is_tls: bool) -> Verdict {
+        let (headers, mut extra) = (&mut request.headers, HeaderMap::new());
+        if let Some(origin) = self.allowed_origin(header::text(headers, ORIGIN)) {
+            header::set(&mut extra, ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        }
+        let asks = request.method == Method::OPTIONS
+            && headers.contains_key(ORIGIN)
+            && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+        if asks && !self.preflight.is_empty() {
+            extra.extend(self.preflight.clone());
+            return Verdict::Preflight(extra);
+        }
+        assign(headers, &self.request);
+        let host = header::text(
+            headers,
+            self.host_headers.iter().find(|name| headers.contains_key(*name)).cloned().unwrap_or(HOST),
+        );
+        if !self.allowed_hosts.is_empty()
+            && !self.allowed_hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host))
+        {
+            return Verdict::BadHost;
+        }
+        let is_tls = is_tls || self.tls_signs.iter().any(|(name, value)| headers.get(name) == Some(value));
+        if let Some(status) = self.redirect.filter(|_| !is_tls) {
+            return Verdict::Redirect(
+                status,
+                format!("https://{}{}", self.redirect_host.as_deref().unwrap_or(host), request.uri),
+            );
+        }
+        extra.extend(
+            self.hsts.clone().filter(|_| is_tls || self.forces_hsts).map(|value| (STRICT_TRANSPORT_SECURITY, value)),
+        );
+        Verdict::Pass(extra)
+    }
+
+    pub fn change_response(&self, headers: &mut HeaderMap, extra: HeaderMap) {
+        assign(headers, &self.response);
+        headers.extend(extra);
+        if self.varies_by_origin && !header::items(headers, VARY).any(|name| name == "Origin") {
+            headers.append(VARY, HeaderValue::from_static("Origin"));
+        }
+    }
+
+    fn allowed_origin<'a>(&'a self, origin: &'a str) -> Option<&'a str> {
+        let listed = self.origins.iter().map(String::as_str).find(|allowed| ["*", origin].contains(allowed));
+        listed.or_else(|| self.origin_patterns.iter().any(|pattern| pattern.is_match(origin)).then_some(origin))
+    }
+}

@@ -1,0 +1,213 @@
+//! Middlewares: their options, and everything that they decide without I/O.
+
+pub mod breaker;
+pub mod compress;
+pub mod headers;
+pub mod limits;
+pub mod rewrite;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use http::{HeaderName, StatusCode, Uri};
+use ipnet::IpNet;
+use regex::{Regex, RegexBuilder};
+
+use self::breaker::Breaker;
+use self::compress::Compress;
+use self::headers::Headers;
+use self::limits::{ClientAddress, Rate, Source};
+use self::rewrite::{Redirect, Rewrite};
+use crate::config::Transport;
+use crate::options::Options;
+use crate::{Files, Result};
+
+/// Limit of a body that is held in memory.
+pub(crate) const MAX_BUFFER_BYTES: u64 = 1 << 20;
+
+pub enum Middleware {
+    Rewrite(Rewrite),
+    Redirect(Redirect),
+    Headers(Box<Headers>),
+    BasicAuth(Users),
+    DigestAuth(Users),
+    ForwardAuth(Box<ForwardAuth>),
+    AllowList {
+        networks: Vec<IpNet>,
+        client: ClientAddress,
+        refusal: StatusCode,
+    },
+    RateLimit(Rate, Source),
+    InFlightLimit(u32, Source),
+    Compress(Compress),
+    Retry(Retry),
+    CircuitBreaker(Breaker),
+    /// Size limits of bodies; 0 means none.
+    Buffering {
+        request_bytes: u64,
+        response_bytes: u64,
+        memory_bytes: u64,
+    },
+    Errors {
+        statuses: Vec<RangeInclusive<u16>>,
+        service: usize,
+        query: String,
+    },
+    PassClientCertificate,
+}
+
+#[derive(Clone, Copy)]
+pub struct Retry {
+    pub attempts: u32,
+    pub interval: Duration,
+}
+
+pub struct Users {
+    /// Password hashes by user name.
+    pub hashes: BTreeMap<String, String>,
+    pub realm: String,
+    /// The header that tells the application the user's name.
+    pub header: Option<HeaderName>,
+    pub removes_authorization: bool,
+}
+
+pub struct ForwardAuth {
+    pub service: usize,
+    pub url: Uri,
+    pub trusts_forwarded: bool,
+    pub keeps_method: bool,
+    pub keeps_location: bool,
+    /// Headers that the server gets; all if empty.
+    pub request_headers: Vec<HeaderName>,
+    /// Headers of its answer that the application gets.
+    pub response_headers: Vec<HeaderName>,
+    pub response_pattern: Option<Regex>,
+    /// Cookies of its answer that the client gets.
+    pub cookies: Vec<String>,
+}
+
+/// What middlewares refer to. Services are positions in [`crate::config::Config::services`].
+pub(crate) trait References {
+    fn service(&mut self, name: &str) -> Result<usize>;
+    fn service_at(&mut self, url: &Uri, transport: Transport) -> Result<usize>;
+    fn files(&self) -> &Files;
+}
+
+impl Middleware {
+    pub(crate) fn read(kind: &str, options: &mut Options, references: &mut dyn References) -> Result<Self> {
+        Ok(match kind {
+            "addprefix" => Self::Rewrite(Rewrite::AddPrefix(options.required("prefix")?)),
+            "stripprefix" => {
+                // A request's path starts with a slash either way.
+                options.flag("forceslash")?;
+                Self::Rewrite(Rewrite::StripPrefix(options.words("prefixes")))
+            }
+            "stripprefixregex" => Self::Rewrite(Rewrite::StripRegex(options.list("regex")?)),
+            "replacepath" => Self::Rewrite(Rewrite::Replace(options.required("path")?)),
+            "replacepathregex" => Self::Rewrite(Rewrite::ReplaceRegex(
+                options.required("regex")?,
+                options.text("replacement").unwrap_or_default(),
+            )),
+            "redirectscheme" => Self::Redirect(Redirect::to_scheme(
+                options.required("scheme")?,
+                options.get("port")?,
+                options.flag("permanent")?,
+            )),
+            "redirectregex" => Self::Redirect(Redirect::by_regex(options)?),
+            "headers" => Self::Headers(Box::new(Headers::read(options)?)),
+            "basicauth" => Self::BasicAuth(Users::read(options, references.files(), false)?),
+            "digestauth" => Self::DigestAuth(Users::read(options, references.files(), true)?),
+            "forwardauth" => Self::ForwardAuth(Box::new(ForwardAuth::read(options, references)?)),
+            "ipallowlist" | "ipwhitelist" => Self::AllowList {
+                networks: options.networks("sourcerange")?,
+                client: options.section("ipstrategy").read(ClientAddress::read)?,
+                refusal: options.get("rejectstatuscode")?.unwrap_or(StatusCode::FORBIDDEN),
+            },
+            "ratelimit" => Self::RateLimit(
+                Rate::read(options)?,
+                Source::read(options)?.unwrap_or(Source::Client(ClientAddress::default())),
+            ),
+            "inflightreq" => Self::InFlightLimit(
+                options.required("amount")?,
+                Source::read(options)?.unwrap_or(Source::Header(http::header::HOST)),
+            ),
+            "compress" => Self::Compress(Compress::read(options)?),
+            "retry" => Self::Retry(Retry {
+                attempts: options.required("attempts")?,
+                interval: options.duration("initialinterval")?.unwrap_or_default(),
+            }),
+            "circuitbreaker" => Self::CircuitBreaker(Breaker::read(options)?),
+            "buffering" => Self::Buffering {
+                request_bytes: options.get("maxrequestbodybytes")?.unwrap_or(0),
+                response_bytes: options.get("maxresponsebodybytes")?.unwrap_or(0),
+                memory_bytes: options
+                    .get("memrequestbodybytes")?
+                    .max(options.get("memresponsebodybytes")?)
+                    .unwrap_or(MAX_BUFFER_BYTES),
+            },
+            "errors" => Self::Errors {
+                statuses: options
+                    .with("status", |text| text.split(',').map(status_range).collect())?
+                    .unwrap_or_default(),
+                service: references.service(&options.required::<String>("service")?)?,
+                query: options.text("query").unwrap_or_default(),
+            },
+            "passtlsclientcert" if options.flag("pem")? => Self::PassClientCertificate,
+            _ => return Err(options.invalid("", "unknown or unsupported middleware")),
+        })
+    }
+}
+
+fn status_range(text: &str) -> std::result::Result<RangeInclusive<u16>, std::num::ParseIntError> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Ok(first.trim().parse()?..=last.trim().parse()?)
+}
+
+impl Users {
+    fn read(options: &mut Options, files: &Files, is_digest: bool) -> Result<Self> {
+        let realm = options.text("realm").unwrap_or_else(|| "traefik".to_owned());
+        let lines = options.files("usersfile", files)? + &options.words("users").join("\n");
+        let is_known = |hash: &str| ["$apr1$", "$1$", "$2", "{SHA}"].iter().any(|start| hash.starts_with(start));
+        let user = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
+            [name, hash] if !is_digest && is_known(hash) => Ok((name.to_owned(), hash.to_owned())),
+            [name, own, hash] if is_digest && own == realm => Ok((name.to_owned(), hash.to_owned())),
+            _ if is_digest => Err(options.invalid("users", format!("each user must be name:{realm}:hash"))),
+            _ => Err(options.invalid(
+                "users",
+                "each user must be name:hash, by bcrypt, MD5 or SHA-1; in a stack file, write $$ for $",
+            )),
+        };
+        let lines = lines.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        Ok(Self {
+            hashes: lines.map(user).collect::<Result<_>>()?,
+            realm,
+            header: options.get("headerfield")?,
+            removes_authorization: options.flag("removeheader")?,
+        })
+    }
+}
+
+impl ForwardAuth {
+    fn read(options: &mut Options, references: &mut dyn References) -> Result<Self> {
+        let url = options.required("address")?;
+        let transport = Transport {
+            skips_verification: options.flag("tls.insecureskipverify")?,
+            roots: options.files("tls.ca", references.files())?,
+            response_timeout: Some(Duration::from_secs(30)),
+            ..Transport::default()
+        };
+        Ok(Self {
+            service: references.service_at(&url, transport)?,
+            url,
+            trusts_forwarded: options.flag("trustforwardheader")?,
+            keeps_method: options.flag("preserverequestmethod")?,
+            keeps_location: options.flag("preservelocationheader")?,
+            request_headers: options.list("authrequestheaders")?,
+            response_headers: options.list("authresponseheaders")?,
+            response_pattern: options
+                .with("authresponseheadersregex", |text| RegexBuilder::new(text).case_insensitive(true).build())?,
+            cookies: options.words("addauthcookiestoresponse"),
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Middlewares that change a request's path, or send the client to another URL.
+
+use http::header::HOST;
+use http::request::Parts;
+use http::{Method, StatusCode};
+use regex::Regex;
+
+use crate::options::Options;
+use crate::{Result, header, path};
+
+pub enum Rewrite {
+    AddPrefix(String),
+    StripPrefix(Vec<String>),
+    StripRegex(Vec<Regex>),
+    Replace(String),
+    ReplaceRegex(Regex, String),
+}
+
+impl Rewrite {
+    /// Returns `None` if the new path is invalid or has a `..`, as `/api../admin` has without `/api`.
+    pub fn apply(&self, request: &mut Parts) -> Option<()> {
+        let old = path::decode(request.uri.path());
+        let strip = |length: usize| (old[length..].to_owned(), Some(("x-forwarded-prefix", &old[..length])));
+        let replace = |new: String| (new, Some(("x-replaced-path", request.uri.path())));
+        let change = match self {
+            Self::AddPrefix(prefix) => Some((format!("{prefix}{old}"), None)),
+            Self::StripPrefix(prefixes) => prefixes.iter().find(|it| old.starts_with(*it)).map(|it| strip(it.len())),
+            Self::StripRegex(patterns) => {
+                let mut found = patterns.iter().filter_map(|pattern| pattern.find(&old));
+                found.find(|it| it.start() == 0 && !it.is_empty()).map(|it| strip(it.end()))
+            }
+            Self::Replace(new) => Some(replace(new.clone())),
+            Self::ReplaceRegex(pattern, new) => {
+                pattern.is_match(&old).then(|| replace(pattern.replace_all(&old, new).into_owned()))
+            }
+        };
+        let Some((new, note)) = change else { return Some(()) };
+        if let Some((name, value)) = note {
+            request.headers.append(name, value.try_into().ok()?);
+        }
+        request.uri = path::replace(&request.uri, &new).filter(|_| !new.split('/').any(|segment| segment == ".."))?;
+        Some(())
+    }
+}
+
+pub struct Redirect {
+    target: Target,
+    is_permanent: bool,
+}
+
+enum Target {
+    Scheme(String, Option<u16>),
+    Regex(Regex, String),
+}
+
+impl Redirect {
+    pub(crate) fn to_scheme(scheme: String, port: Option<u16>, is_permanent: bool) -> Self {
+        Self { target: Target::Scheme(scheme, port), is_permanent }
+    }
+
+    pub(super) fn by_regex(options: &mut Options) -> Result<Self> {
+        let target = Target::Regex(options.required("regex")?, options.required("replacement")?);
+        Ok(Self { target, is_permanent: options.flag("permanent")? })
+    }
+
+    /// Returns the status and the location, unless the client is there already.
+    pub fn apply(&self, request: &Parts, is_tls: bool) -> Option<(StatusCode, String)> {
+        let (host, target) = (header::text(&request.headers, HOST), &request.uri);
+        let scheme_if = |is_secure| if is_secure { "https" } else { "http" };
+        let (old, new) = match &self.target {
+            Target::Scheme(scheme, port) => {
+                let (name, old_port) = path::split_host(host);
+                let url = |scheme: &str, port: Option<u16>| match (scheme, port) {
+                    (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{name}{target}"),
+                    (_, Some(port)) => format!("{scheme}://{name}:{port}{target}"),
+                };
+                (
+                    url(scheme_if(header::is_secure(&request.headers)), old_port.and_then(|it| it.parse().ok())),
+                    url(scheme, *port),
+                )
+            }
+            Target::Regex(pattern, replacement) => {
+                let old = format!("{}://{host}{target}", scheme_if(is_tls));
+                (old.clone(), pattern.replace_all(&old, replacement).into_owned())
+            }
+        };
+        let status = match (self.is_permanent, request.method == Method::GET) {
+            (true, true) => StatusCode::MOVED_PERMANENTLY,
+            (true, false) => StatusCode::PERMANENT_REDIRECT,
+            (false, true) => StatusCode::FOUND,
+            (false, false) => StatusCode::TEMPORARY_REDIRECT,
+        };
+        (new != old).then_some((status, new))
+    }
+}

@@ -1,0 +1,212 @@
+//! Routers' rules, in the syntax of Traefik v2 and v3 at once.
+
+use std::net::IpAddr;
+
+use http::HeaderName;
+use http::request::Parts;
+use ipnet::IpNet;
+use regex::Regex;
+
+use crate::Result;
+use crate::expression::{Call, Expression};
+use crate::options::network;
+
+pub struct Rule(Expression<Matcher>);
+
+/// What rules ask about a request or a TCP connection.
+pub struct Subject<'a> {
+    /// In lower case and without a port. For a TCP connection, the server name of TLS.
+    pub host: &'a str,
+    /// See [`crate::path::decode`].
+    pub path: &'a str,
+    pub client: IpAddr,
+    pub request: Option<&'a Parts>,
+    /// The service that an east-west request comes from.
+    pub caller: &'a str,
+    pub alpn: &'a [&'a [u8]],
+}
+
+impl<'a> Subject<'a> {
+    pub fn new(host: &'a str, client: IpAddr) -> Self {
+        Self { host, path: "", client, request: None, caller: "", alpn: &[] }
+    }
+}
+
+/// Where a rule stands, which decides the functions that it may call.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Scope<'a> {
+    Http,
+    Tcp,
+    EastWest { stack: &'a str },
+}
+
+enum Matcher {
+    Host(Pattern),
+    Path(Pattern),
+    Method(String),
+    Header(HeaderName, Pattern),
+    Query(String, Pattern),
+    Client(IpNet),
+    Caller(String),
+    Alpn(String),
+}
+
+enum Pattern {
+    Exact(String),
+    Prefix(String),
+    /// `*.example.com`.
+    Wildcard(String),
+    Regex(Regex),
+}
+
+impl Pattern {
+    fn regex(text: &str) -> Result<Self> {
+        Regex::new(text).map(Self::Regex).map_err(|error| error.to_string())
+    }
+
+    fn matches(&self, text: &str) -> bool {
+        match self {
+            Self::Exact(exact) => text == exact,
+            Self::Prefix(prefix) => text.starts_with(prefix),
+            Self::Wildcard(name) => covers(name, text),
+            Self::Regex(regex) => regex.is_match(text),
+        }
+    }
+}
+
+/// Whether a name, whose first part may be `*`, stands for `host`.
+pub fn covers(name: &str, host: &str) -> bool {
+    name == host || host.split_once('.').is_some_and(|(_, parent)| name.strip_prefix("*.") == Some(parent))
+}
+
+impl Rule {
+    pub(crate) fn parse(text: &str, scope: Scope<'_>) -> Result<Self> {
+        Expression::parse(text, &|call| read(&call, scope)).map(Self)
+    }
+
+    pub(crate) fn all(rules: impl IntoIterator<Item = Self>) -> Self {
+        Self(Expression::All(rules.into_iter().map(|rule| rule.0).collect()))
+    }
+
+    pub fn matches(&self, subject: &Subject<'_>) -> bool {
+        self.0.holds(&|matcher| match matcher {
+            Matcher::Host(pattern) => pattern.matches(subject.host),
+            Matcher::Path(pattern) => pattern.matches(subject.path),
+            Matcher::Client(network) => network.contains(&subject.client),
+            Matcher::Caller(name) => name.eq_ignore_ascii_case(subject.caller),
+            Matcher::Alpn(protocol) => subject.alpn.contains(&protocol.as_bytes()),
+            Matcher::Method(method) => subject.request.is_some_and(|request| request.method == method.as_str()),
+            Matcher::Header(name, pattern) => {
+                let mut values = subject.request.iter().flat_map(|request| request.headers.get_all(name));
+                values.any(|value| pattern.matches(&String::from_utf8_lossy(value.as_bytes())))
+            }
+            Matcher::Query(name, pattern) => {
+                let query = subject.request.and_then(|request| request.uri.query()).unwrap_or_default();
+                form_urlencoded::parse(query.as_bytes()).any(|(key, value)| key == *name && pattern.matches(&value))
+            }
+        })
+    }
+
+    /// The names that a certificate for this rule needs.
+    pub fn hosts(&self) -> impl Iterator<Item = &String> {
+        self.0.calls().into_iter().filter_map(|matcher| match matcher {
+            Matcher::Host(Pattern::Exact(name) | Pattern::Wildcard(name)) => Some(name),
+            _ => None,
+        })
+    }
+
+    /// Whether the rule matches only requests whose host equals one of [`Self::hosts`].
+    pub(crate) fn requires_exact_host(&self) -> bool {
+        self.0.requires(&|matcher| matches!(matcher, Matcher::Host(Pattern::Exact(_))))
+    }
+
+    /// Whether the rule asks for this host in particular.
+    pub fn names(&self, host: &str) -> bool {
+        self.0.calls().iter().any(|matcher| matches!(matcher, Matcher::Host(pattern) if pattern.matches(host)))
+    }
+}
+
+fn read(call: &Call<'_>, scope: Scope<'_>) -> Result<Expression<Matcher>> {
+    let name = call.name.to_lowercase();
+    let is_for_tcp = name.starts_with("hostsni") || name == "alpn";
+    let is_misplaced = is_for_tcp != (scope == Scope::Tcp) && name != "clientip";
+    if is_misplaced || call.arguments.is_empty() || call.comparison.is_some() {
+        return Err(call.unknown());
+    }
+    let each = |join, read: &dyn Fn(&str) -> Result<Matcher>| {
+        let matchers = call.arguments.iter().map(|argument| read(argument).map(Expression::Call));
+        Ok(Expression::join(matchers.collect::<Result<_>>()?, join))
+    };
+    let any = |read: &dyn Fn(&str) -> Result<Matcher>| each(Expression::Any, read);
+    let value =
+        |text: &str| if name.ends_with("regexp") { Pattern::regex(text) } else { Ok(Pattern::Exact(text.into())) };
+    match (name.as_str(), &call.arguments[..], scope) {
+        ("host" | "hostsni", [all], _) if all == "*" => Ok(Expression::All(Vec::new())),
+        ("host" | "hostheader" | "hostsni", ..) => any(&host),
+        ("hostregexp" | "hostsniregexp", ..) => any(&|text| {
+            let regex = template(text, "[^.]+").map_or_else(|| text.to_owned(), |regex| format!("(?i){regex}$"));
+            Pattern::regex(&regex).map(Matcher::Host)
+        }),
+        ("path", ..) => any(&|text| path(text, "$", Pattern::Exact)),
+        ("pathprefix", ..) => any(&|text| path(text, "", Pattern::Prefix)),
+        ("pathregexp", ..) => any(&|text| value(text).map(Matcher::Path)),
+        ("method", ..) => any(&|text| Ok(Matcher::Method(text.to_uppercase()))),
+        ("clientip", ..) => any(&|text| network(text).map(Matcher::Client)),
+        ("alpn", ..) => any(&|text| Ok(Matcher::Alpn(text.to_owned()))),
+        ("header" | "headers" | "headerregexp" | "headersregexp", [header, text], _) => {
+            let header = header.parse().map_err(|_| format!("{header} is not a header name"))?;
+            Ok(Expression::Call(Matcher::Header(header, value(text)?)))
+        }
+        ("query" | "queryregexp", [key, text], _) if !key.contains('=') => {
+            Ok(Expression::Call(Matcher::Query(key.clone(), value(text)?)))
+        }
+        ("query", ..) => each(Expression::All, &|pair| {
+            let (key, text) = pair.split_once('=').unwrap_or((pair, ""));
+            let pattern =
+                template(text, ".*").map_or_else(|| value(text), |regex| Pattern::regex(&format!("{regex}$")));
+            Ok(Matcher::Query(key.to_owned(), pattern?))
+        }),
+        ("caller", names, Scope::EastWest { stack }) => {
+            let names = names.iter().flat_map(|name| [name.clone(), format!("{stack}_{name}")]);
+            Ok(Expression::Any(names.map(Matcher::Caller).map(Expression::Call).collect()))
+        }
+        _ => Err(call.unknown()),
+    }
+}
+
+fn host(text: &str) -> Result<Matcher> {
+    let name = text.trim_end_matches('.').to_lowercase();
+    let plain = name.strip_prefix("*.").unwrap_or(&name);
+    if plain.is_empty() || !plain.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c)) {
+        return Err(format!("`{text}` is not a host name"));
+    }
+    Ok(Matcher::Host(if plain == name { Pattern::Exact(name) } else { Pattern::Wildcard(name) }))
+}
+
+fn path(text: &str, end: &str, literal: fn(String) -> Pattern) -> Result<Matcher> {
+    match template(text, "[^/]+") {
+        _ if !text.starts_with('/') => Err(format!("the path `{text}` does not start with /")),
+        Some(regex) => Pattern::regex(&format!("{regex}{end}")).map(Matcher::Path),
+        None => Ok(Matcher::Path(literal(text.to_owned()))),
+    }
+}
+
+/// Turns v2's `{name}` and `{name:regex}` into a regular expression that is anchored at its start. Returns `None` for a
+/// text without them; braces in v3's regular expressions hold a number or follow `\p`.
+fn template(mut text: &str, default: &str) -> Option<String> {
+    let mut regex = String::new();
+    while let Some((before, rest)) = text.split_once('{') {
+        if !rest.starts_with(|c: char| c.is_alphabetic() || c == '_') || before.contains('\\') {
+            return None;
+        }
+        let mut depth = 1;
+        let end = rest.find(|c| {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            depth == 0
+        })?;
+        let inner = rest[..end].split_once(':').map_or(default, |(_, inner)| inner);
+        regex += &format!("{}(?:{inner})", regex::escape(before));
+        text = &rest[end + 1..];
+    }
+    (!regex.is_empty()).then(|| format!("^{regex}{}", regex::escape(text)))
+}

@@ -1,0 +1,109 @@
+//! Which services concern the proxy. The leader asks this at every change, so nothing here compiles a rule.
+
+use http::Uri;
+use skep_model::Labels;
+use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
+use skep_model::service::ServiceSpec;
+use skep_model::traffic::ALLOW_FROM_LABEL;
+
+use crate::settings::Settings;
+
+/// Labels that select a service or its network, and define no route.
+const SELECTORS: [&str; 5] =
+    ["traefik.enable", "traefik.swarm.network", "traefik.docker.network", "traefik.constraint-label", "traefik.tags"];
+
+/// Beginnings of the environment variables that nginx-proxy and dockercloud/haproxy read.
+const VARIABLES: [&str; 9] = [
+    "VIRTUAL_HOST",
+    "VIRTUAL_P",
+    "VIRTUAL_DEST=",
+    "LETSENCRYPT_HOST=",
+    "HTTPS_METHOD=",
+    "NETWORK_ACCESS=",
+    "SERVICE_PORTS=",
+    "FORCE_SSL=",
+    "HTTP_BASIC_AUTH=",
+];
+
+fn label<'a>(spec: &'a ServiceSpec, name: &str) -> Option<&'a String> {
+    spec.labels.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+}
+
+pub fn is_traefik_label(key: &str) -> bool {
+    key.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("traefik."))
+        && !SELECTORS.iter().any(|selector| selector.eq_ignore_ascii_case(key))
+}
+
+pub(crate) fn is_own_label(key: &str) -> bool {
+    key.starts_with(HTTP_LABEL) || key.starts_with(EAST_WEST_LABEL)
+}
+
+fn has_variables(spec: &ServiceSpec) -> bool {
+    spec.task.container.env.iter().any(|it| it.starts_with("VIRTUAL_HOST=") || it.starts_with("SERVICE_PORTS="))
+}
+
+/// Whether the service has routes under any settings.
+pub fn may_have_routes(spec: &ServiceSpec) -> bool {
+    has_variables(spec) || spec.labels.keys().any(|key| is_own_label(key) || is_traefik_label(key))
+}
+
+/// Whether Traefik's labels on the service count.
+pub fn is_exposed(spec: &ServiceSpec, settings: &Settings) -> bool {
+    let provider = &settings.provider;
+    let enabled = label(spec, "traefik.enable").map(|value| value == "1" || value.eq_ignore_ascii_case("true"));
+    enabled.unwrap_or(provider.exposed_by_default)
+        && provider.constraints.as_ref().is_none_or(|constraints| {
+            constraints.holds(&|(name, pattern)| spec.labels.get(name).is_some_and(|value| pattern.is_match(value)))
+        })
+}
+
+/// The labels and variables that define routes from outside.
+pub fn public_labels(spec: &ServiceSpec, settings: &Settings) -> Labels {
+    let is_exposed = is_exposed(spec, settings);
+    let labels =
+        spec.labels.iter().filter(|(key, _)| key.starts_with(HTTP_LABEL) || (is_exposed && is_traefik_label(key)));
+    let mut labels: Labels = labels.map(|(key, value)| (key.clone(), value.clone())).collect();
+    // Variables that are left over from another proxy must not bypass the middlewares in labels.
+    if is_exposed && labels.is_empty() && has_variables(spec) {
+        let variables = spec.task.container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
+        labels.extend(variables.filter_map(|it| it.split_once('=')).map(|(name, value)| (name.into(), value.into())));
+    }
+    labels
+}
+
+pub fn east_west_labels(spec: &ServiceSpec) -> impl Iterator<Item = (String, String)> {
+    let is_on = spec.labels.contains_key(EAST_WEST_LABEL);
+    let labels = spec
+        .labels
+        .iter()
+        .filter(move |(key, _)| key.starts_with(EAST_WEST_LABEL) || (is_on && *key == ALLOW_FROM_LABEL));
+    labels.map(|(key, value)| (key.clone(), value.clone()))
+}
+
+/// The name of the network on which the proxy should reach the service.
+pub fn preferred_network<'a>(spec: &'a ServiceSpec, settings: &'a Settings) -> Option<&'a String> {
+    label(spec, "traefik.swarm.network")
+        .or(label(spec, "traefik.docker.network"))
+        .or(settings.provider.network.as_ref())
+}
+
+/// The hosts in the URLs that the proxy would call. They may be services without labels of their own.
+pub fn called_hosts(labels: &Labels) -> impl Iterator<Item = String> {
+    let is_url =
+        |key: &str| key.rsplit('.').next().is_some_and(|last| ["url", "address"].contains(&&*last.to_lowercase()));
+    let urls = labels.iter().filter(move |(key, value)| value.contains("://") && is_url(key));
+    urls.filter_map(|(_, url)| {
+        Some(url.trim().parse::<Uri>().ok()?.host()?.trim_start_matches("tasks.").to_lowercase())
+    })
+}
+
+/// Whether the service is itself a proxy that reads these labels.
+pub fn is_other_proxy(spec: &ServiceSpec) -> bool {
+    let container = &spec.task.container;
+    let name = container.image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());
+    let has_web_port =
+        spec.endpoint.iter().flat_map(|it| &it.ports).any(|port| [80, 443].contains(&port.published_port));
+    matches!(name, Some("traefik" | "nginx-proxy"))
+        || container.image.contains("dockercloud/haproxy")
+        || (has_web_port && container.mounts.iter().any(|mount| mount.source.ends_with("/docker.sock")))
+}
