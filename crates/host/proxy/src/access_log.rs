@@ -1,0 +1,120 @@
+//! The access log, in Traefik's formats. A thread of its own writes it, and lines are dropped if that falls behind: a
+//! slow disk must not stop requests.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
+use http::header::{HOST, REFERER, USER_AGENT};
+use http::request::Parts;
+use skep_routes::settings::AccessLog;
+use skep_routes::{header, path};
+
+const QUEUE_LINES: usize = 4096;
+
+pub(crate) type Log = SyncSender<Box<Line>>;
+
+pub(crate) struct Line {
+    pub(crate) request: Parts,
+    pub(crate) client: SocketAddr,
+    pub(crate) is_tls: bool,
+    pub(crate) began_at: jiff::Timestamp,
+    pub(crate) outcome: Outcome,
+}
+
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub(crate) entry_point: String,
+    pub(crate) router: String,
+    pub(crate) service: String,
+    pub(crate) backend_url: String,
+    pub(crate) user: String,
+    pub(crate) retries: u32,
+    pub(crate) status: u16,
+    pub(crate) bytes: u64,
+    pub(crate) duration: Duration,
+}
+
+pub(crate) fn start(settings: AccessLog) -> io::Result<Log> {
+    let (log, lines) = sync_channel(QUEUE_LINES);
+    std::thread::Builder::new().name("access-log".into()).spawn(move || write(&settings, &lines)).map(|_| log)
+}
+
+fn write(settings: &AccessLog, lines: &Receiver<Box<Line>>) {
+    let (format, mut numbers, mut has_failed) = (if settings.is_json { Line::json } else { Line::common }, 1.., false);
+    while let Ok(first) = lines.recv() {
+        let batch = std::iter::once(first).chain(lines.try_iter().take(QUEUE_LINES));
+        let text: String = batch.zip(&mut numbers).map(|(line, number)| format(&line, number) + "\n").collect();
+        // The file is opened each time, so that logrotate needs no signal.
+        let written = match &settings.path {
+            Some(path) => File::options()
+                .append(true)
+                .create(true)
+                .mode(0o640)
+                .open(path)
+                .and_then(|mut file| file.write_all(text.as_bytes())),
+            None => io::stdout().write_all(text.as_bytes()),
+        };
+        if let (false, Err(error)) = (std::mem::replace(&mut has_failed, written.is_err()), written) {
+            tracing::warn!(path = settings.path, %error, "cannot write the access log");
+        }
+    }
+}
+
+fn or_dash(text: &str) -> &str {
+    if text.is_empty() { "-" } else { text }
+}
+
+impl Line {
+    fn common(&self, number: u64) -> String {
+        let (request, Outcome { user, status, bytes, .. }) = (&self.request, &self.outcome);
+        let (client, user, time) =
+            (self.client.ip(), or_dash(user).escape_debug(), self.began_at.strftime("%d/%b/%Y:%H:%M:%S +0000"));
+        let first = format!("{} {} {:?}", request.method, request.uri, request.version);
+        let [referer, agent] = [REFERER, USER_AGENT].map(|name| or_dash(header::text(&request.headers, name)));
+        let (router, backend, millis) =
+            (or_dash(&self.outcome.router), or_dash(&self.outcome.backend_url), self.outcome.duration.as_millis());
+        format!(
+            "{client} - {user} [{time}] {first:?} {status} {bytes} {referer:?} {agent:?} {number} {router:?} {backend:?} {millis}ms"
+        )
+    }
+
+    fn json(&self, number: u64) -> String {
+        let Self { request, client, outcome, .. } = self;
+        let address = header::text(&request.headers, HOST);
+        let (host, port) = path::split_host(address);
+        let line = serde_json::json!({
+            "ClientAddr": client.to_string(),
+            "ClientHost": header::items(&request.headers, header::FORWARDED_FOR).next().map_or_else(|| client.ip().to_string(), str::to_owned),
+            "ClientPort": client.port().to_string(),
+            "ClientUsername": or_dash(&outcome.user),
+            "DownstreamContentSize": outcome.bytes,
+            "DownstreamStatus": outcome.status,
+            "Duration": outcome.duration.as_nanos() as u64,
+            "RequestAddr": address,
+            "RequestCount": number,
+            "RequestHost": host,
+            "RequestId": header::text(&request.headers, header::REQUEST_ID),
+            "RequestMethod": request.method.as_str(),
+            "RequestPath": request.uri.to_string(),
+            "RequestPort": port.unwrap_or("-"),
+            "RequestProtocol": format!("{:?}", request.version),
+            "RequestScheme": if self.is_tls { "https" } else { "http" },
+            "RetryAttempts": outcome.retries,
+            "RouterName": outcome.router,
+            "ServiceAddr": outcome.backend_url.rsplit('/').next(),
+            "ServiceName": outcome.service,
+            "ServiceURL": outcome.backend_url,
+            "StartUTC": self.began_at.to_string(),
+            "TraceId": header::text(&request.headers, "traceparent").split('-').nth(1).unwrap_or_default(),
+            "entryPointName": outcome.entry_point,
+            "level": "info",
+            "msg": "",
+            "time": format!("{:.0}", self.began_at),
+        });
+        line.to_string()
+    }
+}

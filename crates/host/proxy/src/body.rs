@@ -1,0 +1,112 @@
+//! Bodies of requests and responses, and the proxy's own responses.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderValue, StatusCode};
+use http_body_util::{BodyExt, BodyStream};
+use hyper::body::{Frame, Incoming, SizeHint};
+
+pub(crate) type Request = http::Request<Body>;
+pub(crate) type Response = http::Response<Body>;
+
+pub(crate) enum Body {
+    Whole(Bytes),
+    Incoming(Incoming),
+    Stream(BoxStream<'static, io::Result<Frame<Bytes>>>),
+}
+
+impl Default for Body {
+    fn default() -> Self {
+        Self::Whole(Bytes::new())
+    }
+}
+
+impl Body {
+    /// A client's body, which fails after a pause of `patience`.
+    pub(crate) fn of_client(body: Incoming, patience: Duration) -> Self {
+        if hyper::body::Body::is_end_stream(&body) {
+            return Self::default();
+        }
+        let next = move |mut body: Self| async move {
+            let frame = tokio::time::timeout(patience, body.frame()).await?.transpose()?;
+            Ok(frame.map(|frame| (frame, body)))
+        };
+        Self::Stream(stream::try_unfold(Self::Incoming(body), next).fuse().boxed())
+    }
+
+    pub(crate) fn try_clone(&self) -> Option<Self> {
+        if let Self::Whole(bytes) = self { Some(Self::Whole(bytes.clone())) } else { None }
+    }
+
+    /// Returns the same body: [`Self::Whole`] if it is no longer than `limit` and has no trailers.
+    pub(crate) async fn read_ahead(mut self, limit: u64) -> io::Result<Self> {
+        let mut start = BytesMut::new();
+        while let Some(frame) = self.frame().await.transpose()? {
+            match frame.data_ref().filter(|data| (start.len() + data.len()) as u64 <= limit) {
+                Some(data) => start.extend_from_slice(data),
+                None => {
+                    let read = stream::iter([Ok(Frame::data(start.freeze())), Ok(frame)]);
+                    return Ok(Self::Stream(read.chain(BodyStream::new(self)).boxed()));
+                }
+            }
+        }
+        Ok(Self::Whole(start.freeze()))
+    }
+}
+
+impl hyper::body::Body for Body {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        match self.get_mut() {
+            Self::Whole(bytes) => Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes))))),
+            Self::Incoming(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
+            Self::Stream(frames) => frames.poll_next_unpin(context),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Whole(bytes) => bytes.is_empty(),
+            Self::Incoming(body) => body.is_end_stream(),
+            Self::Stream(_) => false,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Incoming(body) => body.size_hint(),
+            Self::Stream(_) => SizeHint::new(),
+        }
+    }
+}
+
+pub(crate) fn answer(status: StatusCode, text: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Body::Whole(text.into()));
+    *response.status_mut() = status;
+    response
+}
+
+/// A response whose text is Go's name of its status.
+pub(crate) fn status(status: StatusCode) -> Response {
+    match status {
+        StatusCode::PAYLOAD_TOO_LARGE => answer(status, "Request Entity Too Large"),
+        _ => answer(status, status.canonical_reason().unwrap_or_default()),
+    }
+}
+
+/// A response as Go's `http.Error` makes it.
+pub(crate) fn error(status: StatusCode, text: &'static str) -> Response {
+    let mut response = answer(status, text);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}

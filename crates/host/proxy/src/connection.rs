@@ -1,0 +1,229 @@
+//! One connection from a client: finds out what it speaks, and serves it. Every port takes HTTP with and without TLS.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use rustls::server::{Accepted, Acceptor};
+use skep_model::proxy_protocol::{self, Parsed};
+use skep_routes::config::{EntryPoint, Traffic};
+use skep_routes::rule::Subject;
+use skep_routes::settings::{DEFAULT, Side};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::server::{StartHandshake, TlsStream};
+use tokio_util::sync::CancellationToken;
+
+use crate::exchange::{Client, Session};
+use crate::table::{self, LiveTable, Table};
+use crate::tls::pem;
+use crate::tls::server::{ACME_PROTOCOL, for_challenge};
+use crate::upstream::balancer::Balancer;
+use crate::{Error, request, tcp};
+
+/// Time limit for the handshake, and again for the head of the first request.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which an idle client can still send a request after it was asked to leave.
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first byte of a TLS handshake.
+const TLS_RECORD: u8 = 0x16;
+const MAX_HELLO_BYTES: usize = 64 << 10;
+
+enum Opened {
+    Http(TcpStream),
+    Https(Box<TlsStream<TcpStream>>),
+    /// With the bytes that were read to route it.
+    Tcp(TcpStream, Vec<u8>, Arc<Balancer>),
+    Tls(Box<TlsStream<TcpStream>>, Arc<Balancer>),
+}
+
+/// After `closing`, HTTP connections end with their current requests.
+pub(crate) async fn serve(
+    stream: TcpStream,
+    live: LiveTable,
+    entry_point: String,
+    slot: OwnedSemaphorePermit,
+    closing: CancellationToken,
+) -> Result<(), Error> {
+    let table = live.load_full();
+    let entry = table.plan.config.entry_points.get(&entry_point).ok_or("the entry point was removed")?;
+    let [address, destination] =
+        [stream.peer_addr()?, stream.local_addr()?].map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
+    let caller = match (entry.listen.side, address) {
+        (Side::Tasks, SocketAddr::V4(task)) => table.plan.endpoints.callers.get(task.ip()).cloned(),
+        _ => None,
+    };
+    let mut client = Client {
+        live,
+        entry_point,
+        side: entry.listen.side,
+        address,
+        ip: address.ip().to_string().parse()?,
+        destination,
+        tls: None,
+        caller: caller.unwrap_or_default(),
+        requests_begun: 0.into(),
+        requests_ended: 0.into(),
+        _slot: slot,
+    };
+    let opened = timeout(OPENING_TIMEOUT, Box::pin(open(stream, &mut client, &table, entry))).await??;
+    let limits = (entry.listen.max_header_bytes, entry.listen.idle_timeout);
+    drop(table);
+    match opened {
+        Opened::Http(stream) => Box::pin(http(stream, Arc::new(client), limits, closing)).await,
+        Opened::Https(stream) => Box::pin(http(stream, Arc::new(client), limits, closing)).await,
+        Opened::Tcp(stream, start, balancer) => Box::pin(tcp::relay(stream, &start, &balancer, &client)).await,
+        Opened::Tls(stream, balancer) => Box::pin(tcp::relay(stream, &[], &balancer, &client)).await,
+    }
+}
+
+async fn open(mut stream: TcpStream, client: &mut Client, table: &Table, entry: &EntryPoint) -> Result<Opened, Error> {
+    if entry.listen.trusted_proxies.iter().any(|network| network.contains(&client.address.ip()))
+        && let Some(addresses) = read_proxy_header(&mut stream).await?
+    {
+        (client.address, client.destination) = addresses;
+        client.ip = client.address.ip().to_string().parse()?;
+    }
+    let plain = table.plan.config.route(entry, Traffic::Tcp, &Subject::new("", client.address.ip()));
+    // In some protocols the server speaks first, so the proxy waits for the client only if the first byte matters.
+    let mut first = [0];
+    if plain.is_none() || entry.has(Traffic::Tls) || entry.has(Traffic::Https) {
+        stream.peek(&mut first).await?;
+    }
+    match plain {
+        _ if first == [TLS_RECORD] => open_tls(stream, client, table, entry).await,
+        Some(router) => Ok(Opened::Tcp(stream, Vec::new(), tcp::admit(table, router, client)?)),
+        None => Ok(Opened::Http(stream)),
+    }
+}
+
+/// Takes a PROXY header from the stream, if it starts with one.
+async fn read_proxy_header(stream: &mut TcpStream) -> Result<Option<(SocketAddr, SocketAddr)>, Error> {
+    let mut start = [0; proxy_protocol::DECISIVE_BYTES];
+    loop {
+        let length = stream.peek(&mut start).await?;
+        match proxy_protocol::parse(&start[..length]).ok_or("the PROXY header is invalid")? {
+            Parsed::Header { length, addresses } => {
+                return Ok(stream.read_exact(&mut vec![0; length]).await.map(|_| addresses)?);
+            }
+            // `peek` does not wait while there are unread bytes.
+            Parsed::Incomplete if length > 0 => sleep(Duration::from_millis(10)).await,
+            Parsed::Incomplete | Parsed::Absent => return Ok(None),
+        }
+    }
+}
+
+/// Returns the client's hello, parsed and as it was sent.
+async fn read_hello(stream: &mut TcpStream) -> Result<(Accepted, Vec<u8>), Error> {
+    let (mut acceptor, mut bytes) = (Acceptor::default(), Vec::with_capacity(2048));
+    loop {
+        let mut fed = bytes.len();
+        if fed > MAX_HELLO_BYTES || stream.read_buf(&mut bytes).await? == 0 {
+            return Err("the TLS hello is incomplete".into());
+        }
+        while fed < bytes.len() {
+            fed += acceptor.read_tls(&mut &bytes[fed..])?.max(1);
+        }
+        match acceptor.accept() {
+            Ok(Some(accepted)) => return Ok((accepted, bytes)),
+            Ok(None) => {}
+            Err((error, mut alert)) => {
+                bytes.clear();
+                alert.write_all(&mut bytes)?;
+                stream.write_all(&bytes).await?;
+                return Err(error.into());
+            }
+        }
+    }
+}
+
+async fn open_tls(
+    mut stream: TcpStream,
+    client: &mut Client,
+    table: &Table,
+    entry: &EntryPoint,
+) -> Result<Opened, Error> {
+    let (config, (accepted, bytes)) = (&*table.plan.config, read_hello(&mut stream).await?);
+    let hello = accepted.client_hello();
+    let (server_name, alpn) =
+        (hello.server_name().unwrap_or_default().to_owned(), Vec::from_iter(hello.alpn().into_iter().flatten()));
+    let position = config.route_tls(entry, &Subject { alpn: &alpn, ..Subject::new(&server_name, client.address.ip()) });
+    if alpn == [ACME_PROTOCOL]
+        && let Some(bundle) = table::challenge(&client.live, &server_name).await
+    {
+        StartHandshake::from_parts(accepted, stream).into_stream(for_challenge(&bundle)?).await?.shutdown().await?;
+        return Err("the client was an ACME server".into());
+    }
+    let router = position.map(|position| &config.routers[position]);
+    let relay = position
+        .filter(|position| config.routers[*position].traffic == Traffic::Tls)
+        .map(|position| tcp::admit(table, position, client))
+        .transpose()?;
+    if let Some(balancer) = relay.clone().filter(|_| router.is_some_and(|router| router.passthrough)) {
+        return Ok(Opened::Tcp(stream, bytes, balancer));
+    }
+
+    let options = router.map_or(DEFAULT, |router| &router.tls_options);
+    let (server, options) = match client.side {
+        Side::Public => (table.tls.public.get(options), config.settings.tls_options.get(options).cloned()),
+        Side::Peers => (table.tls.peers.as_ref(), None),
+        Side::Tasks => (None, None),
+    };
+    let mut server = server.ok_or("there is no TLS configuration for the connection")?.clone();
+    if relay.is_some() {
+        // The proxy does not know the task's protocols. The client's last choice is its most conservative.
+        Arc::make_mut(&mut server).alpn_protocols = Vec::from_iter(alpn.last().map(|protocol| protocol.to_vec()));
+    }
+    let stream = Box::new(StartHandshake::from_parts(accepted, stream).into_stream(server).await?);
+    let client_chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    if let (Side::Peers, Some(identity)) = (client.side, client_chain.first()) {
+        client.caller = pem::describe_der(identity)?.names.concat().replace("*.", "");
+    }
+    client.tls = Some(Session { server_name, options, client_chain });
+    Ok(match relay {
+        Some(balancer) => Opened::Tls(stream, balancer),
+        None => Opened::Https(stream),
+    })
+}
+
+async fn http(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    client: Arc<Client>,
+    (max_header_bytes, idle_timeout): (usize, Duration),
+    closing: CancellationToken,
+) -> Result<(), Error> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().title_case_headers(true).max_buf_size(max_header_bytes);
+    builder.http2().max_header_list_size(max_header_bytes as u32);
+    let service = hyper::service::service_fn(|request| request::serve(client.clone(), request));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    // In a task of its own, the timer and the token are not polled for every request.
+    let watch = closing.run_until_cancelled_owned(idleness(client.clone(), OPENING_TIMEOUT, idle_timeout));
+    tokio::select! {
+        biased;
+        ended = &mut connection => return ended,
+        _ = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(watch)) => connection.as_mut().graceful_shutdown(),
+    }
+    tokio::select! {
+        ended = connection => ended,
+        () = idleness(client.clone(), CLOSING_TIMEOUT, CLOSING_TIMEOUT) => Ok(()),
+    }
+}
+
+/// Returns when the connection has had no request for a whole period. An incomplete head is no request.
+async fn idleness(client: Arc<Client>, first_period: Duration, later_periods: Duration) {
+    let (mut period, mut ended) = (first_period.min(later_periods), 0);
+    loop {
+        sleep(period).await;
+        if client.requests_begun.load(Relaxed) == ended {
+            return;
+        }
+        (period, ended) = (later_periods, client.requests_ended.load(Relaxed));
+    }
+}

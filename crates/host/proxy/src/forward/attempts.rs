@@ -1,0 +1,147 @@
+//! Gets a response from some backend of a balancer.
+//!
+//! A request that no backend has seen is always tried again. One that a backend may have seen is repeated only if it
+//! is idempotent and its whole body is in memory.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::{CONTENT_TYPE, HOST, UPGRADE};
+use http::{StatusCode, Version};
+use skep_routes::config::Scheme;
+use skep_routes::header;
+use tokio::time::{sleep, timeout};
+
+use crate::body::{self, Body, Request, Response};
+use crate::exchange::Exchange;
+use crate::upstream::backend::Backend;
+use crate::upstream::balancer::{Balancer, HOLD};
+use crate::upstream::pool::Wanted;
+
+/// How often backends may see one request. It could be the request that crashes them.
+const DELIVERIES: u32 = 3;
+const PAUSE: Duration = Duration::from_millis(25);
+
+pub(super) fn no_server() -> Response {
+    body::error(StatusCode::SERVICE_UNAVAILABLE, "no available server\n")
+}
+
+pub(super) fn copy(request: &Request) -> Option<Request> {
+    let mut copy = Request::new(request.body().try_clone()?);
+    (*copy.method_mut(), *copy.uri_mut(), *copy.headers_mut()) =
+        (request.method().clone(), request.uri().clone(), request.headers().clone());
+    Some(copy)
+}
+
+/// After a failure to find or reach a backend: returns whether to try again. `since` has the time of the first one.
+pub(crate) async fn wait_for_backend(balancer: &Balancer, since: &mut Option<Instant>) -> bool {
+    let is_first = since.is_none();
+    let goes_on = since.get_or_insert_with(Instant::now).elapsed() < HOLD
+        && (balancer.is_worth_waiting_for() || balancer.has_backend_up());
+    if goes_on && !is_first {
+        sleep(PAUSE).await;
+    }
+    goes_on
+}
+
+pub(super) async fn send(
+    exchange: &mut Exchange<'_>,
+    balancer: &Balancer,
+    replaces_host: bool,
+    sticky: Option<u64>,
+    mut request: Request,
+) -> Response {
+    let (client, version, mut failing_since) = (exchange.client, request.version(), None);
+    // The calling proxy chose the task, and repeats the request itself.
+    let callee = client
+        .callee()
+        .map(|(task, _)| task)
+        .filter(|_| balancer.find(|it| it.server.scheme != Scheme::FromPeer).is_none());
+    let mut deliveries = if callee.is_some() { 1 } else { exchange.retry.map_or(DELIVERIES, |retry| retry.attempts) };
+    exchange.is_unanswered = true;
+    loop {
+        let failed = exchange.backend.take().map(|backend| backend.id);
+        let chosen = match callee {
+            Some(address) => balancer.find(|backend| backend.task.is_some_and(|task| task.address == address)),
+            None => {
+                sticky.and_then(|id| balancer.find(|it| it.id == id && it.is_up())).or_else(|| balancer.next(failed))
+            }
+        };
+        let Some(backend) = chosen else {
+            if callee.is_none() && Box::pin(wait_for_backend(balancer, &mut failing_since)).await {
+                continue;
+            }
+            return no_server();
+        };
+        let backend: &Arc<Backend> = exchange.backend.insert(backend);
+        let wanted =
+            Wanted { is_http2: speaks_http2(backend.server.scheme, &request, version), caller: &client.caller };
+        let mut connection = backend.pool.take(wanted).filter(|_| failed.is_none());
+        if connection.is_none() {
+            let connect = Box::pin(backend.connect(backend.server.port, wanted, &exchange.table.tls));
+            let connected = backend.while_alive(connect, || balancer.has_backend_up()).await;
+            connection = connected.and_then(|it| {
+                it.inspect_err(|error| tracing::debug!(backend.authority, %error, "cannot connect to a backend")).ok()
+            });
+        }
+        let Some(mut connection) = connection else {
+            backend.mark_down();
+            exchange.failures += 1;
+            let may_wait = callee.is_none() || balancer.is_worth_waiting_for();
+            if (may_wait && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
+                || Box::pin(back_off(exchange)).await
+            {
+                continue;
+            }
+            return body::status(StatusCode::BAD_GATEWAY);
+        };
+
+        if replaces_host || (version == Version::HTTP_10 && !request.headers().contains_key(HOST)) {
+            header::set(request.headers_mut(), HOST, backend.host_header());
+        }
+        let spare = if deliveries > 1 && request.method().is_idempotent() { copy(&request) } else { None };
+        crate::head::convert(&mut request, wanted.is_http2, backend.server.scheme);
+        let can_repeat = spare.is_some();
+        let pending = backend.while_alive(connection.send(request), || can_repeat && balancer.has_backend_up());
+        let outcome = match backend.server.transport.response_timeout {
+            Some(limit) => Box::pin(timeout(limit, pending)).await,
+            None => Ok(pending.await),
+        };
+        let unsent = match outcome {
+            Ok(Some(Ok(response))) => {
+                backend.pool.put_back(connection);
+                exchange.is_unanswered = false;
+                return response.map(Body::Incoming);
+            }
+            // The client's body was broken or too slow.
+            Ok(Some(Err(error))) if error.error().is_user() && !can_repeat => {
+                return body::status(StatusCode::BAD_REQUEST);
+            }
+            Ok(Some(Err(mut error))) => error.take_message().filter(|_| failed.is_none()),
+            Ok(None) => None,
+            Err(_) => return body::status(StatusCode::GATEWAY_TIMEOUT),
+        };
+        exchange.failures += 1;
+        deliveries = deliveries.saturating_sub(unsent.is_none().into());
+        match unsent.or(spare) {
+            Some(again) => request = again,
+            None => return body::status(StatusCode::BAD_GATEWAY),
+        }
+    }
+}
+
+/// Waits for the next attempt of the middleware `retry`. The pause grows to twice its first length.
+async fn back_off(exchange: &Exchange<'_>) -> bool {
+    let Some(retry) = exchange.retry.filter(|retry| exchange.failures < retry.attempts) else { return false };
+    sleep(retry.interval + retry.interval / retry.attempts * exchange.failures).await;
+    true
+}
+
+fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version) -> bool {
+    match scheme {
+        Scheme::Http => false,
+        Scheme::H2c => !request.headers().contains_key(UPGRADE),
+        Scheme::Https => header::text(request.headers(), CONTENT_TYPE).split('+').next() == Some("application/grpc"),
+        Scheme::ToPeer | Scheme::FromPeer => client_version == Version::HTTP_2,
+    }
+}

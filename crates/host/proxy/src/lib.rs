@@ -1,0 +1,38 @@
+//! The HTTP and TLS proxy of one host, and the means to get its certificates.
+//!
+//! ```text
+//! listener --> connection --> request --> middleware --> forward --> upstream
+//!              PROXY, TLS     routing                    retries     backends and their connections
+//! ```
+//!
+//! Carries out what the crate `routes` compiled. Must not know labels, swarm services or network namespaces.
+//!
+//! Read first: [`Proxy`], then `request`.
+#![forbid(unsafe_code)]
+
+mod access_log;
+mod body;
+mod connection;
+mod exchange;
+mod forward;
+mod head;
+mod listener;
+mod metrics;
+mod middleware;
+mod proxy;
+mod request;
+mod table;
+mod tcp;
+mod tls;
+mod upstream;
+mod workers;
+
+use async_recursion::async_recursion as boxed;
+
+pub use metrics::{BUCKETS, Counts};
+pub use proxy::Proxy;
+pub use table::Plan;
+pub use tls::{acme, authority, pem};
+pub use upstream::Sockets;
+
+pub type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -1,0 +1,209 @@
+//! Runs a router's middlewares: forwards on the request, then backwards on the response.
+
+mod auth;
+mod buffer;
+mod compress;
+mod password;
+mod subrequest;
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use http::header::{LOCATION, RETRY_AFTER, SET_COOKIE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use skep_os::clock::monotonic;
+use skep_os::locked;
+use skep_routes::header;
+use skep_routes::middleware::Middleware;
+use skep_routes::middleware::breaker::{Breaker, Sample};
+use skep_routes::middleware::compress::Compress;
+use skep_routes::middleware::headers::{Headers, Verdict};
+
+use crate::body::{self, Body, Request, Response};
+use crate::exchange::Exchange;
+use crate::forward;
+use crate::table::{MiddlewareState, RouterState};
+
+/// What a middleware has left to do on the response.
+enum Later<'a> {
+    Nothing,
+    Headers(&'a Headers, HeaderMap),
+    Cookies(Vec<HeaderValue>),
+    Compress(&'a Compress, Option<&'static str>),
+    Record(&'a Breaker, Duration),
+    Buffer { limit: u64, memory: u64 },
+    ErrorPage { statuses: &'a [RangeInclusive<u16>], service: usize, query: &'a str, request: Box<Parts> },
+}
+
+/// The state of one middleware of one router.
+#[derive(Clone, Copy)]
+struct State<'a>(&'a RouterState, usize);
+
+impl State<'_> {
+    fn with<T>(self, change: impl FnOnce(&mut MiddlewareState) -> T) -> T {
+        change(locked(&self.0.middlewares).entry(self.1).or_default())
+    }
+}
+
+pub(crate) async fn run(
+    exchange: &mut Exchange<'_>,
+    router: usize,
+    service: usize,
+    mut head: Parts,
+    mut body: Body,
+) -> Response {
+    let (table, mut pending) = (exchange.table, Vec::new());
+    let mut response = 'answer: {
+        for (position, middleware) in table.plan.config.routers[router].middlewares.iter().enumerate() {
+            let state = State(&table.routers[router], position);
+            match on_request(exchange, middleware, state, &mut head, &mut body).await {
+                Continue(Later::Nothing) => {}
+                Continue(later) => pending.push((later, state)),
+                Break(response) => break 'answer response,
+            }
+        }
+        exchange.client.append_address(&mut head.headers);
+        forward::send(exchange, service, Request::from_parts(head, body)).await
+    };
+    for (later, state) in pending.into_iter().rev() {
+        on_response(exchange, later, state, &mut response).await;
+    }
+    response
+}
+
+fn refuse_unless(is_allowed: bool, status: StatusCode) -> ControlFlow<Response> {
+    if is_allowed { Continue(()) } else { Break(body::status(status)) }
+}
+
+fn with_header<T>(status: StatusCode, name: HeaderName, value: &str) -> ControlFlow<Response, T> {
+    let mut response = body::status(status);
+    header::set(response.headers_mut(), name, value);
+    Break(response)
+}
+
+/// Breaks with the response if the request goes no further.
+async fn on_request<'a>(
+    exchange: &mut Exchange<'_>,
+    middleware: &'a Middleware,
+    state: State<'_>,
+    head: &mut Parts,
+    body: &mut Body,
+) -> ControlFlow<Response, Later<'a>> {
+    let (peer, tls) = (exchange.client.address.ip(), exchange.client.tls.as_ref());
+    match middleware {
+        Middleware::Rewrite(rewrite) => refuse_unless(rewrite.apply(head).is_some(), StatusCode::BAD_REQUEST)?,
+        Middleware::Redirect(redirect) => {
+            if let Some((status, location)) = redirect.apply(head, tls.is_some()) {
+                return with_header(status, LOCATION, &location);
+            }
+        }
+        Middleware::Headers(headers) => {
+            return match headers.change_request(head, tls.is_some()) {
+                Verdict::Pass(extra) => Continue(Later::Headers(headers, extra)),
+                Verdict::Redirect(status, location) => with_header(status, LOCATION, &location),
+                Verdict::BadHost => Break(body::error(StatusCode::INTERNAL_SERVER_ERROR, "Bad Host\n")),
+                Verdict::Preflight(answer) => {
+                    let mut response = Response::default();
+                    *response.headers_mut() = answer;
+                    Break(response)
+                }
+            };
+        }
+        Middleware::BasicAuth(users) => exchange.user = auth::basic(users, head).await?,
+        Middleware::DigestAuth(users) => exchange.user = auth::digest(users, head)?,
+        Middleware::ForwardAuth(options) => {
+            return Box::pin(subrequest::authorize(exchange, options, head)).await.map_continue(Later::Cookies);
+        }
+        Middleware::AllowList { networks, client, refusal } => {
+            refuse_unless(
+                client.of(&head.headers, peer).is_some_and(|client| networks.iter().any(|it| it.contains(&client))),
+                *refusal,
+            )?;
+        }
+        Middleware::RateLimit(rate, source) => {
+            match state.with(|it| rate.admit(&mut it.buckets, source.key(&head.headers, peer, &it.hasher), monotonic()))
+            {
+                Ok(Duration::ZERO) => {}
+                Ok(delay) => tokio::time::sleep(delay).await,
+                Err(delay) => {
+                    return with_header(
+                        StatusCode::TOO_MANY_REQUESTS,
+                        RETRY_AFTER,
+                        &delay.as_secs_f64().ceil().to_string(),
+                    );
+                }
+            }
+        }
+        Middleware::InFlightLimit(limit, source) => state.with(|MiddlewareState { in_flight, hasher, .. }| {
+            if in_flight.len() == in_flight.capacity() {
+                in_flight.retain(|_, slot| Arc::strong_count(slot) > 1);
+            }
+            let slot = in_flight.entry(source.key(&head.headers, peer, hasher)).or_default();
+            refuse_unless(Arc::strong_count(slot) <= *limit as usize, StatusCode::TOO_MANY_REQUESTS)
+                .map_continue(|()| exchange.slots.push(slot.clone()))
+        })?,
+        Middleware::Compress(options) => {
+            return Continue(Later::Compress(
+                options,
+                options.encoding(&head.headers).filter(|_| head.method != Method::HEAD),
+            ));
+        }
+        Middleware::Retry(retry) => exchange.retry = Some(*retry),
+        Middleware::CircuitBreaker(breaker) => {
+            refuse_unless(state.with(|it| breaker.admits(&it.circuit, monotonic(), rand::random())), breaker.refusal)?;
+            return Continue(Later::Record(breaker, monotonic()));
+        }
+        &Middleware::Buffering { request_bytes, response_bytes: limit, memory_bytes: memory } => {
+            return match buffer::fill(&mut head.headers, body, request_bytes, memory).await {
+                Ok(()) => Continue(Later::Buffer { limit, memory }),
+                Err(status) => Break(body::status(status)),
+            };
+        }
+        Middleware::Errors { statuses, service, query } => {
+            return Continue(Later::ErrorPage { statuses, service: *service, query, request: Box::new(head.clone()) });
+        }
+        Middleware::PassClientCertificate => {
+            let chain: Vec<String> =
+                tls.iter().flat_map(|tls| &tls.client_chain).map(|der| BASE64_STANDARD.encode(der)).collect();
+            if !chain.is_empty() {
+                header::set(
+                    &mut head.headers,
+                    HeaderName::from_static("x-forwarded-tls-client-cert"),
+                    &chain.join(","),
+                );
+            }
+        }
+    }
+    Continue(Later::Nothing)
+}
+
+async fn on_response(exchange: &Exchange<'_>, later: Later<'_>, state: State<'_>, response: &mut Response) {
+    let status = response.status().as_u16();
+    match later {
+        Later::Headers(headers, extra) => headers.change_response(response.headers_mut(), extra),
+        Later::Cookies(cookies) => {
+            cookies.into_iter().for_each(|cookie| _ = response.headers_mut().append(SET_COOKIE, cookie))
+        }
+        Later::Compress(options, encoding) => compress::apply(options, encoding, response),
+        Later::Record(breaker, began) => state.with(|it| {
+            breaker.record(&mut it.circuit, Sample { at: monotonic(), status, latency: monotonic() - began })
+        }),
+        Later::Buffer { limit, memory } => {
+            let mut content = std::mem::take(response.body_mut());
+            match buffer::fill(response.headers_mut(), &mut content, limit, memory).await {
+                Ok(()) => *response.body_mut() = content,
+                Err(_) => *response = body::status(StatusCode::INTERNAL_SERVER_ERROR),
+            }
+        }
+        Later::ErrorPage { statuses, service, query, request }
+            if statuses.iter().any(|range| range.contains(&status)) =>
+        {
+            Box::pin(subrequest::error_page(exchange, service, query, &request, response)).await;
+        }
+        Later::ErrorPage { .. } | Later::Nothing => {}
+    }
+}

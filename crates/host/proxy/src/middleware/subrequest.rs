@@ -1,0 +1,120 @@
+//! Middlewares that ask another service: `forwardauth` and `errors`.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use http::header::{CONTENT_LENGTH, HOST, LOCATION, SET_COOKIE};
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, StatusCode};
+use skep_routes::header;
+use skep_routes::middleware::ForwardAuth;
+
+use crate::body::{self, Request, Response};
+use crate::exchange::Exchange;
+use crate::forward;
+
+/// A GET with the headers of the client's request.
+fn like(head: &Parts) -> Request {
+    let mut request = Request::default();
+    request.headers_mut().clone_from(&head.headers);
+    crate::head::remove_hop_by_hop(request.headers_mut());
+    request.headers_mut().remove(CONTENT_LENGTH);
+    request
+}
+
+fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Request {
+    let mut request = like(head);
+    *request.uri_mut() = options.url.path_and_query().cloned().map(Into::into).unwrap_or_default();
+    if options.keeps_method {
+        *request.method_mut() = head.method.clone();
+    }
+    let headers = request.headers_mut();
+    if !options.request_headers.is_empty() {
+        header::remove_if(headers, |name| {
+            !name.starts_with("x-forwarded-") && options.request_headers.iter().all(|kept| kept != name)
+        });
+    }
+    let host = header::text(&head.headers, HOST);
+    let (scheme, port) = if exchange.client.tls.is_some() { ("https", "443") } else { ("http", "80") };
+    let facts = [
+        ("x-forwarded-method", head.method.as_str()),
+        ("x-forwarded-proto", scheme),
+        ("x-forwarded-host", host),
+        ("x-forwarded-port", skep_routes::path::split_host(host).1.unwrap_or(port)),
+        ("x-forwarded-uri", &head.uri.to_string()),
+    ];
+    for (name, value) in facts {
+        if !(options.trusts_forwarded && headers.contains_key(name)) {
+            header::set(headers, HeaderName::from_static(name), value);
+        }
+    }
+    if !options.trusts_forwarded {
+        headers.remove(header::FORWARDED_FOR);
+    }
+    exchange.client.append_address(headers);
+    header::set(headers, HOST, options.url.authority().map_or("", |host| host.as_str()));
+    request
+}
+
+/// Continues with the cookies for the client, or breaks with the server's refusal.
+pub(super) async fn authorize(
+    exchange: &Exchange<'_>,
+    options: &ForwardAuth,
+    head: &mut Parts,
+) -> ControlFlow<Response, Vec<HeaderValue>> {
+    let mut own = Exchange::new(exchange.table, exchange.client);
+    let mut response = forward::send(&mut own, options.service, question(exchange, options, head)).await;
+    if own.is_unanswered {
+        return Break(body::answer(StatusCode::INTERNAL_SERVER_ERROR, ""));
+    }
+    if !response.status().is_success() {
+        let location = header::text(response.headers(), LOCATION);
+        if !options.keeps_location
+            && !location.is_empty()
+            && let Ok(absolute) = reqwest::Url::parse(&options.url.to_string()).and_then(|base| base.join(location))
+        {
+            header::set(response.headers_mut(), LOCATION, absolute.as_str());
+        }
+        return Break(response);
+    }
+    let is_passed = |name: &str| {
+        let name = name.replace('_', "-");
+        let is_listed = options.response_headers.iter().any(|listed| header::is_alias(listed.as_str(), &name));
+        name != "content-length"
+            && (is_listed || options.response_pattern.as_ref().is_some_and(|it| name != "host" && it.is_match(&name)))
+    };
+    header::remove_if(&mut head.headers, is_passed);
+    head.headers.extend(
+        response
+            .headers()
+            .iter()
+            .filter(|(name, _)| is_passed(name.as_str()))
+            .map(|(name, value)| (name.clone(), value.clone())),
+    );
+    let is_wanted = |cookie: &&HeaderValue| {
+        options.cookies.iter().any(|name| cookie.as_bytes().starts_with(format!("{name}=").as_bytes()))
+    };
+    Continue(response.headers().get_all(SET_COOKIE).iter().filter(is_wanted).cloned().collect())
+}
+
+/// Replaces all of a response but its status, if the service of the page answers.
+pub(super) async fn error_page(
+    exchange: &Exchange<'_>,
+    service: usize,
+    query: &str,
+    head: &Parts,
+    response: &mut Response,
+) {
+    let (status, url) =
+        (response.status(), form_urlencoded::byte_serialize(head.uri.to_string().as_bytes()).collect::<String>());
+    let target =
+        query.replace("{status}", status.as_str()).replace("{originalStatus}", status.as_str()).replace("{url}", &url);
+    let (mut own, mut request) = (Exchange::new(exchange.table, exchange.client), like(head));
+    *request.uri_mut() = format!("/{}", target.trim_start_matches('/')).parse().unwrap_or_default();
+    header::remove_if(request.headers_mut(), |name| name == "range" || name.starts_with("if-"));
+    let page = forward::send(&mut own, service, request).await;
+    if !own.is_unanswered {
+        *response = page;
+        *response.status_mut() = status;
+        response.extensions_mut().clear();
+    }
+}

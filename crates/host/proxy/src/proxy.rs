@@ -1,0 +1,124 @@
+//! The proxy as its owner sees it: it takes plans, and has no thread or port until one asks for it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit};
+use skep_os::locked;
+use skep_routes::settings::Side;
+use tokio::sync::Semaphore;
+
+use crate::boxed;
+use crate::listener::{Listener, Shared};
+use crate::metrics::Counts;
+use crate::table::{LiveTable, Plan};
+use crate::upstream::Sockets;
+use crate::workers::Workers;
+
+/// Connections to backends are closed after one to two idle periods.
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
+/// Time for current requests when the daemon stops.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_CONNECTIONS: u64 = 65_536;
+
+pub struct Proxy {
+    shared: Arc<Shared>,
+    running: Mutex<Running>,
+}
+
+#[derive(Default)]
+struct Running {
+    workers: Option<Workers>,
+    /// By entry point and address.
+    listeners: BTreeMap<(String, SocketAddr), Arc<Listener>>,
+}
+
+impl Proxy {
+    pub fn new(sockets: Arc<dyn Sockets>) -> Self {
+        // With a backend connection for each client, half of the descriptors remain for the rest of the daemon.
+        let slots = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4).min(MAX_CONNECTIONS);
+        let shared = Shared {
+            live: LiveTable::default(),
+            sockets,
+            slots: Arc::new(Semaphore::new(slots as usize)),
+            connections: Default::default(),
+        };
+        Self { shared: Arc::new(shared), running: Mutex::default() }
+    }
+
+    /// When this returns, every new request follows the plan. Blocks.
+    pub fn apply(&self, plan: Plan) -> io::Result<()> {
+        let (wanted, live, running) = (addresses(&plan), &self.shared.live, &mut *locked(&self.running));
+        running.listeners.extract_if(.., |key, _| !wanted.contains_key(key)).for_each(|(_, listener)| listener.close());
+        let workers = match &mut running.workers {
+            Some(workers) => workers,
+            None if wanted.is_empty() => return Ok(()),
+            absent => {
+                let workers = absent.insert(Workers::start()?);
+                workers.handles[0].spawn(close_idle_connections(live.clone()));
+                workers
+            }
+        };
+        let _runtime = workers.handles[0].enter();
+        live.store(Arc::new(live.load().next(plan, &self.shared.sockets)));
+        for ((name, address), side) in wanted {
+            let listener = running.listeners.entry((name.clone(), address));
+            listener.or_insert_with(|| Listener::start(name, address, side, self.shared.clone(), &workers.handles));
+        }
+        Ok(())
+    }
+
+    /// The addresses of the plan, each with the reason if the proxy does not listen there.
+    pub fn listeners(&self) -> Vec<(SocketAddr, Option<io::ErrorKind>)> {
+        locked(&self.running).listeners.iter().map(|((_, address), listener)| (*address, listener.failure())).collect()
+    }
+
+    /// Counts of requests, by entry point, router, service, status and method.
+    pub fn counts(&self) -> Vec<([String; 5], Counts)> {
+        let (table, mut all) = (self.shared.live.load(), Vec::new());
+        for (router, state) in table.plan.config.routers.iter().zip(&table.routers) {
+            let service = router.service.map_or("", |service| &table.plan.config.services[service].name);
+            for ((status, method), counts) in &*locked(&state.counts) {
+                all.push((
+                    [&router.entry_point, &router.name, service, &status.to_string(), method].map(str::to_owned),
+                    *counts,
+                ));
+            }
+        }
+        all
+    }
+
+    /// Stops listening, lets current requests finish, and ends the threads.
+    #[boxed]
+    pub async fn close(&self) {
+        let running = std::mem::take(&mut *locked(&self.running));
+        running.listeners.values().for_each(|listener| listener.close());
+        self.shared.connections.close();
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.shared.connections.wait()).await;
+        self.shared.live.store(Arc::default());
+    }
+}
+
+fn addresses(plan: &Plan) -> BTreeMap<(String, SocketAddr), Side> {
+    let mut wanted = BTreeMap::new();
+    for (name, entry) in &plan.config.entry_points {
+        let (address, side) = (entry.listen.address, entry.listen.side);
+        let addresses = match side {
+            Side::Public if !plan.ports.contains(&address.port()) => continue,
+            Side::Public | Side::Tasks => vec![address],
+            Side::Peers => plan.endpoints.own.iter().map(|own| (*own, address.port()).into()).collect(),
+        };
+        wanted.extend(addresses.into_iter().map(|address| ((name.clone(), address), side)));
+    }
+    wanted
+}
+
+async fn close_idle_connections(live: LiveTable) {
+    loop {
+        tokio::time::sleep(IDLE_PERIOD).await;
+        live.load().balancers.iter().for_each(|balancer| balancer.close_idle_connections());
+    }
+}

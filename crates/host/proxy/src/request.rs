@@ -1,0 +1,214 @@
+//! One request, from its head to the end of its response.
+
+use std::borrow::Cow;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::header::{CONNECTION, HOST};
+use http::request::Parts;
+use http::{StatusCode, Version};
+use hyper::body::{Frame, Incoming, SizeHint};
+use skep_os::locked;
+use skep_routes::config::{EntryPoint, Scheme, Traffic};
+use skep_routes::rule::Subject;
+use skep_routes::settings::Side;
+use skep_routes::{header, path};
+
+use crate::access_log::{Line, Log, Outcome};
+use crate::body::{self, Body, Request, Response};
+use crate::exchange::{Client, Exchange};
+use crate::metrics::{Counts, method_label};
+use crate::table::{self, RouterState};
+use crate::tls::acme::CHALLENGE_PATH;
+use crate::{forward, head, middleware};
+
+/// nginx's status for a client that left before the response.
+const CLIENT_CLOSED: u16 = 499;
+
+/// An error closes the connection.
+pub(crate) async fn serve(
+    client: Arc<Client>,
+    request: http::Request<Incoming>,
+) -> io::Result<http::Response<Recorded>> {
+    let (table, (mut head, body)) = (client.live.load_full(), request.into_parts());
+    let (config, mut record, mut exchange) =
+        (&*table.plan.config, Recorded::begin(&client, &head), Exchange::new(&table, &client));
+    let entry = config.entry_points.get(&client.entry_point).ok_or(io::ErrorKind::ConnectionAborted)?;
+    let is_valid = head::normalize(&mut head).is_some();
+    exchange.describe(&mut head.headers, &entry.listen);
+    let request_id = config.settings.request_id.then(|| head.headers.get(header::REQUEST_ID).cloned()).flatten();
+    let router = route(&exchange, entry, &head).filter(|_| is_valid);
+    record.routed(&exchange, &head, router);
+
+    let mut response = if !is_valid {
+        let mut response = body::status(StatusCode::BAD_REQUEST);
+        header::set(response.headers_mut(), CONNECTION, "close");
+        response
+    } else if head.uri.path().starts_with(CHALLENGE_PATH)
+        && let Some(answer) = Box::pin(table::challenge(&client.live, head.uri.path())).await
+    {
+        body::answer(StatusCode::OK, answer)
+    } else {
+        let body = Body::of_client(body, entry.listen.read_timeout);
+        match admit(&exchange, router) {
+            Ok((router, service)) if config.routers[router].middlewares.is_empty() => {
+                client.append_address(&mut head.headers);
+                forward::send(&mut exchange, service, Request::from_parts(head, body)).await
+            }
+            Ok((router, service)) => Box::pin(middleware::run(&mut exchange, router, service, head, body)).await,
+            Err(StatusCode::NOT_FOUND) => body::error(StatusCode::NOT_FOUND, "404 page not found\n"),
+            Err(status) => body::status(status),
+        }
+    };
+    record.answered(&mut exchange, &response);
+    // The calling proxy would pass a 502 on. After a closed connection, it tries another task.
+    if client.side == Side::Peers && exchange.is_unanswered {
+        return Err(io::ErrorKind::ConnectionAborted.into());
+    }
+    if let Some(id) = request_id {
+        response.headers_mut().insert(header::REQUEST_ID, id);
+    }
+    *response.version_mut() = Version::HTTP_11;
+    Ok(response.map(|body| {
+        record.body = body;
+        record
+    }))
+}
+
+fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head: &Parts) -> Option<usize> {
+    let host = match client.side {
+        Side::Public => {
+            path::split_host(header::text(&head.headers, HOST)).0.trim_matches(['[', ']']).trim_end_matches('.')
+        }
+        _ if client.caller.is_empty() => return None,
+        Side::Tasks => "",
+        Side::Peers => client.callee()?.1,
+    };
+    let host = if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        Cow::from(host)
+    };
+    let subject = Subject {
+        path: &path::decode(head.uri.path()),
+        request: Some(head),
+        caller: client.calling_service(),
+        ..Subject::new(&host, client.address.ip())
+    };
+    table.plan.config.route(entry, if client.tls.is_some() { Traffic::Https } else { Traffic::Http }, &subject)
+}
+
+/// Returns the router and its service, or the status of the refusal.
+fn admit(Exchange { table, client, .. }: &Exchange<'_>, router: Option<usize>) -> Result<(usize, usize), StatusCode> {
+    let config = &table.plan.config;
+    let found = router.and_then(|router| Some((router, config.routers[router].service?)));
+    let (router, service) =
+        found.ok_or(if client.side == Side::Public { StatusCode::NOT_FOUND } else { StatusCode::FORBIDDEN })?;
+    // A handshake for one name must not open a router that asks more of its clients.
+    match client.tls.as_ref().and_then(|tls| tls.options.as_ref()) {
+        Some(used) if config.settings.tls_options.get(&config.routers[router].tls_options) != Some(used) => {
+            Err(StatusCode::MISDIRECTED_REQUEST)
+        }
+        _ => Ok((router, service)),
+    }
+}
+
+/// The body of a response. Dropping it counts and logs the request.
+pub(crate) struct Recorded {
+    body: Body,
+    client: Arc<Client>,
+    router: Option<Arc<RouterState>>,
+    began: Instant,
+    method: &'static str,
+    status: u16,
+    bytes: u64,
+    line: Option<(Log, Box<Line>)>,
+    /// See [`Exchange::slots`].
+    slots: Vec<Arc<()>>,
+}
+
+impl Recorded {
+    fn begin(client: &Arc<Client>, head: &Parts) -> Self {
+        client.requests_begun.fetch_add(1, Relaxed);
+        Self {
+            body: Body::default(),
+            client: client.clone(),
+            router: None,
+            began: Instant::now(),
+            method: method_label(&head.method),
+            status: CLIENT_CLOSED,
+            bytes: 0,
+            line: None,
+            slots: Vec::new(),
+        }
+    }
+
+    fn routed(&mut self, Exchange { table, client, .. }: &Exchange<'_>, head: &Parts, router: Option<usize>) {
+        self.router = router.map(|router| table.routers[router].clone());
+        let Some(log) = &table.log else { return };
+        let mut outcome = Outcome { entry_point: client.entry_point.clone(), ..Outcome::default() };
+        if let Some(router) = router.map(|router| &table.plan.config.routers[router]) {
+            outcome.router = router.name.clone();
+            outcome.service.extend(router.service.map(|service| &*table.plan.config.services[service].name));
+        }
+        let line = Line {
+            request: head.clone(),
+            client: client.address,
+            is_tls: client.tls.is_some(),
+            began_at: jiff::Timestamp::now(),
+            outcome,
+        };
+        self.line = Some((log.clone(), Box::new(line)));
+    }
+
+    fn answered(&mut self, exchange: &mut Exchange<'_>, response: &Response) {
+        self.status = response.status().as_u16();
+        self.slots.append(&mut exchange.slots);
+        let Some((_, line)) = &mut self.line else { return };
+        line.outcome.user =
+            if exchange.user.is_empty() { self.client.calling_service() } else { &exchange.user }.to_owned();
+        line.outcome.retries = exchange.failures.saturating_sub(exchange.is_unanswered.into());
+        if let Some(backend) = &exchange.backend {
+            let scheme = if matches!(backend.server.scheme, Scheme::Https | Scheme::ToPeer) { "https" } else { "http" };
+            line.outcome.backend_url = format!("{scheme}://{}", backend.authority);
+        }
+    }
+}
+
+impl Drop for Recorded {
+    fn drop(&mut self) {
+        self.client.requests_ended.fetch_add(1, Relaxed);
+        let (status, bytes, duration) = (self.status, self.bytes, self.began.elapsed());
+        if let Some(router) = &self.router {
+            locked(&router.counts).entry((status, self.method)).or_default().add(&Counts::one(duration, bytes));
+        }
+        if let Some((log, mut line)) = self.line.take() {
+            line.outcome = Outcome { status, bytes, duration, ..line.outcome };
+            let _ = log.try_send(line);
+        }
+    }
+}
+
+impl hyper::body::Body for Recorded {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        self.bytes += frame.iter().flatten().find_map(Frame::data_ref).map_or(0, |data| data.len() as u64);
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

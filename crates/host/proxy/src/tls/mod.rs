@@ -1,0 +1,7 @@
+//! Certificates and TLS configurations.
+
+pub mod acme;
+pub mod authority;
+pub(crate) mod client;
+pub mod pem;
+pub(crate) mod server;

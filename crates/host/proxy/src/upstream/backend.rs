@@ -1,0 +1,227 @@
+//! One task or outside server: connecting to it, and noticing that it is gone before the leader does.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, SocketAddrV4};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use rustix::net::sockopt;
+use skep_model::proxy::{PoolMember, identity_domain};
+use skep_routes::config::{Location, Scheme, Server};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{sleep, timeout};
+
+use super::pool::{Connection, Pool, Wanted};
+use crate::Error;
+use crate::tls::client;
+use crate::tls::server::Tls;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A task that takes longer to answer is probed.
+const PROBE_AFTER: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
+const MAX_PROBE_PERIOD: Duration = Duration::from_secs(4);
+/// Nothing listens on this port, so the task's kernel answers a probe and the application sees none.
+const PROBE_PORT: u16 = 9;
+/// A request that cannot go elsewhere waits this long for a task that answers no probe.
+const MAX_SILENCE: Duration = Duration::from_secs(10);
+/// Requests wait for a new task to listen until it has run this long.
+const START_PERIOD: Duration = Duration::from_secs(10);
+
+/// The proxy's access to the host's networks. All sockets are non-blocking.
+pub trait Sockets: Send + Sync + 'static {
+    /// Returns a socket that reaches an address on an overlay, and the address to connect it to.
+    fn to_overlay(&self, address: SocketAddrV4) -> io::Result<(OwnedFd, SocketAddrV4)>;
+
+    /// Returns a bound socket that does not listen yet. The host shuts it down when a container needs the port.
+    fn bind(&self, address: SocketAddr, on_overlay: bool) -> io::Result<Arc<OwnedFd>>;
+}
+
+/// Sends without delay, and notices within two minutes that an idle peer is dead.
+pub(crate) fn tune(socket: &impl std::os::fd::AsFd) -> io::Result<()> {
+    sockopt::set_tcp_nodelay(socket, true)?;
+    sockopt::set_tcp_keepidle(socket, Duration::from_secs(30))?;
+    sockopt::set_tcp_keepintvl(socket, Duration::from_secs(10))?;
+    Ok(sockopt::set_socket_keepalive(socket, true)?)
+}
+
+pub(crate) struct Backend {
+    pub(crate) server: Server,
+    /// `None` for a server outside the swarm.
+    pub(crate) task: Option<PoolMember>,
+    /// Host and port.
+    pub(crate) authority: String,
+    /// Its name in sticky cookies, which is the same on all hosts.
+    pub(crate) id: u64,
+    pub(crate) pool: Pool,
+    pub(super) is_healthy: AtomicBool,
+    /// A connection or a probe has failed, and no connection has succeeded since.
+    is_down: AtomicBool,
+    was_reached: AtomicBool,
+    added_at: Instant,
+    /// Time and result. All slow requests share one probe.
+    last_probe: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    sockets: Arc<dyn Sockets>,
+}
+
+/// Hides a name in a number that no release computes differently.
+pub(crate) fn sticky_id(name: &str) -> u64 {
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, name.as_bytes());
+    digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+impl Backend {
+    pub(super) fn new(server: Server, task: Option<PoolMember>, sockets: Arc<dyn Sockets>) -> Self {
+        let (Location::Host(name) | Location::Pool(name)) = &server.location;
+        let authority =
+            format!("{}:{}", task.map_or_else(|| name.clone(), |task| task.address.to_string()), server.port);
+        Self {
+            id: sticky_id(&authority),
+            server,
+            task,
+            authority,
+            pool: Pool::new(),
+            is_healthy: AtomicBool::new(true),
+            is_down: AtomicBool::new(false),
+            was_reached: AtomicBool::new(false),
+            added_at: Instant::now(),
+            last_probe: tokio::sync::Mutex::default(),
+            sockets,
+        }
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.is_healthy.load(Relaxed) && !self.is_down.load(Relaxed)
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.task.is_some() && !self.was_reached.load(Relaxed) && self.added_at.elapsed() < START_PERIOD
+    }
+
+    /// The value of `Host` without `passHostHeader`.
+    pub(crate) fn host_header(&self) -> &str {
+        let usual_port = if self.server.scheme == Scheme::Https { ":443" } else { ":80" };
+        self.authority.strip_suffix(usual_port).filter(|_| self.task.is_none()).unwrap_or(&self.authority)
+    }
+
+    fn host(&self) -> &str {
+        skep_routes::path::split_host(&self.authority).0.trim_matches(['[', ']'])
+    }
+
+    pub(crate) async fn dial(&self, port: u16) -> io::Result<TcpStream> {
+        let connect = async {
+            let Some(task) = self.task else { return TcpStream::connect((self.host(), port)).await };
+            let address = if self.server.scheme == Scheme::ToPeer {
+                task.proxy.ok_or(ErrorKind::HostUnreachable)?
+            } else {
+                task.address
+            };
+            let (socket, address) = self.sockets.to_overlay(SocketAddrV4::new(address, port))?;
+            TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
+        };
+        let stream = timeout(CONNECT_TIMEOUT, connect).await??;
+        self.was_reached.store(true, Relaxed);
+        tune(&stream).map(|()| stream)
+    }
+
+    pub(crate) async fn connect(&self, port: u16, wanted: Wanted<'_>, tls: &Tls) -> Result<Connection, Error> {
+        let (stream, transport) = (self.dial(port).await?, &self.server.transport);
+        let secured = match (self.server.scheme, &self.server.location) {
+            // The server name tells the other proxy which task is meant.
+            (Scheme::ToPeer, Location::Pool(pool)) => Some((
+                tls.callers.get(wanted.caller).ok_or("the caller has no certificate yet")?.clone(),
+                format!("{}.{}", self.host().replace('.', "-"), identity_domain(pool)),
+            )),
+            (Scheme::Https, _) => Some((
+                if transport.skips_verification { client::trusting() } else { client::verifying(&transport.roots) },
+                transport.server_name.as_deref().unwrap_or(self.host()).to_owned(),
+            )),
+            _ => None,
+        };
+        let connection = match secured {
+            None => Connection::open(stream, wanted).await?,
+            Some((mut config, name)) => {
+                config.alpn_protocols = vec![if wanted.is_http2 { "h2" } else { "http/1.1" }.into()];
+                let handshake = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into()?, stream);
+                Connection::open(timeout(CONNECT_TIMEOUT, handshake).await??, wanted).await?
+            }
+        };
+        if port == self.server.port {
+            self.pool.share(&connection);
+        }
+        Ok(connection)
+    }
+
+    /// Makes balancers prefer other backends until this one takes a connection again.
+    pub(crate) fn mark_down(self: &Arc<Self>) {
+        if self.is_down.swap(true, Relaxed) {
+            return;
+        }
+        self.pool.clear();
+        let backend = self.clone();
+        tokio::spawn(async move {
+            let mut pause = PROBE_AFTER;
+            while !backend.pool.is_closed() {
+                sleep(pause).await;
+                if backend.dial(backend.server.port).await.is_ok() {
+                    return backend.is_down.store(false, Relaxed);
+                }
+                pause = MAX_PROBE_PERIOD.min(pause * 2);
+            }
+        });
+    }
+
+    /// Runs `work` as long as the task's host is alive. `can_move` tells whether another backend could take over.
+    pub(crate) async fn while_alive<T>(
+        self: &Arc<Self>,
+        work: impl Future<Output = T>,
+        can_move: impl Fn() -> bool + Sync,
+    ) -> Option<T> {
+        let dead = async {
+            sleep(PROBE_AFTER).await;
+            Box::pin(self.silence(&can_move)).await;
+        };
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = dead, if self.task.is_some() => None,
+        }
+    }
+
+    async fn silence(self: &Arc<Self>, can_move: &(dyn Fn() -> bool + Sync)) {
+        let (mut pause, mut heard_at) = (PROBE_AFTER, Instant::now());
+        loop {
+            if self.answers_probe().await {
+                (pause, heard_at) = (MAX_PROBE_PERIOD.min(pause * 2), Instant::now());
+            } else {
+                self.mark_down();
+                if can_move() || heard_at.elapsed() > MAX_SILENCE {
+                    return;
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn answers_probe(&self) -> bool {
+        let mut last = self.last_probe.lock().await;
+        if let Some((_, answered)) = last.filter(|(at, _)| at.elapsed() < PROBE_AFTER) {
+            return answered;
+        }
+        // The first packet may be lost, or dropped by a firewall in the container.
+        let second = async {
+            sleep(PROBE_TIMEOUT / 3).await;
+            self.dial(self.server.port).await
+        };
+        let either = async {
+            tokio::select! { first = self.dial(PROBE_PORT) => first, second = second => second }
+        };
+        let answered = timeout(PROBE_TIMEOUT, either)
+            .await
+            .is_ok_and(|it| it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused));
+        last.insert((Instant::now(), answered)).1
+    }
+}

@@ -1,0 +1,126 @@
+//! The backends of one service. A balancer outlives changes of the configuration, and its connections with it.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use skep_model::proxy::{Endpoints, PoolMember};
+use skep_os::locked;
+use skep_routes::config::{Location, Scheme, Server};
+
+use super::backend::{Backend, Sockets};
+use super::health;
+
+/// Time after a service's last task stopped in which requests wait for its replacement.
+pub(crate) const HOLD: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct Balancer {
+    backends: ArcSwap<Vec<Arc<Backend>>>,
+    turn: AtomicU64,
+    gap: Mutex<Gap>,
+}
+
+#[derive(Default)]
+struct Gap {
+    /// When the last backend left.
+    since: Option<Instant>,
+    /// Some task starts or stops.
+    has_tasks: bool,
+}
+
+/// Weighted round robin. Large weights do not cause long runs: the stride is a prime near the golden section of 2^32.
+pub(crate) fn weighted<T>(turn: u64, mut items: impl Iterator<Item = (T, u32)> + Clone) -> Option<T> {
+    let total: u128 = items.clone().map(|(_, weight)| u128::from(weight)).sum();
+    let mut rest = (u128::from(turn) * 2_654_435_761).checked_rem(total)?;
+    items.find(|(_, weight)| rest.checked_sub((*weight).into()).map(|less| rest = less).is_none()).map(|(item, _)| item)
+}
+
+impl Balancer {
+    /// Must be called in the runtime of the first worker.
+    pub(crate) fn update(&self, servers: &[Server], endpoints: &Endpoints, sockets: &Arc<dyn Sockets>) {
+        let (old, mut new, mut has_tasks) = (self.backends.load_full(), Vec::new(), false);
+        for server in servers {
+            let mut add = |task: Option<PoolMember>| {
+                let known = old.iter().find(|backend| backend.task == task && backend.server == *server).cloned();
+                new.push(known.unwrap_or_else(|| {
+                    let backend = Arc::new(Backend::new(server.clone(), task, sockets.clone()));
+                    if let Some(check) = &server.health_check {
+                        tokio::spawn(health::watch(backend.clone(), check.clone()));
+                    }
+                    backend
+                }));
+            };
+            let Location::Pool(pool) = &server.location else {
+                add(None);
+                continue;
+            };
+            for task in endpoints.pools.get(pool).into_iter().flatten() {
+                has_tasks = true;
+                // The calling proxy may hear later than this one that a task stops.
+                if if server.scheme == Scheme::FromPeer { task.is_local } else { task.serving } {
+                    add(Some(*task));
+                }
+            }
+        }
+        let mut gap = locked(&self.gap);
+        *gap = Gap {
+            since: if old.is_empty() { gap.since } else { Some(Instant::now()) }.filter(|_| new.is_empty()),
+            has_tasks,
+        };
+        old.iter()
+            .filter(|backend| !new.iter().any(|kept| Arc::ptr_eq(backend, kept)))
+            .for_each(|gone| gone.pool.close());
+        if !old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr)) {
+            self.backends.store(Arc::new(new));
+        }
+    }
+
+    pub(crate) fn next_turn(&self) -> u64 {
+        self.turn.fetch_add(1, Relaxed)
+    }
+
+    pub(crate) fn find(&self, is_wanted: impl Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
+        self.backends.load().iter().find(|backend| is_wanted(backend)).cloned()
+    }
+
+    /// Falls back to `avoided` and to backends that are down, since they may be back.
+    pub(crate) fn next(&self, avoided: Option<u64>) -> Option<Arc<Backend>> {
+        let (backends, turn) = (self.backends.load(), self.next_turn());
+        let healthy = backends.iter().filter(|it| it.is_healthy.load(Relaxed)).map(|it| (it, it.server.weight));
+        let up = healthy.clone().filter(|(backend, _)| backend.is_up());
+        let best = weighted(turn, up.clone().filter(|(backend, _)| Some(backend.id) != avoided));
+        best.or_else(|| weighted(turn, up)).or_else(|| weighted(turn, healthy)).cloned()
+    }
+
+    pub(crate) fn has_backend_up(&self) -> bool {
+        self.backends.load().iter().any(|backend| backend.is_up() && backend.server.weight > 0)
+    }
+
+    /// Whether a task is about to take requests.
+    pub(crate) fn is_worth_waiting_for(&self) -> bool {
+        let gap = locked(&self.gap);
+        (gap.has_tasks && gap.since.is_some_and(|since| since.elapsed() < HOLD))
+            || self.find(Backend::is_starting).is_some()
+    }
+
+    pub(crate) fn close_idle_connections(&self) {
+        self.backends.load().iter().for_each(|backend| backend.pool.sweep());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::weighted;
+
+    #[test]
+    fn weights_are_met_exactly_and_mixed() {
+        let chosen: String =
+            (0..100).filter_map(|turn| weighted(turn, [('a', 90), ('z', 0), ('b', 10)].into_iter())).collect();
+        assert_eq!((chosen.matches('a').count(), chosen.matches('b').count()), (90, 10));
+        assert!(!chosen.contains("bb"), "{chosen}");
+        assert_eq!(weighted(u64::MAX, [('z', 0)].into_iter()), None);
+    }
+}

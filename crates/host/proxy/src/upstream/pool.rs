@@ -1,0 +1,135 @@
+//! Open HTTP connections to one backend.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use skep_os::locked;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::body::{Body, Request};
+use crate::workers;
+
+/// What a connection must be like to carry a request.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Wanted<'a> {
+    pub(crate) is_http2: bool,
+    /// East-west: the identity that the connection proves.
+    pub(crate) caller: &'a str,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Body>),
+    Http2(http2::SendRequest<Body>),
+}
+
+pub(crate) struct Connection {
+    sender: Sender,
+    caller: String,
+    /// Unused since the last sweep.
+    is_idle: bool,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        wanted: Wanted<'_>,
+    ) -> hyper::Result<Self> {
+        let sender = if wanted.is_http2 {
+            let (sender, driver) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+            tokio::spawn(driver);
+            Sender::Http2(sender)
+        } else {
+            let (sender, driver) =
+                http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await?;
+            tokio::spawn(driver.with_upgrades());
+            Sender::Http1(sender)
+        };
+        Ok(Self { sender, caller: wanted.caller.to_owned(), is_idle: false })
+    }
+
+    /// The error has the request if nothing of it was sent.
+    pub(crate) fn send(
+        &mut self,
+        request: Request,
+    ) -> impl Future<Output = Result<http::Response<Incoming>, TrySendError<Request>>> + use<> {
+        match &mut self.sender {
+            Sender::Http1(sender) => futures_util::future::Either::Left(sender.try_send_request(request)),
+            Sender::Http2(sender) => futures_util::future::Either::Right(sender.try_send_request(request)),
+        }
+    }
+
+    /// Another handle of an HTTP/2 connection.
+    fn share(&self) -> Option<Self> {
+        let Sender::Http2(sender) = &self.sender else { return None };
+        Some(Self { sender: Sender::Http2(sender.clone()), caller: self.caller.clone(), is_idle: false })
+    }
+}
+
+/// Dropping a connection lets its current response finish.
+pub(crate) struct Pool {
+    by_thread: Box<[Mutex<Vec<Connection>>]>,
+    is_closed: AtomicBool,
+}
+
+impl Pool {
+    pub(super) fn new() -> Self {
+        Self { by_thread: (0..*workers::COUNT).map(|_| Mutex::default()).collect(), is_closed: AtomicBool::new(false) }
+    }
+
+    /// Takes the connection that was used last, so that those of a burst become idle.
+    pub(crate) fn take(&self, wanted: Wanted<'_>) -> Option<Connection> {
+        let mut open = locked(&self.by_thread[workers::CURRENT.get()]);
+        for position in (0..open.len()).rev() {
+            let connection = &mut open[position];
+            let (is_closed, fits) = match &connection.sender {
+                Sender::Http1(sender) => (sender.is_closed(), !wanted.is_http2 && sender.is_ready()),
+                Sender::Http2(sender) => (sender.is_closed(), wanted.is_http2),
+            };
+            if is_closed {
+                open.remove(position);
+            } else if fits && connection.caller == wanted.caller {
+                connection.is_idle = false;
+                return connection.share().or_else(|| Some(open.remove(position)));
+            }
+        }
+        None
+    }
+
+    /// Lets other requests use a new HTTP/2 connection.
+    pub(super) fn share(&self, connection: &Connection) {
+        connection.share().into_iter().for_each(|shared| self.add(shared));
+    }
+
+    /// Takes back an HTTP/1 connection. It is given out again when its response has ended.
+    pub(crate) fn put_back(&self, connection: Connection) {
+        if matches!(connection.sender, Sender::Http1(_)) {
+            self.add(connection);
+        }
+    }
+
+    fn add(&self, connection: Connection) {
+        locked(&self.by_thread[workers::CURRENT.get()]).extend((!self.is_closed()).then_some(connection));
+    }
+
+    /// Closes the connections that nobody has used since the last call.
+    pub(super) fn sweep(&self) {
+        self.by_thread.iter().for_each(|open| locked(open).retain_mut(|it| !std::mem::replace(&mut it.is_idle, true)));
+    }
+
+    pub(crate) fn clear(&self) {
+        self.by_thread.iter().for_each(|open| locked(open).clear());
+    }
+
+    /// Keeps no connections from now on. A stopping task waits until it has none.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.clear();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+}
