@@ -19,7 +19,9 @@ mod unused;
 const ARROWS: &[(&str, &[&str])] = &[
     ("skep-model", &[]),
     ("skep-store", &["skep-model"]),
-    ("skep-control", &["skep-store", "skep-model"]),
+    ("skep-routes", &["skep-model"]),
+    ("skep-proxy", &["skep-routes", "skep-os", "skep-model"]),
+    ("skep-control", &["skep-routes", "skep-store", "skep-model"]),
     ("skep-agent", &["skep-model"]),
     ("skep-consensus", &["skep-store", "skep-model"]),
     ("skep-os", &["skep-model"]),
@@ -33,6 +35,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-node",
         &[
+            "skep-proxy",
+            "skep-routes",
             "skep-client",
             "skep-cluster",
             "skep-model",
@@ -51,6 +55,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-server",
         &[
+            "skep-proxy",
             "skep-client",
             "skep-api",
             "skep-cluster",

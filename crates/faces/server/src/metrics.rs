@@ -1,5 +1,6 @@
-//! `--metrics-addr`: Prometheus metrics with the names of dockerd and swarmkit. The port serves nothing else.
+//! `--metrics-addr`: Prometheus metrics with the names of dockerd, swarmkit and Traefik. The port serves nothing else.
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use axum::Router;
@@ -7,6 +8,7 @@ use axum::extract::State;
 use axum::routing::get;
 use skep_engine::container::{ListOptions, Status};
 use skep_engine::metrics::BUCKETS;
+use skep_proxy::Counts;
 use tokio::net::TcpListener;
 
 use crate::boxed;
@@ -38,6 +40,7 @@ pub async fn serve_metrics(mut listener: TcpListener, state: ServerState) {
         let mut page = Page::default();
         page.engine(&state);
         page.swarm(&state);
+        page.proxy(&state);
         ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.0)
     };
     let router = Router::new().route("/metrics", get(page)).with_state(state.clone());
@@ -83,6 +86,40 @@ impl Page {
                 &[("state", state)],
                 objects.iter().filter(|own| own.eq_ignore_ascii_case(state)).count(),
             );
+        }
+    }
+
+    fn proxy(&mut self, state: &ServerState) {
+        const LABELS: [&str; 5] = ["entrypoint", "router", "service", "code", "method"];
+        let all = state.node().proxy_counts();
+        for (kind, dropped) in [("entrypoint", &LABELS[1..3]), ("router", &LABELS[..1]), ("service", &LABELS[..2])] {
+            let mut sums: BTreeMap<Vec<(&str, &str)>, Counts> = BTreeMap::new();
+            for (values, counts) in &all {
+                let labels = LABELS
+                    .into_iter()
+                    .zip(values.iter().map(String::as_str))
+                    .filter(|(name, _)| !dropped.contains(name));
+                sums.entry(labels.chain([("protocol", "http")]).collect()).or_default().add(counts);
+            }
+            let [requests, bytes, duration] = ["requests_total", "responses_bytes_total", "request_duration_seconds"]
+                .map(|name| format!("traefik_{kind}_{name}"));
+            self.declare(&requests, "counter");
+            sums.iter().for_each(|(labels, sum)| self.sample(&requests, labels, sum.requests));
+            self.declare(&bytes, "counter");
+            sums.iter().for_each(|(labels, sum)| self.sample(&bytes, labels, sum.response_bytes));
+            self.declare(&duration, "histogram");
+            for (labels, sum) in &sums {
+                for (bound, count) in skep_proxy::BUCKETS
+                    .iter()
+                    .map(f64::to_string)
+                    .zip(sum.buckets)
+                    .chain([("+Inf".to_owned(), sum.requests)])
+                {
+                    self.sample(&format!("{duration}_bucket"), &[&labels[..], &[("le", &bound)]].concat(), count);
+                }
+                self.sample(&format!("{duration}_sum"), labels, sum.seconds);
+                self.sample(&format!("{duration}_count"), labels, sum.requests);
+            }
         }
     }
 

@@ -22,6 +22,7 @@ pub(crate) fn router(state: ServerState) -> Router {
         .merge(routes::build::routes())
         .merge(routes::networks::routes())
         .merge(routes::doctor::routes())
+        .merge(routes::proxy::routes())
         .merge(routes::volumes::routes())
         .merge(routes::swarm::routes())
         .merge(routes::join_tokens::routes())

@@ -2,6 +2,7 @@
 //! unchanged.
 
 mod lab;
+mod proxy;
 mod swarm;
 
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use skep_model::kernel::DisabledFeatures;
 
 use crate::options::OptionFlags;
 pub(crate) use lab::LabCommand;
+pub(crate) use proxy::{ListFormat, ProxyCommand};
 pub(crate) use swarm::{BackupCommand, JoinTokenCommand, SealArgs, SwarmCommand};
 
 #[derive(Parser)]
@@ -56,6 +58,16 @@ pub(crate) enum Command {
         host: String,
         #[command(subcommand)]
         command: NetworkCommand,
+    },
+    /// Manage the built-in proxy for HTTP and HTTPS
+    ///
+    /// Routes are labels of services: skep.http=app.example.com, or those of Traefik.
+    Proxy {
+        /// Daemon to connect to, on any manager
+        #[arg(short = 'H', long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock", global = true)]
+        host: String,
+        #[command(subcommand)]
+        command: ProxyCommand,
     },
     /// Check this host: report what will not work and what to do; needs no running daemon
     Doctor {

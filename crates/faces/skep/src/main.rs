@@ -12,6 +12,7 @@ mod lab;
 mod manual;
 mod network;
 mod options;
+mod proxy;
 mod service;
 mod swarm;
 mod whoami;
@@ -52,6 +53,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Swarm { host, command } => swarm::run(&host, command),
         Command::Service { host, command } => service::run(&host, command),
         Command::Network { host, command } => network::run(&host, command),
+        Command::Proxy { host, command } => proxy::run(&host, command),
         Command::LabHost { spec } => lab::host(&spec),
         Command::Whoami(flags) => whoami::run(&flags),
         Command::BenchEngine { image_tar, rounds } => bench::run(&image_tar, rounds),

@@ -10,6 +10,7 @@ use skep_model::doctor::{Finding, ProbeReport, ProbeRequest};
 use skep_model::kernel;
 use skep_model::plan::HostPlan;
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, LocalNetworkSpec, Sandbox, SandboxRequest};
+use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::blocking;
 use tokio::time::Instant;
@@ -17,10 +18,11 @@ use tokio::time::Instant;
 use crate::boxed;
 use crate::bridge::Stored;
 use crate::config::NetConfig;
-use crate::dataplane::ApplyReport;
+use crate::dataplane::{ApplyReport, overlay_path};
 use crate::error::Result;
 use crate::host::{Host, OverlayInfo};
 use crate::nft::watch::Watch;
+use crate::proxy_sockets::ProxySockets;
 
 /// Period of comparing the kernel's state with the wanted one.
 const REPAIR_PERIOD: Duration = Duration::from_secs(60);
@@ -174,9 +176,26 @@ impl Net {
         self.host.disconnect(container, network, force).await
     }
 
+    pub fn proxy_sockets(&self) -> Arc<ProxySockets> {
+        self.host.proxy_sockets.clone()
+    }
+
+    fn prepare_proxy_sockets(&self, plan: &HostPlan) {
+        let (sockets, ingress) = (&self.host.proxy_sockets, plan.ingress.as_ref());
+        let published = ingress.iter().flat_map(|ingress| ingress.ports.keys());
+        published.filter(|(protocol, _)| *protocol == Protocol::Tcp).for_each(|(_, port)| sockets.reclaim(*port));
+        let path = |id| {
+            (ingress.and_then(|it| it.network_id.as_ref()) != Some(id))
+                .then(|| overlay_path(&self.host.config.exec_root, id))
+        };
+        sockets
+            .set_overlays(plan.overlays.iter().filter_map(|(id, overlay)| Some((overlay.subnet?, path(id)))).collect());
+    }
+
     /// Applies `plan` to the host's swarm networking, and connects the sandboxes that waited for one of its networks.
     #[boxed]
     pub async fn apply(&self, plan: &Arc<HostPlan>) -> ApplyReport {
+        self.prepare_proxy_sockets(plan);
         let mut report = self.host.dataplane.apply(plan).await;
         let overlays: BTreeMap<NetworkId, OverlayInfo> = plan
             .overlays

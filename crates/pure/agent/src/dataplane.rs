@@ -12,12 +12,15 @@ use skep_model::assignment::{AssignmentSet, EndpointRecord, ServiceRecord};
 use skep_model::dns::Zone;
 use skep_model::network::{BRIDGE, Network, mac_of};
 use skep_model::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayPlan, Ring};
+use skep_model::proxy::EAST_WEST_LABEL;
 use skep_model::service::PublishMode;
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
 mod ring;
 
 use ring::{Candidate, fnv};
+
+use crate::proxy;
 
 /// Returns the wanted data plane of this host.
 pub fn plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16) -> HostPlan {
@@ -59,7 +62,8 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
     let (mut local, mut remote) = (BTreeSet::new(), BTreeMap::new());
     let tasks = endpoints(set, id).map(|(_, endpoint)| (&endpoint.node_id, Some(endpoint.address)));
     let others = network.attachments.values().map(|attachment| (&attachment.node_id, attachment.address));
-    for (node_id, address) in tasks.chain(others) {
+    let proxies = set.nodes.keys().map(|node| (node, proxy::address(set, node, id)));
+    for (node_id, address) in tasks.chain(others).chain(proxies) {
         let Some(address) = address else { continue };
         if node_id == self_node {
             local.insert(address);
@@ -79,6 +83,15 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
             balancers.insert(*vip, ring_of(backends, record, (self_node, service), |address| address));
         }
     }
+    // The proxy answers for the VIPs of east-west services, by IPv4 only.
+    let (mut zone, mut proxy) = (zone(set, network, self_node), Vec::from_iter(proxy::address(set, self_node, id)));
+    for vip in set.routed.values().filter_map(|service| service.virtual_ips.get(id)) {
+        zone.ipv6.remove(vip);
+        if !proxy.is_empty() {
+            balancers.remove(vip);
+            proxy.push(*vip);
+        }
+    }
     let encrypted = network.spec.is_encrypted();
     let narrowest_link = set.nodes.values().filter_map(|node| node.link_mtu).min();
     OverlayPlan {
@@ -93,19 +106,25 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
         remote,
         balancers,
         guards: guards(set, network),
-        zone: zone(set, network, self_node),
+        proxy,
+        zone,
         // Without keys, as after a restart without a manager, the network is still encrypted.
         keys: encrypted.then(|| network.keys.clone().unwrap_or_default()),
     }
 }
 
 /// Services on a network that restrict their clients. Every endpoint counts, whatever its state: a client that starts
-/// needs its servers before it serves. A name without a service matches nobody.
+/// needs its servers before it serves. A name without a service matches nobody. Proxies reach the services that they
+/// route to, and only proxies reach east-west services.
 ///
 /// The ingress network has guards, too: tasks of other services have an address there, and clients of published ports
 /// come from outside or through a host.
 fn guards(set: &AssignmentSet, network: &Network) -> Vec<Guard> {
-    let restricted = set.services.iter().filter_map(|(id, record)| Some((id, record.traffic.allow_from.as_ref()?)));
+    let nobody = BTreeSet::new();
+    let restricted = set.services.iter().filter_map(|(id, record)| {
+        let is_east_west = set.routed.get(id).is_some_and(|routed| routed.labels.contains_key(EAST_WEST_LABEL));
+        Some((id, if is_east_west { &nobody } else { record.traffic.allow_from.as_ref()? }))
+    });
     let mut guards = Vec::new();
     for (id, names) in restricted {
         let mut guard = Guard { outside: network.spec.ingress, ..Guard::default() };
@@ -119,6 +138,9 @@ fn guards(set: &AssignmentSet, network: &Network) -> Vec<Guard> {
         }
         if network.spec.ingress {
             guard.clients.extend(set.nodes.values().filter_map(|node| node.ingress_address));
+        }
+        if set.routed.contains_key(id) {
+            guard.clients.extend(set.nodes.keys().filter_map(|node| proxy::address(set, node, &network.id)));
         }
         if !guard.tasks.is_empty() {
             guards.push(guard);

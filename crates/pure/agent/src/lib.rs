@@ -24,3 +24,4 @@ pub mod session;
 pub mod dataplane;
 pub mod dns;
 pub mod fence;
+pub mod proxy;

@@ -12,6 +12,8 @@ pub struct Dirty {
     pub(crate) services: BTreeSet<ServiceId>,
     /// Nodes, networks or the cluster changed: allocation and all waiting tasks are due.
     pub(crate) world: bool,
+    /// A service changed, and with it perhaps the networks that the proxies need.
+    pub(crate) routes: bool,
 }
 
 impl Dirty {
@@ -42,6 +44,7 @@ impl Dirty {
                 _ => self.everything = true,
             },
             Object::Service(old, new) => {
+                self.routes = true;
                 if let Some(service) = new.as_ref().or(old.as_ref()) {
                     self.services.insert(service.id.clone());
                 }

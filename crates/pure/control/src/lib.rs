@@ -30,6 +30,7 @@ pub mod dispatch;
 pub mod doctor;
 mod explain;
 pub mod membership;
+pub mod routing;
 pub mod sharing;
 
 #[cfg(test)]

@@ -1,20 +1,22 @@
 //! Assignments: everything the leader sends to one node. A node gets only what it needs, and secrets only for its own
-//! tasks.
+//! tasks and its proxy.
 //!
 //! `control::dispatch` builds the set from a View. The node's RPC sends it whole at first and as differences after
 //! that. The agent turns `tasks` into containers and the rest into a [`crate::plan::HostPlan`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::network::Network;
+use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
 use crate::service::PortConfig;
 use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
-use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 
 /// Everything sent to one node, keyed so that two sets can be compared.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +37,11 @@ pub struct AssignmentSet {
     /// Tasks to stop that get no new connections any more, as every host has confirmed: they may have their stop
     /// signal.
     pub left: BTreeSet<TaskId>,
+    /// Services that the proxy routes to. Every node has their networks.
+    pub routed: BTreeMap<ServiceId, Arc<RoutedService>>,
+    pub proxy_settings: Labels,
+    /// Ports of the proxy's entry points, each with the name of the service that goes first there, if any.
+    pub proxy_ports: BTreeMap<u16, Option<String>>,
 }
 
 /// A task's address on one network.
@@ -79,6 +86,9 @@ pub struct NodeRecord {
     /// MTU of the interface that has the address `vtep`.
     #[serde(default)]
     pub link_mtu: Option<u32>,
+    /// Addresses of the node's proxy on overlays other than the ingress network.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub proxy_addresses: BTreeMap<NetworkId, Ipv4Addr>,
 }
 
 fn one() -> u8 {
@@ -104,6 +114,9 @@ pub struct AssignmentKeys {
     pub secrets: Vec<SecretId>,
     pub configs: Vec<ConfigId>,
     pub left: Vec<TaskId>,
+    pub routed: Vec<ServiceId>,
+    pub proxy_settings: Vec<String>,
+    pub proxy_ports: Vec<u16>,
 }
 
 /// An agent's report about one of its tasks.
@@ -143,6 +156,9 @@ macro_rules! each_table {
         $do!(nodes);
         $do!(secrets);
         $do!(configs);
+        $do!(routed);
+        $do!(proxy_settings);
+        $do!(proxy_ports);
     };
 }
 

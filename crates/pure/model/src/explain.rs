@@ -43,4 +43,6 @@ pub enum Topic {
     Starting,
     /// Tasks are on nodes that are down, drained or not responding.
     Node,
+    /// The proxy does not serve a route.
+    Route,
 }

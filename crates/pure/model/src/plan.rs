@@ -46,6 +46,8 @@ pub struct OverlayPlan {
     pub balancers: BTreeMap<Ipv4Addr, Ring<Ipv4Addr>>,
     /// Services that accept connections from some clients only.
     pub guards: Vec<Guard>,
+    /// Addresses of this host's proxy, if it is on the network: its own, then the VIPs that it answers for.
+    pub proxy: Vec<Ipv4Addr>,
     pub zone: Zone,
     /// Keys of an encrypted network. Frames leave the host encrypted or not at all; without a key, not at all.
     pub keys: Option<NetworkKeys>,

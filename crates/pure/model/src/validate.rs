@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use crate::Labels;
 use crate::cluster::ClusterSpec;
 use crate::constraint::Constraint;
 use crate::container::HealthConfig;
@@ -15,6 +14,7 @@ use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
 pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
 use crate::traffic;
+use crate::{Labels, proxy};
 
 /// Names of secrets and configs: 1 to 64 of `[a-zA-Z0-9-_.]`, beginning and ending with a letter or digit.
 pub fn blob_name(text: &str) -> Result<(), Invalid> {
@@ -85,7 +85,7 @@ pub fn update_deadline(labels: &Labels) -> Result<Option<Duration>, Invalid> {
 }
 
 /// Our own service labels. Others with our prefix are refused, so that a misspelt label does not silently do nothing.
-const SERVICE_LABELS: [&str; 7] = [
+const SERVICE_LABELS: [&str; 16] = [
     STOP_AFTER_LABEL,
     UPDATE_DEADLINE_LABEL,
     traffic::SOURCE_LABEL,
@@ -93,6 +93,15 @@ const SERVICE_LABELS: [&str; 7] = [
     traffic::PROXY_PROTOCOL_LABEL,
     traffic::AFFINITY_LABEL,
     traffic::ALLOW_FROM_LABEL,
+    proxy::HTTP_LABEL,
+    "skep.http.port",
+    "skep.http.middlewares",
+    proxy::EAST_WEST_LABEL,
+    "skep.east-west.allow",
+    "skep.east-west.middlewares",
+    "skep.east-west.retries",
+    "skep.east-west.split",
+    "skep.east-west.timeout",
 ];
 
 /// Refuses labels that begin with `skep.` and are not in `known`.
@@ -302,7 +311,10 @@ mod tests {
         refused(
             |s| _ = s.labels.insert("skep.network.allow-form".into(), "web".into()),
             "unknown label skep.network.allow-form: a service can have skep.stop-after, skep.update-deadline, \
-             skep.mesh.source, skep.mesh.policy, skep.mesh.proxy-protocol, skep.balance.affinity, skep.network.allow-from",
+             skep.mesh.source, skep.mesh.policy, skep.mesh.proxy-protocol, skep.balance.affinity, \
+             skep.network.allow-from, skep.http, skep.http.port, skep.http.middlewares, skep.east-west, \
+             skep.east-west.allow, skep.east-west.middlewares, skep.east-west.retries, skep.east-west.split, \
+             skep.east-west.timeout",
         );
         refused(
             |s| _ = s.labels.insert("skep.mesh.policy".into(), "global".into()),

@@ -24,6 +24,7 @@ mod member;
 mod agent_loop;
 mod attachments;
 mod manager;
+mod proxy;
 
 mod address;
 pub mod audit;

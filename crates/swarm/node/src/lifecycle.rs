@@ -30,12 +30,14 @@ use crate::info::{LocalState, SwarmInfo};
 use crate::lifecycle::locked::Locked;
 use crate::manager::{Manager, ManagerConfig, listen, new_raft_id};
 use crate::member::Member;
+use crate::proxy::HostProxy;
 use crate::sandboxes::{CurrentMember, NetSandboxes};
 use crate::sharing::Sharing;
 use crate::state::{SavedState, StateFiles};
 
 pub(crate) struct Host {
     pub(crate) sharing: Arc<Sharing>,
+    pub(crate) proxy: Arc<HostProxy>,
     engine: Engine,
     sandboxes: NetSandboxes,
 }
@@ -79,9 +81,11 @@ impl Inner {
     ) -> Result<Arc<Self>> {
         let (sender, connections) = tokio::sync::mpsc::channel(1);
         let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), sandboxes.net().clone(), sender));
+        let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
         let inner =
-            Self::start_with(config, executor, Some(Host { sharing, engine, sandboxes: sandboxes.clone() })).await?;
+            Self::start_with(config, executor, Some(Host { sharing, proxy, engine, sandboxes: sandboxes.clone() }))
+                .await?;
         sandboxes.serve(&(inner.clone() as _));
         *inner.connections.lock().unwrap_or_else(PoisonError::into_inner) = Some(connections);
         Ok(inner)
@@ -269,6 +273,7 @@ impl Inner {
             events: self.events.clone(),
             audit: AuditLog::new(&self.config.data_root),
             gossip: self.gossip.clone(),
+            proxy: self.executor.proxy(),
         })
     }
 

@@ -495,6 +495,7 @@ impl Member {
             events: self.events.clone(),
             audit: AuditLog::new(&self.config.data_root),
             gossip: self.gossip.clone(),
+            proxy: self.executor.proxy(),
         };
         let manager = Manager::start(config, listener).await?;
         self.set_manager(Some(manager));

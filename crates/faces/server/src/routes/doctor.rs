@@ -7,7 +7,7 @@ use axum::http::Request;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::future::join_all;
-use skep_model::doctor::{Diagnosis, ProbeReport, ProbeRequest};
+use skep_model::doctor::{Diagnosis, Finding, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
 use super::system::host;
@@ -22,7 +22,13 @@ pub(crate) fn routes() -> Router<ServerState> {
 /// Runs this host's checks, at a manager's request.
 async fn probe(State(state): State<ServerState>, Json(request): Json<ProbeRequest>) -> Json<ProbeReport> {
     let (at, facts) = (now(), host::facts());
-    let report = state.node().net().probe(request).await;
+    let mut report = state.node().net().probe(request).await;
+    let advice = "If that is intended, run `skep proxy set enabled=false`.";
+    report.amiss.extend(state.node().proxy_obstacles().into_iter().map(|says| Finding {
+        wrong: false,
+        says,
+        advice: advice.to_owned(),
+    }));
     let cgroup = facts.cgroup_version.parse().unwrap_or_default();
     Json(ProbeReport { at, kernel: facts.kernel, cgroup, ..report })
 }

@@ -14,6 +14,7 @@ pub(crate) mod join_tokens;
 pub(crate) mod lifecycle;
 pub(crate) mod networks;
 pub(crate) mod nodes;
+pub(crate) mod proxy;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod streams;

@@ -196,6 +196,9 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
         ..Default::default()
     };
     limits::fill(&mut info, state.engine().limits());
+    info.warnings
+        .get_or_insert_default()
+        .extend(state.node().proxy_obstacles().iter().map(|text| format!("WARNING: {text}")));
     info.warnings = info.warnings.filter(|warnings| !warnings.is_empty());
     Ok(Json(info))
 }

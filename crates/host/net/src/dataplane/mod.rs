@@ -287,6 +287,7 @@ impl State {
             report.note(result, || format!("create overlay network {}", plan.name));
             if let Some(overlay) = self.overlays.get_mut(id) {
                 report.add(overlay.put_remote(&plan.remote));
+                report.note(overlay.put_proxy(&plan.proxy), || format!("connect the proxy to network {}", plan.name));
             }
         }
         let carried = self.update_tunnel();

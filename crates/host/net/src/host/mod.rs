@@ -35,6 +35,7 @@ use crate::ingress::leg;
 use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table};
+use crate::proxy_sockets::ProxySockets;
 use crate::publish::Ports;
 use crate::sandbox::{HostResolv, Record, Zones, zone_of};
 
@@ -52,6 +53,7 @@ pub(crate) struct Host {
     pub(crate) config: NetConfig,
     pub(crate) namespace: Namespace,
     pub(crate) dataplane: Dataplane,
+    pub(crate) proxy_sockets: Arc<ProxySockets>,
     pub(crate) zones: Arc<Zones>,
     pub(crate) resolv: Arc<HostResolv>,
     pub(crate) forwarder: Forwarder,
@@ -111,6 +113,7 @@ impl Host {
             kernel_without: config.kernel_without.clone(),
         });
         let host = Self {
+            proxy_sockets: state.ports.proxy.clone(),
             namespace,
             dataplane,
             zones: Arc::default(),

@@ -17,6 +17,7 @@
 
 mod endpoint;
 pub(crate) mod members;
+mod proxy;
 mod remote;
 
 use std::collections::BTreeMap;
@@ -78,6 +79,8 @@ pub struct Overlay {
     remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// Endpoints in `remote` that the plan no longer has.
     stale: Vec<(Ipv4Addr, Ipv4Addr)>,
+    /// Addresses of the proxy's interface; `None` while they are not known.
+    proxy: Option<Vec<Ipv4Addr>>,
 }
 
 impl Overlay {
@@ -131,6 +134,7 @@ impl Overlay {
             tap: None,
             remote: BTreeMap::new(),
             stale: Vec::new(),
+            proxy: None,
         };
         changes += overlay.ensure_link(host, tag, plan, underlay)?;
         Ok((overlay, changes))
@@ -249,6 +253,7 @@ impl Overlay {
     /// Forgets what has changed in the kernel, so that [`ensure_link`](Self::ensure_link) and
     /// [`put_remote`](Self::put_remote) restore it. Returns false if the whole overlay must be created again.
     pub fn recheck(&mut self) -> io::Result<bool> {
+        self.proxy.take_if(|addresses| !addresses.is_empty());
         let links = self.namespace.links();
         if !links.find(BRIDGE)?.is_some_and(|link| link.index == self.bridge && link.up) {
             return Ok(false);

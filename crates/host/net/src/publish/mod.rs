@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket};
+use std::sync::Arc;
 
 use skep_model::sandbox::{PublishRequest, PublishedPort};
 use skep_model::service::Protocol;
@@ -14,6 +15,7 @@ use skep_model::{ContainerId, EndpointId};
 
 use crate::bridge::rules::Published;
 use crate::error::{NetError, Result};
+use crate::proxy_sockets::ProxySockets;
 
 mod relay;
 #[cfg(test)]
@@ -47,6 +49,7 @@ pub(crate) struct Ports {
     reserved: BTreeMap<Key, ReservedPort>,
     ephemeral: (u16, u16),
     next: u16,
+    pub(crate) proxy: Arc<ProxySockets>,
 }
 
 /// The endpoint that ports are published for.
@@ -63,7 +66,7 @@ pub(crate) struct Target<'a> {
 impl Ports {
     pub(crate) fn new() -> Self {
         let ephemeral = ephemeral_range().unwrap_or(DEFAULT_RANGE);
-        Self { reserved: BTreeMap::new(), ephemeral, next: ephemeral.0 }
+        Self { reserved: BTreeMap::new(), ephemeral, next: ephemeral.0, proxy: Arc::default() }
     }
 
     /// Reserves all requested ports, or none. A port without a host address is published for both IP versions, as in
@@ -189,6 +192,9 @@ impl Ports {
         let address =
             target.address.map(IpAddr::V4).or(target.address6.map(IpAddr::V6)).ok_or("the container has no address")?;
         let inside = SocketAddr::new(address, request.container_port);
+        if request.protocol == Protocol::Tcp {
+            self.proxy.reclaim(port);
+        }
         let bound = match host_ip {
             IpAddr::V4(address) => bind(request.protocol, SocketAddrV4::new(address, port)),
             IpAddr::V6(_) if request.protocol == Protocol::Sctp => Ok(BoundSocket::None),

@@ -23,6 +23,7 @@ fn address(text: &str) -> Ipv4Addr {
 
 fn node(number: u8) -> (NodeId, NodeRecord) {
     let record = NodeRecord {
+        proxy_addresses: BTreeMap::new(),
         vtep: Ipv4Addr::new(192, 168, 0, number),
         ingress_address: Some(Ipv4Addr::new(10, 0, 0, number)),
         mesh_index: Some(u16::from(number) - 1),

@@ -1,10 +1,11 @@
-//! Allocates subnets and VXLAN ids for networks, and for nodes an address on the ingress network and a number in the
+//! Allocates subnets and VXLAN ids for networks, and for nodes addresses on overlays and a number in the
 //! mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::{Ipv4Net, Ipv6Net};
+use skep_model::NetworkId;
 use skep_model::cluster::{DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
 use skep_model::network::{
     DualStack, Network, NetworkAllocation, NetworkSpec, VNI_LAST, VNI_START, unique_local_subnet,
@@ -16,9 +17,10 @@ use skep_store::{Change, View};
 use super::address;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
+use crate::routing::Routing;
 
 pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
-    if !(dirty.everything || dirty.world) {
+    if !(dirty.everything || dirty.world || dirty.routes) {
         return;
     }
     let mut pending: Vec<_> =
@@ -32,8 +34,10 @@ pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
     }
     let nodes: Vec<_> = plan.view().nodes().cloned().collect();
     let mut indexes: BTreeSet<u16> = nodes.iter().filter_map(|n| n.mesh_index).collect();
+    let mut wanted = Routing::of(plan.view()).networks;
+    wanted.extend(plan.view().ingress_network().map(|network| network.id.clone()));
     for node in nodes {
-        attach_node(plan, &node, &mut indexes);
+        attach_node(plan, &node, &wanted, &mut indexes);
     }
 }
 
@@ -131,13 +135,13 @@ pub(super) fn choose(pools: &[Ipv4Net], size: u8, used: &[Ipv4Net], nodes: &[Ipv
     find(AROUND_NODE).or_else(|| find(32))
 }
 
-/// Gives a node its address on the ingress network, even without tasks, because all nodes answer on published ports.
-fn attach_node(plan: &mut Plan, node: &Node, indexes: &mut BTreeSet<u16>) {
-    let ingress = plan.view().ingress_network().filter(|n| n.allocation.is_some()).cloned();
+/// Gives a node an address on the ingress network and on the proxy's networks, even without tasks, because all nodes
+/// answer clients.
+fn attach_node(plan: &mut Plan, node: &Node, networks: &BTreeSet<NetworkId>, indexes: &mut BTreeSet<u16>) {
     let mut attachments = BTreeMap::new();
-    if let Some(network) = ingress {
+    for network in networks.iter().filter_map(|id| plan.view().network(id)).filter(|n| n.allocation.is_some()) {
         let held = node.attachments.get(&network.id).copied();
-        if let Some(address) = held.or_else(|| address::next(plan.view(), &network)) {
+        if let Some(address) = held.or_else(|| address::next(plan.view(), network)) {
             attachments.insert(network.id.clone(), address);
         }
     }

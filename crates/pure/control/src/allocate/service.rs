@@ -11,6 +11,7 @@ use skep_store::{Change, View};
 use super::{address, network, port};
 use crate::dirty::Dirty;
 use crate::plan::Plan;
+use crate::routing::is_on_ingress;
 
 pub(crate) fn services(plan: &mut Plan, dirty: &Dirty) {
     let all = dirty.everything || dirty.world;
@@ -42,9 +43,9 @@ pub(super) fn networks(view: &View, spec: &ServiceSpec) -> Result<Vec<Arc<Networ
     Ok(out)
 }
 
-/// The ingress network, if the service publishes ports in the mesh.
+/// The ingress network, if the service needs it.
 pub(super) fn ingress(view: &View, spec: &ServiceSpec) -> Result<Option<Arc<Network>>, String> {
-    if spec.ingress_ports().next().is_none() {
+    if !is_on_ingress(spec) {
         return Ok(None);
     }
     let network = view.ingress_network().ok_or("no ingress network is present")?;

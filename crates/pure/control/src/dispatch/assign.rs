@@ -5,15 +5,16 @@ use std::net::Ipv4Addr;
 
 use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceRecord};
 use skep_model::node::NodeState;
+use skep_model::proxy::Purpose;
 use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::template::{Context, NodeFacts, expand};
 use skep_model::traffic::{Traffic, weight};
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
+use skep_routes::selection;
 use skep_store::{AddressOwner, Event, Object, View};
 
-/// Label with the name of a service's stack.
-const STACK_LABEL: &str = "com.docker.stack.namespace";
+use crate::routing::{Routing, STACK_LABEL, identity_name};
 
 /// Assignments of one node. For many nodes of one view use [`Assigner`].
 pub fn assignments(view: &View, node_id: &NodeId) -> AssignmentSet {
@@ -29,18 +30,22 @@ pub struct Assigner<'a> {
     attached: BTreeMap<NodeId, BTreeSet<NetworkId>>,
     /// Services with a published port or on a network.
     services: Vec<(ServiceId, ServiceRecord, BTreeSet<NetworkId>)>,
+    routing: Routing,
 }
 
 impl<'a> Assigner<'a> {
     pub fn new(view: &'a View) -> Self {
         let nodes = view.nodes().filter_map(|node| {
             let ingress = view.ingress_network().and_then(|n| node.attachments.get(&n.id)).copied();
+            let mut proxy_addresses = node.attachments.clone();
+            proxy_addresses.retain(|_, address| Some(*address) != ingress);
             let record = NodeRecord {
                 vtep: node.status.vtep()?,
                 ingress_address: ingress,
                 mesh_index: node.mesh_index,
                 weight: weight(&node.spec.labels).unwrap_or(1),
                 link_mtu: node.description.link_mtu,
+                proxy_addresses,
             };
             Some((node.id.clone(), record))
         });
@@ -51,7 +56,14 @@ impl<'a> Assigner<'a> {
                 attached.entry(attachment.node_id.clone()).or_default().insert(network.id.clone());
             }
         }
-        Self { view, nodes: nodes.collect(), endpoints: BTreeMap::new(), attached, services }
+        Self {
+            view,
+            nodes: nodes.collect(),
+            endpoints: BTreeMap::new(),
+            attached,
+            services,
+            routing: Routing::of(view),
+        }
     }
 
     pub fn assignments(&mut self, node_id: &NodeId) -> AssignmentSet {
@@ -64,6 +76,7 @@ impl<'a> Assigner<'a> {
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);
         self.add_files(&mut set);
+        self.add_routes(&mut set);
         set
     }
 
@@ -73,6 +86,7 @@ impl<'a> Assigner<'a> {
         wanted.extend(used().flat_map(|t| node_local(self.view, &t.spec.networks)));
         wanted.extend(self.attached.get(node_id).into_iter().flatten().cloned());
         wanted.extend(self.view.ingress_network().map(|n| n.id.clone()));
+        wanted.extend(self.routing.networks.iter().cloned());
         for id in wanted {
             let Some(network) = self.view.network(&id) else { continue };
             set.networks.insert(id.clone(), (**network).clone());
@@ -89,6 +103,32 @@ impl<'a> Assigner<'a> {
                 set.services.insert(id.clone(), record.clone());
             }
         }
+    }
+
+    /// Accounts and authorities stay on the managers, and a service's identity goes only to the nodes of its tasks.
+    fn add_routes(&self, set: &mut AssignmentSet) {
+        set.proxy_ports = self.routing.ports.clone();
+        if !self.routing.is_on() {
+            return;
+        }
+        set.routed = self.routing.services.clone();
+        set.proxy_settings = self.routing.settings.clone();
+        set.proxy_settings.retain(|key, _| !key.starts_with("certificatesresolvers."));
+        let services = set
+            .tasks
+            .values()
+            .filter(|task| !task.status.state.is_terminal())
+            .filter_map(|task| self.view.service(&task.service_id));
+        let identities: BTreeSet<String> = services.map(|service| identity_name(&service.spec.name)).collect();
+        let secrets = self.view.secrets().filter(|secret| match secret.purpose() {
+            None | Some(Purpose::Signer | Purpose::Failure) => false,
+            Some(Purpose::Identity) => identities.contains(secret.subject()),
+            Some(Purpose::File) => true,
+            Some(Purpose::Certificate | Purpose::DefaultCertificate | Purpose::Issued | Purpose::Challenge) => {
+                self.routing.is_public()
+            }
+        });
+        set.secrets.extend(secrets.map(|secret| (secret.id.clone(), (**secret).clone())));
     }
 
     /// Adds the secrets and configs of live tasks only: the others' containers are not created any more.
@@ -304,11 +344,17 @@ impl Affected {
                     s.as_ref()
                         .map(|s| (s.spec.name.clone(), s.endpoint.clone(), s.spec.networks().to_vec(), traffic(s)))
                 };
-                if shown(old) != shown(new) {
+                let [before, after] = [old, new].map(|s| {
+                    s.as_ref()
+                        .map(|s| &s.spec)
+                        .filter(|spec| selection::may_have_routes(spec) || selection::is_other_proxy(spec))
+                });
+                if shown(old) != shown(new) || before != after {
                     *self = Self::Everybody;
                 }
             }
             Object::Network(..) | Object::Secret(..) | Object::Config(..) => *self = Self::Everybody,
+            Object::Cluster(Some(old), Some(new)) if old.spec.labels != new.spec.labels => *self = Self::Everybody,
             Object::Cluster(..) => {}
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skep_model::network::{Attachment, Network, NetworkSpec};
 use skep_model::node::NodeState;
+use skep_model::proxy::{PURPOSE_LABEL, SUBJECT_LABEL};
 use skep_model::secret::{Secret, SecretBytes};
 use skep_model::service::{EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec};
 use skep_model::task::{FileTarget, Placement, SecretReference, TaskState, TaskStatus};
@@ -15,7 +16,7 @@ use skep_store::{Batch, Change, Store};
 use super::{
     Affected, Balancers, CHECK_PERIOD, Gossip, Liveness, LivenessTimeouts, PROBE_AFTER, PortProbe, assignments,
 };
-use crate::tests::{World, node_id, replicas};
+use crate::tests::{World, join, node_id, overlay, replicas};
 
 fn publish(s: &mut ServiceSpec) {
     let port = PortConfig { target_port: 80, published_port: 8080, ..PortConfig::default() };
@@ -461,4 +462,37 @@ fn a_removed_services_tasks_do_not_wait_for_clients() {
     let web = world.view().services().next().unwrap().id.clone();
     world.apply(vec![Change::RemoveService { service_id: web }]);
     assert_eq!(told.left(&world, "n1"), 1);
+}
+
+#[test]
+fn proxies_get_addresses_and_only_the_keys_that_they_need() {
+    let mut world = World::new(2);
+    let secret = |purpose: &str| {
+        let labels =
+            [(PURPOSE_LABEL, purpose), (SUBJECT_LABEL, "*.api.skep")].map(|(k, v)| (k.into(), v.into())).into();
+        let (id, name, data) = (purpose.parse().unwrap(), purpose.into(), SecretBytes(vec![1]));
+        Change::CreateSecret(Box::new(Secret { id, meta: Meta::default(), name, labels, data, templating: None }))
+    };
+    world.apply(vec![overlay("net", "net", "10.9.0.0/24"), secret("identity"), secret("issued"), secret("signer")]);
+    let api = world.create("api", |s| {
+        join(s, "net");
+        s.task.placement = Some(Placement { constraints: vec!["node.hostname == n1".into()], ..Placement::default() });
+    });
+    for (label, expected) in [
+        ("skep.east-west", ["1 identity", "1 "]),
+        ("skep.http", ["1 identity issued", "1 issued"]),
+        ("other", ["0 ", "0 "]),
+    ] {
+        world.update(&api, |s| s.labels = [(label.into(), "80".into())].into());
+        world.settle();
+        let told = ["n1", "n2"].map(node_id).map(|node| {
+            let set = assignments(world.view(), &node);
+            format!(
+                "{} {}",
+                set.nodes[&node].proxy_addresses.len(),
+                Vec::from_iter(set.secrets.values().map(|it| &*it.name)).join(" ")
+            )
+        });
+        assert_eq!(told, expected, "{label}");
+    }
 }

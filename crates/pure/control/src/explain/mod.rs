@@ -3,6 +3,7 @@
 //! Derives sentences from the View alone and changes nothing. Start with [`explain()`]; each topic has one function.
 
 mod place;
+mod routes;
 mod words;
 
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     about.without_node(&mut findings);
     about.starting(&mut findings);
     about.nodes(&mut findings);
+    findings.extend(routes::findings(view, service));
     findings.sort_by_key(|finding| finding.about);
     if !complete && findings.is_empty() {
         findings.push(finding(Topic::Starting, "The leader has not processed it yet.", ""));

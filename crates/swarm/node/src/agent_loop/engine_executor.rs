@@ -32,6 +32,7 @@ use tokio::sync::{mpsc, watch};
 use super::executor::{Executor, LogLine, LogLines, TaskContext};
 use crate::config::NodeConfig;
 use crate::hostname::Hostname;
+use crate::proxy::HostProxy;
 
 /// In uname's spelling, as Docker shows it (`x86_64`).
 pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
@@ -39,6 +40,7 @@ pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
 pub(crate) struct EngineExecutor {
     engine: Engine,
     net: Net,
+    pub(crate) proxy: Arc<HostProxy>,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
     generic_resources: Vec<GenericResource>,
@@ -52,6 +54,7 @@ impl EngineExecutor {
     /// `connections` receives managers' connections to the API of this host's containers.
     pub(crate) fn new(config: &NodeConfig, engine: Engine, net: Net, connections: mpsc::Sender<DuplexStream>) -> Self {
         Self {
+            proxy: HostProxy::new(net.proxy_sockets(), config.hostname.clone()),
             engine,
             net,
             hostname: config.hostname.clone(),
@@ -361,6 +364,10 @@ impl Executor for EngineExecutor {
             tracing::warn!(?problem, "the network plan was applied only in part");
         }
         !report.misdirected
+    }
+
+    fn proxy(&self) -> Option<Arc<HostProxy>> {
+        Some(self.proxy.clone())
     }
 
     async fn serve(&self, connection: DuplexStream) {

@@ -21,6 +21,8 @@ use skep_model::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, Timestamp};
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
+use crate::proxy::HostProxy;
+
 /// Assigned objects that a task's container depends on.
 #[derive(Clone, Debug)]
 pub(crate) struct TaskContext {
@@ -67,6 +69,10 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String>;
     /// Returns true if new connections now go only where the plan says.
     async fn apply(&self, plan: &Arc<HostPlan>) -> bool;
+    /// `None` in tests without a host.
+    fn proxy(&self) -> Option<Arc<HostProxy>> {
+        None
+    }
     /// Serves a manager's connection to the API of this host's containers.
     async fn serve(&self, connection: DuplexStream);
     async fn logs(&self, task: &TaskId, request: &LogRequest) -> Result<LogLines, String>;

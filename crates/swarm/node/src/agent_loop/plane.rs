@@ -1,5 +1,5 @@
-//! Applies the assignments to this host's data plane and saves them to disk. Changes that arrive while a plan is being
-//! applied are applied together next.
+//! Applies the assignments to this host's data plane and proxy, and saves them to disk. Changes that arrive while a
+//! plan is being applied are applied together next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) async fn run(
 ) {
     let saver = save(files, assignments.clone(), cancel.clone());
     let applier = async {
-        let mut applied = None;
+        let (mut applied, mut had_routes) = (None, false);
         loop {
             let current = assignments.borrow_and_update().clone();
             if let Some(current) = current {
@@ -42,6 +42,14 @@ pub(crate) async fn run(
                 let plan = Arc::new(plan);
                 if applied.as_ref() != Some(&plan) {
                     applied = executor.apply(&plan).await.then_some(plan);
+                }
+                // A swarm without routes does not pay for the thread.
+                let has_routes = !(current.set.routed.is_empty() && current.set.proxy_ports.is_empty());
+                if let Some(proxy) =
+                    executor.proxy().filter(|_| std::mem::replace(&mut had_routes, has_routes) || has_routes)
+                {
+                    let (set, node_id) = (current.set.clone(), node_id.clone());
+                    skep_os::blocking(move || proxy.apply(&set, &node_id)).await;
                 }
                 if applied.is_some() {
                     in_force.send_replace(current.word);
@@ -55,6 +63,9 @@ pub(crate) async fn run(
         }
     };
     tokio::join!(saver, applier);
+    if let Some(proxy) = executor.proxy() {
+        proxy.close().await;
+    }
 }
 
 async fn save(files: StateFiles, mut assignments: watch::Receiver<Option<Assignments>>, cancel: CancellationToken) {

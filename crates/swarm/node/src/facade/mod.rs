@@ -12,6 +12,7 @@ mod join_tokens;
 mod logs;
 mod networks;
 mod nodes;
+mod proxy;
 mod reach;
 mod secrets;
 mod services;

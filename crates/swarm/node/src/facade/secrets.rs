@@ -1,6 +1,7 @@
 //! `docker secret …` and `docker config …`. The caller must never show a secret's data.
 
 use skep_cluster::{NodeError, Result};
+use skep_model::proxy::{PURPOSE_LABEL, Purpose};
 use skep_model::secret::{Config, MAX_CONFIG_BYTES, MAX_SECRET_BYTES, Secret, SecretBytes};
 use skep_model::{ConfigId, Labels, Meta, SecretId, validate};
 use skep_store::{Batch, Change, ObjectKey};
@@ -21,6 +22,18 @@ fn only_labels(same_name: bool, same_data: bool) -> Result<()> {
     if same_name && same_data { Ok(()) } else { Err(NodeError::Invalid("only updates to Labels are allowed".into())) }
 }
 
+/// Refuses a secret for the proxy that the proxy could not use.
+fn check_purpose(labels: &Labels, data: &SecretBytes) -> Result<()> {
+    let Some(value) = labels.get(PURPOSE_LABEL) else { return Ok(()) };
+    let checked = match (Purpose::of(labels), str::from_utf8(&data.0)) {
+        (_, Err(_)) => Err("the secret must be text, such as PEM".into()),
+        (Some(Purpose::Certificate | Purpose::DefaultCertificate), Ok(bundle)) => skep_proxy::pem::check(bundle),
+        (Some(Purpose::File), _) => Ok(()),
+        _ => Err("must be certificate, default-certificate or file".into()),
+    };
+    checked.map_err(|error| NodeError::Invalid(format!("label {PURPOSE_LABEL}={value}: {error}")))
+}
+
 impl Node {
     #[boxed]
     pub async fn secret_create(
@@ -33,6 +46,7 @@ impl Node {
         let manager = self.inner.manager()?;
         validate::blob_name(&name)?;
         check_size("secret", &data, MAX_SECRET_BYTES)?;
+        check_purpose(&labels, &data)?;
         let id = SecretId::from_bits(rand::random());
         let secret = Secret { id: id.clone(), meta: Meta::default(), name, labels, data, templating };
         manager.propose(Batch::new(now(), vec![Change::CreateSecret(Box::new(secret))])).await?;
@@ -40,7 +54,12 @@ impl Node {
     }
 
     pub fn secret_list(&self) -> Result<Vec<Secret>> {
-        Ok(self.view()?.secrets().map(|s| (**s).clone()).collect())
+        Ok(self
+            .view()?
+            .secrets()
+            .filter(|s| !s.purpose().is_some_and(Purpose::is_internal))
+            .map(|s| (**s).clone())
+            .collect())
     }
 
     pub fn secret_inspect(&self, reference: &str) -> Result<Secret> {
@@ -61,6 +80,7 @@ impl Node {
         let view = manager.view();
         let secret = view.find_secret(reference)?;
         only_labels(name.is_empty() || name == secret.name, data.is_none_or(|d| d.0.is_empty() || d == secret.data))?;
+        check_purpose(&labels, &secret.data)?;
         let secret_id = secret.id.clone();
         let batch = Batch::new(now(), vec![Change::SetSecretLabels { secret_id: secret_id.clone(), labels }])
             .if_version(ObjectKey::Secret(secret_id), version);

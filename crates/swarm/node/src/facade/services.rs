@@ -51,6 +51,7 @@ pub enum ServiceUpdate {
 /// Validates the parts of a spec that do not depend on the store.
 fn check(spec: &ServiceSpec) -> Result<()> {
     validate::service(spec)?;
+    skep_routes::check_labels(&spec.labels).map_err(NodeError::Invalid)?;
     skep_agent::spec::check_templates(spec).map_err(NodeError::Invalid)?;
     // swarmkit returns this error without a code, and moby answers 500 for it.
     validate::constraints(spec).map_err(|invalid| NodeError::Refused {

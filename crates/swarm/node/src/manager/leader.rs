@@ -39,6 +39,10 @@ impl Leader {
             Loop { consensus: consensus.clone(), term, writer: Writer::new(term), clock: SteadyClock::new() };
         let decide = cancel.clone().run_until_cancelled_owned(async move { writer.run(inputs).await });
         tasks.spawn_on(decide, &config.runtimes.main);
+        if let Some(proxy) = config.proxy.clone() {
+            let keep = crate::proxy::certificates::run(consensus.clone(), term, proxy).boxed();
+            tasks.spawn_on(cancel.clone().run_until_cancelled_owned(keep), &config.runtimes.main);
+        }
         tasks.spawn(root::run(consensus, term, cancel.clone()));
         tasks.spawn(roles::run(roster, term, cancel.clone()));
         tasks.close();

@@ -50,6 +50,7 @@ use crate::audit::AuditLog;
 use crate::clock::now;
 use crate::config::Timing;
 use crate::events::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
+use crate::proxy::HostProxy;
 use crate::runtimes::{Runtimes, spawning_on};
 use calls::Calls;
 use formats::Formats;
@@ -78,6 +79,7 @@ pub(crate) struct ManagerConfig {
     pub(crate) format: Format,
     pub(crate) events: Arc<EventLog>,
     pub(crate) gossip: Gossip,
+    pub(crate) proxy: Option<Arc<HostProxy>>,
     pub(crate) audit: AuditLog,
 }
 

@@ -1,0 +1,52 @@
+//! The proxy's interface on an overlay. Both ends of its veth pair are in the overlay's own namespace, so the host gets
+//! no route into the overlay, and the interface goes when the overlay does.
+
+use std::io;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+
+use super::{Endpoint, Overlay};
+
+const NAME: &str = "proxy";
+
+impl Overlay {
+    /// See [`skep_model::plan::OverlayPlan::proxy`]. Returns the number of changes.
+    pub(crate) fn put_proxy(&mut self, addresses: &[Ipv4Addr]) -> io::Result<usize> {
+        if self.proxy.as_deref() == Some(addresses) {
+            return Ok(0);
+        }
+        let changes = match addresses.split_first() {
+            Some((own, virtual_ips)) => self.attach_proxy(*own, virtual_ips)?,
+            None => self.detach(NAME)?.into(),
+        };
+        self.proxy = Some(addresses.to_vec());
+        Ok(changes)
+    }
+
+    fn attach_proxy(&self, address: Ipv4Addr, virtual_ips: &[Ipv4Addr]) -> io::Result<usize> {
+        if !self.holds(NAME) {
+            // The bridge would answer for the addresses, too, with a MAC that other hosts do not know. The proxy's own
+            // questions must not name a virtual address, which every host has.
+            let settings = [
+                ("ipv4/conf/all/arp_ignore", "1"),
+                ("ipv4/conf/all/arp_announce", "2"),
+                ("ipv4/ip_forward", "0"),
+                ("ipv4/tcp_tw_reuse", "1"),
+            ];
+            self.namespace.write_sysctls(&settings)?;
+        }
+        let mut changes = self.attach(&Endpoint { key: NAME, namespace: &self.namespace, ifname: NAME, address })?;
+        let links = self.namespace.links();
+        let (link, present) = (links.index(NAME)?, links.addresses()?);
+        for (_, stale) in
+            present.iter().filter(|(on, it)| *on == link && it.addr() != address && !virtual_ips.contains(&it.addr()))
+        {
+            changes += links.delete_address(link, *stale).map(|()| 1)?;
+        }
+        for missing in virtual_ips.iter().map(|it| Ipv4Net::from(*it)).filter(|it| !present.contains(&(link, *it))) {
+            changes += links.add_address(link, missing).map(|()| 1)?;
+        }
+        Ok(changes)
+    }
+}

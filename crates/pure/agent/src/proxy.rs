@@ -1,0 +1,35 @@
+//! The addresses that this host's proxy works with.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use skep_model::assignment::AssignmentSet;
+use skep_model::proxy::{Endpoints, PoolMember, identity_domain};
+use skep_model::{NetworkId, NodeId};
+
+/// The address of a node's proxy on an overlay. The ingress network has none: the proxy uses the host's own there.
+pub(crate) fn address(set: &AssignmentSet, node: &NodeId, network: &NetworkId) -> Option<Ipv4Addr> {
+    set.nodes.get(node)?.proxy_addresses.get(network).copied()
+}
+
+pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
+    let east_west: BTreeSet<&NetworkId> = set.routed.values().flat_map(|service| service.virtual_ips.keys()).collect();
+    let own = east_west.iter().filter_map(|network| address(set, self_node, network)).collect();
+    let mut all = Endpoints { own, ..Endpoints::default() };
+    for ((network, _), task) in &set.endpoints {
+        let is_local = task.node_id == *self_node;
+        if let Some(service) = set.routed.get(&task.service_id).filter(|it| it.network.as_ref() == Some(network)) {
+            let member = PoolMember {
+                address: task.address,
+                serving: task.serving,
+                is_local,
+                proxy: address(set, &task.node_id, network),
+            };
+            all.pools.entry(service.name.clone()).or_default().push(member);
+        }
+        if is_local && east_west.contains(network) {
+            all.callers.extend(set.services.get(&task.service_id).map(|it| (task.address, identity_domain(&it.name))));
+        }
+    }
+    all
+}

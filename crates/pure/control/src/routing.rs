@@ -1,0 +1,161 @@
+//! What the hosts' proxies need from the swarm: which services are routed, on which networks, and on which ports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use skep_model::network::Network;
+use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, RoutedService, SETTING_PREFIX, identity_domain};
+use skep_model::service::{Protocol, Service, ServiceSpec};
+use skep_model::{Labels, NetworkId, ServiceId};
+use skep_routes::certificates::{self, Issuer};
+use skep_routes::config::Config;
+use skep_routes::settings::Settings;
+use skep_routes::{Files, selection};
+use skep_store::View;
+
+/// Label with the name of a service's stack.
+pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+#[derive(Default)]
+pub struct Routing {
+    pub settings: Labels,
+    pub services: BTreeMap<ServiceId, Arc<RoutedService>>,
+    /// See [`skep_model::assignment::AssignmentSet::proxy_ports`].
+    pub ports: BTreeMap<u16, Option<String>>,
+    /// Every host has an address on these.
+    pub(crate) networks: BTreeSet<NetworkId>,
+}
+
+/// Whether the service's tasks join the ingress network.
+pub(crate) fn is_on_ingress(spec: &ServiceSpec) -> bool {
+    spec.ingress_ports().next().is_some() || (spec.networks().is_empty() && spec.labels.contains_key(HTTP_LABEL))
+}
+
+impl Routing {
+    pub fn of(view: &View) -> Self {
+        let labels = view.cluster().into_iter().flat_map(|cluster| &cluster.spec.labels);
+        let settings =
+            labels.filter_map(|(key, value)| Some((key.strip_prefix(SETTING_PREFIX)?.to_owned(), value.clone())));
+        let mut routing = Self { settings: settings.collect(), ..Self::default() };
+        let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
+        if !candidates.is_empty() || !routing.settings.is_empty() {
+            routing.select(view, &candidates);
+        }
+        routing
+    }
+
+    fn select(&mut self, view: &View, candidates: &[&Arc<Service>]) {
+        let settings = Settings::parse(&self.settings, &Files::new());
+        let public: Vec<Labels> =
+            candidates.iter().map(|service| selection::public_labels(&service.spec, &settings)).collect();
+        let has_routers =
+            public.iter().any(|labels| !labels.is_empty()) || self.settings.keys().any(|key| key.contains(".routers."));
+        if settings.enabled.unwrap_or(has_routers) {
+            self.ports = ports(view, &settings);
+        }
+        for (service, mut labels) in candidates.iter().zip(public) {
+            if !self.is_public() {
+                labels.clear();
+            }
+            labels.extend(selection::east_west_labels(&service.spec));
+            if !labels.is_empty() {
+                self.add(view, service, labels, &settings);
+            }
+        }
+        let labels =
+            self.services.values().map(|service| &service.labels).chain(self.is_on().then_some(&self.settings));
+        let called: BTreeSet<String> = labels.flat_map(selection::called_hosts).collect();
+        for service in view.services().filter(|_| !called.is_empty()) {
+            let is_called =
+                aliases(service).chain([&service.spec.name]).any(|name| called.contains(&name.to_lowercase()));
+            if is_called && !self.services.contains_key(&service.id) {
+                self.add(view, service, Labels::new(), &settings);
+            }
+        }
+    }
+
+    fn add(&mut self, view: &View, service: &Service, labels: Labels, settings: &Settings) {
+        let spec = &service.spec;
+        let stack = spec.labels.get(STACK_LABEL).cloned().unwrap_or_default();
+        let preferred =
+            selection::preferred_network(spec, settings).map(|name| [name.clone(), format!("{stack}_{name}")]);
+        let is_preferred =
+            |network: &Network| preferred.as_ref().is_some_and(|names| names.contains(&network.spec.name));
+        let network = overlays(view, spec).min_by_key(|it| (!is_preferred(it), it.spec.internal, &it.id));
+        let network = network.or(view.ingress_network().filter(|_| is_on_ingress(spec))).map(|it| it.id.clone());
+        let vips = service.endpoint.iter().flat_map(|it| &it.virtual_ips).filter(|vip| {
+            labels.contains_key(EAST_WEST_LABEL) && overlays(view, spec).any(|network| network.id == vip.network_id)
+        });
+        let routed = RoutedService {
+            name: spec.name.clone(),
+            stack,
+            aliases: aliases(service).cloned().collect(),
+            network,
+            port: spec
+                .endpoint
+                .iter()
+                .flat_map(|it| &it.ports)
+                .filter(|it| it.protocol == Protocol::Tcp)
+                .map(|it| it.target_port)
+                .min(),
+            virtual_ips: vips.map(|vip| (vip.network_id.clone(), vip.ip())).collect(),
+            labels,
+        };
+        self.networks.extend(routed.network.iter().chain(routed.virtual_ips.keys()).cloned());
+        self.services.insert(service.id.clone(), Arc::new(routed));
+    }
+
+    /// Whether the proxies take requests from outside.
+    pub fn is_public(&self) -> bool {
+        self.ports.values().any(Option::is_none)
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_public() || !self.services.is_empty()
+    }
+
+    pub fn compile(&self, view: &View) -> Config {
+        skep_routes::compile(
+            &self.settings,
+            self.services.values().map(|it| &**it),
+            &proxy::files(view.secrets().map(|it| &**it)),
+        )
+    }
+
+    /// The names that the swarm needs certificates for: those of routers, and of all services that can make east-west
+    /// calls.
+    pub fn certificates(&self, view: &View, config: &Config) -> BTreeMap<String, Issuer> {
+        let networks: BTreeSet<_> = self.services.values().flat_map(|service| service.virtual_ips.keys()).collect();
+        let callers = view
+            .services()
+            .filter(|it| !networks.is_empty() && overlays(view, &it.spec).any(|own| networks.contains(&own.id)));
+        let identities = callers.map(|service| (identity_name(&service.spec.name), Issuer::EastWest));
+        certificates::wanted(config).into_iter().filter(|_| self.is_public()).chain(identities).collect()
+    }
+}
+
+pub(crate) fn identity_name(service: &str) -> String {
+    format!("*.{}", identity_domain(service))
+}
+
+fn aliases(service: &Service) -> impl Iterator<Item = &String> {
+    service.spec.networks().iter().flat_map(|network| &network.aliases)
+}
+
+fn overlays<'a>(view: &'a View, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Arc<Network>> {
+    spec.networks().iter().filter_map(|it| view.find_network(&it.target).ok()).filter(|it| !it.spec.is_node_local())
+}
+
+/// Another proxy keeps all ports unless this one is switched on: its routes may be meant for other ports only.
+fn ports(view: &View, settings: &Settings) -> BTreeMap<u16, Option<String>> {
+    let other_proxy =
+        view.services().find(|service| settings.enabled.is_none() && selection::is_other_proxy(&service.spec));
+    let owner = |port: u16| {
+        let publishes = |service: &&Arc<Service>| {
+            let mut ports = service.spec.endpoint.iter().flat_map(|it| &it.ports);
+            ports.any(|it| it.published_port == port && it.protocol == Protocol::Tcp)
+        };
+        (port, view.services().find(publishes).or(other_proxy).map(|service| service.spec.name.clone()))
+    };
+    settings.entry_points.values().map(|listen| owner(listen.address.port())).collect()
+}
