@@ -12,6 +12,7 @@ pub mod api;
 pub mod build;
 mod cluster;
 pub mod compare;
+pub mod kept;
 mod leftovers;
 pub mod linear;
 pub mod load;
@@ -35,7 +36,7 @@ pub struct Ran {
 }
 
 impl Ran {
-    fn new(line: String, output: Output) -> Self {
+    pub fn new(line: String, output: Output) -> Self {
         Self {
             code: output.status.code().unwrap_or(-1),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),

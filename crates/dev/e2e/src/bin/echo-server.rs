@@ -1,0 +1,88 @@
+//! The application behind the proxy in tests. It speaks HTTP/1.1 and HTTP/2 on port 80, and answers with the request.
+//! An upgraded connection, and any on port 7, gets its own bytes back.
+//!
+//! The query may have `status=N`, `wait=MILLISECONDS`, `pad=BYTES`, `header=NAME:VALUE`, `trailer=NAME:VALUE`,
+//! `only=NAME` (others answer 500) and `drop=NAME` (this one closes the connection). It exits at once on SIGTERM.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::{HeaderMap, Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Error> {
+    let mut stop = signal(SignalKind::terminate())?;
+    let (http, raw) = (TcpListener::bind("0.0.0.0:80").await?, TcpListener::bind("0.0.0.0:7").await?);
+    let server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+    loop {
+        tokio::select! {
+            Ok((stream, _)) = http.accept() => {
+                stream.set_nodelay(true)?;
+                let service = hyper::service::service_fn(answer);
+                tokio::spawn(server.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned());
+            }
+            Ok((stream, _)) = raw.accept() => drop(tokio::spawn(echo(stream))),
+            _ = stop.recv() => return Ok(()),
+        }
+    }
+}
+
+async fn echo(stream: impl AsyncRead + AsyncWrite) -> Result<u64, Error> {
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    Ok(tokio::io::copy(&mut reader, &mut writer).await?)
+}
+
+async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, Infallible>>, Error> {
+    if let Some(protocol) = request.headers().get("upgrade").cloned() {
+        tokio::spawn(async { echo(TokioIo::new(hyper::upgrade::on(request).await?)).await });
+        return Ok(Response::builder()
+            .status(101)
+            .header("connection", "upgrade")
+            .header("upgrade", protocol)
+            .body(BoxBody::default())?);
+    }
+    let [name, task] = ["NAME", "HOSTNAME"].map(|variable| std::env::var(variable).unwrap_or_default());
+    let (head, body) = request.into_parts();
+    if head.uri.path() == "/logged" {
+        println!("{}", head.uri);
+    }
+    let length = body.collect().await?.to_bytes().len();
+    let mut text =
+        format!("name={name}\ntask={task}\n{} {} {:?}\nlength={length}\n", head.method, head.uri, head.version);
+    text.extend(
+        head.headers
+            .iter()
+            .map(|(name, value)| format!("> {name}: {}\n", value.as_bytes().escape_ascii()).replace("\\\"", "\"")),
+    );
+    let (mut response, mut trailers) = (Response::builder().header("content-type", "text/plain"), None);
+    for (key, value) in head.uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('=')) {
+        match (key, value.split_once(':')) {
+            ("status", _) => response = response.status(value),
+            ("wait", _) => tokio::time::sleep(Duration::from_millis(value.parse()?)).await,
+            ("pad", _) => text += &".".repeat(value.parse()?),
+            ("header", Some((name, value))) => response = response.header(name, value),
+            ("trailer", Some((name, value))) => {
+                trailers = Some(Ok(HeaderMap::from_iter([(name.parse()?, value.parse()?)])))
+            }
+            ("only", _) if value != name => response = response.status(500),
+            ("drop", _) if value == name => return Err("dropped".into()),
+            _ => {}
+        }
+    }
+    Ok(response.body(match trailers {
+        Some(_) => http_body_util::StreamBody::new(http_body_util::BodyStream::new(Full::from(text)))
+            .with_trailers(async { trailers })
+            .boxed(),
+        None => Full::from(text).boxed(),
+    })?)
+}

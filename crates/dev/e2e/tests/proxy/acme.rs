@@ -1,0 +1,109 @@
+//! Orders from pebble, the test server of Let's Encrypt. Its name server gives every name the third host's address.
+
+use skep_e2e::{Following, LATER, eventually};
+
+use crate::swarm::Swarm;
+use crate::tls::AUTHORITY;
+
+const HOOK: &str = r#"#!/bin/sh
+echo "$1 $2" >>"$0.log"
+[ "$1" = cleanup ] || curl -sS --noproxy '*' -d "{\"host\": \"$2\", \"value\": \"$3\"}" MACHINE:8055/set-txt"#;
+
+/// Starts pebble and its name server, and adds the resolvers `default`, `http` and `dns`.
+fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
+    let machine = swarm.lab.machine_address();
+    let config = serde_json::json!({ "pebble": {
+        "listenAddress": format!("{machine}:14000"), "managementListenAddress": format!("{machine}:15000"),
+        "certificate": "server", "privateKey": "server", "httpPort": 80, "tlsPort": 443,
+        "certificateValidityPeriod": lifetime_seconds,
+        "externalAccountBindingRequired": true, "externalAccountMACKeys": { "id": "A".repeat(64) },
+    }});
+    swarm.write("pebble.json", &config.to_string());
+    swarm.write("hook", &HOOK.replace("MACHINE", &machine));
+    swarm.sh(&format!("{AUTHORITY}; bundle server IP:$MACHINE; chmod +x hook")).ok();
+    let servers = [
+        "exec env PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver $MACHINE:8053",
+        "exec pebble-challtestsrv -defaultIPv4 $NODE3 -defaultIPv6= -http01= -https01= -tlsalpn01= \
+            -dns01 $MACHINE:8053 -management $MACHINE:8055",
+    ];
+    let servers = servers.map(|script| Following::start(swarm.script(script)));
+    swarm.soon("TO=$MACHINE; get names:8055; get -k https://pebble:15000/roots/0 | tee root.pem", "BEGIN");
+    let common = format!(
+        "caserver=https://$MACHINE:14000/dir cacertificates=ca.pem email=a@b.test eab.kid=id eab.hmacencoded={}",
+        "A".repeat(64)
+    );
+    for (name, own) in [
+        ("default", "tlschallenge"),
+        ("http", "httpchallenge.entrypoint=web"),
+        ("dns", "dnschallenge.hook=$PWD/hook dnschallenge.delaybeforecheck=0"),
+    ] {
+        let settings: String = common
+            .split(' ')
+            .chain(own.split(' '))
+            .map(|it| format!(" --certificatesresolvers.{name}.acme.{it}"))
+            .collect();
+        swarm.sh(&format!("skep proxy set{settings}")).ok();
+    }
+    servers
+}
+
+fn router(name: &str, host: &str, resolver: &str) -> String {
+    format!(
+        "-l 'traefik.http.routers.{name}.rule=Host(`{host}`)' -l traefik.http.routers.{name}.tls.certresolver={resolver} \
+        -l traefik.http.services.{name}.loadbalancer.server.port=80"
+    )
+}
+
+#[test]
+fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
+    let Some(swarm) = Swarm::start(3, 0) else { return };
+    let [pebble, _names] = start(&swarm, 86_400);
+    swarm.sh("skep proxy set entrypoints.web.http.redirections.entrypoint.to=websecure; mv hook later").ok();
+    swarm.create("a", 2, "-l skep.http=alpn.test");
+    swarm.create("b", 2, &router("b", "http.test", "http"));
+    swarm.create(
+        "c",
+        2,
+        &(router("c", "c.dns.test", "dns") + " -l 'traefik.http.routers.c.tls.domains[0].main=*.dns.test'"),
+    );
+    swarm.soon("skep service explain c", "Ordering a certificate for *.dns.test failed: cannot run");
+    swarm.sh("mv later hook; skep proxy retry").ok();
+    let all = |node| {
+        format!(
+            "TO=$NODE{node} get --cacert root.pem https://alpn.test https://http.test https://c.dns.test | grep -c ^name | sed s/3/all/"
+        )
+    };
+    (1..=3).for_each(|node| swarm.soon(&all(node), "all\n"));
+    assert_eq!(swarm.sh("cat hook.log").ok(), "present _acme-challenge.dns.test.\ncleanup _acme-challenge.dns.test.");
+
+    swarm.lab.lab(&["kill", "node1"]).ok();
+    swarm.says(&all(2), "all\n");
+    swarm.lab.change(2, "service update -d --label-add skep.http=alpn.test,later.test a");
+    swarm.soon("TO=$NODE2 get --cacert root.pem https://later.test", "name=a");
+    assert_eq!(pebble.seen().matches("Issued certificate").count(), 4);
+    assert_eq!(pebble.seen().matches("accounts in memory").count(), 1);
+}
+
+#[test]
+fn renewals_cut_nothing_and_refusals_are_explained() {
+    let Some(swarm) = Swarm::start(1, 2) else { return };
+    let [pebble, _names] = start(&swarm, 9);
+    swarm.sh(r#"TO=$MACHINE get -d '{"host": "elsewhere.test"}' names:8055/set-servfail"#).ok();
+    swarm.create("a", 1, "-l skep.http=a.test,elsewhere.test");
+    swarm.soon("get --cacert root.pem https://a.test", "name=a");
+    let kept = Following::start(swarm.script(
+        "exec curl -Nsk --noproxy '*' --connect-to ::$NODE1: -w 'got %{http_code} by %{num_connects}\n' 'https://a.test/[1-9999]?wait=20'",
+    ));
+    let mut dates = std::collections::BTreeSet::new();
+    eventually(LATER, "two renewals", || {
+        dates.insert(swarm.sh("get -fkv https://a.test >/dev/null 2>log; grep 'expire date' log").ok());
+        dates.len() > 2
+    });
+    let seen = kept.seen();
+    assert_eq!(
+        (seen.matches("by 1").count(), seen.contains("got 200 by 0"), seen.contains("got 000")),
+        (1, true, false)
+    );
+    swarm.says("skep proxy certificates | grep elsewhere", "urn:ietf:params:acme:error");
+    assert_eq!(pebble.seen().lines().filter(|line| line.contains("order") && line.contains("set INVALID")).count(), 1);
+}
