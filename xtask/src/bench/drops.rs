@@ -1,5 +1,5 @@
 //! Requests lost while a service is updated, scaled down and moved off a node. A thousand requests per second go to the
-//! published port of every host, each on a connection of its own.
+//! published port of every host, each on a connection of its own; or to its proxy, on kept connections.
 //!
 //! dockerd is not measured: without IPVS in the kernel, as here, its mesh passes no traffic at all.
 
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use serde_json::{Value, json};
+use skep_e2e::kept;
 use skep_e2e::load::{Load, get};
 
 use super::api::Api;
@@ -19,9 +20,14 @@ const CLIENTS: usize = 16;
 const PACE: Duration = Duration::from_millis(16);
 const PORT: u16 = 8080;
 
+/// Prefix of the figures, port, and request.
+type Way = (&'static str, u16, fn(SocketAddr) -> std::io::Result<()>);
+pub(super) const WAYS: [Way; 3] = [("drops", PORT, get), ("drops_h1", 80, kept::post), ("drops_h2", 80, kept::get)];
+
 fn spec(replicas: u64, env: &str, order: &str) -> Value {
     json!({
         "Name": "web",
+        "Labels": { "skep.http": "http://web" },
         "TaskTemplate": { "ContainerSpec": { "Image": "skep/whoami:latest", "Env": [env] } },
         "Mode": { "Replicated": { "Replicas": replicas } },
         "UpdateConfig": { "Parallelism": 2, "Monitor": 1, "Order": order },
@@ -29,19 +35,19 @@ fn spec(replicas: u64, env: &str, order: &str) -> Value {
     })
 }
 
-pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn measure(skep: &Path, (prefix, port, request): Way, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "drops", None, 1, 2)?;
     let mut api = lab.api(0)?;
     let nodes = api.call("GET", "/nodes", None)?;
     let nodes = nodes.as_array().context("no nodes")?;
     let hosts: Vec<SocketAddr> = nodes
         .iter()
-        .map(|n| Ok(format!("{}:{PORT}", n["Status"]["Addr"].as_str().context("no address")?).parse()?))
+        .map(|n| Ok(format!("{}:{port}", n["Status"]["Addr"].as_str().context("no address")?).parse()?))
         .collect::<anyhow::Result<_>>()?;
     let id = api.create(&spec(6, "V=1", "stop-first"))?;
     api.await_running(&id, 6, |_| true)?;
     api.until(|_| Ok(hosts.iter().all(|host| get(*host).is_ok())))?;
-    let load = Load::start(CLIENTS, PACE, &hosts, get);
+    let load = Load::start(CLIENTS, PACE, &hosts, request);
     let mut note = |what: &str, begun: Instant| {
         // Count requests that are still under way.
         std::thread::sleep(Duration::from_secs(2));
@@ -51,7 +57,7 @@ pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
         }
         let mut answered: Vec<f64> = results.iter().flatten().map(|took| took.as_secs_f64() * 1000.0).collect();
         answered.sort_by(f64::total_cmp);
-        let mut put = |name: &str, value: f64| out.entry(format!("drops_{what}_{name}")).or_default().push(value);
+        let mut put = |name: &str, value: f64| out.entry(format!("{prefix}_{what}_{name}")).or_default().push(value);
         put("lost", (results.len() - answered.len()) as f64);
         put("requests", results.len() as f64);
         put("requests_per_s", results.len() as f64 / seconds);

@@ -8,6 +8,7 @@ mod build;
 mod cluster;
 mod drops;
 mod engine;
+mod http;
 mod idle;
 mod lab;
 mod network;
@@ -36,6 +37,8 @@ enum Part {
     Cluster,
     /// Requests lost in updates, scaling down and drain, at 1,000 per second; skep only
     Drops,
+    /// The proxy beside others; needs traefik, caddy, nginx, haproxy, h2load and ab
+    Http,
     /// One TCP stream over a plain and an encrypted overlay; skep only, needs iperf3
     Overlays,
     /// Cost of a request on different paths, and time until every host knows a change; skep only, needs wrk, nginx,
@@ -60,7 +63,7 @@ pub(crate) struct Options {
     /// Daemon to compare with; skipped if it is not installed
     #[arg(long, default_value = "dockerd")]
     peer: String,
-    /// Rounds of the engine and services parts on each side, in turn; the median is printed
+    /// Rounds of the engine, services and http parts on each side, in turn; the median is printed
     #[arg(long, default_value_t = 1)]
     rounds: usize,
     /// Number of leaders and of hosts that the cluster part kills on skep; the other daemon takes long, and has three
@@ -134,7 +137,10 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         }
     }
     if wanted(Part::Drops) {
-        drops::measure(&skep, &mut ours)?;
+        drops::WAYS.into_iter().try_for_each(|way| drops::measure(&skep, way, &mut ours))?;
+    }
+    if wanted(Part::Http) {
+        http::measure(&skep, &tar, options.rounds, &mut ours)?;
     }
     if wanted(Part::Idle) {
         idle::measure(&skep, &mut ours)?;
