@@ -19,6 +19,8 @@ use skep_model::task::TaskState;
 use skep_model::traffic::Traffic;
 use skep_store::View;
 
+use crate::routing::Routing;
+
 /// Packet sizes to probe besides those that the networks need, from the least to the most that Ethernet links carry.
 const SIZES: [(std::ops::RangeInclusive<u16>, usize); 3] = [(600..=1100, 100), (1200..=1500, 20), (2000..=9000, 500)];
 /// Clocks that differ by more than this are reported.
@@ -90,6 +92,8 @@ struct Needs {
     sealed: bool,
     /// A TCP port that is published on every host, if there is one whose service runs.
     published: Option<u16>,
+    /// Ports on which the proxies listen.
+    proxy: Vec<u16>,
 }
 
 impl Needs {
@@ -106,12 +110,14 @@ impl Needs {
             networks.entry(packet).or_default().push((spec.name.clone(), mtu));
         }
         let packet = networks.keys().next_back().copied().unwrap_or(0);
-        Self { udp, packet, networks, sealed, published: published(view) }
+        let proxy =
+            Routing::of(view).ports.into_iter().filter_map(|(port, other)| other.is_none().then_some(port)).collect();
+        Self { proxy, udp, packet, networks, sealed, published: published(view) }
     }
 
     /// TCP addresses of this host that must accept connections.
     fn tcp(&self, host: &ProbedHost) -> impl Iterator<Item = SocketAddr> {
-        let ports = [GOSSIP_PORT].into_iter().chain(self.published);
+        let ports = [GOSSIP_PORT].into_iter().chain(self.published).chain(self.proxy.iter().copied());
         host.manager.into_iter().chain(ports.map(|port| SocketAddr::from((host.address, port))))
     }
 }
@@ -253,6 +259,12 @@ fn blocked_ports(needs: &Needs, asked: &[ProbedHost], pairs: &[PairChecks], find
         }
         for ((port, why), from) in by_port {
             let from = listed(from.into_iter());
+            // It may be open to clients and closed to the hosts.
+            if needs.proxy.iter().any(|own| format!("{own}/tcp") == port) {
+                let says = format!("The proxy's port {port} of {} cannot be reached from {from} ({why}).", to.name);
+                findings.push(finding(false, says, format!("If clients fail too, open it: `ufw allow {port}`.")));
+                continue;
+            }
             if published.as_deref() == Some(port) {
                 let says = format!("Published port {port} of {} cannot be reached from {from} ({why}).", to.name);
                 let advice = format!(

@@ -71,3 +71,14 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
     swarm.sh("docker service rm a admin misplaced").ok();
     swarm.soon("docker network rm net && echo removed", "removed");
 }
+
+#[test]
+fn the_doctor_finds_a_firewall_before_the_proxy() {
+    let Some(swarm) = Swarm::start(1, 1) else { return };
+    swarm.soon("skep proxy set enabled; TO=$NODE2 get a", "404");
+    swarm
+        .lab
+        .on(2, &["nft", "table ip own { chain in { type filter hook input priority 0; tcp dport 80 drop; }; }"])
+        .ok();
+    swarm.says("skep network doctor", "The proxy's port 80/tcp of node2 cannot be reached from node1");
+}
