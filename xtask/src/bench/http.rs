@@ -28,7 +28,7 @@ const LOADS: [(&str, u32, &str); 5] = [
     ("small", 60_000, "h2load -n $N -c 32 --h1 http://localhost:$HTTP/"),
     ("100 KB", 10_000, "h2load -n $N -c 32 --h1 http://localhost:$HTTP/large"),
     ("TLS, kept", 40_000, "h2load -n $N -c 32 --h1 https://localhost:$HTTPS/"),
-    ("TLS, handshakes", 2_000, "ab -n $N -c 8 https://localhost:$HTTPS/"),
+    ("TLS, handshakes", 2_000, "OPENSSL_CONF=/run/client.cnf ab -n $N -c 8 https://localhost:$HTTPS/"),
     ("HTTP/2", 40_000, "h2load -n $N -c 4 -m 8 https://localhost:$HTTPS/"),
 ];
 

@@ -201,7 +201,8 @@ async fn http(
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().title_case_headers(true).max_buf_size(max_header_bytes);
     builder.http2().max_header_list_size(max_header_bytes as u32);
-    let service = hyper::service::service_fn(|request| request::serve(client.clone(), request));
+    // hyper would copy the large future several times.
+    let service = hyper::service::service_fn(|request| Box::pin(request::serve(client.clone(), request)));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     // In a task of its own, the timer and the token are not polled for every request.
     let watch = closing.run_until_cancelled_owned(idleness(client.clone(), OPENING_TIMEOUT, idle_timeout));

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
-use skep_routes::config::Scheme;
+use skep_routes::service::Scheme;
 use skep_routes::{header, path};
 
 use crate::body::{Body, Request};

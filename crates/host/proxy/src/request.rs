@@ -14,8 +14,9 @@ use http::request::Parts;
 use http::{StatusCode, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
 use skep_os::locked;
-use skep_routes::config::{EntryPoint, Scheme, Traffic};
+use skep_routes::config::{EntryPoint, Traffic};
 use skep_routes::rule::Subject;
+use skep_routes::service::Scheme;
 use skep_routes::settings::Side;
 use skep_routes::{header, path};
 

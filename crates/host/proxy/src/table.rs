@@ -10,9 +10,10 @@ use arc_swap::ArcSwap;
 use http::HeaderValue;
 use skep_model::proxy::Endpoints;
 use skep_model::secret::Secret;
-use skep_routes::config::{Config, ServiceKind};
+use skep_routes::config::Config;
 use skep_routes::middleware::breaker::Circuit;
 use skep_routes::middleware::limits::Buckets;
+use skep_routes::service::ServiceKind;
 
 use crate::access_log::{self, Log};
 use crate::metrics::Counts;

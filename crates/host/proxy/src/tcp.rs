@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use skep_model::proxy_protocol;
-use skep_routes::config::ServiceKind;
 use skep_routes::middleware::Middleware;
+use skep_routes::service::ServiceKind;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::exchange::Client;
@@ -38,7 +38,7 @@ pub(crate) async fn relay(
     let mut failing_since = None;
     let (mut upstream, version) = loop {
         if let Some(backend) = balancer.next(None) {
-            match backend.while_alive(backend.dial(backend.server.port), || balancer.has_backend_up()).await {
+            match backend.while_alive(Box::pin(backend.dial(backend.server.port)), || balancer.has_backend_up()).await {
                 Some(Ok(upstream)) => break (upstream, backend.server.transport.proxy_protocol),
                 _ => backend.mark_down(),
             }

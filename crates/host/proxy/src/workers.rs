@@ -4,8 +4,10 @@
 use std::cell::Cell;
 use std::io;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
+use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) static COUNT: LazyLock<usize> =
@@ -36,4 +38,18 @@ impl Workers {
         }
         Ok(workers)
     }
+}
+
+/// A sleep for code that starts and cancels many of the same length. tokio makes a system call for each timer that is
+/// its earliest, so this keeps an earlier one running.
+pub(crate) fn cheap_sleep(length: Duration) -> Sleep {
+    thread_local! {
+        static EARLIEST: Cell<Option<Instant>> = const { Cell::new(None) };
+    }
+    let now = Instant::now();
+    if EARLIEST.get().is_none_or(|earliest| earliest <= now) {
+        EARLIEST.set(Some(now + length));
+        tokio::spawn(sleep_until(now + length));
+    }
+    sleep_until(now + length)
 }

@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
-
-use http::{HeaderMap, Method, Uri};
 
 use crate::middleware::Middleware;
 use crate::rule::{Rule, Subject};
+use crate::service::Service;
 use crate::settings::{Listen, Settings};
 
 #[derive(Default)]
@@ -70,95 +68,6 @@ pub struct Router {
     /// A position in [`Config::services`]. A router with a problem has none and answers 404, so that its requests do
     /// not reach a router with less protection.
     pub service: Option<usize>,
-}
-
-pub struct Service {
-    pub name: String,
-    pub kind: ServiceKind,
-}
-
-pub enum ServiceKind {
-    Balancer(Balancer),
-    /// Services with their weights.
-    Weighted(Vec<(usize, u32)>, Option<Sticky>),
-    Mirrored {
-        main: usize,
-        /// Services with the percentage of requests that they get.
-        mirrors: Vec<(usize, u32)>,
-        /// Requests with a larger body are not mirrored.
-        max_body_bytes: u64,
-    },
-    /// Answers 418, as Traefik's `noop@internal` does.
-    Noop,
-}
-
-#[derive(Default)]
-pub struct Balancer {
-    pub servers: Vec<Server>,
-    /// The `Host` header names the server instead of what the client asked for.
-    pub replaces_host: bool,
-    pub sticky: Option<Sticky>,
-}
-
-#[derive(Clone, PartialEq)]
-pub struct Server {
-    pub location: Location,
-    pub port: u16,
-    pub weight: u32,
-    pub scheme: Scheme,
-    pub transport: Arc<Transport>,
-    pub health_check: Option<Box<HealthCheck>>,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Location {
-    /// A key of [`skep_model::proxy::Endpoints::pools`].
-    Pool(String),
-    /// A name or an address outside the swarm.
-    Host(String),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Scheme {
-    Http,
-    Https,
-    /// HTTP/2 without TLS, as gRPC servers speak it.
-    H2c,
-    /// East-west: mutual TLS to the proxy on the task's host.
-    ToPeer,
-    /// East-west: from there to the task that the calling proxy chose.
-    FromPeer,
-}
-
-/// How the proxy connects to servers.
-#[derive(Clone, Default, PartialEq)]
-pub struct Transport {
-    pub skips_verification: bool,
-    pub server_name: Option<String>,
-    /// PEM; empty for the host's roots.
-    pub roots: String,
-    /// Time limit for the head of a response.
-    pub response_timeout: Option<Duration>,
-    /// Version of the PROXY header that TCP servers get.
-    pub proxy_protocol: Option<u8>,
-}
-
-#[derive(Clone, PartialEq)]
-pub struct HealthCheck {
-    pub method: Method,
-    pub path: Uri,
-    pub port: Option<u16>,
-    pub headers: HeaderMap,
-    /// `None` accepts 200 to 399.
-    pub status: Option<u16>,
-    pub interval: Duration,
-    pub timeout: Duration,
-}
-
-pub struct Sticky {
-    pub cookie: String,
-    /// What follows the value in `Set-Cookie`.
-    pub attributes: String,
 }
 
 impl EntryPoint {

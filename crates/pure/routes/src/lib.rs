@@ -14,6 +14,7 @@ pub mod middleware;
 pub mod path;
 pub mod rule;
 pub mod selection;
+pub mod service;
 pub mod settings;
 
 mod compile;

@@ -12,7 +12,7 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-/// Returns `None` for a broken escape, and if the result is not UTF-8.
+/// Returns `None` for a broken escape. Bytes that are not UTF-8 stay escaped.
 fn unescape(path: &str, is_wanted: fn(u8) -> bool) -> Option<Cow<'_, str>> {
     let Some((first, rest)) = path.split_once('%') else { return Some(path.into()) };
     let mut bytes = first.as_bytes().to_vec();
@@ -24,13 +24,18 @@ fn unescape(path: &str, is_wanted: fn(u8) -> bool) -> Option<Cow<'_, str>> {
         }
         bytes.extend(rest.bytes());
     }
-    String::from_utf8(bytes).ok().map(Cow::Owned)
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text += chunk.valid();
+        text.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+    }
+    Some(text.into())
 }
 
-/// Decodes needless escapes, and resolves `.`, `..` and `//`. Returns `None` for a broken escape.
+/// Decodes needless escapes, and resolves `.`, `..` and `//`. Returns `None` for a broken escape or a disguised `..`.
 pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     let path = unescape(path, is_unreserved)?;
-    if !path.as_bytes().windows(2).any(|pair| pair == b"//" || pair == b"/.") {
+    if !path.as_bytes().windows(2).any(|pair| pair == b"//" || pair == b"/." || pair == b"..") {
         return Some(path);
     }
     let mut segments = Vec::new();
@@ -38,11 +43,18 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
         match segment {
             "" | "." => {}
             ".." => drop(segments.pop()),
+            _ if leads_up(segment) => return None,
             _ => segments.push(segment),
         }
     }
     segments.extend(path.ends_with('/').then_some(""));
     Some(format!("/{}", segments.join("/")).into())
+}
+
+/// Whether some server would find a `..` in the path: some decode slashes, take backslashes for them, or cut at `;`.
+pub(crate) fn leads_up(path: &str) -> bool {
+    path.contains("..")
+        && path.replace("%2F", "/").replace("%5C", "/").split(['/', '\\', ';']).any(|segment| segment == "..")
 }
 
 /// The path as rules and middlewares see it: decoded, except for reserved characters.

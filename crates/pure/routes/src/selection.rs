@@ -8,9 +8,16 @@ use skep_model::traffic::ALLOW_FROM_LABEL;
 
 use crate::settings::Settings;
 
-/// Labels that select a service or its network, and define no route.
-const SELECTORS: [&str; 5] =
-    ["traefik.enable", "traefik.swarm.network", "traefik.docker.network", "traefik.constraint-label", "traefik.tags"];
+/// Labels that select a service or the way to it, and define no route.
+const SELECTORS: [&str; 7] = [
+    "traefik.enable",
+    "traefik.swarm.network",
+    "traefik.docker.network",
+    "traefik.constraint-label",
+    "traefik.tags",
+    "traefik.swarm.lbswarm",
+    "traefik.docker.lbswarm",
+];
 
 /// Beginnings of the environment variables that nginx-proxy and dockercloud/haproxy read.
 const VARIABLES: [&str; 9] = [

@@ -9,9 +9,9 @@ use ipnet::IpNet;
 use regex::Regex;
 use skep_model::Labels;
 
-use crate::config::Transport;
 use crate::expression::{Call, Expression};
 use crate::options::Options;
+use crate::service::Transport;
 use crate::{Files, Result};
 
 pub const DEFAULT: &str = "default";

@@ -7,11 +7,13 @@ nginx_conf() {
 }
 openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=localhost \
     -addext subjectAltName=DNS:localhost -keyout - >bundle.pem
+# Clients use the key exchange of browsers, whatever this machine prefers.
+printf 'openssl_conf=a\n[a]\nssl_conf=b\n[b]\nsystem_default=c\n[c]\nGroups=X25519:P-256\n' >/run/client.cnf
 head -c 100000 /dev/urandom >large
 nginx_conf app 1 "sendfile on; server { root $PWD; location = / { return 200 ok; } }"
 docker secret create -l skep.proxy=certificate localhost bundle.pem
 docker service create -d --name web -l skep.http=localhost --mount type=bind,src=/,dst=/host busybox \
-    chroot /host nginx -e stderr -c "$PWD/app.conf"
+    busybox chroot /host nginx -e stderr -c "$PWD/app.conf"
 answers localhost
 # The host knows tasks on the ingress network by aliases (ADR 0006).
 app=$(docker inspect -f '{{.NetworkSettings.Networks.ingress.IPAddress}}' "$(docker ps -q)" | sed 's/^10/250/'):80

@@ -3,13 +3,14 @@
 //! A request that no backend has seen is always tried again. One that a backend may have seen is repeated only if it
 //! is idempotent and its whole body is in memory.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{CONTENT_TYPE, HOST, UPGRADE};
 use http::{StatusCode, Version};
-use skep_routes::config::Scheme;
 use skep_routes::header;
+use skep_routes::service::Scheme;
 use tokio::time::{sleep, timeout};
 
 use crate::body::{self, Body, Request, Response};
@@ -49,7 +50,7 @@ pub(super) async fn send(
     balancer: &Balancer,
     replaces_host: bool,
     sticky: Option<u64>,
-    mut request: Request,
+    request: &mut Request,
 ) -> Response {
     let (client, version, mut failing_since) = (exchange.client, request.version(), None);
     // The calling proxy chose the task, and repeats the request itself.
@@ -74,8 +75,7 @@ pub(super) async fn send(
             return no_server();
         };
         let backend: &Arc<Backend> = exchange.backend.insert(backend);
-        let wanted =
-            Wanted { is_http2: speaks_http2(backend.server.scheme, &request, version), caller: &client.caller };
+        let wanted = Wanted { is_http2: speaks_http2(backend.server.scheme, request, version), caller: &client.caller };
         let mut connection = backend.pool.take(wanted).filter(|_| failed.is_none());
         if connection.is_none() {
             let connect = Box::pin(backend.connect(backend.server.port, wanted, &exchange.table.tls));
@@ -99,12 +99,13 @@ pub(super) async fn send(
         if replaces_host || (version == Version::HTTP_10 && !request.headers().contains_key(HOST)) {
             header::set(request.headers_mut(), HOST, backend.host_header());
         }
-        let spare = if deliveries > 1 && request.method().is_idempotent() { copy(&request) } else { None };
-        crate::head::convert(&mut request, wanted.is_http2, backend.server.scheme);
+        let spare = if deliveries > 1 && request.method().is_idempotent() { copy(request) } else { None };
+        crate::head::convert(request, wanted.is_http2, backend.server.scheme);
         let can_repeat = spare.is_some();
-        let pending = backend.while_alive(connection.send(request), || can_repeat && balancer.has_backend_up());
+        let sent = pin!(connection.send(std::mem::take(request)));
+        let pending = pin!(backend.while_alive(sent, || can_repeat && balancer.has_backend_up()));
         let outcome = match backend.server.transport.response_timeout {
-            Some(limit) => Box::pin(timeout(limit, pending)).await,
+            Some(limit) => timeout(limit, pending).await,
             None => Ok(pending.await),
         };
         let unsent = match outcome {
@@ -124,7 +125,7 @@ pub(super) async fn send(
         exchange.failures += 1;
         deliveries = deliveries.saturating_sub(unsent.is_none().into());
         match unsent.or(spare) {
-            Some(again) => request = again,
+            Some(again) => *request = again,
             None => return body::status(StatusCode::BAD_GATEWAY),
         }
     }

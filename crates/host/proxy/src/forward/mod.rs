@@ -9,7 +9,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use skep_routes::config::{ServiceKind, Sticky};
+use skep_routes::service::{ServiceKind, Sticky};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::attempts::wait_for_backend;
@@ -60,7 +60,8 @@ pub(crate) async fn send(exchange: &mut Exchange<'_>, mut service: usize, mut re
             ServiceKind::Balancer(options) => {
                 let asked = cookie(request.headers(), options.sticky.as_ref());
                 let response =
-                    attempts::send(exchange, &table.balancers[service], options.replaces_host, asked, request).await;
+                    attempts::send(exchange, &table.balancers[service], options.replaces_host, asked, &mut request)
+                        .await;
                 exchange.backend.iter().for_each(|backend| stick(&options.sticky, asked, backend.id));
                 break response;
             }

@@ -74,7 +74,11 @@ pub(super) async fn authorize(
         {
             header::set(response.headers_mut(), LOCATION, absolute.as_str());
         }
-        return Break(response);
+        let ((mut refusal, mut content), limit) = (response.into_parts(), options.max_body_bytes);
+        if limit > 0 && super::buffer::fill(&mut refusal.headers, &mut content, limit, limit).await.is_err() {
+            return Break(body::status(StatusCode::UNAUTHORIZED));
+        }
+        return Break(Response::from_parts(refusal, content));
     }
     let is_passed = |name: &str| {
         let name = name.replace('_', "-");

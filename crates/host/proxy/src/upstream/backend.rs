@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::sockopt;
 use skep_model::proxy::{PoolMember, identity_domain};
-use skep_routes::config::{Location, Scheme, Server};
+use skep_routes::service::{Location, Scheme, Server};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
@@ -177,11 +177,11 @@ impl Backend {
     /// Runs `work` as long as the task's host is alive. `can_move` tells whether another backend could take over.
     pub(crate) async fn while_alive<T>(
         self: &Arc<Self>,
-        work: impl Future<Output = T>,
+        work: impl Future<Output = T> + Unpin,
         can_move: impl Fn() -> bool + Sync,
     ) -> Option<T> {
         let dead = async {
-            sleep(PROBE_AFTER).await;
+            crate::workers::cheap_sleep(PROBE_AFTER).await;
             Box::pin(self.silence(&can_move)).await;
         };
         tokio::select! {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use skep_model::proxy::{Endpoints, PoolMember};
 use skep_os::locked;
-use skep_routes::config::{Location, Scheme, Server};
+use skep_routes::service::{Location, Scheme, Server};
 
 use super::backend::{Backend, Sockets};
 use super::health;

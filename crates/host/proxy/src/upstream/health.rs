@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::header::HOST;
-use skep_routes::config::{HealthCheck, Scheme};
+use skep_routes::service::{HealthCheck, Scheme};
 use tokio::time::{sleep, timeout};
 
 use super::backend::Backend;

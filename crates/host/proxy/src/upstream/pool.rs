@@ -43,7 +43,7 @@ impl Connection {
             Sender::Http2(sender)
         } else {
             let (sender, driver) =
-                http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await?;
+                http1::Builder::new().title_case_headers(true).writev(false).handshake(TokioIo::new(stream)).await?;
             tokio::spawn(driver.with_upgrades());
             Sender::Http1(sender)
         };

@@ -16,10 +16,11 @@ use super::Compiler;
 use super::routers::router;
 use super::services::tasks_of;
 use crate::Result;
-use crate::config::{Balancer, Router, Scheme, ServiceKind, Traffic, Transport};
+use crate::config::{Router, Traffic};
 use crate::middleware::{Middleware, Retry};
 use crate::options::Options;
 use crate::rule::{Rule, Scope};
+use crate::service::{Balancer, Scheme, ServiceKind, Transport};
 use crate::settings::{Listen, Side};
 
 const PEERS: &str = "@peers";

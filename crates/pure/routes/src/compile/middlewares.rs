@@ -5,8 +5,8 @@ use std::sync::Arc;
 use http::Uri;
 
 use super::{Compiler, Definition, Key, Kind, Owner, check_agreement};
-use crate::config::{Balancer, ServiceKind, Transport};
 use crate::middleware::{Middleware, References};
+use crate::service::{Balancer, ServiceKind, Transport};
 use crate::{Files, Result};
 
 /// Limit of middlewares in one list, which bounds the proxy's stack.

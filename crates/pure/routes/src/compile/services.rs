@@ -9,10 +9,10 @@ use skep_model::proxy::RoutedService;
 use super::routers::without_provider;
 use super::{Compiler, Definition, Key, Kind, Owner, check_agreement};
 use crate::Result;
-use crate::config::{Balancer, HealthCheck, Location, Scheme, Server, Service, ServiceKind, Sticky, Transport};
 use crate::middleware::MAX_BUFFER_BYTES;
 use crate::middleware::headers::header_map;
 use crate::options::Options;
+use crate::service::{Balancer, HealthCheck, Location, Scheme, Server, Service, ServiceKind, Sticky, Transport};
 use crate::settings::DEFAULT;
 
 const SCHEMES: [(&str, Scheme); 3] = [("http", Scheme::Http), ("https", Scheme::Https), ("h2c", Scheme::H2c)];

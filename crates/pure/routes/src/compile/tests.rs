@@ -7,10 +7,11 @@ use skep_model::proxy::RoutedService;
 use skep_model::{Labels, Timestamp};
 
 use crate::certificates::{Certificate, Issuer, due_at, wanted};
-use crate::config::{Config, ServiceKind, Traffic};
+use crate::config::{Config, Traffic};
 use crate::middleware::Middleware;
 use crate::middleware::breaker::Sample;
 use crate::rule::{Rule, Scope, Subject};
+use crate::service::ServiceKind;
 use crate::{Files, path};
 
 /// `R.`, `M.` and `S.` stand for the beginnings of Traefik's labels.
@@ -185,6 +186,15 @@ fn buckets_refill_and_circuits_close_again() {
     let admitted = [(10_999, 0.0), (16_000, 0.4), (16_000, 0.6), (21_000, 1.0)]
         .map(|(now, chance)| breaker.admits(&circuit, ms(now), chance));
     assert_eq!(admitted, [false, true, false, true]);
+}
+
+#[test]
+fn escapes_hide_no_part_of_a_path_from_rules() {
+    for disguised in ["/public/..%2fadmin", "/public%2F%2e%2e%2Fadmin", "/public/..;/admin", r"/public\..\admin"] {
+        assert_eq!(path::normalize(disguised), None);
+    }
+    assert_eq!(path::normalize("/compare/a..b%2Fc").unwrap(), "/compare/a..b%2Fc");
+    assert_eq!(path::decode("/caf%C3%A9/%FF"), "/café/%FF");
 }
 
 proptest! {

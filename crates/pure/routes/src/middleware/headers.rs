@@ -43,6 +43,8 @@ pub struct Headers {
     /// Traefik v2's redirect to HTTPS.
     redirect: Option<StatusCode>,
     redirect_host: Option<String>,
+    /// Requests for other hosts are redirected, too.
+    forces_host: bool,
     origins: Vec<String>,
     origin_patterns: Vec<Regex>,
     /// The answer to a CORS preflight request; empty without CORS options.
@@ -123,6 +125,7 @@ impl Headers {
             host_headers: options.list("hostsproxyheaders")?,
             redirect: temporary.or(options.flag("sslredirect")?.then_some(StatusCode::MOVED_PERMANENTLY)),
             redirect_host: options.text("sslhost"),
+            forces_host: options.flag("sslforcehost")?,
             origins,
             origin_patterns,
             preflight,
@@ -153,7 +156,9 @@ impl Headers {
             return Verdict::BadHost;
         }
         let is_tls = is_tls || self.tls_signs.iter().any(|(name, value)| headers.get(name) == Some(value));
-        if let Some(status) = self.redirect.filter(|_| !is_tls) {
+        let is_elsewhere = self.forces_host && self.redirect_host.as_ref().is_some_and(|wanted| wanted != host);
+        if is_elsewhere || (self.redirect.is_some() && !is_tls) {
+            let status = self.redirect.unwrap_or(StatusCode::MOVED_PERMANENTLY);
             return Verdict::Redirect(
                 status,
                 format!("https://{}{}", self.redirect_host.as_deref().unwrap_or(host), request.uri),

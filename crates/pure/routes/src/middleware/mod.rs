@@ -19,8 +19,8 @@ use self::compress::Compress;
 use self::headers::Headers;
 use self::limits::{ClientAddress, Rate, Source};
 use self::rewrite::{Redirect, Rewrite};
-use crate::config::Transport;
 use crate::options::Options;
+use crate::service::Transport;
 use crate::{Files, Result};
 
 /// Limit of a body that is held in memory.
@@ -78,6 +78,8 @@ pub struct ForwardAuth {
     pub trusts_forwarded: bool,
     pub keeps_method: bool,
     pub keeps_location: bool,
+    /// Size limit of a refusal, which the client gets; 0 means none.
+    pub max_body_bytes: u64,
     /// Headers that the server gets; all if empty.
     pub request_headers: Vec<HeaderName>,
     /// Headers of its answer that the application gets.
@@ -87,7 +89,7 @@ pub struct ForwardAuth {
     pub cookies: Vec<String>,
 }
 
-/// What middlewares refer to. Services are positions in [`crate::config::Config::services`].
+/// What middlewares refer to. Services are positions in `Config::services`.
 pub(crate) trait References {
     fn service(&mut self, name: &str) -> Result<usize>;
     fn service_at(&mut self, url: &Uri, transport: Transport) -> Result<usize>;
@@ -201,6 +203,7 @@ impl ForwardAuth {
             service: references.service_at(&url, transport)?,
             url,
             trusts_forwarded: options.flag("trustforwardheader")?,
+            max_body_bytes: options.get::<i64>("maxresponsebodysize")?.unwrap_or(0).try_into().unwrap_or(0),
             keeps_method: options.flag("preserverequestmethod")?,
             keeps_location: options.flag("preservelocationheader")?,
             request_headers: options.list("authrequestheaders")?,

@@ -38,7 +38,7 @@ impl Rewrite {
         if let Some((name, value)) = note {
             request.headers.append(name, value.try_into().ok()?);
         }
-        request.uri = path::replace(&request.uri, &new).filter(|_| !new.split('/').any(|segment| segment == ".."))?;
+        request.uri = path::replace(&request.uri, &new).filter(|_| !path::leads_up(&new))?;
         Some(())
     }
 }
