@@ -16,7 +16,7 @@ pub(super) fn dependencies(metadata: &Metadata, faults: &mut Vec<String>) -> any
         let folder = package.manifest_path.parent().context("manifest without a folder")?;
         words_below(folder.as_std_path(), &mut words)?;
         for dependency in &package.dependencies {
-            named.insert(dependency.name.clone());
+            named.insert(dependency.rename.as_ref().unwrap_or(&dependency.name).clone());
         }
         faults.extend(unused(package, &words).map(|name| format!("{} names {name} and does not use it", package.name)));
     }

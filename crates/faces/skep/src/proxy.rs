@@ -61,6 +61,7 @@ fn changes(command: &ProxyCommand) -> Option<Value> {
             settings
                 .iter()
                 .map(|it| it.trim_start_matches('-'))
+                .filter(|it| !it.is_empty())
                 .map(|it| it.split_once('=').unwrap_or((it, "true")))
                 .collect(),
         ),

@@ -8,7 +8,7 @@ use skep_model::Timestamp;
 
 use crate::config::Config;
 use crate::rule::covers;
-use crate::settings::{DEFAULT, Resolver};
+use crate::settings::{Challenge, DEFAULT, Resolver};
 
 /// Top-level domains for which no public authority issues certificates.
 const PRIVATE_DOMAINS: [&str; 8] = ["localhost", "local", "test", "example", "invalid", "internal", "lan", "arpa"];
@@ -42,24 +42,24 @@ pub struct Certificate {
     pub not_after: Timestamp,
 }
 
-/// The names that need a certificate of their own: those that no wanted wildcard covers.
+/// The names that need a certificate of their own: those for which their issuer makes no wildcard.
 pub fn wanted(config: &Config) -> BTreeMap<String, Issuer> {
-    let is_covered = |name: &str| {
-        name.split_once('.')
-            .is_some_and(|(first, parent)| first != "*" && config.certificates.contains_key(&format!("*.{parent}")))
+    let issuer_of = |name: &str| issuer(config, name, config.certificates.get(name)?);
+    let is_covered = |name: &str, issuer: &Issuer| {
+        let parent = name.split_once('.').filter(|(first, _)| *first != "*");
+        !matches!(issuer, Issuer::Acme(Resolver { challenge: Challenge::Http | Challenge::TlsAlpn, .. }))
+            && parent.and_then(|(_, parent)| issuer_of(&format!("*.{parent}"))).as_ref() == Some(issuer)
     };
-    let names = config.certificates.iter().filter(|(name, _)| !is_covered(name));
-    names.filter_map(|(name, resolver)| Some((name.clone(), issuer(config, name, resolver)?))).collect()
+    let all = config.certificates.keys().filter_map(|name| Some((name.clone(), issuer_of(name)?)));
+    all.filter(|(name, issuer)| !is_covered(name, issuer)).collect()
 }
 
 fn issuer(config: &Config, name: &str, resolver: &str) -> Option<Issuer> {
     let (settings, public) = (&config.settings, Resolver::default());
     let chosen = match settings.resolvers.get(resolver) {
-        Some(chosen) => chosen,
+        Some(chosen) => chosen.as_ref()?,
         None if resolver == Issuer::Local.name() => return Some(Issuer::Local),
-        // The resolver may be the one with the problem, and its names must not go to a public authority.
-        None if !settings.problems.is_empty() => return None,
-        None => settings.resolvers.get(DEFAULT).unwrap_or(&public),
+        None => settings.resolvers.get(DEFAULT).map_or(Some(&public), Option::as_ref)?,
     };
     let is_private =
         name.parse::<IpAddr>().is_ok() || name.rsplit_once('.').is_none_or(|(_, top)| PRIVATE_DOMAINS.contains(&top));

@@ -9,11 +9,10 @@ use skep_model::traffic::ALLOW_FROM_LABEL;
 use crate::settings::Settings;
 
 /// Labels that select a service or the way to it, and define no route.
-const SELECTORS: [&str; 7] = [
+const SELECTORS: [&str; 6] = [
     "traefik.enable",
     "traefik.swarm.network",
     "traefik.docker.network",
-    "traefik.constraint-label",
     "traefik.tags",
     "traefik.swarm.lbswarm",
     "traefik.docker.lbswarm",
@@ -37,8 +36,10 @@ fn label<'a>(spec: &'a ServiceSpec, name: &str) -> Option<&'a String> {
 }
 
 pub fn is_traefik_label(key: &str) -> bool {
-    key.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("traefik."))
+    let starts_with = |start: &str| key.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start));
+    starts_with("traefik.")
         && !SELECTORS.iter().any(|selector| selector.eq_ignore_ascii_case(key))
+        && !starts_with("traefik.constraint-label")
 }
 
 pub(crate) fn is_own_label(key: &str) -> bool {
@@ -98,7 +99,7 @@ pub fn preferred_network<'a>(spec: &'a ServiceSpec, settings: &'a Settings) -> O
 pub fn called_hosts(labels: &Labels) -> impl Iterator<Item = String> {
     let is_url =
         |key: &str| key.rsplit('.').next().is_some_and(|last| ["url", "address"].contains(&&*last.to_lowercase()));
-    let urls = labels.iter().filter(move |(key, value)| value.contains("://") && is_url(key));
+    let urls = labels.iter().filter(move |(key, value)| value.find(':').is_some_and(|at| at > 0) && is_url(key));
     urls.filter_map(|(_, url)| {
         Some(url.trim().parse::<Uri>().ok()?.host()?.trim_start_matches("tasks.").to_lowercase())
     })
@@ -111,6 +112,7 @@ pub fn is_other_proxy(spec: &ServiceSpec) -> bool {
     let has_web_port =
         spec.endpoint.iter().flat_map(|it| &it.ports).any(|port| [80, 443].contains(&port.published_port));
     matches!(name, Some("traefik" | "nginx-proxy"))
+        || container.args.iter().any(|argument| argument.starts_with("--providers."))
         || container.image.contains("dockercloud/haproxy")
         || (has_web_port && container.mounts.iter().any(|mount| mount.source.ends_with("/docker.sock")))
 }

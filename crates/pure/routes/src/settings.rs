@@ -25,7 +25,8 @@ pub struct Settings {
     /// `None`: the proxy runs while there is a router and no other proxy.
     pub enabled: Option<bool>,
     pub entry_points: BTreeMap<String, Listen>,
-    pub resolvers: BTreeMap<String, Resolver>,
+    /// `None` for one with a problem, whose names must not go to the default authority.
+    pub resolvers: BTreeMap<String, Option<Resolver>>,
     pub tls_options: BTreeMap<String, TlsOptions>,
     pub access_log: Option<AccessLog>,
     /// Requests get RFC 7239's `Forwarded`.
@@ -151,29 +152,33 @@ impl Settings {
         add_usual_entry_points(&mut entry_points);
         let mut settings = Self {
             entry_points: each(entry_points, &mut problems, Listen::read),
-            resolvers: each(all.named("certificatesresolvers"), &mut problems, |it| {
-                it.section("acme").read(|it| resolver(it, files))
-            }),
             tls_options: each(tls, &mut problems, |it| tls_options(it, files)),
             transports: each(transports, &mut problems, |it| transport(it, files)),
             ..Self::default()
         };
-        problems.extend(settings.read_switches(&mut all).err());
+        for (name, section) in all.named("certificatesresolvers") {
+            let read = section.read(|it| it.section("acme").read(|it| resolver(it, files)));
+            settings.resolvers.insert(name, read.map_err(|problem| problems.push(problem)).ok());
+        }
+        problems.extend(settings.read_switches(&mut all).into_iter().filter_map(Result::err));
         Self { definitions: all, problems, ..settings }
     }
 
-    fn read_switches(&mut self, all: &mut Options) -> Result<()> {
-        self.enabled = all.get("enabled")?;
-        self.forwarded = all.flag("forwarded")?;
-        self.request_id = all.flag("requestid")?;
-        self.trace_context = all.flag("tracecontext")?;
-        self.access_log = all.switched("accesslog", |log| {
+    fn read_switches(&mut self, all: &mut Options) -> [Result<()>; 6] {
+        let access_log = all.switched("accesslog", |log| {
             let is_json = log.choice("format", &[("common", false), ("json", true)])? == Some(true);
             Ok(AccessLog { is_json, path: log.text("filepath") })
-        })?;
-        let (swarm, docker) = (all.switched("providers.swarm", provider)?, all.switched("providers.docker", provider)?);
-        self.provider = swarm.or(docker).unwrap_or(Provider { exposed_by_default: true, ..Provider::default() });
-        Ok(())
+        });
+        let mut merged = all.section("providers.docker");
+        all.map("providers.swarm").into_iter().for_each(|(key, value)| merged.set(&key, value));
+        [
+            all.get("enabled").map(|it| self.enabled = it),
+            all.flag("forwarded").map(|it| self.forwarded = it),
+            all.flag("requestid").map(|it| self.request_id = it),
+            all.flag("tracecontext").map(|it| self.trace_context = it),
+            access_log.map(|it| self.access_log = it),
+            merged.read(provider).map(|it| self.provider = it),
+        ]
     }
 
     /// Finds an entry point by its own name, or by a usual name of its port.
@@ -189,6 +194,21 @@ impl Settings {
         self.entry_points.get_key_value(&name).or_else(other).ok_or_else(|| {
             format!("there is no entry point {name}; add it with `skep proxy set entrypoints.{name}.address=:PORT`")
         })
+    }
+}
+
+/// Returns the setting for one of Traefik's flags or labels, or `None` if it has no effect on what is served.
+pub fn key_of(flag: &str) -> Option<String> {
+    const SECTIONS: [&str; 9] = ["api", "debug", "global", "log", "loglevel", "metrics", "pilot", "ping", "tracing"];
+    const OPTIONS: [&str; 4] =
+        ["accesslog.bufferingsize", "core.defaultrulesyntax", "providers.providersthrottleduration", "web"];
+    let flag = flag.to_lowercase();
+    let key = flag.trim_start_matches("traefik.");
+    match key.split('.').collect::<Vec<_>>()[..] {
+        ["docker", ..] => Some(format!("providers.{key}")),
+        ["entrypoints", _, "http3", ..] => None,
+        [section, ..] if SECTIONS.contains(&section) || OPTIONS.contains(&key) => None,
+        _ => Some(key.to_owned()),
     }
 }
 
@@ -293,7 +313,7 @@ impl RouterTls {
 
 fn provider(options: &mut Options) -> Result<Provider> {
     // The proxy always watches this swarm.
-    for key in ["swarmmode", "watch", "endpoint"] {
+    for key in ["", "swarmmode", "watch", "endpoint", "refreshseconds", "swarmmoderefreshseconds"] {
         options.text(key);
     }
     let constraint = |call: Call<'_>| {
@@ -319,7 +339,7 @@ fn resolver(options: &mut Options, files: &Files) -> Result<Resolver> {
     let dns = options.switched("dnschallenge", |dns| {
         let hook = dns
             .text("hook")
-            .ok_or_else(|| dns.invalid("hook", "a program or a URL that sets the record is required"))?;
+            .ok_or_else(|| dns.invalid("hook", "a program or a URL that sets the record is required; names that are reachable and no wildcards need no dnschallenge"))?;
         Ok(Challenge::Dns { hook, delay: dns.duration("delaybeforecheck")?.unwrap_or(Duration::from_secs(60)) })
     })?;
     Ok(Resolver {

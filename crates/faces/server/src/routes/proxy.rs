@@ -22,6 +22,5 @@ async fn update(
     State(state): State<ServerState>,
     Json(changes): Json<BTreeMap<String, Option<String>>>,
 ) -> Result<Json<ProxyStatus>> {
-    state.node().proxy_update(changes).await?;
-    status(State(state)).await
+    Ok(Json(state.node().proxy_update(changes).await?))
 }

@@ -25,6 +25,11 @@ use crate::settings::{Listen, Side};
 
 const PEERS: &str = "@peers";
 
+/// Streams of gRPC may be silent for any time.
+fn listen(address: SocketAddr, side: Side) -> Listen {
+    Listen { read_timeout: Duration::MAX, ..Listen::new(address, side) }
+}
+
 impl<'a> Compiler<'a> {
     /// `labels` are those below `skep`. With a problem nothing is routed, and so nobody reaches the service.
     pub(super) fn east_west(&mut self, service: &'a RoutedService, mut labels: Options) -> Result<()> {
@@ -56,7 +61,7 @@ impl<'a> Compiler<'a> {
 
         let name = format!("{}@east-west-in", service.name);
         let tasks = self.pool(name.clone(), service, port, Scheme::FromPeer, Arc::default())?;
-        self.listen(PEERS, Listen::new((Ipv4Addr::UNSPECIFIED, PEER_PORT).into(), Side::Peers));
+        self.listen(PEERS, listen((Ipv4Addr::UNSPECIFIED, PEER_PORT).into(), Side::Peers));
         let incoming = router(name, owner, PEERS, Rule::all(rules));
         self.config.routers.push(Router {
             traffic: Traffic::Https,
@@ -66,7 +71,7 @@ impl<'a> Compiler<'a> {
             ..incoming
         });
         for address in service.virtual_ips.values().map(|vip| SocketAddr::from((*vip, port))) {
-            self.listen(&address.to_string(), Listen::new(address, Side::Tasks));
+            self.listen(&address.to_string(), listen(address, Side::Tasks));
             let outgoing = router(format!("{}@east-west", service.name), owner, &address.to_string(), Rule::all([]));
             let middlewares = retry.map(Middleware::Retry).map(Arc::new).into_iter().collect();
             self.config.routers.push(Router { middlewares, service: Some(target), ..outgoing });

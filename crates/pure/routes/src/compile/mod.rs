@@ -57,6 +57,8 @@ struct Compiler<'a> {
     definitions: Rc<BTreeMap<Key, Vec<Definition<'a>>>>,
     services: BTreeMap<Key, Result<usize>>,
     middlewares: BTreeMap<Key, Result<Vec<Arc<Middleware>>>>,
+    /// Swarm services with a label that belongs to no object. It may have been meant to protect any of their routers.
+    misspelt: BTreeMap<String, String>,
     depth: usize,
     config: Config,
 }
@@ -70,6 +72,7 @@ pub fn compile<'a>(settings: &Labels, routed: impl IntoIterator<Item = &'a Route
         definitions: Rc::default(),
         services: BTreeMap::new(),
         middlewares: BTreeMap::new(),
+        misspelt: BTreeMap::new(),
         depth: 0,
         config: Config::default(),
     };
@@ -106,10 +109,11 @@ impl<'a> Compiler<'a> {
         let mut east_west = Vec::new();
         for &service in self.routed {
             let mut labels = Options::new(&service.labels);
-            let (traefik, problems) = dialect::translate(service, &mut labels);
+            let (traefik, translated, problems) = dialect::translate(service, &mut labels);
             east_west.extend(Some((service, labels.section("skep"))).filter(|(_, own)| !own.is_empty()));
             self.report(Some(service), problems.into_iter().chain(labels.finish().err()));
             self.define(Some(service), traefik);
+            self.define(Some(service), translated);
         }
         for (name, listen) in &self.settings.entry_points {
             self.listen(name, listen.clone());
@@ -143,6 +147,9 @@ impl<'a> Compiler<'a> {
             let [mut routers, middlewares, mut services] =
                 ["routers", "middlewares", "services"].map(|section| labels.named(&format!("{protocol}.{section}")));
             if let Some(service) = owner {
+                self.misspelt.extend(
+                    labels.clone().section(protocol).finish().err().map(|problem| (service.name.clone(), problem)),
+                );
                 add_defaults(service, protocol, &mut routers, &mut services);
             }
             for (kind, sections) in

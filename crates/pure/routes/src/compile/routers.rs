@@ -34,7 +34,8 @@ pub(super) fn without_provider(reference: &str) -> String {
 
 impl<'a> Compiler<'a> {
     pub(super) fn routers(&mut self, key: &Key, definitions: &[Definition<'a>]) -> Result<()> {
-        let agreement = check_agreement(key, definitions);
+        let misspelt = definitions.iter().find_map(|it| self.misspelt.get(&it.owner?.name));
+        let agreement = misspelt.cloned().map_or_else(|| check_agreement(key, definitions), Err);
         let mut outcome = Ok(());
         for definition in definitions.iter().take(if agreement.is_ok() { 1 } else { usize::MAX }) {
             outcome = self.router(key, definition.clone(), agreement.clone());
@@ -81,6 +82,10 @@ impl<'a> Compiler<'a> {
         (router.middlewares, router.service) = options.read(|options| {
             // Both syntaxes are always understood.
             options.choice("rulesyntax", &[("v2", ()), ("v3", ()), ("default", ())])?;
+            // A router that only redirects had the Traefik service itself, before it moved to the settings.
+            if owner.is_none() && !options.contains("service") && options.contains("middlewares") {
+                options.set("service", "noop@internal");
+            }
             let service = self.named_service(key.protocol, &options.required::<String>("service")?, owner)?;
             Ok((self.chain(key.protocol, &options.words("middlewares"), owner)?, Some(service)))
         })?;
@@ -121,7 +126,9 @@ impl<'a> Compiler<'a> {
             };
         };
         router.passthrough = tls.passthrough;
-        router.tls_options = without_provider(tls.options.as_deref().unwrap_or(DEFAULT));
+        router.tls_options = without_provider(
+            tls.options.as_deref().or(inherited.and_then(|it| it.options.as_deref())).unwrap_or(DEFAULT),
+        );
         if !self.settings.tls_options.contains_key(&router.tls_options) {
             return Err(format!("there are no valid settings tls.options.{}", router.tls_options));
         }

@@ -81,6 +81,9 @@ fn dialects_route_as_their_proxies_do() {
         ("traefik.frontend.rule=HostRegexp:{x:.+}.a;AddPrefix:/p", "http://x.y.a/q", "s0:8000/p/q"),
         ("traefik.frontend.rule=Host:a traefik.frontend.redirect.entryPoint=https", "http://a/", "https://a/"),
         ("traefik.frontend.rule=Host:a traefik.frontend.entryPoints=https", "http://a/", "404"),
+        ("traefik.frontend.rule=Host:a traefik.basic.port=81", "http://a/", "s0:81/"),
+        ("traefik.frontend.rule=Host:old skep.http=a", "http://old/", "404"),
+        ("R.x.rule=Host(`b`) S.x.loadbalancer.server.port=81 skep.http=a", "http://b/", "s0:81/"),
         ("VIRTUAL_HOST=a,b VIRTUAL_PORT=81", "http://b/", "s0:81/"),
         ("VIRTUAL_HOST=a LETSENCRYPT_HOST=a", "http://a/", "https://a/"),
         ("VIRTUAL_HOST=a LETSENCRYPT_HOST=a HTTPS_METHOD=noredirect", "http://a/", "s0:8000/"),
@@ -112,6 +115,7 @@ fn a_problem_is_named_and_closes_its_route_only() {
         ("R.x.middlewares=m M.m.chain.middlewares=m,m,m", "refers to itself"),
         ("R.x.middlewares=m M.m.compress=true M.m.retry.attempts=1", "has one type"),
         ("R.x.service=api@internal", "api@internal is not supported"),
+        ("traefik.http.router.x.middlewares=m", "traefik.http.router.x.middlewares: unknown"),
         ("R.x.priority=high", "priority: invalid digit"),
         ("S.x.loadbalancer.server.port=70000", "port: number too large"),
         ("S.x.weighted.services[0].name=x", "refers to itself"),
@@ -144,8 +148,12 @@ fn private_names_and_broken_resolvers_never_go_to_the_public_authority() {
         let config = compile(settings, &["skep.http=a.localhost,x.b.org,*.b.org,http://c.org"]);
         Vec::from_iter(wanted(&config).iter().map(|(name, issuer)| format!("{name} {:.12}", issuer.name())))
     };
-    assert_eq!(issuers(""), ["*.b.org https://acme", "a.localhost local"]);
-    assert_eq!(issuers("certificatesresolvers.default.acme.caserver=own"), ["*.b.org own", "a.localhost own"]);
+    assert_eq!(
+        issuers("tls.options.x.clientauth.cafiles=gone"),
+        ["*.b.org https://acme", "a.localhost local", "x.b.org https://acme"]
+    );
+    let own = "certificatesresolvers.default.acme.caserver=own certificatesresolvers.default.acme.dnschallenge.hook=x";
+    assert_eq!(issuers(own), ["*.b.org own", "a.localhost own"]);
     assert_eq!(issuers("certificatesresolvers.default.acme.cacertificates=gone"), [""; 0]);
 }
 
@@ -195,6 +203,16 @@ fn escapes_hide_no_part_of_a_path_from_rules() {
     }
     assert_eq!(path::normalize("/compare/a..b%2Fc").unwrap(), "/compare/a..b%2Fc");
     assert_eq!(path::decode("/caf%C3%A9/%FF"), "/café/%FF");
+}
+
+#[test]
+fn dialects_share_pools_and_keep_the_client_check_of_their_entry_point() {
+    for labels in ["VIRTUAL_HOST=a.b", "traefik.backend=x traefik.frontend.rule=Host:a"] {
+        let config =
+            compile("entrypoints.websecure.http.tls.options=x tls.options.x.snistrict=true", &[labels, labels]);
+        assert!(matches!(&config.services[0].kind, ServiceKind::Balancer(it) if it.servers.len() == 2));
+        assert_eq!(config.routers.iter().filter(|router| router.tls_options == "x").count(), 2);
+    }
 }
 
 proptest! {

@@ -12,24 +12,29 @@ use crate::options::Options;
 use crate::rule::{Rule, Scope};
 use crate::settings::DEFAULT;
 
-/// Returns what stands below `traefik.`, with the translations added, and the problems.
-pub(crate) fn translate(service: &RoutedService, labels: &mut Options) -> (Options, Vec<String>) {
+/// Returns what stands below `traefik.`, the translations, and the problems.
+pub(crate) fn translate(service: &RoutedService, labels: &mut Options) -> (Options, Options, Vec<String>) {
     let mut traefik = labels.section("traefik");
-    let mut sites = traefik_v1::sites(service, &mut traefik);
-    sites.extend(variables::sites(service, labels));
     let own = labels.section(HTTP_LABEL);
+    let mut sites = traefik_v1::sites(service, &mut traefik);
+    // Beside newer labels, those of v1 are left over, and must not bypass the newer middlewares.
+    if !own.is_empty() || !traefik.clone().section("http").is_empty() {
+        sites.clear();
+    }
+    sites.extend(variables::sites(service, labels));
+
     match if own.is_empty() { Ok(Vec::new()) } else { own.read(|own| short_form(service, own)) } {
         Ok(own) => sites.extend(own.into_iter().map(Ok)),
         Err(problem) => sites.push(Err(problem)),
     }
-    let mut problems = Vec::new();
+    let (mut translated, mut problems) = (Options::default(), Vec::new());
     for (site, number) in sites.into_iter().zip(1..) {
         match site {
-            Ok(site) => site.write(&format!("{}~{number}", service.name.to_lowercase()), &mut traefik),
+            Ok(site) => site.write(&format!("{}~{number}", service.name.to_lowercase()), &mut translated),
             Err(problem) => problems.push(problem),
         }
     }
-    (traefik, problems)
+    (traefik, translated, problems)
 }
 
 /// `skep.http=app.example.com,https://example.com/app`.

@@ -1,4 +1,6 @@
-//! What all dialects describe: one rule for HTTP and HTTPS, with a service of its own.
+//! What all dialects describe: one rule for HTTP and HTTPS.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::options::Options;
 
@@ -11,6 +13,8 @@ pub(super) struct Site {
     /// HTTP only leads to HTTPS.
     pub(super) redirects: bool,
     pub(super) resolver: Option<String>,
+    /// Sites with the same pool share their tasks, also between swarm services.
+    pub(super) pool: Option<String>,
     /// Options below `loadbalancer`.
     pub(super) balancer: Vec<(&'static str, String)>,
     /// Options such as `stripprefix.prefixes`, in the order in which their middlewares apply.
@@ -34,8 +38,12 @@ impl Site {
     }
 
     pub(super) fn write(self, name: &str, labels: &mut Options) {
+        let service = self.pool.map_or(name.to_owned(), |pool| {
+            let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&pool);
+            format!("{}~{hash:x}", pool.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-"))
+        });
         for (key, value) in self.balancer {
-            labels.set(&format!("http.services.{name}.loadbalancer.{key}"), value);
+            labels.set(&format!("http.services.{service}.loadbalancer.{key}"), value);
         }
         let mut chain = self.shared_middlewares;
         for (key, value) in self.middlewares {
@@ -48,7 +56,7 @@ impl Site {
         let mut router = |router: &str, own: &[(&str, &str)]| {
             let rule = self.conditions.join(" && ");
             let common =
-                [("rule", &*rule), ("service", name), ("priority", self.priority.as_deref().unwrap_or_default())];
+                [("rule", &*rule), ("service", &service), ("priority", self.priority.as_deref().unwrap_or_default())];
             common
                 .iter()
                 .chain(own)

@@ -24,21 +24,20 @@ const MIDDLEWARES: [(&str, &str); 12] = [
 
 pub(super) fn sites(service: &RoutedService, labels: &mut Options) -> Vec<Result<Site>> {
     let segments = labels.clone().split();
-    // Beside newer labels, these are left over, and must not bypass the newer middlewares.
-    if segments.contains_key("http") {
-        return Vec::new();
-    }
     let mut common = Site::new(service.port);
-    // The backend's name only showed in Traefik's dashboard.
-    labels.text("backend");
+    let backend = labels.text("backend");
+    // The proxy always takes the tasks in turn.
+    labels.text("backend.loadbalancer.swarm");
+    labels.text("backend.loadbalancer.method");
+    common.balancer.extend(labels.text("weight").map(|weight| ("server.weight", weight)));
     for (old, new) in
         [("sticky", "sticky.cookie"), ("stickiness", "sticky.cookie"), ("stickiness.cookiename", "sticky.cookie.name")]
     {
         common.balancer.extend(labels.text(&format!("backend.loadbalancer.{old}")).map(|value| (new, value)));
     }
-    let names = segments.iter().filter(|(_, it)| it.contains("frontend.rule") || it.contains("frontend.entrypoints"));
+    let names = segments.iter().filter(|(_, it)| it.contains("frontend.rule") || it.contains("port"));
     let mut prefixes: Vec<String> = names.map(|(name, _)| format!("{name}.")).collect();
-    if prefixes.is_empty() && labels.contains("frontend.rule") {
+    if prefixes.is_empty() && (labels.contains("frontend.rule") || labels.contains("port")) {
         prefixes.push(String::new());
     }
     if prefixes.is_empty() {
@@ -47,6 +46,7 @@ pub(super) fn sites(service: &RoutedService, labels: &mut Options) -> Vec<Result
     let (frontend, port, protocol) = (labels.section("frontend"), labels.text("port"), labels.text("protocol"));
     let site = |prefix: &String| {
         let (mut site, mut frontend) = (common.clone(), frontend.clone());
+        site.pool = backend.as_ref().map(|name| format!("{prefix}{name}"));
         labels.map(&format!("{prefix}frontend")).into_iter().for_each(|(key, value)| frontend.set(&key, value));
         for (old, new, inherited) in [("port", "server.port", &port), ("protocol", "server.scheme", &protocol)] {
             site.balancer

@@ -29,7 +29,12 @@ fn site(service: &RoutedService, url: &str, is_certified: bool, variables: &mut 
     if variables.text("http_basic_auth").is_some() {
         return Err("HTTP_BASIC_AUTH is not supported; use the middleware basicauth".to_owned());
     }
-    let mut site = Site::new(variables.get("virtual_port")?.or(variables.get("service_ports")?).or(service.port));
+    let mut site = Site::new(
+        variables
+            .get("virtual_port")?
+            .or(variables.with("service_ports", |text| text.trim_matches('"').parse())?)
+            .or(service.port),
+    );
     let schemes = [("http", "http"), ("https", "https"), ("grpc", "h2c"), ("grpcs", "https")];
     site.balancer.extend(variables.choice("virtual_proto", &schemes)?.map(|it| ("server.scheme", it.to_owned())));
     if variables.choice("network_access", &[("internal", true), ("external", false)])? == Some(true) {
@@ -53,6 +58,7 @@ fn site(service: &RoutedService, url: &str, is_certified: bool, variables: &mut 
     });
     site.conditions.extend((!path.is_empty()).then(|| any_of("PathRegexp", [&*glob(path)])));
     let prefix = variables.text("virtual_path").unwrap_or_default();
+    site.pool = Some(format!("{url}{prefix}"));
     // Exact names win over patterns, although their rules are shorter.
     site.priority = host.contains(['*', '~']).then(|| (rest.len() + prefix.len()).to_string());
     if !prefix.is_empty() {

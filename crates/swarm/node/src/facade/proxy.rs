@@ -56,13 +56,17 @@ impl Node {
 
     /// Changes the settings, and repeats failed orders. `None` removes a setting and all below it.
     #[boxed]
-    pub async fn proxy_update(&self, changes: BTreeMap<String, Option<String>>) -> Result<()> {
+    pub async fn proxy_update(&self, changes: BTreeMap<String, Option<String>>) -> Result<ProxyStatus> {
         let manager = self.inner.manager()?;
         let view = manager.view();
         let (cluster, mut routing) = (view.cluster().ok_or(NodeError::NoSwarm)?, Routing::of(&view));
         let known = routing.compile(&view).problems;
+        let mut dropped = Vec::new();
         for (key, value) in changes {
-            let key = key.to_lowercase();
+            let Some(key) = skep_routes::settings::key_of(&key) else {
+                dropped.push(format!("{key} has no effect in skep, and was left out"));
+                continue;
+            };
             let is_below =
                 |own: &str| own.strip_prefix(&key).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
             if let Some(value) = value {
@@ -83,7 +87,8 @@ impl Node {
         let failures = view.secrets().filter(|it| it.purpose() == Some(Purpose::Failure)).map(|it| removal(it));
         let changes = [Change::SetClusterSpec(Box::new(spec))].into_iter().chain(failures).take(MAX_CHANGES_PER_BATCH);
         let batch = Batch::new(now(), changes.collect()).if_version(ObjectKey::Cluster, cluster.meta.version);
-        manager.propose(batch).await.map(drop)
+        manager.propose(batch).await?;
+        self.proxy_status().map(|status| ProxyStatus { warnings: [dropped, status.warnings].concat(), ..status })
     }
 }
 
