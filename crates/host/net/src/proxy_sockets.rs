@@ -46,7 +46,7 @@ impl ProxySockets {
         let (_, Some(path)) = found.ok_or(io::ErrorKind::NetworkUnreachable)? else {
             return Ok((socket(AddressFamily::INET)?, SocketAddrV4::new(alias::of(*address.ip()), address.port())));
         };
-        // A thread for each visit would cost more than the connection. This one runs nothing else until it is back.
+        // A new thread for each socket would be too slow. This one runs nothing else while it is in the namespace.
         let home = File::open("/proc/thread-self/ns/net")?;
         setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?;
         let made = socket(AddressFamily::INET);

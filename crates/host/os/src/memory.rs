@@ -1,4 +1,4 @@
-//! The host's memory, from `/proc/meminfo`.
+//! The host's memory, from `/proc/meminfo`, and this process's share of it.
 
 /// Installed memory in bytes; 0 if the kernel does not report it.
 pub fn total_bytes() -> u64 {
@@ -8,6 +8,12 @@ pub fn total_bytes() -> u64 {
 fn parse(meminfo: &str) -> u64 {
     let kibibytes = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
     kibibytes.and_then(|number| number.parse::<u64>().ok()).unwrap_or(0) * 1024
+}
+
+/// Returns the allocator's free pages to the kernel.
+pub fn release_unused() {
+    #[cfg(target_env = "gnu")]
+    crate::sys::trim_heap();
 }
 
 #[cfg(test)]

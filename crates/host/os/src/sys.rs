@@ -1,4 +1,4 @@
-//! C library calls of the clocks and sockets.
+//! C library calls of the clocks, sockets and the allocator.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
@@ -24,4 +24,10 @@ pub(crate) fn local_offset_secs(secs: libc::time_t) -> i32 {
     // SAFETY: both point to what lives until the call returns.
     let read = unsafe { libc::localtime_r(&raw const secs, &raw mut parts) };
     if read.is_null() { 0 } else { i32::try_from(parts.tm_gmtoff).unwrap_or(0) }
+}
+
+#[cfg(target_env = "gnu")]
+pub(crate) fn trim_heap() {
+    // SAFETY: the function takes no pointer, locks each arena, and touches only free memory.
+    unsafe { libc::malloc_trim(0) };
 }

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(crate) fn start(settings: AccessLog) -> io::Result<Log> {
 
 fn write(settings: &AccessLog, lines: &Receiver<Box<Line>>) {
     let (format, mut numbers, mut has_failed) = (if settings.is_json { Line::json } else { Line::common }, 1.., false);
+    // A failure shows at the first line.
+    let _ = settings.path.as_deref().and_then(|path| Path::new(path).parent()).map(std::fs::create_dir_all);
     while let Ok(first) = lines.recv() {
         let batch = std::iter::once(first).chain(lines.try_iter().take(QUEUE_LINES));
         let text: String = batch.zip(&mut numbers).map(|(line, number)| format(&line, number) + "\n").collect();

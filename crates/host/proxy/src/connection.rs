@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::{StartHandshake, TlsStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::exchange::{Client, Session};
+use crate::exchange::{Client, Session, parse_callee};
 use crate::table::{self, LiveTable, Table};
 use crate::tls::pem;
 use crate::tls::server::{ACME_PROTOCOL, for_challenge};
@@ -43,7 +43,6 @@ enum Opened {
     Tls(Box<TlsStream<TcpStream>>, Arc<Balancer>),
 }
 
-/// After `closing`, HTTP connections end with their current requests.
 pub(crate) async fn serve(
     stream: TcpStream,
     live: LiveTable,
@@ -56,7 +55,12 @@ pub(crate) async fn serve(
     let [address, destination] =
         [stream.peer_addr()?, stream.local_addr()?].map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
     let caller = match (entry.listen.side, address) {
-        (Side::Tasks, SocketAddr::V4(task)) => table.plan.endpoints.callers.get(task.ip()).cloned(),
+        (Side::Tasks, SocketAddr::V4(task)) => {
+            let identity = |table: &Table| {
+                table.plan.endpoints.callers.get(task.ip()).filter(|it| table.tls.callers.contains_key(*it)).cloned()
+            };
+            table::soon(&live, identity).await
+        }
         _ => None,
     };
     let mut client = Client {
@@ -70,14 +74,15 @@ pub(crate) async fn serve(
         caller: caller.unwrap_or_default(),
         requests_begun: 0.into(),
         requests_ended: 0.into(),
+        closing,
         _slot: slot,
     };
     let opened = timeout(OPENING_TIMEOUT, Box::pin(open(stream, &mut client, &table, entry))).await??;
     let limits = (entry.listen.max_header_bytes, entry.listen.idle_timeout);
     drop(table);
     match opened {
-        Opened::Http(stream) => Box::pin(http(stream, Arc::new(client), limits, closing)).await,
-        Opened::Https(stream) => Box::pin(http(stream, Arc::new(client), limits, closing)).await,
+        Opened::Http(stream) => Box::pin(http(stream, Arc::new(client), limits)).await,
+        Opened::Https(stream) => Box::pin(http(stream, Arc::new(client), limits)).await,
         Opened::Tcp(stream, start, balancer) => Box::pin(tcp::relay(stream, &start, &balancer, &client)).await,
         Opened::Tls(stream, balancer) => Box::pin(tcp::relay(stream, &[], &balancer, &client)).await,
     }
@@ -172,7 +177,7 @@ async fn open_tls(
     let options = router.map_or(DEFAULT, |router| &router.tls_options);
     let (server, options) = match client.side {
         Side::Public => (table.tls.public.get(options), config.settings.tls_options.get(options).cloned()),
-        Side::Peers => (table.tls.peers.as_ref(), None),
+        Side::Peers => (check_callee(table, entry, &server_name).await.and(table.tls.peers.as_ref()), None),
         Side::Tasks => (None, None),
     };
     let mut server = server.ok_or("there is no TLS configuration for the connection")?.clone();
@@ -192,11 +197,18 @@ async fn open_tls(
     })
 }
 
+/// East-west: fails unless the task listens. Before the handshake, the calling proxy can still send any request
+/// elsewhere.
+async fn check_callee(table: &Table, entry: &EntryPoint, server_name: &str) -> Option<()> {
+    let (config, (address, domain)) = (&table.plan.config, parse_callee(server_name)?);
+    let service = config.routers[config.route_tls(entry, &Subject::new(domain, address.into()))?].service?;
+    table.balancers[service].task(address)?.is_listening().await.then_some(())
+}
+
 async fn http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     client: Arc<Client>,
     (max_header_bytes, idle_timeout): (usize, Duration),
-    closing: CancellationToken,
 ) -> Result<(), Error> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().title_case_headers(true).max_buf_size(max_header_bytes);
@@ -205,7 +217,8 @@ async fn http(
     let service = hyper::service::service_fn(|request| Box::pin(request::serve(client.clone(), request)));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     // In a task of its own, the timer and the token are not polled for every request.
-    let watch = closing.run_until_cancelled_owned(idleness(client.clone(), OPENING_TIMEOUT, idle_timeout));
+    let watch =
+        client.closing.clone().run_until_cancelled_owned(idleness(client.clone(), OPENING_TIMEOUT, idle_timeout));
     tokio::select! {
         biased;
         ended = &mut connection => return ended,

@@ -14,6 +14,7 @@ use skep_routes::middleware::Retry;
 use skep_routes::path::split_host;
 use skep_routes::settings::{Listen, Side, TlsOptions};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
 
 use crate::table::{LiveTable, Table};
 use crate::upstream::backend::Backend;
@@ -53,6 +54,8 @@ pub(crate) struct Client {
     pub(crate) caller: String,
     pub(crate) requests_begun: AtomicU64,
     pub(crate) requests_ended: AtomicU64,
+    /// Ends an HTTP connection after its current requests.
+    pub(crate) closing: CancellationToken,
     pub(crate) _slot: OwnedSemaphorePermit,
 }
 
@@ -62,6 +65,12 @@ pub(crate) struct Session {
     pub(crate) client_chain: Vec<CertificateDer<'static>>,
 }
 
+/// Reads a server name such as `10-0-1-5.api.skep`.
+pub(crate) fn parse_callee(server_name: &str) -> Option<(Ipv4Addr, &str)> {
+    let (task, domain) = server_name.split_once('.')?;
+    Some((task.replace('-', ".").parse().ok()?, domain))
+}
+
 impl Client {
     pub(crate) fn calling_service(&self) -> &str {
         self.caller.split('.').next().unwrap_or_default()
@@ -69,8 +78,7 @@ impl Client {
 
     /// East-west: the task that another proxy chose, and the domain of its service.
     pub(crate) fn callee(&self) -> Option<(Ipv4Addr, &str)> {
-        let (task, domain) = self.tls.as_ref().filter(|_| self.side == Side::Peers)?.server_name.split_once('.')?;
-        Some((task.replace('-', ".").parse().ok()?, domain))
+        parse_callee(&self.tls.as_ref().filter(|_| self.side == Side::Peers)?.server_name)
     }
 
     /// Adds the client to `X-Forwarded-For`. This comes last, because middlewares count the addresses before it.

@@ -124,7 +124,7 @@ impl Listener {
             };
             let Ok(slot) = self.shared.slots.clone().acquire_owned().await else { return };
             let (live, entry_point, closing) =
-                (self.shared.live.clone(), self.entry_point.clone(), self.closing.clone());
+                (self.shared.live.clone(), self.entry_point.clone(), self.closing.child_token());
             let serve = async move {
                 let served = connection::serve(TcpStream::from_std(stream)?, live, entry_point, slot, closing).await;
                 served.inspect_err(|error| tracing::debug!(%error, "a connection to the proxy ended"))

@@ -113,6 +113,7 @@ fn admit(Exchange { table, client, .. }: &Exchange<'_>, router: Option<usize>) -
     // A handshake for one name must not open a router that asks more of its clients.
     match client.tls.as_ref().and_then(|tls| tls.options.as_ref()) {
         Some(used) if config.settings.tls_options.get(&config.routers[router].tls_options) != Some(used) => {
+            client.closing.cancel();
             Err(StatusCode::MISDIRECTED_REQUEST)
         }
         _ => Ok((router, service)),

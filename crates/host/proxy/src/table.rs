@@ -97,14 +97,18 @@ impl Table {
     }
 }
 
-/// Returns the answer to an ACME challenge. The authority may ask before it has reached this host.
-pub(crate) async fn challenge(live: &LiveTable, subject: &str) -> Option<String> {
-    for _ in 0..40 {
-        let table = live.load_full();
-        match table.tls.challenges.get(subject) {
-            None if !table.plan.config.certificates.is_empty() => tokio::time::sleep(Duration::from_millis(50)).await,
-            found => return found.cloned(),
+/// Waits up to two seconds for something that the leader may have sent already.
+pub(crate) async fn soon(live: &LiveTable, find: impl Fn(&Table) -> Option<String>) -> Option<String> {
+    for _ in 0..100 {
+        if let found @ Some(_) = find(&live.load()) {
+            return found;
         }
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     None
+}
+
+/// Returns the answer to an ACME challenge. The authority may ask before it has reached this host.
+pub(crate) async fn challenge(live: &LiveTable, subject: &str) -> Option<String> {
+    soon(live, |table| table.tls.challenges.get(subject).cloned()).await
 }

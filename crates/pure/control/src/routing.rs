@@ -6,6 +6,7 @@ use std::sync::Arc;
 use skep_model::network::Network;
 use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, RoutedService, SETTING_PREFIX, identity_domain};
 use skep_model::service::{Protocol, Service, ServiceSpec};
+use skep_model::task::TaskState;
 use skep_model::{Labels, NetworkId, ServiceId};
 use skep_routes::certificates::{self, Issuer};
 use skep_routes::config::Config;
@@ -27,7 +28,7 @@ pub struct Routing {
 }
 
 /// Whether the service's tasks join the ingress network.
-pub(crate) fn is_on_ingress(spec: &ServiceSpec) -> bool {
+pub fn is_on_ingress(spec: &ServiceSpec) -> bool {
     spec.ingress_ports().next().is_some() || (spec.networks().is_empty() && spec.labels.contains_key(HTTP_LABEL))
 }
 
@@ -51,7 +52,8 @@ impl Routing {
         let has_routers =
             public.iter().any(|labels| !labels.is_empty()) || self.settings.keys().any(|key| key.contains(".routers."));
         if settings.enabled.unwrap_or(has_routers) {
-            self.ports = ports(view, &settings);
+            let is_asked_for = !self.settings.is_empty() || public.iter().any(|labels| labels.contains_key(HTTP_LABEL));
+            self.ports = ports(view, &settings, is_asked_for);
         }
         for (service, mut labels) in candidates.iter().zip(public) {
             if !self.is_public() {
@@ -81,7 +83,15 @@ impl Routing {
             selection::preferred_network(spec, settings).map(|name| [name.clone(), format!("{stack}_{name}")]);
         let is_preferred =
             |network: &Network| preferred.as_ref().is_some_and(|names| names.contains(&network.spec.name));
-        let network = overlays(view, spec).min_by_key(|it| (!is_preferred(it), it.spec.internal, &it.id));
+        let lacks_proxies = |network: &Network| view.nodes().all(|node| !node.attachments.contains_key(&network.id));
+        // A network that an update adds has only the new tasks at first.
+        let lacks_tasks = |network: &Network| {
+            view.tasks_of_service(&service.id).any(|task| {
+                task.status.state == TaskState::Running && task.networks.iter().all(|own| own.network_id != network.id)
+            })
+        };
+        let network = overlays(view, spec)
+            .min_by_key(|it| (lacks_tasks(it), !is_preferred(it), it.spec.internal, lacks_proxies(it), &it.id));
         let network = network.or(view.ingress_network().filter(|_| is_on_ingress(spec))).map(|it| it.id.clone());
         let vips = service.endpoint.iter().flat_map(|it| &it.virtual_ips).filter(|vip| {
             labels.contains_key(EAST_WEST_LABEL) && overlays(view, spec).any(|network| network.id == vip.network_id)
@@ -146,16 +156,17 @@ fn overlays<'a>(view: &'a View, spec: &'a ServiceSpec) -> impl Iterator<Item = &
     spec.networks().iter().filter_map(|it| view.find_network(&it.target).ok()).filter(|it| !it.spec.is_node_local())
 }
 
-/// Another proxy keeps all ports unless this one is switched on: its routes may be meant for other ports only.
-fn ports(view: &View, settings: &Settings) -> BTreeMap<u16, Option<String>> {
-    let other_proxy =
-        view.services().find(|service| settings.enabled.is_none() && selection::is_other_proxy(&service.spec));
-    let owner = |port: u16| {
-        let publishes = |service: &&Arc<Service>| {
+/// The proxy stays off beside another one, whose routes may not be meant for these ports. Until the user has asked for
+/// this proxy in some way, any service that publishes one of the ports counts as another.
+fn ports(view: &View, settings: &Settings, is_asked_for: bool) -> BTreeMap<u16, Option<String>> {
+    let publisher = |port: u16| {
+        view.services().find(|service| {
             let mut ports = service.spec.endpoint.iter().flat_map(|it| &it.ports);
             ports.any(|it| it.published_port == port && it.protocol == Protocol::Tcp)
-        };
-        (port, view.services().find(publishes).or(other_proxy).map(|service| service.spec.name.clone()))
+        })
     };
-    settings.entry_points.values().map(|listen| owner(listen.address.port())).collect()
+    let ports = settings.entry_points.values().map(|listen| listen.address.port());
+    let known = view.services().find(|service| settings.enabled.is_none() && selection::is_other_proxy(&service.spec));
+    let other = known.or_else(|| ports.clone().filter(|_| !is_asked_for).find_map(publisher));
+    ports.map(|port| (port, publisher(port).or(other).map(|service| service.spec.name.clone()))).collect()
 }

@@ -28,6 +28,7 @@ fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
     ];
     let servers = servers.map(|script| Following::start(swarm.script(script)));
     swarm.soon("TO=$MACHINE; get names:8055; get -k https://pebble:15000/roots/0 | tee root.pem", "BEGIN");
+    swarm.soon("skep proxy set enabled; TO=$NODE3 get a", "404");
     let common = format!(
         "caserver=https://$MACHINE:14000/dir cacertificates=ca.pem email=a@b.test eab.kid=id eab.hmacencoded={}",
         "A".repeat(64)

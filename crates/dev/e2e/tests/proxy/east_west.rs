@@ -41,8 +41,12 @@ fn calls_are_authorized_encrypted_balanced_and_split() {
         "until [ -e /end ]; do wget -qO /dev/null --post-data x web && echo ok || echo lost; usleep 10000; done";
     let mut calls = Following::start(swarm.script(&from("shop", calls)));
     calls.await_text("ok");
-    update(&swarm, "--update-parallelism 0");
-    swarm.sh(&from("shop", "touch /end")).ok();
+    // One of the new tasks never listens, and the other one late.
+    update(
+        &swarm,
+        r#"--update-parallelism 0 --env-add 'S={{.Task.Slot}}' --args "sh -c 'sleep \$((S * 999 - 998)); exec $SERVER'""#,
+    );
+    swarm.sh(&from("shop", "for i in 1 2 3 4; do wget -qO- --post-data x web || exit; done; touch /end")).ok();
     calls.await_end();
     assert!(!calls.seen().contains("lost"));
 

@@ -27,7 +27,7 @@ fn no_request_is_lost_in_updates_scaling_drain_and_the_leaders_death() {
     let Some(swarm) = Swarm::start(3, 0) else { return };
     swarm.create("chat", 1, "-l skep.http=chat --constraint node.hostname==node2");
     swarm.create("web", 3, "-l skep.http=web");
-    swarm.soon("for TO in $NODE2 $NODE3; do get -f web chat; done && echo ready", "ready");
+    swarm.soon("for TO in $NODE2 $NODE3; do get -f web; get -f chat; done; echo ready", "ready");
     let hosts = [2, 3].map(|node| format!("{}:80", swarm.lab.address(node)).parse().unwrap());
     let [gets, posts] =
         [kept::get, kept::post].map(|request| Load::start(4, Duration::from_millis(8), &hosts, request));
@@ -38,8 +38,9 @@ fn no_request_is_lost_in_updates_scaling_drain_and_the_leaders_death() {
         chat.check_echo();
     };
 
-    update(&swarm, "--update-order start-first --label-add skep.http=web,other");
-    check_all("start-first");
+    swarm.sh("docker network create -d overlay new").ok();
+    update(&swarm, "--update-order start-first --network-add new --label-add traefik.swarm.network=new");
+    check_all("start-first, to another network");
     swarm.sh("docker node update --availability drain node3").ok();
     swarm.soon("docker service ps web | grep -c 'node3.*Running'", "0");
     check_all("drain");

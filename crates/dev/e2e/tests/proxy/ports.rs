@@ -14,7 +14,9 @@ fn the_proxy_listens_from_the_first_route_and_gives_way() {
         swarm.script(&format!("exec $SKEP lab exec --name {} node1 -- busybox httpd -f -p 80", swarm.lab.name())),
     );
     swarm.soon("get a", "<TITLE>404");
-    swarm.sh("docker service create -d --name a -e NAME=a -l skep.http=a echo $SERVER").ok();
+    swarm.sh("docker service create -d --name a -e NAME=a echo $SERVER").ok();
+    swarm.lab.await_running("a", 1);
+    swarm.sh("docker service update -d --label-add skep.http=a a").ok();
     swarm.soon("get -k https://a", "name=a");
     swarm.says("docker info", "WARNING: the proxy leaves port 80 to the process busybox");
     swarm.says("skep network doctor", "On node1 the proxy leaves port 80 to the process busybox");
@@ -54,8 +56,9 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
     swarm.says("skep proxy ls", "WARNING: admin: there is no middleware login");
     let login = "skep proxy set http.middlewares.login.basicauth.usersfile=/run/secrets/users";
     swarm.sh(login).fails("there is no secret users with the label skep.proxy=file");
-    swarm.sh("skep proxy set --api.insecure").fails("api.insecure: unknown or unsupported option");
-    swarm.sh("skep proxy unset api").fails("there is no setting api");
+    swarm.says("skep proxy set --api.insecure --docker.swarmMode ''", "api.insecure has no effect");
+    swarm.sh("skep proxy set --providers.file.watch").fails("providers.file.watch: unknown or unsupported option");
+    swarm.sh("skep proxy unset tls").fails("there is no setting tls");
     swarm.sh(r"printf '\357\273\277ann:%s\r\n' $(openssl passwd -apr1 'a rather long päss:word') | docker secret create -l skep.proxy=file users -").ok();
     swarm.sh(&format!("{login}; docker swarm update --task-history-limit 3")).ok();
     swarm.soon("get -u 'ann:a rather long päss:word' a/admin", "name=admin");

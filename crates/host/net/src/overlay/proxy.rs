@@ -26,8 +26,8 @@ impl Overlay {
 
     fn attach_proxy(&self, address: Ipv4Addr, virtual_ips: &[Ipv4Addr]) -> io::Result<usize> {
         if !self.holds(NAME) {
-            // The bridge would answer for the addresses, too, with a MAC that other hosts do not know. The proxy's own
-            // questions must not name a virtual address, which every host has.
+            // The bridge would answer ARP for the addresses, too, with a MAC that other hosts do not know. ARP requests
+            // must not have a VIP as their source, since every host has it.
             let settings = [
                 ("ipv4/conf/all/arp_ignore", "1"),
                 ("ipv4/conf/all/arp_announce", "2"),

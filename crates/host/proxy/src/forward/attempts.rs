@@ -63,7 +63,7 @@ pub(super) async fn send(
     loop {
         let failed = exchange.backend.take().map(|backend| backend.id);
         let chosen = match callee {
-            Some(address) => balancer.find(|backend| backend.task.is_some_and(|task| task.address == address)),
+            Some(address) => balancer.task(address),
             None => {
                 sticky.and_then(|id| balancer.find(|it| it.id == id && it.is_up())).or_else(|| balancer.next(failed))
             }
@@ -87,8 +87,8 @@ pub(super) async fn send(
         let Some(mut connection) = connection else {
             backend.mark_down();
             exchange.failures += 1;
-            let may_wait = callee.is_none() || balancer.is_worth_waiting_for();
-            if (may_wait && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
+
+            if (callee.is_none() && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
                 || Box::pin(back_off(exchange)).await
             {
                 continue;

@@ -47,10 +47,14 @@ struct Candidate {
     rank: (bool, Timestamp),
 }
 
+fn tomorrow() -> Timestamp {
+    skep_os::clock::now().plus(Duration::from_hours(24))
+}
+
 impl Certificates {
     fn add(&mut self, secret: &Secret, purpose: Purpose) -> Result<Arc<CertifiedKey>, Error> {
         let (key, facts) = (pem::key(secret.text())?, pem::describe(secret.text())?);
-        let lasts = facts.not_after > skep_os::clock::now().plus(Duration::from_hours(24));
+        let lasts = facts.not_after > tomorrow();
         let rank = (!purpose.is_internal() && lasts, facts.not_after);
         for name in &facts.names {
             let (map, name) =
@@ -70,8 +74,10 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
         let wildcard = name.split_once('.').and_then(|(_, parent)| self.wildcards.get(parent));
-        let exact =
-            self.exact.get(name).filter(|exact| exact.rank.0 || wildcard.is_none_or(|it| it.rank <= exact.rank));
+        // A wildcard wins if only it is a user's own, or on the last day of the exact certificate.
+        let exact = self.exact.get(name).filter(|exact| {
+            exact.rank.0 || wildcard.is_none_or(|it| it.rank.min((it.rank.0, tomorrow())) <= exact.rank)
+        });
         exact.or(wildcard).map(|found| &found.key).or(self.default.as_ref()).cloned()
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct Backend {
     sockets: Arc<dyn Sockets>,
 }
 
-/// Hides a name in a number that no release computes differently.
+/// The hash of a name for sticky cookies. It must not change between releases.
 pub(crate) fn sticky_id(name: &str) -> u64 {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, name.as_bytes());
     digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
@@ -123,7 +123,8 @@ impl Backend {
             TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
         };
         let stream = timeout(CONNECT_TIMEOUT, connect).await??;
-        self.was_reached.store(true, Relaxed);
+        // A peer proxy shows only by its handshake that the task listens.
+        self.was_reached.fetch_or(self.server.scheme != Scheme::ToPeer, Relaxed);
         tune(&stream).map(|()| stream)
     }
 
@@ -149,10 +150,17 @@ impl Backend {
                 Connection::open(timeout(CONNECT_TIMEOUT, handshake).await??, wanted).await?
             }
         };
+        self.was_reached.store(true, Relaxed);
         if port == self.server.port {
             self.pool.share(&connection);
         }
         Ok(connection)
+    }
+
+    /// Connects only if the answer is in doubt.
+    pub(crate) async fn is_listening(&self) -> bool {
+        (self.was_reached.load(Relaxed) && self.is_up())
+            || matches!(timeout(PROBE_TIMEOUT, self.dial(self.server.port)).await, Ok(Ok(_)))
     }
 
     /// Makes balancers prefer other backends until this one takes a connection again.

@@ -1,5 +1,6 @@
 //! The backends of one service. A balancer outlives changes of the configuration, and its connections with it.
 
+use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -60,7 +61,8 @@ impl Balancer {
             for task in endpoints.pools.get(pool).into_iter().flatten() {
                 has_tasks = true;
                 // The calling proxy may hear later than this one that a task stops.
-                if if server.scheme == Scheme::FromPeer { task.is_local } else { task.serving } {
+                let is_backend = if server.scheme == Scheme::FromPeer { task.is_local } else { task.serving };
+                if is_backend {
                     add(Some(*task));
                 }
             }
@@ -84,6 +86,10 @@ impl Balancer {
 
     pub(crate) fn find(&self, is_wanted: impl Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
         self.backends.load().iter().find(|backend| is_wanted(backend)).cloned()
+    }
+
+    pub(crate) fn task(&self, address: Ipv4Addr) -> Option<Arc<Backend>> {
+        self.find(|backend| backend.task.is_some_and(|task| task.address == address))
     }
 
     /// Falls back to `avoided` and to backends that are down, since they may be back.

@@ -496,3 +496,14 @@ fn proxies_get_addresses_and_only_the_keys_that_they_need() {
         assert_eq!(told, expected, "{label}");
     }
 }
+
+#[test]
+fn the_proxy_stays_off_beside_any_service_on_its_ports_until_it_is_asked_for() {
+    let mut world = World::new(1);
+    let port = PortConfig { target_port: 443, published_port: 443, ..PortConfig::default() };
+    world.create("edge", |s| s.endpoint = Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() }));
+    for (name, label, owner) in [("old", "traefik.http.routers.a.rule", Some("edge")), ("new", "skep.http", None)] {
+        world.create(name, |s| s.labels = [(label.into(), "a".into())].into());
+        assert_eq!(assignments(world.view(), &node_id("n1")).proxy_ports[&80].as_deref(), owner);
+    }
+}

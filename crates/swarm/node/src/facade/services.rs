@@ -1,6 +1,7 @@
 //! `docker service …`.
 
 use skep_cluster::{NodeError, Result};
+use skep_control::routing::is_on_ingress;
 use skep_model::error::RpcCode;
 use skep_model::explain::Explanation;
 use skep_model::network::HOST_NETWORKS;
@@ -135,6 +136,10 @@ impl Node {
                 resolve(&view, &mut spec)?;
                 if spec.task.container.pull_auth.is_none() {
                     spec.task.container.pull_auth = auth_from.credentials(service)?;
+                }
+                // Only new tasks get an address on the ingress network, and a label alone replaces none.
+                if spec.ingress_ports().next().is_none() && is_on_ingress(&spec) && !is_on_ingress(&service.spec) {
+                    spec.task.force_update = spec.task.force_update.wrapping_add(1);
                 }
                 Change::SetServiceSpec { service_id: service_id.clone(), spec }
             }

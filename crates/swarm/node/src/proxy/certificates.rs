@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt, StreamExt};
+use futures_util::FutureExt;
 use skep_consensus::{Consensus, Notice};
 use skep_control::routing::Routing;
 use skep_model::error::sentence;
@@ -26,6 +26,8 @@ const DETAIL_LABEL: &str = "skep.proxy.detail";
 const MAX_REST: Duration = Duration::from_secs(3600);
 /// Pause before an order, in which the hosts start to listen, or the rest of a stack brings its own proxy.
 const ORDER_PAUSE: Duration = Duration::from_secs(1);
+/// Pause while another program has the port of a challenge.
+const PORT_PAUSE: Duration = Duration::from_secs(5);
 /// Pause after a change, which joins those that follow.
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -65,7 +67,7 @@ fn may_change_certificates(notice: &Notice) -> bool {
     events.iter().any(|event| matches!(event.object, Object::Service(..) | Object::Secret(..) | Object::Cluster(..)))
 }
 
-/// What the swarm no longer needs. Public certificates stay until they expire, because orders are rationed.
+/// What the swarm no longer needs. Public certificates stay until they expire, because authorities limit orders.
 fn unneeded(view: &View, wanted: &BTreeMap<String, Issuer>, due: impl Fn(&str) -> bool) -> Vec<Change> {
     let certificates = held(view).into_iter().filter(|(secret, held)| {
         held.issuer.is_some()
@@ -113,6 +115,7 @@ impl Keeper {
         let view = self.consensus.view();
         let (routing, held) = (Routing::of(&view), held(&view));
         let wanted = routing.certificates(&view, &routing.compile(&view));
+        super::release_memory(routing.services.values());
         let due = |name: &str, issuer: &Issuer| due_at(name, issuer, held.iter().map(|(_, certificate)| certificate));
         // Only this loop knows that no challenge is under way.
         if by_acme {
@@ -125,10 +128,24 @@ impl Keeper {
         let own = wanted.into_iter().filter(|(_, issuer)| matches!(issuer, Issuer::Acme(_)) == by_acme);
         let mut schedule = Vec::from_iter(own.map(|(name, issuer)| {
             let retry = find(&view, Purpose::Failure, &name).map(|it| it.meta.created_at.plus(retry_delay(count(it))));
-            (due(&name, &issuer).max(retry.unwrap_or_default()), name, issuer)
+            (
+                due(&name, &issuer)
+                    .max(retry.max(self.lacks_port(&issuer).then(|| now().plus(PORT_PAUSE))).unwrap_or_default()),
+                name,
+                issuer,
+            )
         }));
         schedule.sort_by_key(|(at, ..)| *at);
         schedule
+    }
+
+    /// Without its port a challenge fails, and that counts against the authority's rate limit.
+    fn lacks_port(&self, issuer: &Issuer) -> bool {
+        match issuer {
+            Issuer::Acme(Resolver { challenge: Challenge::Http, .. }) => self.proxy.lacks_port(80),
+            Issuer::Acme(Resolver { challenge: Challenge::TlsAlpn, .. }) => self.proxy.lacks_port(443),
+            _ => false,
+        }
     }
 
     async fn renew(&self, name: &str, issuer: &Issuer) {
@@ -166,15 +183,6 @@ impl Keeper {
     }
 
     async fn order(&self, name: &str, resolver: &Resolver) -> Result<String, Error> {
-        let port = match resolver.challenge {
-            Challenge::Http => Some(80),
-            Challenge::TlsAlpn => Some(443),
-            Challenge::Dns { .. } => None,
-        };
-        // Failed challenges would use up the ration of the proxy that has the port.
-        if let Some(port) = port.filter(|port| self.proxy.lacks_port(*port)) {
-            return Err(format!("the challenge needs port {port}, which the leader's proxy does not have").into());
-        }
         let key_id = resolver.binding.as_ref().map_or("", |(id, _)| id);
         let account = [&resolver.directory, resolver.email.as_deref().unwrap_or_default(), key_id].join(" ");
         let credentials = self.signer(&account, acme::register(resolver)).await?;

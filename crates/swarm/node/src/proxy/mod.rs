@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
-use skep_model::proxy::files;
+use skep_model::proxy::{RoutedService, files};
 use skep_net::ProxySockets;
 use skep_os::locked;
 use skep_proxy::{Plan, Proxy, Sockets};
@@ -52,7 +52,8 @@ impl HostProxy {
             ..AssignmentSet::default()
         };
         let mut applied = locked(&self.applied);
-        if applied.0 != own {
+        let has_changed = applied.0 != own;
+        if has_changed {
             let config = skep_routes::compile(
                 &own.proxy_settings,
                 own.routed.values().map(|it| &**it),
@@ -69,6 +70,9 @@ impl HostProxy {
         };
         if let Err(error) = self.proxy.apply(plan) {
             tracing::error!(%error, "cannot start the proxy");
+        }
+        if has_changed {
+            release_memory(set.routed.values());
         }
     }
 
@@ -98,6 +102,13 @@ impl HostProxy {
     fn lacks_port(&self, port: u16) -> bool {
         locked(&self.applied).0.proxy_ports.get(&port).is_some_and(Option::is_some)
             || self.proxy.listeners().iter().any(|(address, failure)| address.port() == port && failure.is_some())
+    }
+}
+
+/// Compiling needs several times the memory of its result, which each thread's allocator would keep.
+fn release_memory<'a>(compiled: impl Iterator<Item = &'a Arc<RoutedService>>) {
+    if compiled.map(|service| service.labels.len()).sum::<usize>() > 1000 {
+        skep_os::memory::release_unused();
     }
 }
 
