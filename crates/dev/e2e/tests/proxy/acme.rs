@@ -9,6 +9,11 @@ const HOOK: &str = r#"#!/bin/sh
 echo "$1 $2" >>"$0.log"
 [ "$1" = cleanup ] || curl -sS --noproxy '*' -d "{\"host\": \"$2\", \"value\": \"$3\"}" MACHINE:8055/set-txt"#;
 
+/// Turns a request into a call of [`HOOK`].
+const WEBHOOK: &str = r#"#!/bin/sh
+../hook "${PATH_INFO#/}" $(head -c "$CONTENT_LENGTH" | cut -d'"' -f4,8 | tr '"' ' ')
+printf 'Content-Type: text/plain\r\n\r\n'"#;
+
 /// Starts pebble and its name server, and adds the resolvers `default`, `http` and `dns`.
 fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
     let machine = swarm.lab.machine_address();
@@ -77,10 +82,19 @@ fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
     (1..=3).for_each(|node| swarm.soon(&all(node), "all\n"));
     assert_eq!(swarm.sh("cat hook.log").ok(), "present _acme-challenge.dns.test.\ncleanup _acme-challenge.dns.test.");
 
+    swarm.write("webhook", WEBHOOK);
+    let _server =
+        Following::start(swarm.script("install -D webhook cgi-bin/dns; exec busybox httpd -f -p $MACHINE:8056"));
+    swarm.soon("TO=$MACHINE get hook:8056", "404");
+    swarm
+        .sh("skep proxy set certificatesresolvers.default.acme.dnschallenge.hook=http://$MACHINE:8056/cgi-bin/dns \
+        certificatesresolvers.default.acme.dnschallenge.delaybeforecheck=0")
+        .ok();
     swarm.lab.lab(&["kill", "node1"]).ok();
     swarm.says(&all(2), "all\n");
     swarm.lab.change(2, "service update -d --label-add skep.http=alpn.test,later.test a");
     swarm.soon("TO=$NODE2 get --cacert root.pem https://later.test", "name=a");
+    swarm.says("cat hook.log", "cleanup _acme-challenge.later.test.");
     assert_eq!(pebble.seen().matches("Issued certificate").count(), 4);
     assert_eq!(pebble.seen().matches("accounts in memory").count(), 1);
 }

@@ -46,7 +46,8 @@ fn every_host_serves_local_and_own_certificates_and_checks_clients() {
 
     let key = swarm.sh("sed -n 3p own").ok();
     for node in [1, 2] {
-        assert_eq!(swarm.sh(&format!("grep -rlF -e '{key}' {}/swarm", swarm.lab.data_root(node).display())).code, 1);
+        let search = format!("cd {}/swarm; grep -rlF -e '{key}' | cat", swarm.lab.data_root(node).display());
+        assert_eq!(swarm.sh(&search).ok(), "");
     }
     swarm.lab.lab(&["kill", "node1"]).ok();
     swarm.lab.lab(&["start", "node1"]).ok();
