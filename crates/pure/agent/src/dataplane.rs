@@ -12,7 +12,6 @@ use skep_model::assignment::{AssignmentSet, EndpointRecord, ServiceRecord};
 use skep_model::dns::Zone;
 use skep_model::network::{BRIDGE, Network, mac_of};
 use skep_model::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayPlan, Ring};
-use skep_model::proxy::EAST_WEST_LABEL;
 use skep_model::service::PublishMode;
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
@@ -115,16 +114,12 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
 
 /// Services on a network that restrict their clients. Every endpoint counts, whatever its state: a client that starts
 /// needs its servers before it serves. A name without a service matches nobody. Proxies reach the services that they
-/// route to, and only proxies reach east-west services.
+/// route to.
 ///
 /// The ingress network has guards, too: tasks of other services have an address there, and clients of published ports
 /// come from outside or through a host.
 fn guards(set: &AssignmentSet, network: &Network) -> Vec<Guard> {
-    let nobody = BTreeSet::new();
-    let restricted = set.services.iter().filter_map(|(id, record)| {
-        let is_east_west = set.routed.get(id).is_some_and(|routed| routed.labels.contains_key(EAST_WEST_LABEL));
-        Some((id, if is_east_west { &nobody } else { record.traffic.allow_from.as_ref()? }))
-    });
+    let restricted = set.services.iter().filter_map(|(id, record)| Some((id, record.traffic.allow_from.as_ref()?)));
     let mut guards = Vec::new();
     for (id, names) in restricted {
         let mut guard = Guard { outside: network.spec.ingress, ..Guard::default() };

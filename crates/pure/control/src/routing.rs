@@ -1,4 +1,4 @@
-//! What the hosts' proxies need from the swarm: which services are routed, on which networks, and on which ports.
+//! Decides for the hosts' proxies which services are routed, on which networks, and on which ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a table of single requests cannot show.
+//! Malformed requests, other protocols, balancing, logs and metrics.
 
 use skep_e2e::Lab;
 

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceRecord};
 use skep_model::node::NodeState;
-use skep_model::proxy::Purpose;
+use skep_model::proxy::{EAST_WEST_LABEL, Purpose};
 use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::template::{Context, NodeFacts, expand};
@@ -170,6 +170,10 @@ fn service_record(view: &View, service: &Service) -> (ServiceId, ServiceRecord, 
 /// Traffic options from the service's labels. Services of the same stack may be named as in the stack's file.
 fn traffic(service: &Service) -> Traffic {
     let mut traffic = Traffic::of(&service.spec.labels);
+    // Only proxies connect to such a service. Hosts of the first release have none, and so let nobody in.
+    if service.spec.labels.contains_key(EAST_WEST_LABEL) {
+        traffic.allow_from = Some(BTreeSet::new());
+    }
     if let (Some(names), Some(stack)) = (&mut traffic.allow_from, service.spec.labels.get(STACK_LABEL)) {
         let full: Vec<String> = names.iter().map(|name| format!("{stack}_{name}")).collect();
         names.extend(full);

@@ -14,7 +14,24 @@ const RECORDED: &str = include_str!("schema.txt");
 
 /// Fields of assignments that need no format. Assignments are not replicated: an older host skips such a field, and
 /// gets it with the complete assignments after its upgrade.
-const SKIPPABLE: [&str; 1] = ["EndpointRecord.hostname"];
+const SKIPPABLE: [&str; 15] = [
+    "EndpointRecord.hostname",
+    // An older host runs no proxy. `Traffic.allow_from` makes it refuse all calls to east-west services.
+    "AssignmentKeys.proxy_ports",
+    "AssignmentKeys.proxy_settings",
+    "AssignmentKeys.routed",
+    "AssignmentSet.proxy_ports",
+    "AssignmentSet.proxy_settings",
+    "AssignmentSet.routed",
+    "NodeRecord.proxy_addresses",
+    "RoutedService.aliases",
+    "RoutedService.labels",
+    "RoutedService.name",
+    "RoutedService.network",
+    "RoutedService.port",
+    "RoutedService.stack",
+    "RoutedService.virtual_ips",
+];
 
 fn trace(schema: &mut Schema<'_>, check: impl Fn(Format)) {
     schema.trace(|batch: Batch| check(needed(&batch)));
