@@ -36,7 +36,7 @@ setup() {
 
 build() {
     say "building skep (release, static) into $CARGO_TARGET_DIR"
-    [ -x "$SKEP_BIN" ] || say "the first build compiles every dependency: about 15 minutes on two cores, less on more"
+    [ -x "$SKEP_BIN" ] || say "the first build compiles every dependency: 15 to 20 minutes on two cores, less on more"
     cargo build --release --locked --package skep
     say "$(stat -c %s "$SKEP_BIN" | awk '{printf "skep is %.1f MiB", $1/1048576}'), $(file -b "$SKEP_BIN" 2>/dev/null | grep -o 'static[a-z-]*' | head -1)"
 }
