@@ -48,15 +48,18 @@ pub async fn splice(
     outgoing: mpsc::Sender<Envelope>,
 ) {
     let (mut reader, mut writer) = tokio::io::split(connection);
-    let out = async {
+    let (closed, is_closed) = tokio::sync::oneshot::channel::<()>();
+    let out = async move {
         let mut buffer = vec![0; PIECE];
         loop {
             let length = reader.read(&mut buffer).await.unwrap_or(0);
             let piece = Envelope { body: Bytes::copy_from_slice(&buffer[..length]) };
             if outgoing.send(piece).await.is_err() || length == 0 {
-                return;
+                break;
             }
         }
+        // Dropping `outgoing` ends the call, and with it the other direction.
+        let _ = is_closed.await;
     };
     // A broken call ends both directions, an empty envelope only one.
     let (broken, is_broken) = tokio::sync::oneshot::channel::<()>();
@@ -64,6 +67,7 @@ pub async fn splice(
         while let Some(Envelope { body }) = incoming.next().await {
             if body.is_empty() {
                 let _ = writer.shutdown().await;
+                drop(closed);
                 // After an empty envelope, only the end of the call can follow.
                 while incoming.next().await.is_some() {}
                 break;
@@ -78,4 +82,31 @@ pub async fn splice(
     tokio::join!(into, async {
         tokio::select! { () = out => {}, _ = is_broken => {} }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_stream::wrappers::ReceiverStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tunnel_can_be_half_closed_and_ends_when_both_sides_have_closed() {
+        let [(mut client, near), (mut server, far)] = [(); 2].map(|()| tokio::io::duplex(64));
+        let [(to_far, from_near), (to_near, from_far)] = [(); 2].map(|()| mpsc::channel(IN_FLIGHT));
+        let talk = async move {
+            let mut heard = String::new();
+            client.shutdown().await.unwrap();
+            server.read_to_string(&mut heard).await.unwrap();
+            server.write_all(b"answer").await.unwrap();
+            drop(server);
+            client.read_to_string(&mut heard).await.unwrap();
+            heard
+        };
+        let ends =
+            (splice(near, ReceiverStream::new(from_far), to_far), splice(far, ReceiverStream::new(from_near), to_near));
+        let all =
+            tokio::time::timeout(std::time::Duration::from_secs(10), async { tokio::join!(talk, ends.0, ends.1).0 });
+        assert_eq!(all.await.unwrap(), "answer");
+    }
 }
