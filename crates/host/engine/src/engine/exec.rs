@@ -291,6 +291,7 @@ impl Engine {
                 let pipe = asynchronous(pty.try_clone().map_err(failed)?, Interest::WRITABLE).map_err(failed)?;
                 stdin = Some(StdinWriter::own(Arc::new(pipe)));
             }
+            set_first_size(&pty, exec.config.console_size.unwrap_or_default());
             *locked(&exec.pty) = Some(Arc::new(pty));
         }
         for (fd, stream) in [(stdio.stdout, StdStream::Stdout), (stdio.stderr, StdStream::Stderr)] {

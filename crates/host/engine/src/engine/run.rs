@@ -86,6 +86,7 @@ impl Engine {
                 }
                 _ => container.stdin.set(StdinState::Closed),
             }
+            set_first_size(&pty, container.record().host_config.console_size);
             run.pty = Some(Arc::new(pty));
         } else {
             for (fd, stream) in [(stdio.stdout, StdStream::Stdout), (stdio.stderr, StdStream::Stderr)] {
