@@ -1,96 +1,64 @@
-//! Go templates as Docker allows them in a service's env, hostname and mounts, and in the payload of secrets and
-//! configs that were created with `--template-driver golang`.
+//! Go templates: fields, strings, numbers, pipelines, parentheses, `if`, comments, trimming, and Go's basic functions.
+//! Other features give an error that names them.
 //!
-//! Supports fields, strings, numbers, pipelines, parentheses, `if`, comments, trimming, and the functions in `call`.
-//! Other features (`range`, `with`, `define`, variables) give an error that names them. Pure: a template sees only its
-//! `Context`.
+//! A [`Scope`] supplies the fields and more functions: [`Context`] for services, and a JSON value for `--format`.
 
+mod json;
 mod lex;
+mod task;
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+
+use serde_json::Value;
 
 use self::lex::{Piece, Token, failed, pieces};
-use crate::secret::{Config, Secret};
-use crate::service::ServiceSpec;
-use crate::task::{ContainerSpec, Task};
-use crate::{ConfigId, Labels, NodeId, SecretId};
+pub use self::task::{Context, NodeFacts, Payload};
 
-/// Facts about this host for templates and labels.
-#[derive(Clone, Debug)]
-pub struct NodeFacts {
-    pub node_id: NodeId,
-    pub hostname: String,
-    pub os: String,
-    pub architecture: String,
-}
+/// The fields and functions that a template can use.
+pub trait Scope {
+    fn field(&self, path: &[String]) -> Result<Value>;
 
-/// Values that a template can use.
-pub struct Context<'a> {
-    container: &'a ContainerSpec,
-    service_id: String,
-    service_name: &'a str,
-    service_labels: &'a Labels,
-    task_id: String,
-    task_name: String,
-    slot: String,
-    node: &'a NodeFacts,
-    /// Values of `secret`, `config` and `env`, which only payloads can use.
-    pub payload: Option<Payload<'a>>,
-}
+    /// Returns `None` if there is no such function.
+    fn call(&self, name: &str, arguments: &[Value]) -> Option<Result<String>>;
 
-impl<'a> Context<'a> {
-    pub fn of(task: &'a Task, node: &'a NodeFacts) -> Self {
-        Self {
-            container: &task.spec.container,
-            service_id: task.service_id.to_string(),
-            service_name: &task.service_name,
-            service_labels: &task.service_labels,
-            task_id: task.id.to_string(),
-            task_name: task.name(),
-            // In a global service the node stands for the slot.
-            slot: task.slot.map_or_else(|| node.node_id.to_string(), |slot| slot.to_string()),
-            node,
-            payload: None,
-        }
-    }
-
-    /// Context with placeholder ids, for checking a service's templates before it has tasks.
-    pub fn trial(spec: &'a ServiceSpec, node: &'a NodeFacts) -> Self {
-        Self {
-            container: &spec.task.container,
-            service_id: "serviceid".into(),
-            service_name: &spec.name,
-            service_labels: &spec.labels,
-            task_id: "taskid".into(),
-            task_name: format!("{}.1.taskid", spec.name),
-            slot: "1".into(),
-            node,
-            payload: None,
-        }
-    }
-
-    pub fn with(self, payload: Payload<'a>) -> Self {
-        Self { payload: Some(payload), ..self }
-    }
-}
-
-#[derive(Clone, Copy)]
-pub struct Payload<'a> {
-    pub secrets: &'a BTreeMap<SecretId, Secret>,
-    pub configs: &'a BTreeMap<ConfigId, Config>,
+    /// Whether `range` is supported.
+    fn has_loops(&self) -> bool;
 }
 
 type Result<T> = std::result::Result<T, String>;
 
+const MAX_DEPTH: u8 = 64;
+/// For all values together that a template reads and computes.
+const MAX_BYTES: usize = 16 << 20;
+
+/// A scope with what the template has used so far. Managers run users' templates, so stack and memory are limited.
+#[derive(Clone, Copy)]
+struct Limited<'a> {
+    values: &'a dyn Scope,
+    depth: u8,
+    bytes: &'a Cell<usize>,
+}
+
+impl Limited<'_> {
+    fn deeper(self) -> Result<Self> {
+        if self.depth < MAX_DEPTH { Ok(Self { depth: self.depth + 1, ..self }) } else { failed("nested too deeply") }
+    }
+
+    fn count(self, value: Value) -> Result<Value> {
+        self.bytes.update(|bytes| bytes + print(&value).len());
+        if self.bytes.get() < MAX_BYTES { Ok(value) } else { failed("the values are too large") }
+    }
+}
+
 /// Fills in a template. The error names the action that failed, and never the contents of a secret.
-pub fn expand(text: &str, context: &Context<'_>) -> Result<String> {
+pub fn expand(text: &str, scope: &dyn Scope) -> Result<String> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
     }
     let pieces = pieces(text)?;
     let mut rest = &pieces[..];
     let mut out = String::new();
-    block(&mut rest, context, &mut Some(&mut out))?;
+    block(&mut rest, Limited { values: scope, depth: 0, bytes: &Cell::new(0) }, &mut Some(&mut out))?;
     match rest.first() {
         None => Ok(out),
         Some(_) => Err("template: expansion: unexpected {{end}} or {{else}}".into()),
@@ -99,7 +67,7 @@ pub fn expand(text: &str, context: &Context<'_>) -> Result<String> {
 
 /// Fills in text up to the `end` or `else` of the surrounding block, which stays in `pieces`. Evaluates nothing if
 /// `out` is `None`.
-fn block(pieces: &mut &[Piece], context: &Context<'_>, out: &mut Option<&mut String>) -> Result<()> {
+fn block(pieces: &mut &[Piece], scope: Limited<'_>, out: &mut Option<&mut String>) -> Result<()> {
     while let Some((piece, after)) = pieces.split_first() {
         match piece {
             Piece::Text(text) => {
@@ -111,7 +79,12 @@ fn block(pieces: &mut &[Piece], context: &Context<'_>, out: &mut Option<&mut Str
                 "end" | "else" => return Ok(()),
                 "if" => {
                     *pieces = after;
-                    condition(&action[1..], pieces, context, out)?;
+                    condition(&action[1..], pieces, scope.deeper()?, out)?;
+                    continue;
+                }
+                "range" if scope.values.has_loops() => {
+                    *pieces = after;
+                    repeat(&action[1..], pieces, scope.deeper()?, out)?;
                     continue;
                 }
                 unknown @ ("range" | "with" | "define" | "template" | "block" | "break" | "continue") => {
@@ -119,7 +92,7 @@ fn block(pieces: &mut &[Piece], context: &Context<'_>, out: &mut Option<&mut Str
                 }
                 _ => {
                     if let Some(out) = out {
-                        out.push_str(&pipeline(action, context)?.print());
+                        out.push_str(&print(&pipeline(action, scope)?));
                     }
                 }
             },
@@ -137,18 +110,13 @@ fn keyword(action: &[Token]) -> &str {
 }
 
 /// Fills in the branches of an `if`, including its `end`.
-fn condition(
-    test: &[Token],
-    pieces: &mut &[Piece],
-    context: &Context<'_>,
-    out: &mut Option<&mut String>,
-) -> Result<()> {
-    let mut holds = out.is_some() && pipeline(test, context)?.truth();
+fn condition(test: &[Token], pieces: &mut &[Piece], scope: Limited<'_>, out: &mut Option<&mut String>) -> Result<()> {
+    let mut holds = out.is_some() && truth(&pipeline(test, scope)?);
     // Whether a branch was taken. Then no other one may be.
     let mut taken = false;
     loop {
         let mut nowhere = None;
-        block(pieces, context, if holds { &mut *out } else { &mut nowhere })?;
+        block(pieces, scope, if holds { &mut *out } else { &mut nowhere })?;
         taken |= holds;
         let Some((Piece::Action(action), after)) = pieces.split_first() else { return failed("unclosed {{if}}") };
         *pieces = after;
@@ -156,50 +124,57 @@ fn condition(
             ("end", _) => return Ok(()),
             (_, None) => holds = out.is_some() && !taken,
             (_, Some(Token::Name(word))) if word == "if" => {
-                holds = out.is_some() && !taken && pipeline(&action[2..], context)?.truth();
+                holds = out.is_some() && !taken && truth(&pipeline(&action[2..], scope)?);
             }
             _ => return failed("unexpected words after {{else}}"),
         }
     }
 }
 
-#[derive(Clone, Debug, PartialEq)]
-enum Value<'a> {
-    Text(String),
-    Number(i64),
-    Bool(bool),
-    Labels(&'a Labels),
-    /// The fields below a path, such as `Node`.
-    Fields(&'static str),
+/// Fills in the body of a `range` for each item, and takes its `end`.
+fn repeat(over: &[Token], pieces: &mut &[Piece], scope: Limited<'_>, out: &mut Option<&mut String>) -> Result<()> {
+    let items = match out.is_some().then(|| pipeline(over, scope)).transpose()?.unwrap_or_default() {
+        Value::Array(items) => items,
+        Value::Object(members) => members.into_values().collect(),
+        Value::Null => Vec::new(),
+        other => return failed(format_args!("range can't iterate over {other}")),
+    };
+    items.iter().try_for_each(|item| block(&mut &pieces[..], Limited { values: item, ..scope }, out))?;
+    block(pieces, scope, &mut None)?;
+    match pieces.split_off_first() {
+        Some(Piece::Action(action)) if keyword(action) == "end" => Ok(()),
+        _ => failed("unclosed {{range}}"),
+    }
 }
 
-impl Value<'_> {
-    fn print(&self) -> String {
-        match self {
-            Self::Text(text) => text.clone(),
-            Self::Number(number) => number.to_string(),
-            Self::Bool(truth) => truth.to_string(),
-            Self::Labels(labels) => {
-                let pairs: Vec<String> = labels.iter().map(|(key, value)| format!("{key}:{value}")).collect();
-                format!("map[{}]", pairs.join(" "))
-            }
-            Self::Fields(path) => format!("{{{path}}}"),
+/// Prints a value as Go does.
+fn print(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => "<nil>".to_owned(),
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(print)).join(" ")),
+        Value::Object(members) => {
+            let pairs: Vec<String> = members.iter().map(|(key, value)| format!("{key}:{}", print(value))).collect();
+            format!("map[{}]", pairs.join(" "))
         }
+        other => other.to_string(),
     }
+}
 
-    fn truth(&self) -> bool {
-        match self {
-            Self::Text(text) => !text.is_empty(),
-            Self::Number(number) => *number != 0,
-            Self::Bool(truth) => *truth,
-            Self::Labels(labels) => !labels.is_empty(),
-            Self::Fields(_) => true,
-        }
-    }
+fn length(value: &Value) -> Option<usize> {
+    value.as_str().map(str::len).or(value.as_array().map(Vec::len)).or(value.as_object().map(|it| it.len()))
+}
+
+fn truth(value: &Value) -> bool {
+    !(value.is_null() || value == false || value == 0 || length(value) == Some(0))
+}
+
+fn wrong_arguments<T>(function: &str) -> Result<T> {
+    failed(format_args!("wrong arguments for {function}"))
 }
 
 /// Runs commands in turn. Each gets the result of the previous one as its last argument.
-fn pipeline<'a>(tokens: &[Token], context: &Context<'a>) -> Result<Value<'a>> {
+fn pipeline(tokens: &[Token], scope: Limited<'_>) -> Result<Value> {
     let mut piped = None;
     let mut rest = tokens;
     loop {
@@ -220,22 +195,24 @@ fn pipeline<'a>(tokens: &[Token], context: &Context<'a>) -> Result<Value<'a>> {
             }
             match token {
                 Token::Open if depth == 1 => {}
-                Token::Close if depth == 0 => words.push(Word::Value(pipeline(&std::mem::take(&mut group), context)?)),
+                Token::Close if depth == 0 => {
+                    words.push(Word::Value(pipeline(&std::mem::take(&mut group), scope.deeper()?)?))
+                }
                 token if depth > 0 => group.push(token.clone()),
                 Token::Name(name) if name == "true" || name == "false" => {
                     words.push(Word::Value(Value::Bool(name == "true")));
                 }
                 Token::Name(name) => words.push(Word::Function(name.clone())),
-                Token::Text(text) => words.push(Word::Value(Value::Text(text.clone()))),
-                Token::Number(number) => words.push(Word::Value(Value::Number(*number))),
-                Token::Field(path) => words.push(Word::Value(field(path, context)?)),
+                Token::Text(text) => words.push(Word::Value(Value::String(text.clone()))),
+                Token::Number(number) => words.push(Word::Value((*number).into())),
+                Token::Field(path) => words.push(Word::Value(scope.count(scope.values.field(path)?)?)),
                 Token::Pipe | Token::Open | Token::Close => {}
             }
         }
         if depth > 0 {
             return failed("unclosed left paren");
         }
-        let value = command(words, piped.take(), context)?;
+        let value = scope.count(command(words, piped.take(), scope)?)?;
         if !more {
             return Ok(value);
         }
@@ -243,94 +220,57 @@ fn pipeline<'a>(tokens: &[Token], context: &Context<'a>) -> Result<Value<'a>> {
     }
 }
 
-enum Word<'a> {
+enum Word {
     Function(String),
-    Value(Value<'a>),
+    Value(Value),
 }
 
-fn command<'a>(words: Vec<Word<'a>>, piped: Option<Value<'a>>, context: &Context<'a>) -> Result<Value<'a>> {
+fn command(words: Vec<Word>, piped: Option<Value>, scope: Limited<'_>) -> Result<Value> {
     let mut words = words.into_iter();
     match words.next() {
         Some(Word::Value(value)) if words.len() == 0 && piped.is_none() => Ok(value),
         Some(Word::Function(name)) => {
-            let arguments: Vec<Value<'a>> = words
+            let arguments: Vec<Value> = words
                 .map(|word| match word {
                     Word::Value(value) => Ok(value),
-                    Word::Function(name) => call(&name, Vec::new(), context),
+                    Word::Function(name) => call(&name, Vec::new(), scope),
                 })
                 .chain(piped.map(Ok))
                 .collect::<Result<_>>()?;
-            call(&name, arguments, context)
+            call(&name, arguments, scope)
         }
         Some(Word::Value(_)) => failed("can't give argument to non-function"),
         None => failed("missing value for command"),
     }
 }
 
-fn field<'a>(path: &[String], context: &Context<'a>) -> Result<Value<'a>> {
-    let node = context.node;
-    let names: Vec<&str> = path.iter().map(String::as_str).collect();
-    let text = match names[..] {
-        [] => return Ok(Value::Fields("")),
-        ["Service"] => return Ok(Value::Fields("Service")),
-        ["Node"] => return Ok(Value::Fields("Node")),
-        ["Node", "Platform"] => return Ok(Value::Fields("Node.Platform")),
-        ["Task"] => return Ok(Value::Fields("Task")),
-        ["Service", "Labels"] => return Ok(Value::Labels(context.service_labels)),
-        ["Service", "Labels", key] => match context.service_labels.get(key) {
-            Some(value) => value.clone(),
-            None => return failed(format_args!("map has no entry for key {key:?}")),
+fn call(name: &str, arguments: Vec<Value>, scope: Limited<'_>) -> Result<Value> {
+    Ok(match (name, &arguments[..]) {
+        ("and" | "or", [.., last]) => {
+            arguments.iter().find(|value| truth(value) == (name == "or")).unwrap_or(last).clone()
+        }
+        ("not", [value]) => (!truth(value)).into(),
+        ("eq", [first, others @ ..]) if !others.is_empty() => others.contains(first).into(),
+        ("ne", [a, b]) => (a != b).into(),
+        ("len", [value]) if length(value).is_some() => length(value).into(),
+        ("index", [Value::Object(members), Value::String(key)]) => members.get(key).cloned().unwrap_or("".into()),
+        ("index", [Value::Array(items), at]) => match at.as_u64().and_then(|at| items.get(at as usize)) {
+            Some(item) => item.clone(),
+            None => failed(format_args!("index out of range: {at}"))?,
         },
-        ["Service", "ID"] => context.service_id.clone(),
-        ["Service", "Name"] => context.service_name.to_owned(),
-        ["Node", "ID"] => node.node_id.to_string(),
-        ["Node", "Hostname"] => node.hostname.clone(),
-        ["Node", "Platform", "OS"] => node.os.clone(),
-        ["Node", "Platform", "Architecture"] => node.architecture.clone(),
-        ["Task", "ID"] => context.task_id.clone(),
-        ["Task", "Name"] => context.task_name.clone(),
-        ["Task", "Slot"] => context.slot.clone(),
-        _ => return failed(format_args!("can't evaluate field .{}", names.join("."))),
-    };
-    Ok(Value::Text(text))
-}
-
-fn call<'a>(name: &str, arguments: Vec<Value<'a>>, context: &Context<'a>) -> Result<Value<'a>> {
-    let wrong = || failed(format_args!("wrong arguments for {name}"));
-    let text = |text: String| Ok(Value::Text(text));
-    match (name, &arguments[..]) {
-        ("and" | "or", [_, ..]) => {
-            let found = arguments.iter().find(|value| value.truth() == (name == "or"));
-            Ok(found.or(arguments.last()).cloned().unwrap_or(Value::Bool(false)))
-        }
-        ("not", [value]) => Ok(Value::Bool(!value.truth())),
-        ("eq", [first, others @ ..]) if !others.is_empty() => Ok(Value::Bool(others.contains(first))),
-        ("ne", [a, b]) => Ok(Value::Bool(a != b)),
-        ("len", [Value::Text(value)]) => Ok(Value::Number(i64::try_from(value.len()).unwrap_or(i64::MAX))),
-        ("len", [Value::Labels(value)]) => Ok(Value::Number(i64::try_from(value.len()).unwrap_or(i64::MAX))),
-        ("index", [Value::Labels(labels), Value::Text(key)]) => text(labels.get(key).cloned().unwrap_or_default()),
-        ("print", values) => text(values.iter().map(Value::print).collect()),
-        // swarmkit's `join`, not that of the docker CLI's --format: the separator comes first, and all arguments are
-        // strings.
-        ("join", [Value::Text(separator), parts @ ..]) if parts.iter().all(|p| matches!(p, Value::Text(_))) => {
-            let parts: Vec<String> = parts.iter().map(Value::print).collect();
-            text(parts.join(separator))
-        }
-        ("printf", [Value::Text(format), values @ ..]) => text(print_formatted(format, values)?),
-        ("secret", [Value::Text(target)]) => secret(target, context).map(Value::Text),
-        ("config", [Value::Text(target)]) => config(target, context).map(Value::Text),
-        ("env", [Value::Text(variable)]) if context.payload.is_some() => {
-            let found = context.container.env.iter().find_map(|line| line.strip_prefix(variable)?.strip_prefix('='));
-            text(found.unwrap_or_default().to_owned())
-        }
-        ("and" | "or" | "not" | "eq" | "ne" | "len" | "index" | "join" | "printf", _) => wrong(),
-        ("secret" | "config" | "env", _) if context.payload.is_some() => wrong(),
-        _ => failed(format_args!("function {name:?} not defined")),
-    }
+        ("print", values) => values.iter().map(print).collect::<String>().into(),
+        ("printf", [Value::String(format), values @ ..]) => print_formatted(format, values)?.into(),
+        ("and" | "or" | "not" | "eq" | "ne" | "len" | "index" | "printf", _) => wrong_arguments(name)?,
+        _ => scope
+            .values
+            .call(name, &arguments)
+            .unwrap_or_else(|| failed(format_args!("function {name:?} not defined")))?
+            .into(),
+    })
 }
 
 /// Supports `%s`, `%v`, `%d`, `%q` and `%%`.
-fn print_formatted(format: &str, values: &[Value<'_>]) -> Result<String> {
+fn print_formatted(format: &str, values: &[Value]) -> Result<String> {
     let (mut out, mut values) = (String::new(), values.iter());
     let mut letters = format.chars();
     while let Some(letter) = letters.next() {
@@ -343,8 +283,8 @@ fn print_formatted(format: &str, values: &[Value<'_>]) -> Result<String> {
                 out.push('%');
                 continue;
             }
-            (Some('s' | 'v' | 'd'), Some(value)) => out.push_str(&value.print()),
-            (Some('q'), Some(value)) => out.push_str(&format!("{:?}", value.print())),
+            (Some('s' | 'v' | 'd'), Some(value)) => out.push_str(&print(value)),
+            (Some('q'), Some(value)) => out.push_str(&format!("{:?}", print(value))),
             (Some(verb), _) => return failed(format_args!("printf: %{verb} cannot be printed")),
             (None, _) => return failed("printf: a % without a verb"),
         }
@@ -353,20 +293,15 @@ fn print_formatted(format: &str, values: &[Value<'_>]) -> Result<String> {
     Ok(out)
 }
 
-fn secret(target: &str, context: &Context<'_>) -> Result<String> {
-    let Some(payload) = context.payload else { return failed("function \"secret\" not defined") };
-    let found = context.container.secrets.iter().find(|s| s.file.name == target);
-    match found.and_then(|reference| payload.secrets.get(&reference.secret_id)) {
-        Some(secret) => Ok(String::from_utf8_lossy(&secret.data.0).into_owned()),
-        None => failed(format_args!("secret target {target} not found")),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn config(target: &str, context: &Context<'_>) -> Result<String> {
-    let Some(payload) = context.payload else { return failed("function \"config\" not defined") };
-    let found = context.container.configs.iter().find(|c| c.file.name == target);
-    match found.and_then(|reference| payload.configs.get(&reference.config_id)) {
-        Some(config) => Ok(String::from_utf8_lossy(&config.data.0).into_owned()),
-        None => failed(format_args!("config target {target} not found")),
+    #[test]
+    fn a_template_cannot_exhaust_stack_or_memory() {
+        let error = |parts: &[&str]| expand(&parts.concat(), &Value::Null).unwrap_err();
+        assert!(error(&[&"{{if 1}}".repeat(50_000)]).contains("too deeply"));
+        assert!(error(&["{{", &"(".repeat(5000), "1", &")".repeat(5000), "}}"]).contains("too deeply"));
+        assert!(error(&["{{1", &" | printf `%q`".repeat(60), "}}"]).contains("too large"));
     }
 }
