@@ -24,17 +24,9 @@ pub(super) struct Roots {
 }
 
 impl Roots {
-    /// On hosts without the package `ca-certificates`, uses Mozilla's list from the time of the build.
     pub(super) fn of_host() -> Self {
-        let found = rustls_native_certs::load_native_certs();
-        for error in &found.errors {
-            tracing::debug!(%error, "could not read certificates of this host");
-        }
         let mut roots = Self { store: RootCertStore::empty(), hashes: BTreeSet::new() };
-        roots.add(found.certs);
-        if roots.store.is_empty() {
-            roots.add(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-        }
+        roots.add(skep_os::roots::load());
         roots
     }
 

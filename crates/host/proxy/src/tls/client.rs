@@ -9,11 +9,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 
 use super::pem;
 
-/// Hosts without the package `ca-certificates` get Mozilla's list from the time of the build.
-static HOST_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
-    let found = rustls_native_certs::load_native_certs().certs;
-    pem::roots(if found.is_empty() { webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec() } else { found })
-});
+static HOST_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| pem::roots(skep_os::roots::load()));
 
 /// `roots` is PEM, or empty for those of the host.
 pub(crate) fn verifying(roots: &str) -> ClientConfig {
