@@ -1,13 +1,15 @@
-//! HTTP client of a Docker Engine API, skep's or dockerd's. It connects over a unix socket, TCP or TLS, with the
+//! HTTP client of a Docker Engine API, skep's or dockerd's. It connects over a unix socket, TCP, TLS or SSH, with the
 //! settings of `docker`.
 //!
 //! [`Client`] is asynchronous, and its bodies are streams. [`BlockingClient`] is for programs without a runtime.
 
 mod blocking;
 pub mod plugin;
+mod ssh;
 #[cfg(feature = "tls")]
 mod tls;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
@@ -17,7 +19,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use hyper::{Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -55,24 +57,31 @@ pub fn empty() -> Body {
 
 #[derive(Clone, Debug)]
 pub struct Client {
-    host: String,
+    pub host: String,
+    /// For TLS: a directory with `ca.pem`, and perhaps the client's `cert.pem` and `key.pem`.
+    pub certificates: Option<PathBuf>,
+    /// They are added to every request.
+    pub headers: HeaderMap,
+    /// For SSH: options such as `BatchMode=yes`.
+    pub ssh_options: Vec<String>,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Client {
-    /// `host` is a value of `DOCKER_HOST`: `unix:///path` or `tcp://address[:port]`.
+    /// `host` is a value of `DOCKER_HOST`: `unix:///path`, `tcp://address[:port]` or `ssh://[user@]host[:port]`.
     pub fn new(host: impl Into<String>) -> Self {
-        Self { host: host.into() }
+        Self { host: host.into(), certificates: None, headers: HeaderMap::new(), ssh_options: Vec::new() }
     }
 
     /// Sends one request on a new connection. If the daemon reports an error, its message is the error.
     #[boxed]
-    pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Error> {
+    pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, Error> {
+        request.headers_mut().extend(self.headers.clone());
         let mut connection = self.connect().await?;
         let response = connection.send_request(request).await.map_err(no_answer)?;
-        if response.status().is_success() {
+        if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(response);
         }
         let status = response.status();
@@ -93,7 +102,7 @@ impl Client {
 
     async fn open(&self) -> Result<SendRequest<Body>, AnyError> {
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(self.stream().await?)).await?;
-        tokio::spawn(connection);
+        tokio::spawn(connection.with_upgrades());
         Ok(sender)
     }
 
@@ -101,14 +110,18 @@ impl Client {
         match self.host.split_once("://") {
             Some(("unix", path)) => Ok(Box::new(UnixStream::connect(path).await?)),
             Some(("tcp", address)) => {
-                let verify = std::env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
-                let port = if verify { 2376 } else { 2375 };
+                let port = if self.certificates.is_some() { 2376 } else { 2375 };
                 let address = address.trim_end_matches('/');
                 let address = if address.contains(':') { address.to_owned() } else { format!("{address}:{port}") };
                 let stream = TcpStream::connect(&address).await?;
-                if verify { secure(&address, stream).await } else { Ok(Box::new(stream)) }
+                stream.set_nodelay(true)?;
+                match &self.certificates {
+                    Some(files) => secure(&address, stream, files).await,
+                    None => Ok(Box::new(stream)),
+                }
             }
-            _ => Err(format!("unix:// and tcp:// are understood, not {:?}", self.host).into()),
+            Some(("ssh", address)) => Ok(Box::new(ssh::connect(address, &self.ssh_options)?)),
+            _ => Err(format!("unix://, tcp:// and ssh:// are understood, not {:?}", self.host).into()),
         }
     }
 
@@ -127,13 +140,13 @@ fn no_answer(error: hyper::Error) -> Error {
 }
 
 #[cfg(feature = "tls")]
-async fn secure(address: &str, stream: TcpStream) -> Result<Box<dyn Stream>, AnyError> {
-    Ok(Box::new(tls::connect(address, stream).await?))
+async fn secure(address: &str, stream: TcpStream, files: &Path) -> Result<Box<dyn Stream>, AnyError> {
+    Ok(Box::new(tls::connect(address, stream, files).await?))
 }
 
 #[cfg(not(feature = "tls"))]
-async fn secure(_address: &str, _stream: TcpStream) -> Result<Box<dyn Stream>, AnyError> {
-    Err("this program has no TLS: unset DOCKER_TLS_VERIFY".into())
+async fn secure(_address: &str, _stream: TcpStream, _files: &Path) -> Result<Box<dyn Stream>, AnyError> {
+    Err("this program has no TLS".into())
 }
 
 #[cfg(test)]
