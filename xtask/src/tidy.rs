@@ -23,6 +23,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-proxy", &["skep-routes", "skep-os", "skep-model"]),
     ("skep-control", &["skep-routes", "skep-store", "skep-model"]),
     ("skep-agent", &["skep-model"]),
+    ("skep-access", &["skep-routes", "skep-store", "skep-model"]),
+    ("skep-monitor", &["skep-control", "skep-store", "skep-model"]),
+    ("skep-telemetry", &["skep-os", "skep-model"]),
+    ("skep-dashboard", &[]),
+    ("skep-cli", &["skep-client", "skep-api", "skep-os", "skep-model"]),
     ("skep-consensus", &["skep-store", "skep-model"]),
     ("skep-os", &["skep-model"]),
     ("skep-client", &[]),
@@ -55,6 +60,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-server",
         &[
+            "skep-access",
+            "skep-monitor",
+            "skep-telemetry",
+            "skep-dashboard",
             "skep-proxy",
             "skep-client",
             "skep-api",
@@ -73,6 +82,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep",
         &[
+            "skep-cli",
+            "skep-telemetry",
             "skep-model",
             "skep-agent",
             "skep-consensus",

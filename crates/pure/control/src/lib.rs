@@ -39,7 +39,7 @@ mod tests;
 pub use allocate::{AttachmentRequest, Unattachable, attach, detach, reserved_port};
 pub use ctx::{Ctx, Decision, IdSource, SeededIds};
 pub use dirty::Dirty;
-pub use explain::explain;
+pub use explain::{explain, explain_tasks};
 pub use plan::split;
 pub use tick::tick;
 pub use writer::{Input, Step, Writer, Written};

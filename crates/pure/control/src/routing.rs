@@ -3,19 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_model::access::Account;
 use skep_model::network::Network;
 use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, RoutedService, SETTING_PREFIX, identity_domain};
 use skep_model::service::{Protocol, Service, ServiceSpec};
+use skep_model::settings::{DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::task::TaskState;
-use skep_model::{Labels, NetworkId, ServiceId};
+use skep_model::{Labels, NetworkId, STACK_LABEL, ServiceId};
 use skep_routes::certificates::{self, Issuer};
 use skep_routes::config::Config;
 use skep_routes::settings::Settings;
 use skep_routes::{Files, selection};
 use skep_store::View;
-
-/// Label with the name of a service's stack.
-pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 #[derive(Default)]
 pub struct Routing {
@@ -23,6 +22,8 @@ pub struct Routing {
     pub services: BTreeMap<ServiceId, Arc<RoutedService>>,
     /// See [`skep_model::assignment::AssignmentSet::proxy_ports`].
     pub ports: BTreeMap<u16, Option<String>>,
+    /// See [`skep_model::assignment::AssignmentSet::dashboard`].
+    pub dashboard: BTreeMap<u16, String>,
     /// Every host has an address on these.
     pub(crate) networks: BTreeSet<NetworkId>,
 }
@@ -37,7 +38,8 @@ impl Routing {
         let labels = view.cluster().into_iter().flat_map(|cluster| &cluster.spec.labels);
         let settings =
             labels.filter_map(|(key, value)| Some((key.strip_prefix(SETTING_PREFIX)?.to_owned(), value.clone())));
-        let mut routing = Self { settings: settings.collect(), ..Self::default() };
+        let mut routing =
+            Self { settings: settings.collect(), dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
         let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
         if !candidates.is_empty() || !routing.settings.is_empty() {
             routing.select(view, &candidates);
@@ -130,6 +132,11 @@ impl Routing {
             self.services.values().map(|it| &**it),
             &proxy::files(view.secrets().map(|it| &**it)),
         )
+        .with_dashboard(&self.dashboard)
+    }
+
+    pub(crate) fn is_dashboard_domain(&self, name: &str) -> bool {
+        !name.is_empty() && self.dashboard.values().any(|domain| domain == name)
     }
 
     /// The names that the swarm needs certificates for: those of routers, and of all services that can make east-west
@@ -140,7 +147,11 @@ impl Routing {
             .services()
             .filter(|it| !networks.is_empty() && overlays(view, &it.spec).any(|own| networks.contains(&own.id)));
         let identities = callers.map(|service| (identity_name(&service.spec.name), Issuer::EastWest));
-        certificates::wanted(config).into_iter().filter(|_| self.is_public()).chain(identities).collect()
+        certificates::wanted(config)
+            .into_iter()
+            .filter(|(name, _)| self.is_public() || self.is_dashboard_domain(name))
+            .chain(identities)
+            .collect()
     }
 }
 
@@ -159,14 +170,29 @@ fn overlays<'a>(view: &'a View, spec: &'a ServiceSpec) -> impl Iterator<Item = &
 /// The proxy stays off beside another one, whose routes may not be meant for these ports. Until the user has asked for
 /// this proxy in some way, any service that publishes one of the ports counts as another.
 fn ports(view: &View, settings: &Settings, is_asked_for: bool) -> BTreeMap<u16, Option<String>> {
-    let publisher = |port: u16| {
-        view.services().find(|service| {
-            let mut ports = service.spec.endpoint.iter().flat_map(|it| &it.ports);
-            ports.any(|it| it.published_port == port && it.protocol == Protocol::Tcp)
-        })
-    };
+    let publisher = |port| publisher(view, port);
     let ports = settings.entry_points.values().map(|listen| listen.address.port());
     let known = view.services().find(|service| settings.enabled.is_none() && selection::is_other_proxy(&service.spec));
     let other = known.or_else(|| ports.clone().filter(|_| !is_asked_for).find_map(publisher));
     ports.map(|port| (port, publisher(port).or(other).map(|service| service.spec.name.clone()))).collect()
+}
+
+fn publisher(view: &View, port: u16) -> Option<&Arc<Service>> {
+    view.services().find(|service| {
+        let mut ports = service.spec.endpoint.iter().flat_map(|it| &it.ports);
+        ports.any(|it| it.published_port == port && it.protocol == Protocol::Tcp)
+    })
+}
+
+/// Returns the dashboard's port and domain, or the reason why it is off.
+pub fn dashboard(view: &View) -> Result<(u16, String), String> {
+    view.records::<Account>().next().ok_or("there is no account; run `skep account create NAME --role admin`")?;
+    let settings = view.settings();
+    let port = settings.number(DASHBOARD_PORT);
+    match publisher(view, port).map(|service| &service.spec.name) {
+        Some(name) => Err(format!(
+            "the service {name} publishes port {port}; choose another with `skep settings set dashboard.port=8443`"
+        )),
+        None => Ok((port, settings.text(DASHBOARD_DOMAIN).to_owned())),
+    }
 }

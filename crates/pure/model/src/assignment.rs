@@ -42,6 +42,8 @@ pub struct AssignmentSet {
     pub proxy_settings: Labels,
     /// Ports of the proxy's entry points, each with the name of the service that goes first there, if any.
     pub proxy_ports: BTreeMap<u16, Option<String>>,
+    /// The port of the dashboard with its domain, which may be empty. At most one entry.
+    pub dashboard: BTreeMap<u16, String>,
 }
 
 /// A task's address on one network.
@@ -117,6 +119,7 @@ pub struct AssignmentKeys {
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
+    pub dashboard: Vec<u16>,
 }
 
 /// An agent's report about one of its tasks.
@@ -159,6 +162,7 @@ macro_rules! each_table {
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);
+        $do!(dashboard);
     };
 }
 

@@ -17,6 +17,7 @@ pub mod names;
 pub mod path;
 pub mod reference;
 pub mod size;
+pub mod text;
 pub mod time;
 
 pub mod cluster;
@@ -32,6 +33,12 @@ pub mod task_error;
 pub mod template;
 pub mod traffic;
 pub mod validate;
+
+pub mod access;
+pub mod overview;
+pub mod record;
+pub mod settings;
+pub mod usage;
 
 pub mod assignment;
 pub mod dns;
@@ -55,6 +62,9 @@ pub use time::Timestamp;
 
 /// Labels of any object, sorted so that every rendering is the same.
 pub type Labels = BTreeMap<String, String>;
+
+/// Label with the name of an object's stack.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// Metadata of every replicated object. `version` is Docker's `Version.Index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

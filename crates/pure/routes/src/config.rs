@@ -18,6 +18,8 @@ pub struct Config {
     /// Names that need a certificate, each with its resolver.
     pub certificates: BTreeMap<String, String>,
     pub problems: BTreeSet<Problem>,
+    /// The port of the dashboard, and its domain, which may be empty.
+    pub dashboard: Option<(u16, String)>,
 }
 
 /// A label or a setting that is not in force.

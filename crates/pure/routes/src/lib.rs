@@ -18,6 +18,7 @@ pub mod service;
 pub mod settings;
 
 mod compile;
+pub mod dashboard;
 mod dialect;
 mod expression;
 mod options;

@@ -116,3 +116,12 @@ pub fn is_other_proxy(spec: &ServiceSpec) -> bool {
         || container.image.contains("dockercloud/haproxy")
         || (has_web_port && container.mounts.iter().any(|mount| mount.source.ends_with("/docker.sock")))
 }
+
+/// The labels and variables that could define routes, for this proxy or for one that reads containers' labels.
+pub fn route_definitions(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
+    let container = &spec.task.container;
+    let labels =
+        spec.labels.iter().chain(&container.labels).filter(|(key, _)| is_own_label(key) || is_traefik_label(key));
+    let variables = container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
+    labels.map(|(key, value)| (&**key, &**value)).chain(variables.filter_map(|it| it.split_once('=')))
+}

@@ -154,6 +154,7 @@ impl Event {
                 old.spec != new.spec || self.attributes().len() > 1
             }
             (Object::Network(..), Action::Update) => false,
+            (Object::Secret(old, new), _) if old.iter().chain(new).any(|secret| secret.is_record()) => false,
             (
                 Object::Node(..) | Object::Service(..) | Object::Network(..) | Object::Secret(..) | Object::Config(..),
                 _,

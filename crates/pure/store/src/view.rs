@@ -6,8 +6,10 @@ use imbl::{OrdMap, OrdSet};
 use skep_model::cluster::{Cluster, LimitedToken};
 use skep_model::network::{INGRESS_NETWORK_NAME, Network};
 use skep_model::node::Node;
+use skep_model::record::Record;
 use skep_model::secret::{Config, Secret};
 use skep_model::service::Service;
+use skep_model::settings::Settings;
 use skep_model::task::Task;
 use skep_model::{ConfigId, JoinTokenId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
@@ -171,8 +173,29 @@ impl View {
         self.networks.values()
     }
 
+    /// Without records.
     pub fn secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
-        self.secrets.values()
+        self.secrets.values().filter(|secret| !secret.is_record())
+    }
+
+    /// The id of the secret that holds a record. It changes with every write.
+    pub fn record_id<T: Record>(&self, key: &str) -> Option<&SecretId> {
+        self.secret_names.get(&T::secret_name(key))
+    }
+
+    pub fn record<T: Record>(&self, key: &str) -> Option<T> {
+        T::from_secret(self.secret(self.record_id::<T>(key)?)?)
+    }
+
+    /// The records of one kind with their keys, in order.
+    pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
+        let prefix = T::secret_name("");
+        let keys = self.secret_names.range(prefix.clone()..).map_while(move |(name, _)| name.strip_prefix(&prefix));
+        keys.filter_map(|key| Some((key, self.record(key)?)))
+    }
+
+    pub fn settings(&self) -> Settings {
+        self.record("").unwrap_or_default()
     }
 
     pub fn configs(&self) -> impl Iterator<Item = &Arc<Config>> {
@@ -245,7 +268,12 @@ impl View {
 
     pub fn find_secret(&self, reference: &str) -> Result<&Arc<Secret>, LookupError> {
         let named = self.secret_names.get(&folded(reference)).cloned().into_iter().collect();
-        by_reference("secret", reference, &self.secrets, named, SecretId::as_str)
+        match by_reference("secret", reference, &self.secrets, named, SecretId::as_str) {
+            Ok(secret) if secret.is_record() => {
+                Err(LookupError::NotFound { kind: "secret", reference: reference.to_owned() })
+            }
+            found => found,
+        }
     }
 
     pub fn find_config(&self, reference: &str) -> Result<&Arc<Config>, LookupError> {

@@ -10,11 +10,11 @@ use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::template::{Context, NodeFacts, expand};
 use skep_model::traffic::{Traffic, weight};
-use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
+use skep_model::{NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::selection;
 use skep_store::{AddressOwner, Event, Object, View};
 
-use crate::routing::{Routing, STACK_LABEL, identity_name};
+use crate::routing::{Routing, identity_name};
 
 /// Assignments of one node. For many nodes of one view use [`Assigner`].
 pub fn assignments(view: &View, node_id: &NodeId) -> AssignmentSet {
@@ -77,6 +77,7 @@ impl<'a> Assigner<'a> {
         self.add_services(&mut set);
         self.add_files(&mut set);
         self.add_routes(&mut set);
+        self.add_dashboard(node_id, &mut set);
         set
     }
 
@@ -124,11 +125,24 @@ impl<'a> Assigner<'a> {
             None | Some(Purpose::Signer | Purpose::Failure) => false,
             Some(Purpose::Identity) => identities.contains(secret.subject()),
             Some(Purpose::File) => true,
+            Some(Purpose::Issued) if self.routing.is_dashboard_domain(secret.subject()) => false,
             Some(Purpose::Certificate | Purpose::DefaultCertificate | Purpose::Issued | Purpose::Challenge) => {
                 self.routing.is_public()
             }
         });
         set.secrets.extend(secrets.map(|secret| (secret.id.clone(), (**secret).clone())));
+    }
+
+    /// A worker with the key for the dashboard's domain could collect passwords, so only managers get it.
+    fn add_dashboard(&self, node_id: &NodeId, set: &mut AssignmentSet) {
+        set.dashboard = self.routing.dashboard.clone();
+        let is_manager = self.view.node(node_id).is_some_and(|node| node.manager.is_some());
+        if is_manager && set.dashboard.values().any(|domain| !domain.is_empty()) {
+            let served =
+                [Purpose::Certificate, Purpose::DefaultCertificate, Purpose::Issued, Purpose::Challenge].map(Some);
+            let secrets = self.view.secrets().filter(|secret| served.contains(&secret.purpose()));
+            set.secrets.extend(secrets.map(|secret| (secret.id.clone(), (**secret).clone())));
+        }
     }
 
     /// Adds the secrets and configs of live tasks only: the others' containers are not created any more.
@@ -336,6 +350,7 @@ impl Affected {
                             n.mesh_index,
                             weight,
                             n.status.state == NodeState::Down,
+                            n.manager.is_some(),
                         )
                     })
                 };

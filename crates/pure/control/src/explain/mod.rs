@@ -25,6 +25,14 @@ use words::{count, hosts, names, span};
 
 /// Explains the state of a service and its tasks as of `now`.
 pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
+    let mut explanation = explain_tasks(view, service, now);
+    explanation.findings.extend(routes::findings(view, service));
+    explanation.as_asked &= explanation.findings.is_empty();
+    explanation
+}
+
+/// Leaves out the routes, which take long to compile.
+pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanation {
     let tasks: Vec<Arc<Task>> = view
         .tasks_of_service(&service.id)
         .filter(|t| t.job_iteration == service.job_iteration() && t.desired_state < TaskState::Remove)
@@ -39,7 +47,6 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     about.without_node(&mut findings);
     about.starting(&mut findings);
     about.nodes(&mut findings);
-    findings.extend(routes::findings(view, service));
     findings.sort_by_key(|finding| finding.about);
     if !complete && findings.is_empty() {
         findings.push(finding(Topic::Starting, "The leader has not processed it yet.", ""));

@@ -14,8 +14,10 @@ const RECORDED: &str = include_str!("schema.txt");
 
 /// Fields of assignments that need no format. Assignments are not replicated: an older host skips such a field, and
 /// gets it with the complete assignments after its upgrade.
-const SKIPPABLE: [&str; 15] = [
+const SKIPPABLE: [&str; 17] = [
     "EndpointRecord.hostname",
+    "AssignmentKeys.dashboard",
+    "AssignmentSet.dashboard",
     // An older host runs no proxy. `Traffic.allow_from` makes it refuse all calls to east-west services.
     "AssignmentKeys.proxy_ports",
     "AssignmentKeys.proxy_settings",

@@ -1,0 +1,11 @@
+//! Decides what a role may do. Must not know HTTP types, passwords or sessions.
+//!
+//! Read first: [`need`], the table of routes; then [`Operator`], for the routes that depend on a stack.
+
+#![forbid(unsafe_code)]
+
+mod operator;
+mod routes;
+
+pub use operator::Operator;
+pub use routes::{Need, need};

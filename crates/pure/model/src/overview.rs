@@ -1,0 +1,141 @@
+//! The messages of `GET /skep/watch` and `GET /skep/logs`, which the dashboard and `skep top` show.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::explain::Finding;
+use crate::usage::Usage;
+
+/// By id. In a difference, `None` removes the row.
+pub type Rows<T> = BTreeMap<String, Option<T>>;
+
+/// The whole swarm in the first message, and the difference in each later one.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Overview {
+    /// Grows with every change of the swarm, also of objects that are not listed here.
+    pub index: u64,
+    pub nodes: Rows<NodeRow>,
+    pub services: Rows<ServiceRow>,
+    /// Tasks that have not ended.
+    pub tasks: Rows<TaskRow>,
+    /// By the id of a node or task.
+    pub usage: Rows<Usage>,
+    pub alerts: Rows<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NodeRow {
+    pub name: String,
+    pub address: String,
+    pub role: String,
+    pub leader: bool,
+    pub state: String,
+    pub availability: String,
+    pub cpus: f64,
+    pub memory: i64,
+    /// Zero until the node has sent a sample.
+    pub disk: u64,
+    pub reserved_cpus: f64,
+    pub reserved_memory: i64,
+    /// A sentence; empty if the node is well.
+    pub problem: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceRow {
+    pub name: String,
+    pub stack: String,
+    pub image: String,
+    pub mode: String,
+    pub running: u64,
+    pub desired: u64,
+    pub ports: String,
+    /// The first finding of `skep service explain`, while tasks are missing or failing.
+    pub finding: Option<Finding>,
+    /// The problem will not go away by waiting.
+    pub failing: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TaskRow {
+    pub name: String,
+    pub service: String,
+    pub image: String,
+    /// Empty until the task is assigned.
+    pub node: String,
+    /// Docker's state, or `stopping`.
+    pub state: String,
+    pub error: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LogLine {
+    /// RFC 3339 with nine fraction digits, so that it sorts as text.
+    pub time: String,
+    /// `web.1@node2`; empty for a message about missing logs.
+    pub source: String,
+    pub stderr: bool,
+    /// Without escape codes and control characters.
+    pub text: String,
+}
+
+impl Overview {
+    /// Returns the message that turns `old` into this overview.
+    #[must_use]
+    pub fn since(&self, old: &Self) -> Self {
+        fn rows<T: Clone + PartialEq>(new: &Rows<T>, old: &Rows<T>) -> Rows<T> {
+            let removed = old.keys().filter(|id| !new.contains_key(*id)).map(|id| (id.clone(), None));
+            let changed = new.iter().filter(|(id, row)| old.get(*id) != Some(row));
+            changed.map(|(id, row)| (id.clone(), row.clone())).chain(removed).collect()
+        }
+        Self {
+            index: self.index,
+            nodes: rows(&self.nodes, &old.nodes),
+            services: rows(&self.services, &old.services),
+            tasks: rows(&self.tasks, &old.tasks),
+            usage: rows(&self.usage, &old.usage),
+            alerts: rows(&self.alerts, &old.alerts),
+        }
+    }
+
+    pub fn apply(&mut self, difference: Self) {
+        fn rows<T>(own: &mut Rows<T>, difference: Rows<T>) {
+            own.extend(difference);
+            own.retain(|_, row| row.is_some());
+        }
+        self.index = difference.index;
+        rows(&mut self.nodes, difference.nodes);
+        rows(&mut self.services, difference.services);
+        rows(&mut self.tasks, difference.tasks);
+        rows(&mut self.usage, difference.usage);
+        rows(&mut self.alerts, difference.alerts);
+    }
+}
+
+/// Iterates over the rows of a whole overview.
+pub fn each<T>(rows: &Rows<T>) -> impl Iterator<Item = (&String, &T)> {
+    rows.iter().filter_map(|(id, row)| Some((id, row.as_ref()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_has_only_what_changed() {
+        let of = |rows: [(&str, &str); 3]| Overview {
+            alerts: rows.map(|(id, text)| (id.into(), Some(text.into()))).into(),
+            ..Overview::default()
+        };
+        let (mut old, new) = (of([("a", "1"), ("b", "1"), ("c", "1")]), of([("a", "1"), ("b", "2"), ("d", "1")]));
+        assert_eq!(Vec::from_iter(new.since(&old).alerts.into_keys()), ["b", "c", "d"]);
+        old.apply(new.since(&old));
+        assert_eq!(old, new);
+    }
+}

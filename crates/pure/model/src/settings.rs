@@ -1,0 +1,173 @@
+//! `skep settings`: the swarm's settings for the dashboard, single sign-on, metrics and alerts.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Labels;
+use crate::access::Role;
+use crate::error::{Invalid, invalid};
+use crate::record::Record;
+use crate::time::parse_go_duration;
+
+pub struct Setting {
+    pub key: &'static str,
+    pub default: &'static str,
+    pub help: &'static str,
+    kind: Kind,
+}
+
+enum Kind {
+    Text,
+    Password,
+    Switch,
+    /// From 1 to this limit.
+    Number(u16),
+    Duration,
+    Domain,
+    /// With one of these schemes.
+    Url(&'static [&'static str]),
+    Roles,
+}
+
+macro_rules! settings {
+    ($($name:ident: $key:literal, $default:literal, $kind:expr, $help:literal;)*) => {
+        $(pub const $name: &Setting = &Setting { key: $key, default: $default, help: $help, kind: $kind };)*
+        pub const ALL: &[&Setting] = &[$($name),*];
+    };
+}
+
+const HTTP: Kind = Kind::Url(&["https", "http"]);
+const SMTP: Kind = Kind::Url(&["smtps", "smtp"]);
+
+settings! {
+    DASHBOARD_PORT: "dashboard.port", "443", Kind::Number(u16::MAX), "HTTPS port on every host";
+    DASHBOARD_DOMAIN: "dashboard.domain", "", Kind::Domain, "Name of the managers that gets a certificate";
+    DASHBOARD_SESSION: "dashboard.session", "12h", Kind::Duration, "Time after which a session ends";
+    OIDC_ISSUER: "oidc.issuer", "", Kind::Url(&["https"]), "URL of the OpenID Connect provider";
+    OIDC_CLIENT_ID: "oidc.client-id", "skep", Kind::Text, "Client id at the provider";
+    OIDC_CLIENT_SECRET: "oidc.client-secret", "", Kind::Password, "Client secret; none for a public client";
+    OIDC_SCOPES: "oidc.scopes", "openid profile email", Kind::Text, "Scopes to ask for";
+    OIDC_CLAIM: "oidc.claim", "groups", Kind::Text, "Claim whose values give the roles";
+    OIDC_ROLES: "oidc.roles", "", Kind::Roles, "VALUE=ROLE, separated by semicolons";
+    METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep a day of usage";
+    ALERTS_WEBHOOK: "alerts.webhook", "", HTTP, "URL that gets alerts as JSON";
+    ALERTS_NTFY: "alerts.ntfy", "", HTTP, "URL of an ntfy topic";
+    ALERTS_SMTP: "alerts.smtp", "", SMTP, "Mail server: smtps://USER:PASSWORD@HOST";
+    ALERTS_MAIL_FROM: "alerts.mail-from", "", Kind::Text, "Sender of mails; else the first recipient";
+    ALERTS_MAIL_TO: "alerts.mail-to", "", Kind::Text, "Recipients, separated by commas";
+    ALERTS_DELAY: "alerts.delay", "30s", Kind::Duration, "Time that a problem, or its end, must last";
+    ALERTS_DISK_PERCENT: "alerts.disk-percent", "90", Kind::Number(100), "Use of a disk that raises an alert";
+    TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for OIDC and alerts";
+}
+
+/// The values that were set, by key.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Settings(Labels);
+
+impl Record for Settings {
+    const KIND: &'static str = "settings";
+}
+
+impl Settings {
+    /// `None` restores the default. Errors do not repeat values, which may be passwords.
+    pub fn set(&mut self, key: &str, value: Option<String>) -> Result<(), Invalid> {
+        let Some(setting) = ALL.iter().find(|setting| setting.key == key) else {
+            return invalid(format!("there is no setting {key:?}: see `skep settings ls`"));
+        };
+        match value.filter(|value| !value.is_empty()) {
+            None => self.0.remove(key),
+            Some(value) => match setting.kind.check(&value) {
+                Ok(()) => self.0.insert(key.to_owned(), value),
+                Err(wanted) => return invalid(format!("{key} must be {wanted}")),
+            },
+        };
+        Ok(())
+    }
+
+    pub fn text(&self, setting: &Setting) -> &str {
+        self.0.get(setting.key).map_or(setting.default, String::as_str)
+    }
+
+    pub fn is_on(&self, setting: &Setting) -> bool {
+        self.text(setting) == "true"
+    }
+
+    pub fn number(&self, setting: &Setting) -> u16 {
+        self.text(setting).parse().unwrap_or_default()
+    }
+
+    pub fn duration(&self, setting: &Setting) -> Duration {
+        Duration::from_nanos(parse_go_duration(self.text(setting)).unwrap_or(0).unsigned_abs())
+    }
+
+    /// The value for lists. The URL of an alert channel is as good as a password.
+    pub fn shown(&self, setting: &Setting) -> &str {
+        match (self.text(setting), &setting.kind) {
+            ("", _) => "",
+            (_, Kind::Password) => "(hidden)",
+            (_, Kind::Url(_)) if setting.key != OIDC_ISSUER.key => "(hidden)",
+            _ if setting.key == TRUSTED_CA.key => "(set)",
+            (text, _) => text,
+        }
+    }
+
+    /// The role of somebody who has these values in the claim [`OIDC_CLAIM`].
+    pub fn oidc_role(&self, values: &[&str]) -> Option<Role> {
+        let own = roles(self.text(OIDC_ROLES))?.into_iter().filter(|(value, _)| values.contains(value));
+        own.map(|(_, role)| role).reduce(Role::union)
+    }
+}
+
+fn roles(text: &str) -> Option<Vec<(&str, Role)>> {
+    let pairs = text.split_terminator(';').map(|pair| pair.rsplit_once('='));
+    pairs.map(|pair| Some((pair?.0.trim(), pair?.1.trim().parse().ok()?))).collect()
+}
+
+impl Kind {
+    /// The error says what the value must be.
+    fn check(&self, value: &str) -> Result<(), String> {
+        let is_label =
+            |label: &str| !label.is_empty() && label.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-'));
+        let (fits, wanted) = match self {
+            _ if value.len() > 16 << 10 => (false, "at most 16 KiB long".to_owned()),
+            Self::Text | Self::Password => return Ok(()),
+            Self::Switch => (value.parse::<bool>().is_ok(), "true or false".to_owned()),
+            Self::Number(max) => {
+                (value.parse().is_ok_and(|it| (1..=*max).contains(&it)), format!("a number from 1 to {max}"))
+            }
+            Self::Duration => {
+                (parse_go_duration(value).is_some_and(|it| it > 0), "a duration such as 30s or 12h".to_owned())
+            }
+            Self::Domain => {
+                (value.split('.').all(is_label), "a name in lower case, such as swarm.example.com".to_owned())
+            }
+            Self::Url(schemes) => (
+                value.split_once("://").is_some_and(|(scheme, rest)| schemes.contains(&scheme) && !rest.is_empty()),
+                format!("a URL that starts with {}://", schemes.join(":// or ")),
+            ),
+            Self::Roles => (roles(value).is_some(), "like ops=admin;shop=operator:shop;staff=read-only".to_owned()),
+        };
+        if fits { Ok(()) } else { Err(wanted) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_checked_and_passwords_hidden() {
+        let mut settings = Settings::default();
+        ALL.iter().for_each(|it| settings.set(it.key, Some(it.default.into())).unwrap());
+        for (key, value) in [("dashboard.port", "0"), ("oidc.issuer", "http://a"), ("oidc.roles", "a=root"), ("a", "b")]
+        {
+            assert!(settings.set(key, Some(value.into())).is_err(), "{key}");
+        }
+        settings.set("alerts.smtp", Some("smtps://a:b@c".into())).unwrap();
+        assert_eq!(settings.shown(ALERTS_SMTP), "(hidden)");
+        settings.set("oidc.roles", Some("cn=Shop Team=operator:a; b=operator:b;c=admin;".into())).unwrap();
+        assert_eq!(settings.oidc_role(&["b", "cn=Shop Team"]), "operator:a,b".parse().ok());
+        assert_eq!(settings.oidc_role(&["d"]), None);
+    }
+}

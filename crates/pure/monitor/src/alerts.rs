@@ -1,0 +1,149 @@
+//! Decides which problems are alerts, and which of them a channel must still be told.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use skep_model::Timestamp;
+use skep_model::overview::{Overview, each};
+use skep_model::record::Record;
+use skep_model::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
+use skep_model::usage::Usage;
+
+/// Sentences by key. A key is `KIND/NAME`, such as `node-down/node2`.
+pub type Problems = BTreeMap<String, String>;
+
+/// The one alert that every manager sends by itself.
+pub const NO_LEADER: &str = "no-leader/swarm";
+
+/// A certificate's name, and the start and end of its validity.
+pub type Validity = (String, Timestamp, Timestamp);
+
+pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Settings, now: Timestamp) -> Problems {
+    let mut found = Problems::new();
+    let mut add = |kind: &str, name: &str, text: String| found.insert(format!("{kind}/{name}"), format!("{text:.500}"));
+    for (id, node) in each(&overview.nodes) {
+        if !node.problem.is_empty() {
+            add("node-down", &node.name, node.problem.clone());
+        }
+        let share = |usage: Usage| (100.0 * usage.disk / node.disk.max(1) as f64).ceil();
+        let warning = match overview.usage.get(id).copied().flatten().map(share) {
+            Some(used) => (used >= settings.number(ALERTS_DISK_PERCENT).into())
+                .then(|| format!("The disk of node {} is {used}% full.", node.name)),
+            // A disk does not get emptier because its node is silent.
+            None => overview.alerts.get(&format!("disk-filling/{}", node.name)).cloned().flatten(),
+        };
+        if let Some(text) = warning.filter(|_| settings.is_on(METRICS_ENABLED)) {
+            add("disk-filling", &node.name, text);
+        }
+    }
+    for (_, service) in each(&overview.services).filter(|(_, service)| service.failing) {
+        let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |it| &it.says);
+        add("task-failing", &service.name, format!("Service {} is failing. {reason}", service.name));
+    }
+    for (name, start, end) in certificates {
+        // Renewal starts when a third of the time is left.
+        let is_ending = end.since(now) <= (end.since(*start) / 4).min(Duration::from_hours(14 * 24));
+        if is_ending && !certificates.iter().any(|(other, _, later)| other == name && later > end) {
+            add("certificate-ending", name, format!("The certificate for {name} ends at {end}."));
+        }
+    }
+    if !each(&overview.nodes).any(|(_, node)| node.leader) {
+        found.insert(
+            NO_LEADER.to_owned(),
+            "The swarm has no leader: more than half of the managers must be online.".to_owned(),
+        );
+    }
+    found
+}
+
+/// A problem becomes an alert when it has lasted for the delay, and stays one until it has been gone as long.
+#[derive(Default)]
+pub struct Alerts {
+    firing: Problems,
+    /// Since when each problem's presence differs from `firing`.
+    changing: BTreeMap<String, Timestamp>,
+}
+
+impl Alerts {
+    /// Continues with the alerts that were sent, so that a restart neither repeats nor resolves them.
+    pub fn resume(sent: &Sent) -> Self {
+        Self { firing: sent.0.values().flat_map(Clone::clone).collect(), changing: BTreeMap::new() }
+    }
+
+    /// Returns when the next alert will start or end, if nothing changes.
+    pub fn update(&mut self, present: &Problems, delay: Duration, now: Timestamp) -> Option<Timestamp> {
+        let keys = present.keys().chain(self.firing.keys());
+        let differing = keys.filter(|key| present.contains_key(*key) != self.firing.contains_key(*key));
+        self.changing =
+            differing.map(|key| (key.clone(), self.changing.get(key).map_or(now, |it| now.min(*it)))).collect();
+        self.changing.retain(|_, since| now.since(*since) < delay);
+        self.firing.retain(|key, _| self.changing.contains_key(key));
+        self.firing.extend(present.clone().into_iter().filter(|(key, _)| !self.changing.contains_key(key)));
+        self.changing.values().min().map(|since| since.plus(delay))
+    }
+
+    pub fn firing(&self) -> &Problems {
+        &self.firing
+    }
+}
+
+/// The alerts that each channel knows. It is replicated, so that the next leader continues.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Sent(pub BTreeMap<String, Problems>);
+
+impl Record for Sent {
+    const KIND: &'static str = "alerts";
+}
+
+/// Returns the alerts that are in `these` and not in `those`.
+pub fn except(these: &Problems, those: &Problems) -> Problems {
+    these.clone().into_iter().filter(|(key, _)| !those.contains_key(key)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a second, in which the problem is present (`x`) or not.
+    fn firing(mut alerts: Alerts, timeline: &str) -> String {
+        let step = |(second, letter)| {
+            let present = Problems::from_iter((letter == 'x').then(Default::default));
+            alerts.update(&present, Duration::from_secs(2), Timestamp::from_secs(second));
+            if alerts.firing().is_empty() { '.' } else { 'x' }
+        };
+        (0..).zip(timeline.chars()).map(step).collect()
+    }
+
+    #[test]
+    fn brief_problems_and_brief_recoveries_change_nothing() {
+        assert_eq!(firing(Alerts::default(), "xx.xxxx..x...."), ".....xxxxxxx..");
+        let sent = Sent([("mail".into(), [Default::default()].into())].into());
+        assert_eq!(firing(Alerts::resume(&sent), ".xx..."), "xxxxx.");
+    }
+
+    #[test]
+    fn a_certificate_alerts_after_its_renewal_was_due() {
+        let day = |days: i64| Timestamp::from_secs(days * 86_400);
+        let held = [("late", -80, 10), ("short", -3, 3), ("fine", -70, 20), ("renewed", -89, 1), ("renewed", 0, 90)];
+        let found = problems(
+            &Overview::default(),
+            &held.map(|(name, a, b)| (name.into(), day(a), day(b))),
+            &Settings::default(),
+            day(0),
+        );
+        assert_eq!(Vec::from_iter(found.keys()), ["certificate-ending/late", NO_LEADER]);
+    }
+
+    #[test]
+    fn a_full_disk_stays_an_alert_while_its_node_is_silent() {
+        let mut overview = Overview { nodes: [("id".into(), Some(Default::default()))].into(), ..Overview::default() };
+        overview.alerts.insert("disk-filling/".into(), Some("full".into()));
+        let fires = |overview: &Overview| {
+            problems(overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("disk-filling/")
+        };
+        assert!(fires(&overview));
+        overview.usage.insert("id".into(), Some(Usage::default()));
+        assert!(!fires(&overview));
+    }
+}

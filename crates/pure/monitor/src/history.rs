@@ -1,0 +1,213 @@
+//! A day of usage in bounded memory: for each series the last hour in steps of 30 seconds, and the last day in steps
+//! of 5 minutes. Times are seconds since 1970.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+use skep_model::usage::Usage;
+
+const HOUR: Tier = Tier { step: 30, points: 120 };
+const DAY: Tier = Tier { step: 300, points: 288 };
+/// A series has 5.6 KiB, so this is 14 MiB.
+const MAX_SERIES: usize = 2500;
+/// A value is stored as its logarithm in 16 bits: from 0.0001 to 10¹⁵, with an error of 0.04%.
+const CODES_PER_DOUBLING: f64 = 1024.0;
+const SMALLEST: f64 = 1e-4;
+const POINT_BYTES: usize = 2 * Usage::FIELDS;
+const GAP: [u8; POINT_BYTES] = [u8::MAX; POINT_BYTES];
+
+#[derive(Clone, Copy)]
+struct Tier {
+    step: u64,
+    points: u64,
+}
+
+/// By the name of the series; the rings are for [`HOUR`] and [`DAY`].
+#[derive(Default, Serialize, Deserialize)]
+pub struct History(BTreeMap<String, [Ring; 2]>);
+
+/// Response of `GET /skep/usage`.
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Chart {
+    start: u64,
+    step: u64,
+    /// Means; `None` where there was no sample.
+    points: Vec<Option<Usage>>,
+}
+
+impl History {
+    /// Records the usage during a time. If the history is full, a new series replaces the one that ended first, and is
+    /// dropped if none has ended.
+    pub fn record(&mut self, series: &str, during: RangeInclusive<u64>, usage: Usage) {
+        if self.0.len() >= MAX_SERIES && !self.0.contains_key(series) {
+            let ended = self.0.iter().filter(|(_, [hour, _])| hour.newest + 4 < during.end() / HOUR.step);
+            let Some((first, _)) = ended.min_by_key(|(_, [hour, _])| hour.newest) else { return };
+            self.0.remove(&first.clone());
+        }
+        let rings = self.0.entry(series.to_owned()).or_insert_with(|| [HOUR, DAY].map(Ring::new));
+        for (ring, tier) in rings.iter_mut().zip([HOUR, DAY]) {
+            for index in during.start() / tier.step..=during.end() / tier.step {
+                let seconds = ((index + 1) * tier.step).min(*during.end()) - (index * tier.step).max(*during.start());
+                ring.add(index, usage, seconds.max(1) as f64);
+            }
+        }
+    }
+
+    /// Drops the series that ended more than a day ago.
+    pub fn expire(&mut self, now: u64) {
+        self.0.retain(|_, [_, day]| day.newest + DAY.points > now / DAY.step);
+    }
+
+    /// Returns the sum of the series `name` and all series `name.*`, for the last day or hour.
+    pub fn chart(&self, name: &str, whole_day: bool, now: u64) -> Chart {
+        let Tier { step, points } = if whole_day { DAY } else { HOUR };
+        let fits = |own: &str| own.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+        let rings: Vec<&Ring> =
+            self.0.iter().filter(|(own, _)| fits(own)).map(|(_, it)| &it[usize::from(whole_day)]).collect();
+        let first = (now / step).saturating_sub(points - 1);
+        let sum = |index| rings.iter().filter_map(|ring| ring.get(index)).reduce(|a, b| a.zip(b, |a, b| a + b));
+        Chart { start: first * step, step, points: (first..=now / step).map(sum).collect() }
+    }
+
+    pub fn to_bytes(&self) -> Vec<u8> {
+        rmp_serde::to_vec(self).unwrap_or_default()
+    }
+
+    /// Fills the gaps from the bytes of another history. Returns `None` if they are damaged.
+    pub fn merge(&mut self, bytes: &[u8]) -> Option<()> {
+        let fits = |ring: &Ring, tier: Tier| ring.len() == tier.points && ring.newest < u32::MAX.into();
+        for (name, rings) in rmp_serde::from_slice::<Self>(bytes).ok()?.0 {
+            if !fits(&rings[0], HOUR) || !fits(&rings[1], DAY) {
+                return None;
+            } else if let Some(own) = self.0.get_mut(&name) {
+                own.iter_mut().zip(rings).for_each(|(own, other)| own.merge(other));
+            } else if self.0.len() < MAX_SERIES {
+                self.0.insert(name, rings);
+            }
+        }
+        Some(())
+    }
+}
+
+/// The last points of a series. The index of a point is its time divided by the step.
+#[derive(Serialize, Deserialize)]
+struct Ring {
+    newest: u64,
+    /// Seconds of which the newest point is the mean so far.
+    weight: f64,
+    #[serde(with = "serde_bytes")]
+    bytes: Vec<u8>,
+}
+
+impl Ring {
+    fn new(tier: Tier) -> Self {
+        Self { newest: 0, weight: 0.0, bytes: GAP.repeat(tier.points as usize) }
+    }
+
+    fn len(&self) -> u64 {
+        (self.bytes.len() / POINT_BYTES) as u64
+    }
+
+    fn indexes(&self) -> RangeInclusive<u64> {
+        self.newest.saturating_sub(self.len() - 1)..=self.newest
+    }
+
+    fn get(&self, index: u64) -> Option<Usage> {
+        let point = self.bytes.as_chunks().0[(index % self.len()) as usize];
+        let code = |field: usize| f64::from(u16::from_le_bytes(point.as_chunks().0[field]));
+        let value = |field| ((code(field) / CODES_PER_DOUBLING).exp2() - 1.0) * SMALLEST;
+        (point != GAP && self.indexes().contains(&index)).then(|| Usage::from_array(std::array::from_fn(value)))
+    }
+
+    fn put(&mut self, index: u64, usage: Option<Usage>) {
+        let code = |value: f64| (((value / SMALLEST + 1.0).log2() * CODES_PER_DOUBLING).round() as u16).to_le_bytes();
+        let (codes, at) = (usage.map(|it| it.to_array().map(code)), (index % self.len()) as usize * POINT_BYTES);
+        self.bytes[at..at + POINT_BYTES].copy_from_slice(codes.as_ref().map_or(&GAP, |it| it.as_flattened()));
+    }
+
+    fn add(&mut self, index: u64, usage: Usage, seconds: f64) {
+        if index != self.newest {
+            // The clock may also have been set back.
+            let passed = index.min(self.newest) + 1..=index.max(self.newest);
+            passed.take(self.len() as usize).for_each(|index| self.put(index, None));
+            (self.newest, self.weight) = (index, 0.0);
+        }
+        self.weight += seconds;
+        let share = seconds / self.weight;
+        self.put(
+            index,
+            Some(self.get(index).map_or(usage, |mean| mean.zip(usage, |old, new| old + (new - old) * share))),
+        );
+    }
+
+    fn merge(&mut self, mut other: Self) {
+        if other.newest > self.newest {
+            std::mem::swap(self, &mut other);
+        }
+        self.indexes().for_each(|index| self.put(index, self.get(index).or(other.get(index))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: u64 = 1_800_000_000;
+
+    fn run(history: &mut History, series: &str, minutes: std::ops::Range<u64>, cpu: f64) {
+        let usage = Usage { cpu, memory: 3e9, ..Usage::default() };
+        minutes.map(|it| START + it * 60).for_each(|at| history.record(series, at..=at + 59, usage));
+    }
+
+    /// The day before a minute, as runs of equal points: their number, and the cores in use.
+    fn day(history: &History, name: &str, minute: u64) -> String {
+        let points = history.chart(name, true, START + minute * 60 - 1).points;
+        let points = Vec::from_iter(points.iter().map(|it| it.map_or("-".into(), |it| format!("{:.1}", it.cpu))));
+        Vec::from_iter(points.chunk_by(|a, b| a == b).map(|run| format!("{}x{}", run.len(), run[0]))).join(" ")
+    }
+
+    #[test]
+    fn the_last_day_is_kept_with_its_means_and_gaps() {
+        let mut history = History::default();
+        run(&mut history, "web.1", 0..2001, 1.0);
+        run(&mut history, "web.1", 2001..2010, 2.0);
+        run(&mut history, "web.1", 2020..2030, 1.0);
+        run(&mut history, "web.10", 2025..2030, 0.5);
+        assert_eq!(day(&history, "web.1", 2030), "282x1.0 1x1.8 1x2.0 2x- 2x1.0");
+        assert!(day(&history, "web", 2030).ends_with("2x- 1x1.0 1x1.5"));
+        let memory = history.chart("web.1", false, START + 2029 * 60).points[119].unwrap().memory;
+        assert!((memory / 3e9 - 1.0).abs() < 0.0004, "{memory}");
+        history.expire(START + (2030 + 1440) * 60);
+        assert!(history.0.is_empty());
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_drops_only_the_future() {
+        let mut history = History::default();
+        run(&mut history, "a", 0..100, 1.0);
+        run(&mut history, "a", 50..55, 2.0);
+        assert_eq!(day(&history, "a", 55), "277x- 10x1.0 1x2.0");
+    }
+
+    #[test]
+    fn another_history_fills_the_gaps() {
+        let (mut own, mut other) = (History::default(), History::default());
+        run(&mut own, "a", 0..10, 1.0);
+        run(&mut other, "a", 10..25, 2.0);
+        assert_eq!(own.merge(&other.to_bytes()[..100]), None);
+        own.merge(&other.to_bytes()).unwrap();
+        assert_eq!(day(&own, "a", 25), "283x- 2x1.0 3x2.0");
+    }
+
+    #[test]
+    fn a_full_history_replaces_only_series_that_have_ended() {
+        let mut history = History::default();
+        (0..MAX_SERIES).for_each(|it| run(&mut history, &it.to_string(), 0..1, 1.0));
+        run(&mut history, "early", 0..1, 1.0);
+        run(&mut history, "late", 10..11, 1.0);
+        assert!(!history.0.contains_key("early") && history.0.contains_key("late"));
+        assert_eq!(history.0.len(), MAX_SERIES);
+    }
+}

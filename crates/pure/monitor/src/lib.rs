@@ -1,0 +1,14 @@
+//! Decides what operators see of a swarm: its overview, a day of usage, and alerts. Must not know how samples are taken
+//! or how alerts are sent.
+//!
+//! Read first: [`overview`], then [`Metrics`] and [`alerts`].
+
+#![forbid(unsafe_code)]
+
+pub mod alerts;
+mod history;
+mod metrics;
+pub mod overview;
+
+pub use history::{Chart, History};
+pub use metrics::{Metrics, series_of};

@@ -1,0 +1,98 @@
+//! Turns the nodes' samples into current rates and their history.
+
+use std::collections::BTreeMap;
+
+use skep_model::NodeId;
+use skep_model::task::Task;
+use skep_model::usage::{Sample, Usage};
+use skep_store::View;
+
+use crate::history::History;
+
+/// Seconds after which a node's last sample says nothing about the present.
+const MAX_AGE: u64 = 100;
+
+#[derive(Default)]
+pub struct Metrics {
+    pub history: History,
+    nodes: BTreeMap<NodeId, Latest>,
+}
+
+struct Latest {
+    at: u64,
+    uptime: f64,
+    disk_size: u64,
+    /// Totals and rates, by the id of the node or task.
+    usage: BTreeMap<String, (Usage, Usage)>,
+}
+
+/// The name of a task's series. Tasks that replace each other share it, and it starts with the service's id. A node's
+/// series has the node's id.
+pub fn series_of(task: &Task) -> String {
+    format!("{}.{}", task.service_id, task.slot_name().rsplit('.').next().unwrap_or_default())
+}
+
+impl Metrics {
+    /// `now` is in seconds since 1970. A node can report only on its own tasks.
+    pub fn add(&mut self, view: &View, node_id: &NodeId, sample: &Sample, now: u64) {
+        let last = self
+            .nodes
+            .remove(node_id)
+            .filter(|last| last.uptime < sample.uptime && (last.at..last.at + MAX_AGE).contains(&now));
+        let tasks = view.tasks_of_node(node_id).filter_map(|task| {
+            let totals = sample.containers.get(&task.status.container.as_ref()?.container_id)?;
+            Some((task.id.to_string(), series_of(task), *totals))
+        });
+        let (mut usage, mut sums) = (BTreeMap::new(), BTreeMap::<String, Usage>::new());
+        for (id, series, totals) in tasks.chain([(node_id.to_string(), node_id.to_string(), sample.host)]) {
+            let before = last.as_ref().and_then(|last| Some((last.usage.get(&id)?.0, sample.uptime - last.uptime)));
+            let rates = rates(totals, before.unwrap_or((totals, 1.0)));
+            sums.entry(series).and_modify(|sum| *sum = sum.zip(rates, |a, b| a + b)).or_insert(rates);
+            usage.insert(id, (totals, rates));
+        }
+        if let Some(last) = last {
+            sums.iter().for_each(|(series, sum)| self.history.record(series, last.at..=now, *sum));
+        }
+        self.nodes
+            .insert(node_id.clone(), Latest { at: now, uptime: sample.uptime, disk_size: sample.disk_size, usage });
+    }
+
+    pub fn expire(&mut self, now: u64) {
+        self.nodes.retain(|_, last| now.abs_diff(last.at) < MAX_AGE);
+        self.history.expire(now);
+    }
+
+    /// The rates of a node and its tasks, by id.
+    pub(crate) fn current(&self, node_id: &NodeId) -> impl Iterator<Item = (&String, Usage)> {
+        self.nodes.get(node_id).into_iter().flat_map(|it| &it.usage).map(|(id, (_, rates))| (id, *rates))
+    }
+
+    pub(crate) fn disk_size(&self, node_id: &NodeId) -> u64 {
+        self.nodes.get(node_id).map_or(0, |it| it.disk_size)
+    }
+}
+
+/// Rates are rounded, so that an idle task causes no message.
+fn rates(totals: Usage, (before, seconds): (Usage, f64)) -> Usage {
+    let rates = totals.zip(before, |now, before| ((now - before).max(0.0) / seconds * 1000.0).round() / 1000.0);
+    Usage { memory: totals.memory, disk: totals.disk, ..rates }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_follow_the_nodes_clock_and_start_again_after_a_reboot() {
+        let (mut metrics, node) = (Metrics::default(), NodeId::from_bits(1));
+        let rates =
+            [(100.0, 50.0, 0), (110.0, 65.0, 30), (5.0, 70.0, 60), (15.0, 71.0, 90)].map(|(uptime, cpu, now)| {
+                let sample = Sample { uptime, host: Usage { cpu, ..Usage::default() }, ..Sample::default() };
+                metrics.add(&View::default(), &node, &sample, now);
+                metrics.current(&node).next().unwrap().1.cpu
+            });
+        assert_eq!(rates, [0.0, 1.5, 0.0, 0.1]);
+        metrics.expire(200);
+        assert_eq!(metrics.current(&node).count(), 0);
+    }
+}

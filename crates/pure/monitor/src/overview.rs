@@ -1,0 +1,171 @@
+//! Summarizes the swarm's state in rows.
+
+use std::time::Duration;
+
+use skep_model::node::{Node, NodeState};
+use skep_model::overview::{NodeRow, Overview, ServiceRow, TaskRow};
+use skep_model::service::{Mode, Service, UpdateState};
+use skep_model::task::{Resources, Task, TaskSpec, TaskState};
+use skep_model::{NodeId, STACK_LABEL, Timestamp};
+use skep_store::View;
+
+use crate::metrics::Metrics;
+
+/// A service whose tasks failed twice within this time counts as failing, even while they run.
+const RECENT: Duration = Duration::from_mins(5);
+
+/// Returns all rows but the alerts.
+pub fn of(view: &View, leader: Option<&NodeId>, metrics: &Metrics, now: Timestamp) -> Overview {
+    // The last state of a task on a dead node stays as it was.
+    let is_lost = |task: &Task| !task.is_wanted() && node_of(view, task).is_none_or(is_down);
+    let tasks = view.tasks().filter(|task| !task.status.state.is_terminal() && !is_lost(task));
+    let usage = view.nodes().filter(|node| !is_down(node)).flat_map(|node| metrics.current(&node.id));
+    Overview {
+        index: view.index(),
+        nodes: view.nodes().map(|it| (it.id.to_string(), Some(node_row(view, it, leader, metrics)))).collect(),
+        services: view.services().map(|it| (it.id.to_string(), Some(service_row(view, it, now)))).collect(),
+        tasks: tasks.map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
+        usage: usage.map(|(id, usage)| (id.clone(), Some(usage))).collect(),
+        ..Overview::default()
+    }
+}
+
+fn is_down(node: &Node) -> bool {
+    node.status.state == NodeState::Down
+}
+
+fn node_of<'a>(view: &'a View, task: &Task) -> Option<&'a Node> {
+    view.node(task.node_id.as_ref()?).map(|node| &**node)
+}
+
+/// Without its digest.
+fn image(spec: &TaskSpec) -> String {
+    spec.container.image.split('@').next().unwrap_or_default().to_owned()
+}
+
+fn word(variant: impl std::fmt::Debug) -> String {
+    format!("{variant:?}").to_lowercase()
+}
+
+fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics) -> NodeRow {
+    let tasks = view.tasks_of_node(&node.id).filter(|task| !task.status.state.is_terminal());
+    let reserved: Vec<Resources> = tasks.filter_map(|task| task.spec.resources.as_ref()?.reservations).collect();
+    let name = &node.description.hostname;
+    NodeRow {
+        name: name.clone(),
+        address: node.status.address.map(|it| it.to_string()).unwrap_or_default(),
+        role: word(node.spec.role),
+        leader: leader == Some(&node.id),
+        state: word(node.status.state),
+        availability: word(node.spec.availability),
+        cpus: node.description.nano_cpus as f64 / 1e9,
+        memory: node.description.memory_bytes,
+        disk: metrics.disk_size(&node.id),
+        reserved_cpus: reserved.iter().map(|it| it.nano_cpus).fold(0, i64::saturating_add) as f64 / 1e9,
+        reserved_memory: reserved.iter().map(|it| it.memory_bytes).fold(0, i64::saturating_add),
+        problem: if is_down(node) { format!("Node {name} is down: {}.", node.status.message) } else { String::new() },
+    }
+}
+
+fn service_row(view: &View, service: &Service, now: Timestamp) -> ServiceRow {
+    let (spec, counts) = (&service.spec, task_counts(view, service));
+    let failing = is_failing(view, service, &counts, now);
+    let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
+    let ports = service.endpoint.iter().flat_map(|it| &it.ports);
+    let ports = ports.map(|it| format!("*:{}->{}/{}", it.published_port, it.target_port, word(it.protocol)));
+    ServiceRow {
+        name: spec.name.clone(),
+        stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        image: image(&spec.task),
+        mode: mode_word(spec.mode).to_owned(),
+        running: counts.running,
+        desired: counts.desired,
+        ports: Vec::from_iter(ports).join(", "),
+        finding: is_incomplete
+            .then(|| skep_control::explain_tasks(view, service, now).findings.into_iter().next())
+            .flatten(),
+        failing,
+    }
+}
+
+fn is_failing(view: &View, service: &Service, counts: &TaskCounts, now: Timestamp) -> bool {
+    let tasks = || {
+        view.tasks_of_service(&service.id)
+            .filter(|it| it.desired_state < TaskState::Remove && it.job_iteration == service.job_iteration())
+    };
+    let failed = || {
+        tasks().filter(|it| {
+            matches!(it.status.state, TaskState::Failed | TaskState::Rejected) && *it.spec == service.spec.task
+        })
+    };
+    let fine = tasks().filter(|it| it.is_live() || it.status.state == TaskState::Complete).count() as u64;
+    let is_short = match service.spec.mode {
+        Mode::ReplicatedJob { total_completions, .. } => fine == counts.completed && fine < total_completions,
+        _ => fine < counts.desired.max(1),
+    };
+    let has_given_up = is_short && failed().next().is_some();
+    has_given_up
+        || failed().filter(|it| now.since(it.status.at) < RECENT).count() >= 2
+        || tasks().any(|it| it.is_live() && !it.status.error.is_empty())
+        || service
+            .update_status
+            .as_ref()
+            .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+/// `web.1`, or `web.node2` in a global service.
+pub fn task_name(view: &View, task: &Task) -> String {
+    match node_of(view, task) {
+        Some(node) if task.slot.is_none() => format!("{}.{}", task.service_name, node.description.hostname),
+        _ => task.slot_name(),
+    }
+}
+
+fn task_row(view: &View, task: &Task) -> TaskRow {
+    TaskRow {
+        name: task_name(view, task),
+        service: task.service_id.to_string(),
+        image: image(&task.spec),
+        node: task.node_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
+        state: if task.is_wanted() { task.status.state.as_str() } else { "stopping" }.to_owned(),
+        error: task.status.error.clone(),
+    }
+}
+
+pub fn mode_word(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Replicated { .. } => "replicated",
+        Mode::Global => "global",
+        Mode::ReplicatedJob { .. } => "replicated-job",
+        Mode::GlobalJob => "global-job",
+    }
+}
+
+pub struct TaskCounts {
+    pub running: u64,
+    pub desired: u64,
+    pub completed: u64,
+}
+
+/// swarmkit `ListServiceStatuses`: the spec says how many replicas are wanted. A global service wants as many tasks as
+/// have the desired state running.
+pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
+    let count =
+        |wanted: &dyn Fn(&Task) -> bool| view.tasks_of_service(&service.id).filter(|task| wanted(task)).count() as u64;
+    let is_job = service.spec.mode.is_job();
+    // Ignore tasks of a job's earlier iterations.
+    let current = |t: &Task| !is_job || t.job_iteration == service.job_iteration();
+    TaskCounts {
+        // Tasks that must stop, or whose host is gone, do not count (moby 31999).
+        running: count(&|t| t.status.state == TaskState::Running && t.is_wanted() && current(t)),
+        desired: match service.spec.mode {
+            Mode::Replicated { replicas } => replicas,
+            Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+            Mode::Global => count(&|t| t.desired_state == TaskState::Running),
+            Mode::GlobalJob => count(&|t| {
+                t.desired_state == TaskState::Complete && t.status.state != TaskState::Complete && current(t)
+            }),
+        },
+        completed: count(&|t| is_job && t.status.state == TaskState::Complete && current(t)),
+    }
+}
