@@ -1,0 +1,128 @@
+//! The host's counters, from `/proc`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use skep_model::usage::Usage;
+
+/// The columns of `/proc/stat`.
+pub const CPU_MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
+const TICKS_PER_SECOND: f64 = 100.0;
+const SECTOR_BYTES: f64 = 512.0;
+
+pub struct Counters {
+    /// Seconds since 1970.
+    pub boot_time: f64,
+    /// Seconds in each of [`CPU_MODES`], by the number of the CPU.
+    pub cpus: BTreeMap<String, Vec<f64>>,
+    /// The lines of `/proc/meminfo`, in bytes.
+    pub memory: BTreeMap<String, f64>,
+    /// Over 1, 5 and 15 minutes.
+    pub load: Vec<f64>,
+    /// Bytes read, bytes written, reads and writes. Partitions and layered devices would count twice, and are left out.
+    pub disks: BTreeMap<String, [f64; 4]>,
+    /// Bytes received and sent by the network cards or, on a host without any, the interfaces `eth*`.
+    pub interfaces: BTreeMap<String, [f64; 2]>,
+}
+
+/// Bytes of a file system.
+#[derive(Default)]
+pub struct Space {
+    pub size: u64,
+    pub free: u64,
+    /// Free for others than root.
+    pub available: u64,
+}
+
+impl Space {
+    pub fn of(path: &Path) -> Self {
+        let Ok(facts) = rustix::fs::statvfs(path) else { return Self::default() };
+        let [size, free, available] =
+            [facts.f_blocks, facts.f_bfree, facts.f_bavail].map(|it| it.saturating_mul(facts.f_frsize));
+        Self { size, free, available }
+    }
+
+    pub fn used(&self) -> u64 {
+        self.size.saturating_sub(self.free)
+    }
+}
+
+/// Parses lines that have a name after `skipped` words, and then numbers.
+fn table(text: &str, skipped: usize) -> BTreeMap<String, Vec<f64>> {
+    let row = |line: &str| {
+        let mut words = line.split([' ', ':']).filter(|word| !word.is_empty()).skip(skipped);
+        Some((words.next()?.to_owned(), words.map_while(|word| word.parse().ok()).take(16).collect()))
+    };
+    text.lines().filter_map(row).collect()
+}
+
+impl Counters {
+    pub fn read() -> Self {
+        let file = |name: &str| std::fs::read_to_string(format!("/proc/{name}")).unwrap_or_default();
+        Self::parse(file, |device| Path::new(&format!("/sys/class/{device}/device")).exists())
+    }
+
+    fn parse(file: impl Fn(&str) -> String, is_hardware: impl Fn(&str) -> bool) -> Self {
+        let stat = table(&file("stat"), 0);
+        let cpus = stat.iter().filter_map(|(name, ticks)| {
+            let number = name.strip_prefix("cpu").filter(|number| !number.is_empty())?;
+            Some((number.to_owned(), ticks.iter().map(|it| it / TICKS_PER_SECOND).collect()))
+        });
+        let memory =
+            table(&file("meminfo"), 0).into_iter().filter_map(|(name, kib)| Some((name, kib.first()? * 1024.0)));
+        let disks = table(&file("diskstats"), 2)
+            .into_iter()
+            .filter(|(name, it)| it.len() > 6 && is_hardware(&format!("block/{name}")));
+        let interfaces = table(&file("net/dev"), 0)
+            .into_iter()
+            .filter(|(_, it)| it.len() > 8)
+            .map(|(name, it)| (name, [it[0], it[8]]));
+        let (cards, mut others): (BTreeMap<_, _>, _) =
+            interfaces.partition(|(name, _)| is_hardware(&format!("net/{name}")));
+        others.retain(|name, _| name.starts_with("eth"));
+        Self {
+            boot_time: stat.get("btime").and_then(|it| it.first().copied()).unwrap_or_default(),
+            cpus: cpus.collect(),
+            memory: memory.collect(),
+            load: file("loadavg").split(' ').map_while(|word| word.parse().ok()).collect(),
+            disks: disks.map(|(name, it)| (name, [it[2] * SECTOR_BYTES, it[6] * SECTOR_BYTES, it[0], it[4]])).collect(),
+            interfaces: if cards.is_empty() { others } else { cards },
+        }
+    }
+
+    pub fn totals(&self, space: &Space) -> Usage {
+        let times = self.cpus.values().flat_map(|seconds| seconds.iter().zip(CPU_MODES));
+        let memory = |name: &str| self.memory.get(name).copied().unwrap_or_default();
+        let [read, written] = [0, 1].map(|column| self.disks.values().map(|it| it[column]).sum());
+        let [received, sent] = [0, 1].map(|column| self.interfaces.values().map(|it| it[column]).sum());
+        let cpu = times.filter(|(_, mode)| !matches!(*mode, "idle" | "iowait")).map(|(seconds, _)| seconds).sum();
+        Usage {
+            cpu,
+            memory: memory("MemTotal") - memory("MemAvailable"),
+            disk: space.used() as f64,
+            received,
+            sent,
+            read,
+            written,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_counted_twice() {
+        let file = |name: &str| match name {
+            "stat" => "cpu  300 0 100 900 50 0 0 0 70 0\ncpu0 300 0 100 900 50 0 0 0 70 0\nbtime 5",
+            "meminfo" => "MemTotal:  10 kB\nMemAvailable:   4 kB",
+            "diskstats" => " 8 0 sda 1 0 2 0 3 0 4 0\n 8 1 sda1 1 0 2 0 3 0 4 0",
+            _ => "Inter-| Receive\n  ens3:7 0 0 0 0 0 0 0 8 0\nveth1: 7 0 0 0 0 0 0 0 8 0",
+        };
+        let counters =
+            Counters::parse(|name| file(name).to_owned(), |device| ["block/sda", "net/ens3"].contains(&device));
+        let totals = counters.totals(&Space { size: 9, free: 4, available: 3 });
+        assert_eq!(totals.to_array(), [4.0, 6144.0, 5.0, 7.0, 8.0, 1024.0, 2048.0]);
+    }
+}

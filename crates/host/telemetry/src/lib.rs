@@ -1,0 +1,15 @@
+//! Reads the host's counters, and sends alerts and OpenTelemetry to other systems.
+//!
+//! Must not know containers or swarms. The modules are independent; all requests use [`http`].
+
+#![forbid(unsafe_code)]
+
+pub mod host;
+pub mod http;
+pub mod notify;
+pub mod otlp;
+
+// Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
+use async_recursion::async_recursion as boxed;
+
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
