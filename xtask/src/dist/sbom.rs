@@ -16,7 +16,8 @@ pub(super) fn cyclonedx(metadata: &Metadata, release: &Release, lock_file: &str)
     let is_linked = |package: &&Package| linked.contains(&(package.name.to_string(), package.version.to_string()));
     let mut packages: Vec<&Package> = metadata.packages.iter().filter(is_linked).filter(|p| p.id != skep.id).collect();
     packages.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
-    let components: Vec<Value> = packages.into_iter().map(|package| component(package, &checksums)).collect();
+    let mut components: Vec<Value> = packages.into_iter().map(|package| component(package, &checksums)).collect();
+    components.extend(dashboard_components()?);
     let bill = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
@@ -33,6 +34,18 @@ pub(super) fn cyclonedx(metadata: &Metadata, release: &Release, lock_file: &str)
         "components": components,
     });
     Ok(serde_json::to_string_pretty(&bill)? + "\n")
+}
+
+/// The npm packages that are vendored in the dashboard.
+fn dashboard_components() -> anyhow::Result<Vec<Value>> {
+    let lock: Value = serde_json::from_str(include_str!("../../../crates/faces/dashboard/package-lock.json"))?;
+    let vendored = lock["packages"][""]["dependencies"].as_object().into_iter().flatten();
+    let components = vendored.map(|(name, version)| {
+        let purl = format!("pkg:npm/{}@{}", name.replace('@', "%40"), version.as_str().unwrap_or_default());
+        let licences = json!([{ "expression": lock["packages"][format!("node_modules/{name}")]["license"] }]);
+        json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licences })
+    });
+    Ok(components.collect())
 }
 
 fn component(package: &Package, checksums: &BTreeMap<(String, String), String>) -> Value {

@@ -1,0 +1,142 @@
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { page, sh, signIn } from "./browser.js";
+import { confirm, follow, look, open, press, sees, soon, test } from "./harness.js";
+
+await signIn();
+
+/** @param {string} service */
+const spec = (service) => sh(`docker service inspect -f '{{json .Spec}}' ${service}`);
+
+/** @type {(old: string, next: string) => Promise<void>} */
+async function edit(old, next) {
+  await page.getByLabel("Specs").fill((await page.getByLabel("Specs").inputValue()).replace(old, next));
+  await press("Review changes");
+}
+
+test("a stack of the stock CLI is edited, with the difference shown first, and rolled back", async () => {
+  const [web, db] = ["shop_web", "shop_db"].map(spec);
+  await open("Stacks");
+  await follow("Edit");
+  await edit("COLOUR=red", "COLOUR=blue");
+  await sees("COLOUR=red", "del");
+  await sees("COLOUR=blue", "ins");
+  await look("difference");
+  assert.equal(spec("shop_web"), web);
+  await confirm();
+  assert.deepEqual([spec("shop_web"), spec("shop_db")], [web.replace("=red", "=blue"), db]);
+  await follow("Services");
+  await follow("shop_web");
+  await look("service");
+  await press("Roll back shop_web");
+  await sees("COLOUR=red", "ins");
+  await confirm();
+  assert.equal(spec("shop_web"), web);
+});
+
+test("an edit takes units, names unknown keys, outlives another page, and overwrites nobody's change", async () => {
+  await open("Stacks");
+  await follow("Edit");
+  await edit("MemoryBytes: 512M", "MemoryBytes: 1s");
+  await sees("one of the units G, M, K");
+  await edit("MemoryBytes: 1s", "MemoryBytes: 0.25G");
+  await confirm();
+  assert(spec("shop_db").includes('"MemoryBytes":268435456'));
+  await page.reload();
+  await edit("shop_db:\n", "shop_db:\n  Replicaz: 2\n");
+  await sees("Unknown keys: shop_db.Replicaz");
+  sh("docker service update -d --label-add other=1 shop_db");
+  await follow("Logs");
+  await follow("Edit");
+  await edit("Replicaz: 2", "RollbackConfig: { Parallelism: 2 }");
+  await confirm({}, "Somebody has changed it meanwhile");
+  assert(spec("shop_db").includes('"other":"1"'));
+});
+
+test("a service is scaled by keyboard alone, and restarted from the list", async () => {
+  await open("Services");
+  await sees("Check for newer images");
+  await page.keyboard.type("/web");
+  await sees("1 of 2");
+  for (let stops = 0; !(await page.locator("button:focus", { hasText: "Scale" }).count()); stops++) {
+    assert(stops < 20);
+    await page.keyboard.press("Tab");
+  }
+  await page.keyboard.press("Enter");
+  await sees("Replicas", "dialog");
+  for (const key of ["ArrowUp", "Enter"]) await page.keyboard.press(key);
+  await sees("4/4");
+  await sees("Scale", "button:focus");
+  await press("Restart shop_web");
+  await confirm();
+  assert(spec("shop_web").includes('"ForceUpdate":1'));
+});
+
+test("a newer image is found and taken", async () => {
+  /** @param {number} version */
+  const build = (version) => sh(`printf 'FROM skep/whoami\\nENV V=${version}' | docker build -q -t app -`);
+  build(1);
+  sh("docker service create -d --name app app");
+  const newer = build(2);
+  await page.getByLabel("Filter services").fill("");
+  await sees("app:latest");
+  await press("Check for newer images");
+  await sees("Found 1 newer image");
+  await look("newer-image");
+  await press("Take newer image app");
+  await soon("docker service inspect app", `app:latest@${newer}`);
+});
+
+test("a rotated secret reaches its service at the same path", async () => {
+  await open("Secrets");
+  await press("Rotate shop_key");
+  await look("rotate");
+  await confirm({ Value: "nëw" });
+  await sees("shop_key.v2shop_db", "tr");
+  await soon("docker exec shop_db.1 cat /run/secrets/key", "nëw");
+});
+
+test("the files of a worker's volume are listed, uploaded and downloaded", async () => {
+  const file = { name: "ü &#%.html", mimeType: "text/html", buffer: Buffer.alloc(3e6, "<p>\xff", "latin1") };
+  sh("docker exec shop_db.1 mkdir '/data/a ?b'");
+  await open("Volumes");
+  await follow("shop_data");
+  await follow("a ?b/");
+  await sees("There are no files");
+  await press("Upload a file");
+  await page.locator("[type=file]").setInputFiles(file);
+  await confirm();
+  assert.equal(sh(`docker exec shop_db.1 stat -c %s '/data/a ?b/${file.name}'`), "3000000");
+  const [download] = await Promise.all([page.waitForEvent("download"), follow(file.name)]);
+  assert(readFileSync(await download.path()).equals(file.buffer));
+  await look("files");
+});
+
+test("a prune reaches all nodes, and takes named volumes only when asked", async () => {
+  sh("docker -H $HOST3 run --rm -v unused:/a busybox dd if=/dev/zero of=/a/b bs=1M count=50");
+  await open("Disks");
+  await sees(/node3.*50.MiB/, "tr");
+  for (const withVolumes of [false, true]) {
+    await press("Prune all nodes");
+    await page.getByLabel("Named volumes").setChecked(withVolumes);
+    await look("prune");
+    await confirm();
+    assert.equal(sh("docker -H $HOST3 volume ls -q"), withVolumes ? "" : "unused");
+  }
+  await sees(/Reclaimed 50.MiB/);
+});
+
+test("nodes are drained and promoted, and the audit log says by whom", async () => {
+  await open("Nodes");
+  await press("Add a node");
+  await sees(sh("docker swarm join-token worker | grep SWMTKN"), "pre");
+  await look("join");
+  await press("Close");
+  for (const action of ["Drain node3", "Promote node3"]) await press(action).then(() => confirm());
+  await soon("docker node ls --format '{{.Availability}} {{.ManagerStatus}}'", "Drain Reachable");
+  await soon("skep -H $HOST3 token create there", "skep_there");
+  await open("Audit");
+  for (const row of [/account ada.*node.updatenode3/, /account ada.*PUT .*shop_data/, /token.create.*node3/])
+    await sees(row, "tr");
+  await look("audit");
+});

@@ -1,0 +1,100 @@
+// What the tests share. crates/dev/e2e/tests/operations/browser.rs starts their swarm.
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { after, test as nodeTest } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import axe from "axe-core";
+import { address, browser, page, sh } from "./browser.js";
+
+export const MARKUP = "<img src=x onerror=alert(1)>";
+export const CREATE = "docker service create -d --no-resolve-image --stop-grace-period 1s";
+
+const service = { image: "busybox", stop_grace_period: "1s", command: ["sh", "-c", "echo up on $$NODE; sleep 1d"] };
+const STACK = {
+  version: "3.8",
+  services: {
+    web: {
+      ...service,
+      environment: { NODE: "{{.Node.Hostname}}", NOTE: MARKUP, COLOUR: "red" },
+      deploy: { replicas: 3, labels: { "skep.http": "shop.test" }, update_config: { parallelism: 0 } },
+    },
+    db: {
+      ...service,
+      secrets: ["key"],
+      volumes: ["data:/data"],
+      deploy: {
+        placement: { constraints: ["node.hostname == node2"] },
+        resources: { reservations: { memory: "512M" } },
+      },
+    },
+  },
+  secrets: { key: { file: "stack.json" } },
+  volumes: { data: {} },
+};
+
+/** @type {string[]} */
+const errors = [];
+page.on("pageerror", (error) => errors.push(String(error.stack)));
+page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && errors.push(message.text()));
+after(() => browser.close());
+
+/**
+ * A test also fails on an exception in the page, and on a breach of its content policy.
+ * @type {(name: string, body: () => Promise<void>) => void}
+ */
+export const test = (name, body) =>
+  nodeTest(name, async () => {
+    await page.keyboard.press("Escape");
+    await body().catch(async (error) => {
+      throw new Error(`${error.message}\n${errors}\nThe page shows: ${await page.locator("main").innerText()}`);
+    });
+    assert.deepEqual(errors.splice(0), []);
+  });
+
+/** @type {(script: string, text: string) => Promise<void>} */
+export async function soon(script, text) {
+  for (const end = Date.now() + 40_000; !sh(`(${script}) 2>&1 || :`).includes(text); await setTimeout(200)) {
+    assert(Date.now() < end, `\`${script}\` did not say ${text}`);
+  }
+}
+
+/** @param {string} title */
+export const open = (title) =>
+  page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name: title }).click();
+/** @param {string} name */
+export const follow = (name) => page.locator("main").getByRole("link", { name, exact: true }).first().click();
+/** @param {string} name */
+export const press = (name) => page.getByRole("button", { name, exact: true }).click();
+/** @param {string | RegExp} text */
+export const sees = (text, selector = "main") => page.locator(selector, { hasText: text }).first().waitFor();
+
+/**
+ * Fills in the dialog, and waits until its action has succeeded or shows `outcome`.
+ * @param {Record<string, string>} values
+ */
+export async function confirm(values = {}, outcome = "") {
+  const dialog = page.getByRole("dialog");
+  for (const [label, value] of Object.entries(values)) await dialog.locator(`[name="${label}"]`).fill(value);
+  await dialog.locator("[type=submit]").click();
+  await (outcome ? sees(outcome, "dialog") : dialog.waitFor({ state: "detached" }));
+}
+
+/**
+ * Checks the page for accessibility and width. SKEP_SCREENSHOTS names a folder for its picture.
+ * @param {string} name
+ */
+export async function look(name) {
+  await page.waitForFunction(() => !document.querySelector("[aria-busy]"));
+  if (process.env.SKEP_SCREENSHOTS) await page.screenshot({ path: `${process.env.SKEP_SCREENSHOTS}/${name}.png` });
+  if (await page.evaluate("!window.axe")) await page.evaluate(axe.source);
+  /** @type {axe.Result[]} */
+  const violations = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then((it) => it.violations)");
+  errors.push(...violations.map((it) => `${name}: ${it.id}: ${it.nodes[0].html}`));
+  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
+  assert.equal(await page.locator("img[src=x]").count(), 0);
+}
+
+writeFileSync("stack.json", JSON.stringify(STACK));
+sh("docker stack deploy --resolve-image never -c stack.json shop");
+await soon("docker stack ps shop | grep -c 'Running *Running'", "4");
+await page.goto(address);

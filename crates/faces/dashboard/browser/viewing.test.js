@@ -1,0 +1,120 @@
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { page, sh, signIn } from "./browser.js";
+import { CREATE, follow, look, MARKUP, open, press, sees, soon, test } from "./harness.js";
+
+await signIn();
+
+test("the picture has every node and task, follows changes, and highlights a service", async () => {
+  await sees(/node2.*shop_db\.1/, ".node");
+  sh(`${CREATE} --name agent --mode global skep/whoami`);
+  await sees("7 running tasks");
+  await sees(/node3.*CPU [\d.]+%.*agent\.node3/, ".node");
+  await look("overview");
+  await page.getByLabel("Highlight").selectOption("shop_db");
+  await sees("shop_db.1", ".marked");
+  assert.equal(await page.locator(".faded").count(), 6);
+  await look("highlight");
+});
+
+test("a service that cannot run is explained, and becomes an alert", async () => {
+  sh(`skep settings set alerts.delay=1s; ${CREATE} --name large --reserve-memory 1T busybox`);
+  await sees(/large: .*insufficient resources/, ".note");
+  await follow("large");
+  await sees("Each task reserves 1024 GiB", ".note");
+  await look("explain");
+  await open("Alerts");
+  await sees("task-failing/large");
+});
+
+test("logs are merged over nodes, live, searchable also in ended tasks, and stay text", async () => {
+  await open("Services");
+  await follow("shop_web");
+  await follow("Logs");
+  for (const node of ["node1", "node2", "node3"]) await sees(`@${node} up on ${node}`);
+  sh(`docker exec shop_web.2 sh -c 'printf "\\033[31mNeedle\\033[0m ${MARKUP}\\n" >/proc/1/fd/1'`);
+  await sees(`Needle ${MARKUP}`);
+  await look("logs");
+  sh("docker kill shop_web.2");
+  await follow("History");
+  await sees("137", "td");
+  await open("Logs");
+  await page.getByLabel("Search logs").fill("needle");
+  await sees(/1 line\..*shop_web\.2@node. Needle/);
+});
+
+test("a terminal opens in a task on a worker, and its shell ends with it", async () => {
+  await open("Overview");
+  await page.locator(".tile", { hasText: "shop_db.1" }).click();
+  await follow("Terminal");
+  await sees("/ #", ".xterm-rows");
+  await page.keyboard.type("ls /run/secrets; stty size\n");
+  await sees(/key\s*\d\d 1\d\d/, ".xterm-rows");
+  await look("terminal");
+  await page.keyboard.press("Shift+Tab");
+  await sees("Inspect", ":focus");
+  await page.keyboard.press("Enter");
+  await soon("docker exec shop_db.1 ps | grep -c ' sh$'", "0");
+  await press("Forward a port");
+  await sees("skep port-forward", "dialog");
+});
+
+test("usage is drawn for an hour and a day, and reservations are set against capacity", async () => {
+  await open("Nodes");
+  await sees(/node2.*512.MiB of/, "tr");
+  await page.getByLabel("CPUs to reserve").fill(sh("docker info -f {{.NCPU}}"));
+  await sees("room for 3 such tasks, and for 2");
+  await follow("node2");
+  await sees(/Memory last [\d.]+.[MG]iB/);
+  await look("usage");
+  await press("24 hours");
+  await follow("Tasks");
+  await follow("shop_db.1");
+  await follow("Usage");
+  await sees(/Memory last [\d.]+.[KM]iB/);
+});
+
+test("every page has its objects from all nodes", async () => {
+  sh(`docker -H $HOST3 create --name lone busybox; docker -H $HOST3 tag busybox rare
+    docker volume create --label 'com.docker.stack.namespace==1+1,"${MARKUP}' odd; echo 1 | docker config create site -`);
+  for (const [title, row] of Object.entries({
+    Stacks: "shop2",
+    Services: /agentglobal3\/3/,
+    Tasks: "shop_db.1node2running",
+    Nodes: "node1leader",
+    Events: "service createlarge",
+    Domains: /shop.testlocalin \d+ days/,
+    Networks: /shop_default.*shop_db/,
+    Secrets: "shop_keyshop_db",
+    Configs: "site",
+    Containers: "lonenode3",
+    Images: /rare.*node3/,
+    Disks: /node3.*MiB/,
+    Settings: "alerts.delay1s",
+    Volumes: MARKUP,
+  })) {
+    await open(title);
+    await sees(row, "tr");
+    await look(title.toLowerCase());
+  }
+  const [download] = await Promise.all([page.waitForEvent("download"), press("CSV of volumes")]);
+  assert(readFileSync(await download.path(), "utf8").includes(`"odd","node1","local","'=1+1,""${MARKUP}"`));
+});
+
+test("it works on a phone in the dark, and says when a node or the manager is gone", async () => {
+  await page.setViewportSize({ width: 375, height: 760 });
+  await page.emulateMedia({ colorScheme: "dark" });
+  for (const title of ["Services", "Logs", "Overview"]) {
+    await press("Menu");
+    await open(title);
+    await look(`phone-${title.toLowerCase()}`);
+  }
+  await page.setViewportSize({ width: 1360, height: 850 });
+  sh("skep lab pause --name $LAB node3");
+  await sees("Node node3 is down");
+  await look("dark");
+  sh("skep lab exec --name $LAB node1 -- pkill -9 -f '^[^ ]+ daemon --'");
+  await sees("The manager does not answer");
+  await soon("docker service rm large && echo removed", "removed");
+  await sees("3 services");
+});

@@ -1,0 +1,4 @@
+fn main() {
+    // The compiler alone would not notice a new file.
+    println!("cargo::rerun-if-changed=web");
+}

@@ -1,0 +1,53 @@
+// Types that all modules share. The rows are those of crates/pure/model/src/overview.rs, each with its key as `id`.
+
+/** An object of Docker's API. */
+type Json = ReturnType<typeof JSON.parse>;
+type Content = import("preact").ComponentChildren;
+type Usage = Record<"Cpu" | "Memory" | "Disk" | "Received" | "Sent" | "Read" | "Written", number>;
+type Finding = { Says: string; Advice?: string };
+type LogLine = { Time: string; Source: string; Stderr: boolean; Text: string };
+
+interface NodeRow {
+  id: string;
+  Name: string;
+  Address: string;
+  Role: string;
+  Leader: boolean;
+  State: string;
+  Availability: string;
+  Cpus: number;
+  Memory: number;
+  Disk: number;
+  ReservedCpus: number;
+  ReservedMemory: number;
+  Problem: string;
+}
+
+interface ServiceRow {
+  id: string;
+  Name: string;
+  Stack: string;
+  Image: string;
+  Mode: string;
+  Running: number;
+  Desired: number;
+  Ports: string;
+  Finding: Finding | null;
+  Failing: boolean;
+}
+
+interface TaskRow {
+  id: string;
+  Name: string;
+  Service: string;
+  Image: string;
+  Node: string;
+  State: string;
+  Error: string;
+}
+
+/** A title, the value for sorting, filtering and CSV, and what is shown if that differs. */
+type Column<T> = [string, (row: T) => string | number, ((row: T) => Content)?];
+
+/** The parts of the URL after the page's name. */
+type PageProps = { path: string[] };

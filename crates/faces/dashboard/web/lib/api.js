@@ -1,0 +1,77 @@
+// Requests to the API, and the user who sends them.
+import { redraw } from "./html.js";
+
+export const STACK_LABEL = "com.docker.stack.namespace";
+
+/** The name is empty until the user has signed in. */
+export const user = { Name: "", Role: "" };
+export const isAdmin = () => user.Role === "admin";
+export const ownStacks = () => user.Role.split(/[:,]/).slice(1);
+/** @param {string} [stack] */
+export const mayChange = (stack = "") => isAdmin() || ownStacks().includes(stack);
+
+const csrf = () => localStorage.getItem("csrf") ?? "";
+
+/**
+ * For links and WebSockets, which cannot have the header.
+ * @param {string} path must have a `?`
+ */
+export const withSession = (path) => `${path}&csrf=${csrf()}`;
+
+/**
+ * Throws the daemon's message if the request fails.
+ * @param {string} path
+ * @param {RequestInit} [options]
+ */
+export async function send(path, options) {
+  const response = await fetch(path, { ...options, redirect: "error", headers: { "X-Skep-CSRF": csrf() } }).catch(
+    () => {
+      throw new Error("The manager does not answer.");
+    },
+  );
+  if (response.ok) return response;
+  if (response.status === 401) forgetUser();
+  const { message } = await response.json().catch(() => ({ message: `The manager answered ${response.status}.` }));
+  throw new Error(
+    message === "page not found"
+      ? "The node's skep is too old for this."
+      : String(message).replace(/^rpc error: .*? desc = /, ""),
+  );
+}
+
+/** @param {Response} response */
+const parse = async (response) => JSON.parse((await response.text()) || "null");
+/** @param {string} path */
+export const get = (path) => send(path).then(parse);
+/** @type {(path: string, body?: Json) => Promise<Json>} */
+export const post = (path, body) => send(path, { method: "POST", body: JSON.stringify(body) }).then(parse);
+/** @param {string} path */
+export const remove = (path) => send(path, { method: "DELETE" });
+
+/**
+ * Yields the JSON values of a stream, as many at a time as have arrived.
+ * @param {string} path
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<Json[]>}
+ */
+export async function* stream(path, signal) {
+  const reader = (await send(path, { signal })).body?.pipeThrough(new TextDecoderStream()).getReader();
+  for (let rest = "", chunk = await reader?.read(); chunk?.value; chunk = await reader?.read()) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop() ?? "";
+    yield lines.filter(Boolean).map((line) => JSON.parse(line.replace(/^data:/, "")));
+  }
+}
+
+export async function identify() {
+  if (csrf()) Object.assign(user, await get("/skep/session"));
+  redraw();
+}
+
+export function forgetUser() {
+  Object.assign(user, { Name: "", Role: "" });
+  redraw();
+}
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));

@@ -1,0 +1,50 @@
+// Numbers, times and tables as text.
+
+/** @param {number} value */
+export function bytes(value) {
+  if (!(value >= 0)) return "–";
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, value)) / 10));
+  return `${Number((value / 1024 ** power).toFixed(power ? 1 : 0))}\u00a0${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** @param {number} share */
+export const percent = (share) =>
+  Number.isFinite(share) ? `${Number((share * 100).toFixed(share < 0.1 ? 1 : 0))}%` : "–";
+/** @type {(number: number, noun: string) => string} */
+export const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
+/** @param {string} time */
+export const date = (time) =>
+  time ? new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" }) : "";
+
+export const compare = new Intl.Collator("en", { numeric: true }).compare;
+/** @type {(a: { Name: string }, b: { Name: string }) => number} */
+export const byName = (a, b) => compare(a.Name, b.Name);
+
+/** @type {Map<string, number>} */
+const hues = new Map();
+
+/**
+ * A style that gives each name a colour of its own. The golden ratio keeps them apart. None is red, which means failure.
+ * @param {string} name
+ */
+export function colour(name) {
+  if (!hues.has(name)) hues.set(name, 75 + 255 * ((0.7 + hues.size * 0.618) % 1));
+  return { "--hue": hues.get(name) };
+}
+
+/**
+ * A text that a spreadsheet would run as a formula gets an apostrophe in front.
+ * @param {(string | number)[][]} rows
+ */
+export function csv(rows) {
+  /** @param {string | number} value */
+  const cell = (value) => {
+    if (typeof value === "number") return Number.isFinite(value) ? value : "";
+    // Some spreadsheets split cells at semicolons.
+    return `"${value
+      .replace(/\p{Cc}/gu, " ")
+      .replace(/(^|;)(?=[\s"]*[=+@-])/g, "$1'")
+      .replaceAll('"', '""')}"`;
+  };
+  return `\ufeff${rows.map((row) => `${row.map(cell).join()}\r\n`).join("")}`;
+}

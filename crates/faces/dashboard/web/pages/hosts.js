@@ -1,0 +1,115 @@
+// What each node keeps by itself: containers, images, and the disk space that they take.
+import { isAdmin, post } from "../lib/api.js";
+import { bytes } from "../lib/format.js";
+import { html, url } from "../lib/html.js";
+import { forAll, reloadAll, useGet, useNodes } from "../lib/load.js";
+import { nodes, used } from "../lib/swarm.js";
+import { badge, button, heading, inspection, link, loading, meter, tabs } from "../parts/basics.js";
+import { action, field } from "../parts/dialog.js";
+import { dateColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
+import { Terminal } from "../parts/terminal.js";
+
+/** @param {PageProps} props */
+export const Containers = ({ path }) =>
+  path[1] ? html`<${Container} key=${path[1]} path=${path} />` : html`<${ContainerList} />`;
+
+function ContainerList() {
+  /** @param {Json} it */
+  const href = (it) => url`#/containers/${it.node.id}/${it.Id}`;
+  return [
+    heading("Containers", button("Refresh", reloadAll)),
+    table(
+      "containers",
+      useNodes("/containers/json?all=1"),
+      [
+        ["Name", (it) => it.Names[0].slice(1), (it) => link(href(it), it.Names[0].slice(1))],
+        NODE_COLUMN,
+        ["Status", (it) => it.Status, (it) => badge(it.Status, it.State)],
+        ["Image", (it) => it.Image.split("@")[0]],
+      ],
+      (it) => isAdmin() && it.State === "running" && link(`${href(it)}/terminal`, "Terminal"),
+    ),
+  ];
+}
+
+/** @param {PageProps} props */
+function Container({ path: [node, id, view] }) {
+  const { data, error } = useGet(url`/skep/nodes/${node}/containers/${id}/json`);
+  if (!data) return [heading("Container"), loading(error)];
+  const task = data.Config.Labels?.["com.docker.swarm.task.id"];
+  return [
+    heading(data.Name.slice(1), task && link(url`#/tasks/${task}`, "Task and logs")),
+    tabs(url`#/containers/${node}/${id}`, view, {
+      Inspect: inspection(data),
+      Terminal: isAdmin() && html`<${Terminal} node=${node} container=${id} />`,
+    }),
+  ];
+}
+
+export const Images = () => [
+  heading("Images", button("Refresh", reloadAll)),
+  table("images", useNodes("/images/json"), [
+    ["Image", (it) => it.RepoTags?.join(", ") || it.RepoDigests?.[0]?.split("@")[0] || "<none>"],
+    NODE_COLUMN,
+    ["ID", (it) => it.Id.slice(7, 19)],
+    dateColumn("Created", (it) => new Date(it.Created * 1000).toJSON()),
+    sizeColumn("Size", (it) => it.Size),
+  ]),
+];
+
+/** The first two are chosen at the start. */
+const PRUNES = {
+  "Images without a name": "/images/prune",
+  "Build cache": "/build/prune",
+  "All images that no container uses": url`/images/prune?filters=${'{"dangling":["false"]}'}`,
+  "Anonymous volumes that no container uses": "/volumes/prune",
+  "Named volumes that no container uses, with their data": url`/volumes/prune?filters=${'{"all":["true"]}'}`,
+};
+
+/** @type {(name: string, chosen: NodeRow[]) => Content} */
+function prune(name, chosen) {
+  const boxes = Object.keys(PRUNES).map((label, at) =>
+    field(label, { type: "checkbox", required: false, defaultChecked: at < 2 }),
+  );
+  return (
+    isAdmin() &&
+    action("Prune", name, boxes, async (values) => {
+      let reclaimed = 0;
+      const { error } = await forAll(chosen, async ({ id }) => {
+        for (const [, path] of Object.entries(PRUNES).filter(([label]) => values[label])) {
+          const { SpaceReclaimed } = await post(`/skep/nodes/${id}${path}`);
+          reclaimed += SpaceReclaimed;
+        }
+      });
+      if (error) throw new Error(`${error}\nReclaimed ${bytes(reclaimed)} elsewhere.`);
+      return `Reclaimed ${bytes(reclaimed)}.`;
+    })
+  );
+}
+
+/** @type {(items: Json[] | null, size: (item: Json) => number) => number} */
+const sum = (items, size) => (items ?? []).reduce((total, item) => total + Math.max(0, size(item) || 0), 0);
+
+export function Disks() {
+  /** @param {Json} row */
+  const space = ({ node: { id } }) => {
+    const [taken, size] = [used("Disk", { id }), nodes().find((it) => it.id === id)?.Disk || Number.NaN];
+    return meter(taken / size, `${bytes(taken)} of ${bytes(size)}`);
+  };
+  return [
+    heading("Disks", button("Refresh", reloadAll), prune("all nodes", nodes())),
+    table(
+      "disks",
+      useNodes("/system/df", (it) => [it]),
+      [
+        NODE_COLUMN,
+        ["In use", (it) => used("Disk", it.node), space],
+        sizeColumn("Images", (it) => it.LayersSize),
+        sizeColumn("Containers", (it) => sum(it.Containers, (own) => own.SizeRw)),
+        sizeColumn("Volumes", (it) => sum(it.Volumes, (own) => own.UsageData.Size)),
+        sizeColumn("Build cache", (it) => sum(it.BuildCache, (own) => own.Size)),
+      ],
+      ({ node }) => prune(node.Name, [node]),
+    ),
+  ];
+}

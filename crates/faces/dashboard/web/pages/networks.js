@@ -1,0 +1,73 @@
+// The swarm's networks, and the proxy's routes and certificates.
+import { STACK_LABEL } from "../lib/api.js";
+import { byName, count, date } from "../lib/format.js";
+import { html, url } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
+import { swarm } from "../lib/swarm.js";
+import { badge, failure, heading, link } from "../parts/basics.js";
+import { table } from "../parts/table.js";
+
+export function Networks() {
+  const { data, error } = useGet(url`/networks?filters=${'{"scope":["swarm"]}'}`, swarm.Index);
+  /** @type {Json[]} */
+  const services = useGet("/services", swarm.Index).data ?? [];
+  /** @param {Json} network */
+  const users = ({ Id }) =>
+    services.filter(({ Spec }) =>
+      (Spec.TaskTemplate.Networks ?? Spec.Networks)?.some((/** @type {Json} */ it) => it.Target === Id),
+    );
+  return [
+    heading("Networks"),
+    table("networks", { data: data?.sort(byName), error }, [
+      ["Name", (it) => it.Name],
+      ["Driver", (it) => it.Driver],
+      ["Subnet", (it) => it.IPAM?.Config?.[0]?.Subnet],
+      [
+        "Options",
+        (it) =>
+          ["Ingress", "Attachable", "Internal", "encrypted"]
+            .filter((key) => it[key] || key in (it.Options ?? {}))
+            .join(", ")
+            .toLowerCase(),
+      ],
+      ["Stack", (it) => it.Labels?.[STACK_LABEL]],
+      [
+        "Services",
+        (it) =>
+          users(it)
+            .map((service) => service.Spec.Name)
+            .join(", "),
+      ],
+    ]),
+  ];
+}
+
+/** @param {Json} certificate */
+function expiry({ Expires }) {
+  if (!Expires) return badge("pending");
+  const days = Math.floor((Date.parse(Expires) - Date.now()) / 86_400_000);
+  return [badge(days < 0 ? "expired" : `in ${count(days, "day")}`, days < 7 ? "failed" : "ready"), " ", date(Expires)];
+}
+
+export function Domains() {
+  const { data, error } = useGet("/skep/proxy", swarm.Index);
+  return [
+    heading("Domains"),
+    failure(data?.Warnings.join("\n")),
+    html`<h2>Certificates</h2>`,
+    table("certificates", { data: data?.Certificates, error }, [
+      ["Name", (it) => it.Name],
+      ["Issuer", (it) => it.Issuer],
+      ["Expires", (it) => it.Expires, expiry],
+      ["Error", (it) => it.Error],
+    ]),
+    html`<h2>Routes</h2>`,
+    table("routes", { data: data?.Routers, error }, [
+      ["Rule", (it) => it.Rule],
+      ["Service", (it) => it.Service, (it) => it.Service && link(url`#/services/${it.Service}`, it.Service)],
+      ["Entry point", (it) => it.EntryPoint],
+      ["Protocol", (it) => it.Protocol],
+      ["Status", (it) => (it.Enabled ? "enabled" : "error")],
+    ]),
+  ];
+}

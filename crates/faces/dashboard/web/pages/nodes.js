@@ -1,0 +1,128 @@
+// The list of nodes with their capacity, and one node.
+import { useState } from "preact/hooks";
+import { get, isAdmin, post, remove } from "../lib/api.js";
+import { bytes, count } from "../lib/format.js";
+import { html, toValue, url } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
+import { update } from "../lib/specs.js";
+import { nodes, swarm, tasksBy, used } from "../lib/swarm.js";
+import {
+  badge,
+  button,
+  copyable,
+  failure,
+  heading,
+  inspection,
+  loading,
+  meter,
+  missing,
+  nodeLink,
+  tabs,
+} from "../parts/basics.js";
+import { Charts } from "../parts/charts.js";
+import { action, ask, field } from "../parts/dialog.js";
+import { table } from "../parts/table.js";
+import { taskTable } from "./tasks.js";
+
+/** @type {(title: string, share: (node: NodeRow) => number, text?: (node: NodeRow) => string) => Column<NodeRow>} */
+const meterColumn = (title, share, text) => [title, share, (it) => meter(share(it), text?.(it))];
+
+/** @type {Column<NodeRow>[]} */
+const COLUMNS = [
+  ["Hostname", (it) => it.Name, (it) => nodeLink(it.id)],
+  ["Role", (it) => (it.Leader ? "leader" : it.Role)],
+  ["Status", (it) => `${it.State} ${it.Availability}`, (it) => [badge(it.State), " ", badge(it.Availability)]],
+  meterColumn("CPU", (it) => used("Cpu", it) / it.Cpus),
+  meterColumn(
+    "Reserved CPUs",
+    (it) => it.ReservedCpus / it.Cpus,
+    (it) => `${it.ReservedCpus} of ${it.Cpus}`,
+  ),
+  meterColumn("Memory", (it) => used("Memory", it) / it.Memory),
+  meterColumn(
+    "Reserved memory",
+    (it) => it.ReservedMemory / it.Memory,
+    (it) => `${bytes(it.ReservedMemory)} of ${bytes(it.Memory)}`,
+  ),
+  meterColumn("Disk", (it) => used("Disk", it) / it.Disk),
+];
+
+/** @param {NodeRow} node */
+function actions({ id, Name, Role, Availability, State }) {
+  /** @type {(verb: string, text: string, change: Json) => Content} */
+  const set = (verb, text, change) =>
+    action(verb, Name, text, () => update(`/nodes/${id}`, (spec) => Object.assign(spec, change)));
+  return (
+    isAdmin() && [
+      Availability === "active"
+        ? set("Drain", "Its tasks move to other nodes, without their volumes.", { Availability: "drain" })
+        : set("Activate", "It takes new tasks again.", { Availability: "active" }),
+      Role === "worker"
+        ? set("Promote", "It becomes a manager, and gets all secrets of the swarm.", { Role: "manager" })
+        : set("Demote", "It becomes a worker, and no longer serves the dashboard.", { Role: "worker" }),
+      State === "down" && action("Remove", Name, "To come back, it must join again.", () => remove(`/nodes/${id}`)),
+    ]
+  );
+}
+
+/** @param {PageProps} props */
+export function Nodes({ path: [id, view] }) {
+  const node = swarm.Nodes.get(id);
+  if (id) return node ? html`<${Node} key=${id} node=${node} view=${view} />` : missing("node");
+  const join = button("Add a node", () => ask({ title: "Add a node", body: html`<${Join} />` }));
+  return [heading("Nodes", isAdmin() && join), table("nodes", { data: nodes() }, COLUMNS, actions), html`<${Fit} />`];
+}
+
+function Join() {
+  const [{ data, error }, info] = [useGet("/swarm"), useGet("/nodes/self")];
+  if (!data || !info.data) return loading(error ?? info.error);
+  const commands = ["Worker", "Manager"].map((role) => [
+    `${role}:`,
+    copyable(`docker swarm join --token ${data.JoinTokens[role]} ${info.data.ManagerStatus.Addr}`),
+  ]);
+  const rotate = async () => {
+    const { Version, Spec } = await get("/swarm");
+    await post(`/swarm/update?version=${Version.Index}&rotateWorkerToken=1&rotateManagerToken=1`, Spec);
+  };
+  const text = "Both commands stop working. Nodes that have joined stay.";
+  return html`${commands}<p>If a token has leaked: ${action("Rotate", "the join tokens", text, rotate)}</p>`;
+}
+
+function Fit() {
+  const [[cpus, setCpus], [memory, setMemory]] = [useState("1"), useState("1024")];
+  /** @type {(free: number, each: number) => number} */
+  const times = (free, each) => (each > 0 ? Math.max(0, Math.floor(free / each + 1e-9)) : Infinity);
+  const places = nodes()
+    .filter((it) => it.State === "ready" && it.Availability === "active")
+    .map((it) =>
+      Math.min(times(it.Cpus - it.ReservedCpus, +cpus), times(it.Memory - it.ReservedMemory, +memory * 2 ** 20)),
+    );
+  const total = places.reduce((a, b) => a + b, 0);
+  const answer = `There is room for ${count(total, "such task")}, and for ${total - Math.max(0, ...places)} on all nodes but the emptiest.`;
+  const number = { type: "number", min: 0, step: "any" };
+  return html`
+    <section class="card stack">
+      <h2>Will it fit?</h2>
+      <div class="row">
+        ${field("CPUs to reserve", { ...number, defaultValue: 1, onInput: toValue(setCpus) })}
+        ${field("MiB to reserve", { ...number, defaultValue: 1024, onInput: toValue(setMemory) })}
+      </div>
+      <p aria-live="polite">${total === Infinity ? "A task without a reservation always fits." : answer}</p>
+    </section>`;
+}
+
+/** @param {{ node: NodeRow, view?: string }} props */
+function Node({ node, view }) {
+  const { data, error } = useGet(`/nodes/${node.id}`, swarm.Index);
+  const labels = Object.entries(data?.Spec.Labels ?? {}).map((pair) => pair.join("="));
+  const facts = [node.Role, node.Address, count(node.Cpus, "CPU"), bytes(node.Memory), ...labels];
+  const views = {
+    Usage: html`<${Charts} of="node" id=${node.id} />`,
+    Tasks: taskTable(tasksBy("Node")(node.id)),
+    Inspect: data ? inspection(data) : loading(error),
+  };
+  return html`
+    ${heading(node.Name, actions(node))}
+    <p class="row">${badge(node.State)}${badge(node.Availability)}${facts.join(" · ")}</p>
+    ${failure(node.Problem)} ${tabs(url`#/nodes/${node.id}`, view, views)}`;
+}

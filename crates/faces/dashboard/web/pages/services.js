@@ -1,0 +1,95 @@
+// The list of services, and one service.
+import { useState } from "preact/hooks";
+import { get, mayChange, messageOf } from "../lib/api.js";
+import { count, percent } from "../lib/format.js";
+import { html, url } from "../lib/html.js";
+import { forAll, useGet } from "../lib/load.js";
+import { services, swarm, tasksBy, used } from "../lib/swarm.js";
+import { badge, button, heading, inspection, link, loading, missing, tabs } from "../parts/basics.js";
+import { Charts } from "../parts/charts.js";
+import { tell } from "../parts/dialog.js";
+import { Editor } from "../parts/editor.js";
+import { Logs } from "../parts/logs.js";
+import { changeImage, removal, restart, rollBack, scale, setImage } from "../parts/service-actions.js";
+import { sizeColumn, table } from "../parts/table.js";
+import { TaskHistory, taskTable } from "./tasks.js";
+
+/** @param {PageProps} props */
+export function Services({ path: [id, view] }) {
+  if (!id) return html`${heading("Services")}<${ServiceTable} rows=${services()} />`;
+  const service = swarm.Services.get(id) ?? services().find((it) => it.Name === id);
+  return service ? html`<${Service} key=${service.id} service=${service} view=${view} />` : missing("service");
+}
+
+/** @param {ServiceRow} it */
+const replicas = (it) => badge(`${it.Running}/${it.Desired}`, it.Failing ? "failed" : it.Finding ? "" : "running");
+
+/** @param {{ rows: ServiceRow[] }} props */
+export function ServiceTable({ rows }) {
+  // Registries limit requests, so they are asked only on demand.
+  const [newest, setNewest] = useState(/** @type {{ data: Json[], error?: string }} */ ({ data: [] }));
+  async function check() {
+    tell("Asking the registries…");
+    const found = await forAll(rows, async ({ id }) => ({ id, ...(await get(`/skep/services/${id}/image`)) }));
+    setNewest(found);
+    tell(`Found ${count(found.data.filter((it) => it.Newer).length, "newer image")}.`);
+  }
+  /** @param {ServiceRow} service */
+  function offer({ id, Name, Stack, Image }) {
+    const found = newest.data.find(
+      (it) => it.id === id && it.Image.split("@")[0].replace(/:latest$/, "") === Image.replace(/:latest$/, ""),
+    );
+    if (!found?.Newer) return found && (found.Newer === null ? badge("not pinned") : badge("newest", "ready"));
+    const take = async () => {
+      await setImage(id, found.Image);
+      found.Newer = false;
+      return `${Name} is being updated.`;
+    };
+    return mayChange(Stack)
+      ? button("Take newer image", () => take().catch(messageOf).then(tell), Name)
+      : badge("newer image");
+  }
+  const tasksOf = tasksBy("Service");
+  /** @type {Column<ServiceRow>[]} */
+  const columns = [
+    [
+      "Name",
+      (it) => it.Name,
+      (it) => [link(url`#/services/${it.id}`, it.Name), it.Finding && html`<small>${it.Finding.Says}</small>`],
+    ],
+    ["Mode", (it) => it.Mode],
+    ["Replicas", (it) => it.Running, replicas],
+    ["CPU", (it) => used("Cpu", ...tasksOf(it.id)), (it) => percent(used("Cpu", ...tasksOf(it.id)))],
+    sizeColumn("Memory", (it) => used("Memory", ...tasksOf(it.id))),
+    ["Image", (it) => it.Image, (it) => [it.Image, " ", offer(it)]],
+    ["Ports", (it) => it.Ports],
+  ];
+  return html`
+    ${table("services", { ...newest, data: rows }, columns, (it) => mayChange(it.Stack) && [scale(it), restart(it)])}
+    <p>${rows.length > 0 && button("Check for newer images", check)}</p>`;
+}
+
+/** @param {{ service: ServiceRow, view?: string }} props */
+function Service({ service, view }) {
+  const { id, Name, Stack } = service;
+  /** @type {Finding[]} */
+  const findings = useGet(`/skep/services/${id}/explain`, swarm.Index).data?.Findings ?? [];
+  const { data, error } = useGet(`/services/${id}`, swarm.Index);
+  const sentences = findings.map((it) => `${it.Says} ${it.Advice ?? ""}`);
+  const views = {
+    Tasks: taskTable(tasksBy("Service")(id)),
+    Logs: html`<${Logs} of="service=${id}" />`,
+    Usage: html`<${Charts} of="service" id=${id} />`,
+    History: html`<${TaskHistory} service=${service} />`,
+    Edit: mayChange(Stack) && html`<${Editor} service=${Name} />`,
+    Inspect: data ? inspection(data) : loading(error),
+  };
+  return html`
+    ${heading(Name, mayChange(Stack) && [scale, changeImage, restart, rollBack, removal].map((it) => it(service)))}
+    <p class="row">
+      ${replicas(service)} ${[service.Image, service.Ports, data?.UpdateStatus?.Message].filter(Boolean).join(" · ")}
+      ${Stack && link(url`#/stacks/${Stack}`, `Stack ${Stack}`)} ${link(url`#/overview/${id}`, "Show on the nodes")}
+    </p>
+    ${sentences.length > 0 && html`<p class=${service.Failing ? "note bad" : "note"}>${sentences.join("\n")}</p>`}
+    ${tabs(url`#/services/${id}`, view, views)}`;
+}

@@ -1,0 +1,82 @@
+// Signing in, and the user's own page.
+import { useState } from "preact/hooks";
+import { forgetUser, get, identify, messageOf, post, user } from "../lib/api.js";
+import { html, toValue } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
+import { button, failure, heading } from "../parts/basics.js";
+import { action, Form, field } from "../parts/dialog.js";
+import { NEW_PASSWORD } from "./admin.js";
+
+const PASSWORD = { type: "password", autocomplete: "current-password" };
+
+/** @type {(path: string, body: Json) => Promise<void>} */
+async function signIn(path, body) {
+  localStorage.setItem("csrf", (await post(path, body)).CSRF);
+  await identify();
+}
+
+async function goToProvider() {
+  const attempt = await get("/skep/sign-in/oidc");
+  sessionStorage.setItem("oidc", JSON.stringify({ ...attempt, hash: location.hash }));
+  location.assign(attempt.URL);
+}
+
+/** Finishes single sign-on if the browser comes from the provider, and else continues the last session. */
+export async function resume() {
+  const query = new URLSearchParams(location.search);
+  if (!query.has("state")) return identify().catch(() => {});
+  const { State, Verifier, hash = "" } = JSON.parse(sessionStorage.getItem("oidc") ?? "{}");
+  sessionStorage.removeItem("oidc");
+  history.replaceState(null, "", `/${hash}`);
+  if (query.get("state") !== State) throw new Error("This sign-on did not begin here. Try again.");
+  if (query.has("error"))
+    throw new Error(`The provider refused: ${query.get("error_description") ?? query.get("error")}`);
+  await signIn("/skep/sign-in/oidc", { Code: query.get("code"), Verifier });
+}
+
+/** @param {{ problem: string }} props */
+export function SignIn({ problem }) {
+  const [error, setError] = useState(problem);
+  const hasOidc = useGet("/skep/sign-in").data?.OIDC;
+  const oidc = hasOidc && button("Single sign-on", () => goToProvider().catch((it) => setError(messageOf(it))));
+  return html`
+    <main class="card sign-in">
+      <div class="row"><img src="/assets/icon.svg" alt="" width="32" /><h1>Sign in to skep</h1></div>
+      <${Form} verb="Sign in" run=${signIn.bind(null, "/skep/sign-in")} beside=${oidc}>
+        ${field("Name", { autocomplete: "username", autofocus: true })} ${field("Password", PASSWORD)}
+      <//>
+      ${failure(error)}
+    </main>`;
+}
+
+/** Without a leader the swarm cannot record it, but the cookie alone opens nothing. */
+async function signOut() {
+  const ending = post("/skep/session/end").catch(() => {});
+  localStorage.removeItem("csrf");
+  await ending;
+  forgetUser();
+}
+
+export function applyTheme(theme = localStorage.getItem("theme") ?? "") {
+  localStorage.setItem("theme", theme);
+  document.documentElement.style.colorScheme = theme;
+}
+
+export function Profile() {
+  const fields = [field("Current", PASSWORD), field("New", NEW_PASSWORD), "All your sessions end."];
+  const password = action("Change", "your password", fields, (values) => post("/skep/session/password", values));
+  return html`
+    ${heading("Profile", button("Sign out", signOut))}
+    <div class="card stack">
+      <p>You are ${user.Name}, with the role ${user.Role}.</p>
+      ${user.Name.startsWith("account ") && html`<p>Password: ${password}</p>`}
+      <label class="row">
+        Theme:
+        <select value=${localStorage.getItem("theme")} onChange=${toValue(applyTheme)}>
+          <option value="">as the system</option><option>light</option><option>dark</option>
+        </select>
+      </label>
+      <p>The key / goes to the filter of a list or log.</p>
+      <p><a href="/assets/vendor/LICENSES.txt">Licences of this page's libraries</a></p>
+    </div>`;
+}

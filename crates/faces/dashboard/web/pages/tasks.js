@@ -1,0 +1,116 @@
+// Lists of tasks, and one task.
+import { mayChange } from "../lib/api.js";
+import { byName, bytes, percent } from "../lib/format.js";
+import { html, url } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
+import { swarm, used } from "../lib/swarm.js";
+import {
+  badge,
+  button,
+  copyable,
+  failure,
+  heading,
+  inspection,
+  link,
+  loading,
+  nodeLink,
+  tabs,
+} from "../parts/basics.js";
+import { Charts } from "../parts/charts.js";
+import { ask } from "../parts/dialog.js";
+import { Logs } from "../parts/logs.js";
+import { dateColumn, sizeColumn, table } from "../parts/table.js";
+import { Terminal } from "../parts/terminal.js";
+
+/** @type {Column<TaskRow>[]} */
+const COLUMNS = [
+  ["Name", (it) => it.Name, (it) => link(url`#/tasks/${it.id}`, it.Name)],
+  ["Node", (it) => swarm.Nodes.get(it.Node)?.Name ?? "", (it) => nodeLink(it.Node)],
+  [
+    "State",
+    (it) => `${it.State} ${it.Error}`.trim(),
+    (it) => [badge(it.State), it.Error && html`<small>${it.Error}</small>`],
+  ],
+];
+
+/** @type {(title: string, ...fields: (keyof Usage)[]) => Column<TaskRow>} */
+const pairColumn = (title, a, b) => [
+  title,
+  (it) => used(a, it) + used(b, it),
+  (it) => `${bytes(used(a, it))} / ${bytes(used(b, it))}`,
+];
+
+/** @param {TaskRow} task */
+const mayEnter = (task) => mayChange(swarm.Services.get(task.Service)?.Stack);
+
+/**
+ * @param {Json} task from Docker's API
+ * @returns {TaskRow}
+ */
+function toRow({ ID, ServiceID, NodeID, Slot, Status, Spec }) {
+  const Name = `${swarm.Services.get(ServiceID)?.Name ?? ServiceID}.${Slot || swarm.Nodes.get(NodeID)?.Name}`;
+  const [Image] = Spec.ContainerSpec.Image.split("@");
+  return { id: ID, Name, Image, Service: ServiceID, Node: NodeID, State: Status.State, Error: Status.Err ?? "" };
+}
+
+/** @param {TaskRow[]} rows */
+export const taskTable = (rows) =>
+  table(
+    "tasks",
+    { data: rows.sort(byName) },
+    [
+      ...COLUMNS,
+      ["CPU", (it) => used("Cpu", it), (it) => percent(used("Cpu", it))],
+      sizeColumn("Memory", (it) => used("Memory", it)),
+      pairColumn("Network in/out per s", "Received", "Sent"),
+      pairColumn("Disk read/write per s", "Read", "Written"),
+    ],
+    (it) => it.State === "running" && mayEnter(it) && link(url`#/tasks/${it.id}/terminal`, "Terminal"),
+  );
+
+/** @param {{ service: ServiceRow }} props */
+export function TaskHistory({ service }) {
+  /** @type {{ data?: Json[], error?: string }} */
+  const { data, error } = useGet(url`/tasks?filters=${JSON.stringify({ service: [service.id] })}`, swarm.Index);
+  const rows = data
+    ?.map((it) => ({ ...it, ...toRow(it) }))
+    .sort((a, b) => Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt));
+  return table("tasks", { data: rows, error }, [
+    ...COLUMNS,
+    dateColumn("Since", (it) => it.Status.Timestamp),
+    ["Image", (it) => it.Image],
+  ]);
+}
+
+/** @param {PageProps} props */
+export function Tasks({ path: [id, view] }) {
+  return id
+    ? html`<${Task} key=${id} id=${id} view=${view} />`
+    : [heading("Tasks"), taskTable([...swarm.Tasks.values()])];
+}
+
+/** @param {string} task */
+function showForwarding(task) {
+  const text = "A browser cannot listen on a port. This command brings the task's port 80 to localhost:8080:";
+  ask({
+    title: "Forward a port",
+    body: [text, copyable(`skep port-forward -H ssh://${location.hostname} ${task} 8080:80`)],
+  });
+}
+
+/** @param {{ id: string, view?: string }} props */
+function Task({ id, view }) {
+  const { data, error } = useGet(url`/tasks/${id}`, swarm.Tasks.get(id)?.State);
+  if (!data) return [heading("Task"), loading(error)];
+  const [task, container] = [toRow(data), data.Status.ContainerStatus?.ContainerID];
+  const views = {
+    Logs: html`<${Logs} of="task=${task.id}" />`,
+    Usage: html`<${Charts} of="task" id=${task.id} />`,
+    Terminal: container && mayEnter(task) && html`<${Terminal} node=${task.Node} container=${container} />`,
+    Inspect: inspection(data),
+  };
+  return html`
+    ${heading(task.Name, mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
+    <p class="row">${badge(task.State)}${nodeLink(task.Node)}${link(url`#/services/${task.Service}`, "Service")}</p>
+    ${failure(task.Error)} ${tabs(url`#/tasks/${id}`, view, views)}`;
+}

@@ -1,0 +1,78 @@
+// The table of all lists: it filters, sorts, exports CSV, and draws a hundred rows at a time.
+import { useState } from "preact/hooks";
+import { bytes, compare, csv, date } from "../lib/format.js";
+import { html, toValue } from "../lib/html.js";
+import { button, failure, loading, nodeLink } from "./basics.js";
+
+const PAGE_ROWS = 100;
+
+/**
+ * @template T
+ * @param {string} name
+ * @param {{ data?: T[], error?: string }} rows
+ * @param {Column<T>[]} columns
+ * @param {(row: T) => Content} [actions]
+ */
+export function table(name, { data, error }, columns, actions) {
+  return data ? html`${failure(error)}<${Table} ...${{ name, rows: data, columns, actions }} />` : loading(error);
+}
+
+/** @type {<T>(title: string, value: (row: T) => number) => Column<T>} */
+export const sizeColumn = (title, value) => [title, value, (row) => bytes(value(row))];
+/** @type {(title: string, value: (row: Json) => string) => Column<Json>} */
+export const dateColumn = (title, value) => [title, value, (row) => date(value(row))];
+/** @type {Column<Json>} */
+export const NODE_COLUMN = ["Node", (it) => it.node.Name, (it) => nodeLink(it.node.id)];
+
+/** @type {(a: string | number, b: string | number) => number} */
+const order = (a, b) => (typeof a === "number" ? (a || 0) - (Number(b) || 0) : compare(a, String(b)));
+
+/** @type {(name: string, rows: (string | number)[][]) => void} */
+function download(name, rows) {
+  const href = URL.createObjectURL(new Blob([csv(rows)], { type: "text/csv" }));
+  Object.assign(document.createElement("a"), { href, download: `${name}.csv` }).click();
+  URL.revokeObjectURL(href);
+}
+
+/** @param {{ name: string, rows: Json[], columns: Column<Json>[], actions?: (row: Json) => Content }} props */
+function Table({ name, rows, columns, actions }) {
+  const [filter, setFilter] = useState("");
+  const [[sorted, direction], setSort] = useState([-1, 1]);
+  const [limit, setLimit] = useState(PAGE_ROWS);
+  const found = rows
+    .map((row) => ({ row, values: columns.map(([, value]) => value(row) ?? "") }))
+    .filter(({ values }) =>
+      values.some((it) => typeof it === "string" && it.toLowerCase().includes(filter.toLowerCase())),
+    );
+  if (sorted >= 0) found.sort((a, b) => direction * order(a.values[sorted], b.values[sorted]));
+
+  const titles = columns.map(([title]) => title);
+  const head = titles.map(
+    (title, at) => html`
+      <th scope="col" aria-sort=${at === sorted ? (direction > 0 ? "ascending" : "descending") : null}>
+        ${button(title, () => setSort([at, at === sorted ? -direction : 1]))}
+      </th>`,
+  );
+  const body = found.slice(0, limit).map(
+    ({ row, values }) => html`
+      <tr key=${row.id || row.ID}>
+        ${columns.map(([title, , show], at) => html`<td data-title=${title}>${show?.(row) ?? values[at]}</td>`)}
+        ${actions && html`<td><div class="row">${actions(row)}</div></td>`}
+      </tr>`,
+  );
+  if (rows.length === 0) return html`<p class="card dim">There are no ${name}.</p>`;
+  return html`
+    <div class="row">
+      <input type="search" aria-label="Filter ${name}" placeholder="Filter ${name}"
+        value=${filter} onInput=${toValue(setFilter)} />
+      ${button("CSV", () => download(name, [titles, ...found.map((it) => it.values)]), `of ${name}`)}
+      <span class="dim">${found.length} of ${rows.length}</span>
+    </div>
+    <div class="card table">
+      <table aria-label=${name}>
+        <thead><tr>${head}${actions && html`<th scope="col"><span class="unseen">Actions</span></th>`}</tr></thead>
+        <tbody>${body}</tbody>
+      </table>
+    </div>
+    ${found.length > limit && html`<p>${button("Show more", () => setLimit(limit * 2))}</p>`}`;
+}
