@@ -8,7 +8,7 @@ use skep_engine::EngineError;
 use skep_engine::volume::VolumeError;
 use skep_image::ImageError;
 use skep_model::ErrorKind;
-use skep_model::error::sentence;
+use skep_model::error::{Invalid, sentence};
 use skep_net::NetError;
 use skep_node::NodeError;
 
@@ -27,6 +27,14 @@ impl ApiError {
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, message)
+    }
+
+    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
     }
 
     pub(crate) fn not_found(message: impl Into<String>) -> Self {
@@ -114,6 +122,12 @@ impl From<NodeError> for ApiError {
 impl From<ConvertError> for ApiError {
     fn from(error: ConvertError) -> Self {
         Self::new(status(error.kind()), error.to_string())
+    }
+}
+
+impl From<Invalid> for ApiError {
+    fn from(error: Invalid) -> Self {
+        Self::invalid(error.0)
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{FromRequest, FromRequestParts, Query, Request};
+use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use http_body_util::BodyExt;
+use serde::de::DeserializeOwned;
 use skep_api::Filters;
 use skep_api::body::Body as JsonBody;
 use skep_image::RegistryAuth;
@@ -24,18 +26,20 @@ pub(crate) struct Params(pub(crate) BTreeMap<String, Vec<String>>);
 impl<S: Send + Sync> FromRequestParts<S> for Params {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Infallible> {
-        let pairs =
-            Query::<Vec<(String, String)>>::from_request_parts(parts, state).await.map(|q| q.0).unwrap_or_default();
-        let mut params = Self::default();
-        for (key, value) in pairs {
-            params.0.entry(key).or_default().push(value);
-        }
-        Ok(params)
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self::of(&parts.uri))
     }
 }
 
 impl Params {
+    pub(crate) fn of(uri: &http::Uri) -> Self {
+        let mut params = Self::default();
+        for (key, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned() {
+            params.0.entry(key).or_default().push(value);
+        }
+        params
+    }
+
     /// Returns the first value; empty if the key is absent.
     pub(crate) fn text(&self, key: &str) -> &str {
         self.0.get(key).and_then(|v| v.first()).map_or("", String::as_str)
@@ -93,7 +97,7 @@ impl<S: Send + Sync> FromRequest<S> for RawJson {
     }
 }
 
-async fn read_body(body: Body) -> Result<bytes::Bytes> {
+pub(crate) async fn read_body(body: Body) -> Result<bytes::Bytes> {
     let limited = http_body_util::Limited::new(body, MAX_JSON_BYTES);
     Ok(limited
         .collect()
@@ -117,6 +121,35 @@ pub(crate) fn registry_auth_text(headers: &HeaderMap) -> Result<String> {
             Err(_) => Err(ApiError::invalid("invalid X-Registry-Auth header: not ASCII")),
         },
     }
+}
+
+/// The JSON body of one of skep's own routes.
+pub(crate) struct OwnJson<T>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for OwnJson<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self> {
+        let invalid = |error: &dyn std::fmt::Display| ApiError::invalid(format!("invalid request: {error}"));
+        // The limits are tight because signing in needs no credential.
+        const MAX_BYTES: usize = 20 << 10;
+        const TIMEOUT: Duration = Duration::from_secs(5);
+        let body = tokio::time::timeout(TIMEOUT, axum::body::to_bytes(request.into_body(), MAX_BYTES));
+        let body = body.await.map_err(|late| invalid(&late))?.map_err(|error| invalid(&error))?;
+        serde_json::from_slice(&body).map(Self).map_err(|error| invalid(&error))
+    }
+}
+
+/// Empty if the header is absent or not ASCII.
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Replaces the path, and keeps the query.
+pub(crate) fn set_path(request: &mut Request, path: &str) -> Result<()> {
+    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    *request.uri_mut() = format!("{path}{query}").parse().map_err(|_| ApiError::invalid("malformed request path"))?;
+    Ok(())
 }
 
 #[cfg(test)]

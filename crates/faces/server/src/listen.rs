@@ -3,6 +3,7 @@
 mod address;
 mod exposed;
 mod passed;
+mod read_only;
 
 use std::future::Future;
 use std::io;
@@ -47,6 +48,8 @@ pub enum ListenError {
 pub enum Listener {
     /// `path` is removed at the end. It is `None` if the socket belongs to the service manager.
     Unix { listener: UnixListener, path: Option<PathBuf> },
+    /// Its clients have the role `read-only`.
+    ReadOnly(UnixListener),
     Tcp {
         listener: TcpListener,
         tls: Option<TlsAcceptor>,
@@ -87,10 +90,25 @@ impl Listener {
         }
     }
 
+    /// Binds `readonly.sock` in the exec root.
+    pub fn read_only(exec_root: &Path) -> io::Result<Self> {
+        read_only::bind(exec_root).map(Self::ReadOnly)
+    }
+
+    /// Path of a unix socket.
+    pub fn path(&self) -> Option<PathBuf> {
+        match self {
+            Self::Unix { listener, .. } | Self::ReadOnly(listener) => {
+                listener.local_addr().ok()?.as_pathname().map(Path::to_owned)
+            }
+            Self::Tcp { .. } => None,
+        }
+    }
+
     /// Address of a TCP listener, with the port that it got.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         match self {
-            Self::Unix { .. } => None,
+            Self::Unix { .. } | Self::ReadOnly(_) => None,
             Self::Tcp { listener, .. } => listener.local_addr().ok(),
         }
     }
@@ -98,7 +116,7 @@ impl Listener {
     /// Accepts the next connection. Its TLS handshake comes later.
     pub(crate) async fn accept(&self) -> io::Result<Incoming> {
         match self {
-            Self::Unix { listener, .. } => Ok(Incoming::Unix(listener.accept().await?.0)),
+            Self::Unix { listener, .. } | Self::ReadOnly(listener) => Ok(Incoming::Unix(listener.accept().await?.0)),
             Self::Tcp { listener, tls, opens_at } => {
                 if Instant::now() < *opens_at {
                     tokio::time::sleep_until(*opens_at).await;
@@ -207,7 +225,7 @@ pub(crate) enum Connection {
     Unix(UnixStream),
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
-    /// A connection from a manager, inside this node's own connection to it.
+    /// A connection from a manager, inside this node's own connection to it, or one that this daemon relays.
     Manager(DuplexStream),
 }
 

@@ -1,18 +1,16 @@
-//! `--metrics-addr`: Prometheus metrics with the names of dockerd, swarmkit and Traefik. The port serves nothing else.
+//! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
+
+mod resources;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
-use axum::Router;
-use axum::extract::State;
-use axum::routing::get;
+use axum::response::{IntoResponse, Response};
 use skep_engine::container::{ListOptions, Status};
-use skep_engine::metrics::BUCKETS;
+use skep_engine::metrics::{BUCKETS, Histogram};
 use skep_proxy::Counts;
-use tokio::net::TcpListener;
 
-use crate::boxed;
-use crate::routes::system::host;
+use crate::host;
 use crate::state::ServerState;
 
 const NODE_STATES: [&str; 4] = ["unknown", "down", "ready", "disconnected"];
@@ -33,21 +31,19 @@ const TASK_STATES: [&str; 14] = [
     "orphaned",
 ];
 
-/// Serves until the API's server stops.
-#[boxed]
-pub async fn serve_metrics(mut listener: TcpListener, state: ServerState) {
-    let page = async |State(state): State<ServerState>| {
+/// With `resources`, the page also has what cAdvisor and the node exporter would report.
+pub(crate) async fn page(state: ServerState, resources: bool) -> Response {
+    let text = skep_os::blocking(move || {
         let mut page = Page::default();
         page.engine(&state);
         page.swarm(&state);
         page.proxy(&state);
-        ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], page.0)
-    };
-    let router = Router::new().route("/metrics", get(page)).with_state(state.clone());
-    while let Some((stream, _)) = state.stop().run_until_cancelled(axum::serve::Listener::accept(&mut listener)).await {
-        let service = hyper_util::service::TowerToHyperService::new(router.clone());
-        tokio::spawn(crate::serve::protocol().serve_connection(hyper_util::rt::TokioIo::new(stream), service));
-    }
+        if resources {
+            page.resources(&state);
+        }
+        page.0
+    });
+    ([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text.await).into_response()
 }
 
 /// Prometheus' text format.
@@ -151,9 +147,13 @@ impl Page {
         self.gauge("engine_daemon_events_subscribers_total", &[], listeners);
         self.counter("engine_daemon_health_checks_total", counters.health_checks);
         self.counter("engine_daemon_health_checks_failed_total", counters.failed_health_checks);
-        let name = "engine_daemon_container_actions_seconds";
+        self.actions("engine_daemon_container_actions_seconds", counters.container_actions);
+        self.actions("engine_daemon_network_actions_seconds", counters.network_actions);
+    }
+
+    fn actions(&mut self, name: &str, histograms: BTreeMap<&str, Histogram>) {
         self.declare(name, "histogram");
-        for (action, histogram) in counters.container_actions {
+        for (action, histogram) in histograms {
             let buckets = BUCKETS.iter().map(f64::to_string).zip(histogram.buckets);
             for (bound, count) in buckets.chain([("+Inf".to_owned(), histogram.count)]) {
                 self.sample(&format!("{name}_bucket"), &[("action", action), ("le", &bound)], count);

@@ -1,21 +1,25 @@
-//! Forwards requests about containers of tasks on other nodes. The node answers as if it had been asked directly.
+//! Forwards requests about containers of tasks on other nodes, and those below `/skep/nodes/NODE`. The node answers as
+//! if it had been asked directly.
 //!
 //! Decides which requests go to another node, and which requests a node accepts from a manager. The routes on that node
 //! decide what they mean.
 
-use std::sync::PoisonError;
+use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Method, Request, Response, StatusCode, Uri};
-use axum::response::IntoResponse;
-use http_body_util::BodyExt;
+use axum::http::{HeaderMap, Method, Request, Response, StatusCode};
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, select};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use skep_api::ApiVersion;
 use skep_model::NodeId;
+use skep_os::locked;
 
 use crate::error::{ApiError, Result};
+use crate::extract::set_path;
 use crate::state::ServerState;
 
 /// Requests that work on containers of other nodes: to inspect, to talk to, and to stop them.
@@ -35,7 +39,8 @@ impl<'p> Target<'p> {
         let words: Vec<&str> = path.trim_matches('/').split('/').collect();
         match words[..] {
             ["containers", reference, verb] if VERBS.contains(&verb) => Some(Self::Container { reference, verb }),
-            ["exec", id, "start" | "resize" | "json"] => Some(Self::Exec { id }),
+            ["skep", "containers", reference, verb @ "forward"] => Some(Self::Container { reference, verb }),
+            ["exec", id, "start" | "resize" | "json"] | ["skep", "exec", id, "terminal"] => Some(Self::Exec { id }),
             _ => None,
         }
     }
@@ -44,9 +49,16 @@ impl<'p> Target<'p> {
 /// Path at which `skep network doctor` makes hosts run their checks.
 pub(crate) const PROBE: &str = "/skep/network/probe";
 
-/// Whether a manager may send a request with this path.
-pub(crate) fn is_open_to_managers(path: &str) -> bool {
-    Target::of(path).is_some() || path == PROBE
+/// Whether a manager may send this request.
+pub(crate) fn is_open_to_managers(method: &Method, path: &str) -> bool {
+    let segments: Vec<&str> = path.split('/').skip(1).collect();
+    match (method.as_str(), &segments[..]) {
+        ("GET", ["containers" | "images", "json"] | ["volumes" | "metrics"] | ["system", "df"])
+        | ("GET", ["skep", "audit"] | ["skep", "metrics", "sample" | "history"])
+        | ("POST", ["images" | "volumes" | "build", "prune"])
+        | ("GET" | "PUT", ["skep", "volumes", _, "files" | "file"]) => true,
+        _ => Target::of(path).is_some() || path == PROBE,
+    }
 }
 
 /// An HTTP connection to a node's API.
@@ -57,9 +69,11 @@ fn connection_lost(node_id: &NodeId, error: &hyper::Error) -> ApiError {
 }
 
 pub(crate) async fn connect(state: &ServerState, node_id: &NodeId) -> Result<NodeApi> {
-    let connection = state.node().reach(node_id).await?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(connection)).await;
-    let (sender, driver) = handshake.map_err(|error| connection_lost(node_id, &error))?;
+    handshake(state.node().reach(node_id).await?).await.map_err(|error| connection_lost(node_id, &error))
+}
+
+pub(crate) async fn handshake(connection: tokio::io::DuplexStream) -> hyper::Result<NodeApi> {
+    let (sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(connection)).await?;
     tokio::spawn(async move {
         if let Err(error) = driver.with_upgrades().await {
             tracing::debug!(%error, "a connection to another node's API ended");
@@ -71,109 +85,167 @@ pub(crate) async fn connect(state: &ServerState, node_id: &NodeId) -> Result<Nod
 /// Time limit for a node's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+fn unavailable(what: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, what)
+}
+
 /// Sends a request and decodes the response.
-pub(crate) async fn request_json<T: DeserializeOwned>(mut connection: NodeApi, request: Request<Body>) -> Result<T> {
-    let unavailable = |what: &str| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, what);
+pub(crate) async fn request_json<T: DeserializeOwned>(connection: NodeApi, request: Request<Body>) -> Result<T> {
+    serde_json::from_slice(&request_bytes(connection, request).await?)
+        .map_err(|error| unavailable(format!("its answer is invalid: {error}")))
+}
+
+pub(crate) async fn request_bytes(mut connection: NodeApi, request: Request<Body>) -> Result<Bytes> {
     let answered = async {
-        let response = connection.send_request(request).await?;
-        let (parts, body) = response.into_parts();
-        Ok::<_, hyper::Error>((parts.status, body.collect().await?.to_bytes()))
+        let (parts, body) = connection.send_request(request).await.map_err(axum::Error::new)?.into_parts();
+        Ok::<_, axum::Error>((parts.status, axum::body::to_bytes(Body::new(body), 16 << 20).await?))
     };
     let answered =
         tokio::time::timeout(RESPONSE_TIMEOUT, answered).await.map_err(|_| unavailable("it did not answer in time"))?;
-    let (status, body) = answered.map_err(|error| unavailable(&format!("the connection was lost: {error}")))?;
-    match serde_json::from_slice(&body) {
-        Ok(answer) if status.is_success() => Ok(answer),
-        _ if status == StatusCode::NOT_FOUND => Err(unavailable("its daemon is too old for this check")),
-        _ => Err(unavailable(&format!("it answered {status}"))),
+    match answered.map_err(|error| unavailable(format!("the connection was lost: {error}")))? {
+        (status, body) if status.is_success() => Ok(body),
+        (StatusCode::NOT_FOUND, _) => Err(unavailable("its daemon is too old for this check")),
+        (status, _) => Err(unavailable(format!("it answered {status}"))),
     }
 }
 
-/// Returns the response of the container's node, or the request itself if it is for this node.
-pub(crate) async fn forward(
-    state: &ServerState,
-    request: Request<Body>,
-) -> std::result::Result<Response<Body>, Request<Body>> {
-    let path = request.uri().path().to_owned();
-    let found = match Target::of(&path) {
-        None => return Err(request),
-        Some(Target::Container { reference, .. }) if state.engine().inspect(reference).is_ok() => return Err(request),
+/// The node that a request is for: an id or a hostname.
+#[derive(Clone)]
+pub(crate) struct OnNode(pub(crate) String);
+
+/// Removes `/skep/nodes/NODE` from the path, and stores the node as a request extension.
+pub(crate) fn strip_node(request: &mut Request<Body>) -> Result<()> {
+    let uri = request.uri().clone();
+    let prefixed = uri.path().strip_prefix("/skep/nodes/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+    let Some((node, path)) = prefixed else { return Ok(()) };
+    if !is_open_to_managers(request.method(), path) {
+        return Err(ApiError::not_found("page not found"));
+    }
+    request.extensions_mut().insert(OnNode(node.to_owned()));
+    set_path(request, path)
+}
+
+/// Returns the node that must answer, unless it is this one. A container there gets its full id in the path.
+pub(crate) fn destination(state: &ServerState, request: &mut Request<Body>) -> Result<Option<NodeId>> {
+    let unless_own = |node_id: NodeId| (state.node().info().node_id.as_ref() != Some(&node_id)).then_some(node_id);
+    if let Some(OnNode(reference)) = request.extensions().get() {
+        return Ok(unless_own(state.node().node_inspect(reference)?.id));
+    }
+    match Target::of(request.uri().path()) {
+        None => Ok(None),
+        Some(Target::Container { reference, .. }) if state.engine().inspect(reference).is_ok() => Ok(None),
         // `docker inspect TASK` first asks for a container. It must not find one, so that it goes on to the task.
-        Some(Target::Container { reference, verb }) => state
-            .node()
-            .remote_container(reference, verb != "json")
-            .map(|found| found.map(|c| (c.node_id, format!("/containers/{}/{verb}", c.container_id)))),
-        Some(Target::Exec { id }) => Ok(state.exec_elsewhere(id).map(|node_id| (node_id, path.clone()))),
-    };
-    match found {
-        Ok(None) => Err(request),
-        Ok(Some((node_id, path))) => {
-            let sent = send(state, request, &node_id, &path).await;
-            Ok(sent.unwrap_or_else(IntoResponse::into_response))
+        Some(Target::Container { reference, verb }) => {
+            let Some(found) = state.node().remote_container(reference, verb != "json")? else { return Ok(None) };
+            set_container(request, &found.container_id).map(|()| unless_own(found.node_id))
         }
-        Err(error) => Ok(ApiError::from(error).into_response()),
+        Some(Target::Exec { id }) => Ok(recall_exec(state.execs(), id)),
     }
 }
 
-async fn send(state: &ServerState, mut request: Request<Body>, node_id: &NodeId, path: &str) -> Result<Response<Body>> {
-    let mut sender = connect(state, node_id).await?;
+/// Replaces the reference in `…/containers/REFERENCE/VERB`. A node has reported the id, so it is checked.
+pub(crate) fn set_container(request: &mut Request<Body>, id: &str) -> Result<()> {
+    let uri = request.uri().clone();
+    match uri.path().trim_end_matches('/').rsplitn(3, '/').collect::<Vec<_>>()[..] {
+        [verb, _, start] if id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            set_path(request, &format!("{start}/{id}/{verb}"))
+        }
+        _ => Err(ApiError::not_found(format!("No such container: {id}"))),
+    }
+}
+
+pub(crate) async fn send(state: &ServerState, mut request: Request<Body>, node_id: &NodeId) -> Result<Response<Body>> {
+    let sender = connect(state, node_id).await?;
     let version = request.extensions().get::<ApiVersion>().copied();
-    let query = request.uri().query().map(|q| format!("?{q}")).unwrap_or_default();
     // The node may run the first release, which refuses newer versions.
     let version = version.map(|v| format!("/v{}", v.min(skep_api::version::UNVERSIONED))).unwrap_or_default();
-    *request.uri_mut() =
-        format!("{version}{path}{query}").parse::<Uri>().map_err(|_| ApiError::invalid("malformed request path"))?;
-    let makes_exec = request.method() == Method::POST && path.ends_with("/exec");
+    let path = format!("{version}{}", request.uri().path());
+    set_path(&mut request, &path)?;
+    let response = relay(state, sender, request, Box::pin(std::future::pending())).await;
+    let mut response = response.map_err(|error| connection_lost(node_id, &error))?;
+    *response.headers_mut() = trusted(response.headers());
+    if path.ends_with("/exec") { remember_exec(response, state.execs(), node_id.clone()).await } else { Ok(response) }
+}
+
+/// A worker must not steer an admin's browser, as it could with a redirect or a cookie.
+fn trusted(headers: &HeaderMap) -> HeaderMap {
+    const NAMES: [&str; 7] = [
+        "connection",
+        "content-disposition",
+        "content-length",
+        "content-type",
+        "sec-websocket-accept",
+        "upgrade",
+        "x-docker-container-path-stat",
+    ];
+    headers
+        .iter()
+        .filter(|(name, _)| NAMES.contains(&name.as_str()))
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
+}
+
+/// Passes a request on. After an upgrade, the two connections stay joined until `end`.
+pub(crate) async fn relay(
+    state: &ServerState,
+    mut sender: NodeApi,
+    mut request: Request<Body>,
+    end: BoxFuture<'static, ()>,
+) -> hyper::Result<Response<Body>> {
     let client = request.extensions_mut().remove::<hyper::upgrade::OnUpgrade>();
-    let mut response = sender.send_request(request).await.map_err(|e| connection_lost(node_id, &e))?;
+    let mut response = sender.send_request(request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS
         && let Some(client) = client
     {
         let node = hyper::upgrade::on(&mut response);
-        let stop = state.stop().clone();
-        state.work().spawn(stop.run_until_cancelled_owned(async move {
+        let join = Box::pin(async move {
             if let (Ok(client), Ok(node)) = tokio::join!(client, node) {
                 let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(node)).await;
             }
-        }));
+        });
+        state.work().spawn(state.stop().clone().run_until_cancelled_owned(select(join, end)));
+    }
+    Ok(response.map(Body::new))
+}
+
+/// Size of each list of execs in [`ServerState`]. The oldest are dropped.
+const MAX_REMEMBERED_EXECS: usize = 4096;
+
+/// Stores the node or the owner of the exec that a response has created.
+pub(crate) async fn remember_exec<T>(
+    response: Response<Body>,
+    execs: &Mutex<VecDeque<(String, T)>>,
+    fact: T,
+) -> Result<Response<Body>> {
+    if response.status() != StatusCode::CREATED {
+        return Ok(response);
     }
     let (parts, body) = response.into_parts();
-    if !makes_exec || parts.status != StatusCode::CREATED {
-        return Ok(Response::from_parts(parts, Body::new(body)));
-    }
-    let body = body.collect().await.map_err(|e| connection_lost(node_id, &e))?.to_bytes();
-    if let Some(id) =
-        serde_json::from_slice::<serde_json::Value>(&body).ok().and_then(|v| v["Id"].as_str().map(str::to_owned))
-    {
-        state.remember_exec(id, node_id.clone());
+    let body = axum::body::to_bytes(body, 1024)
+        .await
+        .map_err(|error| ApiError::internal(format!("cannot read the node's answer: {error}")))?;
+    if let Some(id) = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default()["Id"].as_str() {
+        let mut execs = locked(execs);
+        if execs.len() >= MAX_REMEMBERED_EXECS {
+            execs.pop_front();
+        }
+        execs.push_back((id.to_owned(), fact));
     }
     Ok(Response::from_parts(parts, Body::from(body)))
 }
 
-/// Number of remembered execs that were made on other nodes through this one. The oldest are dropped.
-const MAX_REMEMBERED_EXECS: usize = 4096;
-
-impl ServerState {
-    fn remember_exec(&self, id: String, node_id: NodeId) {
-        let mut execs = self.execs().lock().unwrap_or_else(PoisonError::into_inner);
-        if execs.len() >= MAX_REMEMBERED_EXECS {
-            execs.pop_front();
-        }
-        execs.push_back((id, node_id));
-    }
-
-    fn exec_elsewhere(&self, id: &str) -> Option<NodeId> {
-        let execs = self.execs().lock().unwrap_or_else(PoisonError::into_inner);
-        execs.iter().find(|(known, _)| known == id).map(|(_, node_id)| node_id.clone())
-    }
+pub(crate) fn recall_exec<T: Clone>(execs: &Mutex<VecDeque<(String, T)>>, id: &str) -> Option<T> {
+    locked(execs).iter().find(|(known, _)| known == id).map(|(_, fact)| fact.clone())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Target, is_open_to_managers};
+    use axum::response::IntoResponse;
+
+    use super::*;
 
     #[test]
-    fn only_requests_about_containers_are_forwarded() {
+    fn managers_cannot_create_containers_or_steer_the_node() {
         assert_eq!(Target::of("/containers/web.1/logs"), Some(Target::Container { reference: "web.1", verb: "logs" }));
         assert_eq!(Target::of("/exec/abc/start"), Some(Target::Exec { id: "abc" }));
         for path in [
@@ -185,7 +257,13 @@ mod tests {
             "/swarm/leave",
             "/skep/network/doctor",
         ] {
-            assert!(!is_open_to_managers(path), "{path}");
+            assert!(!is_open_to_managers(&Method::POST, path), "{path}");
         }
+    }
+
+    #[test]
+    fn a_node_cannot_redirect_the_client() {
+        let response = [("location", "/swarm/leave"), ("set-cookie", "a=b"), ("content-type", "a/b")].into_response();
+        assert_eq!(Vec::from_iter(trusted(response.headers()).keys()), ["content-type"]);
     }
 }

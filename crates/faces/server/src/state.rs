@@ -13,6 +13,9 @@ use skep_node::Node;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::auth::Caller;
+use crate::observed::Observed;
+
 /// Facts about the daemon for `/info` and `/version`.
 #[derive(Clone, Debug, Default)]
 pub struct About {
@@ -54,6 +57,9 @@ struct Inner {
     about: RwLock<Arc<About>>,
     /// Execs on other nodes that were made through this one, oldest first.
     execs: Mutex<VecDeque<(String, NodeId)>>,
+    /// Execs that operators made, oldest first.
+    exec_owners: Mutex<VecDeque<(String, Caller)>>,
+    observed: Observed,
     /// Ends all streams and hijacked connections.
     stop: CancellationToken,
     /// Work that outlives its connection: hijacked streams, and changes whose client has disconnected.
@@ -70,6 +76,8 @@ impl ServerState {
                 builder,
                 about: RwLock::new(Arc::new(about)),
                 execs: Mutex::default(),
+                exec_owners: Mutex::default(),
+                observed: Observed::default(),
                 stop: CancellationToken::new(),
                 work: TaskTracker::new(),
             }),
@@ -90,6 +98,14 @@ impl ServerState {
 
     pub(crate) fn execs(&self) -> &Mutex<VecDeque<(String, NodeId)>> {
         &self.inner.execs
+    }
+
+    pub(crate) fn exec_owners(&self) -> &Mutex<VecDeque<(String, Caller)>> {
+        &self.inner.exec_owners
+    }
+
+    pub(crate) fn observed(&self) -> &Observed {
+        &self.inner.observed
     }
 
     pub(crate) fn images(&self) -> &ImageStore {

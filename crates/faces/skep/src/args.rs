@@ -2,18 +2,15 @@
 //! unchanged.
 
 mod lab;
-mod proxy;
-mod swarm;
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use skep_cli::Format;
 use skep_model::kernel::DisabledFeatures;
 
 use crate::options::OptionFlags;
 pub(crate) use lab::LabCommand;
-pub(crate) use proxy::{ListFormat, ProxyCommand};
-pub(crate) use swarm::{BackupCommand, JoinTokenCommand, SealArgs, SwarmCommand};
 
 #[derive(Parser)]
 #[command(
@@ -35,45 +32,12 @@ pub(crate) enum Command {
     /// Run several hosts on this machine, joined to one swarm
     #[command(subcommand)]
     Lab(LabCommand),
-    /// Commands for swarms that `docker swarm` lacks
-    Swarm {
-        /// Daemon to connect to
-        #[arg(short = 'H', long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock", global = true)]
-        host: String,
-        #[command(subcommand)]
-        command: SwarmCommand,
-    },
-    /// Commands for services that `docker service` lacks
-    Service {
-        /// Daemon to connect to, on any manager
-        #[arg(short = 'H', long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock", global = true)]
-        host: String,
-        #[command(subcommand)]
-        command: ServiceCommand,
-    },
-    /// Commands for networks that `docker network` lacks
-    Network {
-        /// Daemon to connect to, on any manager
-        #[arg(short = 'H', long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock", global = true)]
-        host: String,
-        #[command(subcommand)]
-        command: NetworkCommand,
-    },
-    /// Manage the built-in proxy for HTTP and HTTPS
-    ///
-    /// Routes are labels of services: skep.http=app.example.com, or those of Traefik.
-    Proxy {
-        /// Daemon to connect to, on any manager
-        #[arg(short = 'H', long, env = "DOCKER_HOST", default_value = "unix:///var/run/docker.sock", global = true)]
-        host: String,
-        #[command(subcommand)]
-        command: ProxyCommand,
-    },
+    #[command(flatten)]
+    Client(skep_cli::Command),
     /// Check this host: report what will not work and what to do; needs no running daemon
     Doctor {
-        /// Output format
-        #[arg(long, default_value = "table", value_parser = ["table", "json"])]
-        format: String,
+        #[command(flatten)]
+        format: Format,
         /// Directory of images and containers, which need not exist yet
         #[arg(long, value_name = "DIR")]
         data_root: Option<PathBuf>,
@@ -132,29 +96,6 @@ pub(crate) enum BenchNetworkCommand {
         count: usize,
         #[arg(long)]
         without: Vec<std::net::Ipv4Addr>,
-    },
-}
-
-#[derive(Subcommand)]
-pub(crate) enum ServiceCommand {
-    /// Explain why a service is not in the state that its spec asks for, and what to do
-    Explain {
-        /// Name or id
-        service: String,
-        /// Output format
-        #[arg(long, default_value = "text", value_parser = ["text", "json"])]
-        format: String,
-    },
-}
-
-#[derive(Subcommand)]
-pub(crate) enum NetworkCommand {
-    /// Test all connections between hosts (ports, packet sizes), clocks and kernels; report what is wrong and what to
-    /// do
-    Doctor {
-        /// Output format
-        #[arg(long, default_value = "table", value_parser = ["table", "json"])]
-        format: String,
     },
 }
 

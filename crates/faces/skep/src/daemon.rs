@@ -184,6 +184,10 @@ async fn serve(
     for folder in [&config.data_root, &config.exec_root] {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     }
+    skep_telemetry::otlp::start(&skep_node::hostname());
+    // Containers that start with the engine may mount it.
+    let read_only = Listener::read_only(&config.exec_root)
+        .inspect_err(|error| tracing::warn!(%error, "cannot listen on readonly.sock"));
     let net = Net::open(settings.net_config()?).await.context("cannot set up the network")?;
     let builder_config = config.builder(net.host_gateways());
     let sandboxes = NetSandboxes::new(net);
@@ -205,7 +209,7 @@ async fn serve(
     let node =
         Node::start(node_config, engine.clone(), builder.clone(), sandboxes).await.context("cannot start the node")?;
 
-    let mut listeners = Vec::new();
+    let mut listeners = Vec::from_iter(read_only);
     let tls = config.tls()?;
     for host in service_manager::hosts(&config.hosts, !sockets.is_empty()) {
         let group = config.group.as_deref();
@@ -213,6 +217,10 @@ async fn serve(
         tracing::info!(host, "listening for API requests");
     }
     drop(sockets);
+    for socket in listeners.iter().filter_map(Listener::path) {
+        let engine = engine.clone();
+        skep_os::blocking(move || engine.renew_socket_mounts(&socket)).await;
+    }
     let about = About {
         id: engine_id(&config.data_root)?,
         version: VERSION.to_owned(),

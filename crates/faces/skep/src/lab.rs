@@ -34,11 +34,7 @@ pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
         LabCommand::Ls { which, all, format } => {
             let labs = if all { Lab::all(root) } else { vec![Lab::open(root, &which.name)?] };
             let hosts: Vec<HostInfo> = labs.iter().flat_map(Lab::hosts).collect();
-            if format == "json" {
-                println!("{}", serde_json::to_string_pretty(&hosts)?);
-            } else {
-                print_table(&hosts)?;
-            }
+            format.report(&hosts, || print_table(&hosts))?;
         }
         LabCommand::Exec { which, node, command } => {
             let command = if command.is_empty() { vec!["/bin/sh".to_owned()] } else { command };

@@ -3,30 +3,28 @@
 
 mod adopt;
 mod args;
-mod backup;
 mod bench;
 mod bench_network;
 mod daemon;
 mod doctor;
 mod lab;
 mod manual;
-mod network;
 mod options;
-mod proxy;
-mod service;
-mod swarm;
 mod whoami;
 
-#[cfg(test)]
-mod remote_tests;
-
 use std::ffi::{OsStr, OsString};
+use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::Context;
 use clap::{CommandFactory, Parser};
+use clap_complete::Shell;
 
 use args::{Cli, Command};
+
+/// The completion scripts call this program with this variable, so that it can ask the daemon for names.
+const COMPLETE: &str = "SKEP_COMPLETE";
 
 fn main() -> ExitCode {
     // The supervisor and a lab host are processes with a single thread, so no thread may start before the command is
@@ -38,9 +36,10 @@ fn main() -> ExitCode {
         Some("init") => return skep_engine::init::main(words),
         _ => {}
     }
+    clap_complete::CompleteEnv::with_factory(Cli::command).var(COMPLETE).complete();
     let cli = Cli::parse_from(arguments(std::env::args_os()));
     run(cli.command).unwrap_or_else(|error| {
-        eprintln!("skep: {error:#}");
+        format!("skep: {error:#}").lines().for_each(|line| eprintln!("{}", skep_model::text::plain(line)));
         ExitCode::FAILURE
     })
 }
@@ -50,10 +49,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Daemon(flags) => daemon::run(*flags),
         Command::Adopt(flags) => adopt::run(&flags),
         Command::Lab(command) => lab::run(command),
-        Command::Swarm { host, command } => swarm::run(&host, command),
-        Command::Service { host, command } => service::run(&host, command),
-        Command::Network { host, command } => network::run(&host, command),
-        Command::Proxy { host, command } => proxy::run(&host, command),
+        Command::Client(command) => command.run(),
         Command::LabHost { spec } => lab::host(&spec),
         Command::Whoami(flags) => whoami::run(&flags),
         Command::BenchEngine { image_tar, rounds } => bench::run(&image_tar, rounds),
@@ -61,14 +57,20 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Doctor { format, data_root } => doctor::run(data_root.as_deref(), &format),
         Command::Teardown(flags) => daemon::teardown::run(*flags),
         Command::Manual { folder } => manual::write(&folder),
-        Command::Completion { shell } => {
-            // The generator panics if its reader goes away.
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "skep", &mut script);
-            std::io::Write::write_all(&mut std::io::stdout(), &script)?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Completion { shell } => print_completion(shell),
     }
+}
+
+fn print_completion(shell: Shell) -> anyhow::Result<ExitCode> {
+    let shells = clap_complete::env::Shells::builtins();
+    let completer = shells.completer(&shell.to_string()).context("there is no completion for this shell")?;
+    let mut out = std::io::stdout();
+    completer.write_registration(COMPLETE, "skep", "skep", "skep", &mut out)?;
+    if shell == Shell::Zsh {
+        // zsh loads an installed script at the first Tab, which would complete nothing.
+        writeln!(out, r#"if [ "$funcstack[1]" = _skep ]; then _clap_dynamic_completer_skep "$@"; fi"#)?;
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// A program called `dockerd` is the daemon, so that Docker's own unit starts it unchanged.
@@ -76,6 +78,12 @@ fn arguments(given: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = given.collect();
     if arguments.first().is_some_and(|program| Path::new(program).file_name() == Some(OsStr::new("dockerd"))) {
         arguments.insert(1, "daemon".into());
+    }
+    // As with docker, the daemon may be chosen before the command.
+    let first = arguments.get(1).and_then(|it| it.to_str()).unwrap_or_default();
+    let command = if first.contains('=') { 2 } else { 3 };
+    if matches!(first.split('=').next(), Some("-H" | "--host" | "-c" | "--context")) && command < arguments.len() {
+        arguments[1..=command].rotate_right(1);
     }
     arguments
 }

@@ -1,4 +1,4 @@
-//! Counters of the engine, for `--metrics-addr`.
+//! Counters of the engine, for Prometheus.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -17,10 +17,21 @@ pub struct Histogram {
     pub sum: f64,
 }
 
+impl Histogram {
+    fn observe(&mut self, begun: Instant) {
+        let seconds = begun.elapsed().as_secs_f64();
+        self.count += 1;
+        self.sum += seconds;
+        self.buckets.iter_mut().zip(BUCKETS).for_each(|(count, bound)| *count += u64::from(seconds <= bound));
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     /// Durations of `create`, `start` and `delete`.
     pub container_actions: BTreeMap<&'static str, Histogram>,
+    /// Durations of `allocate`, `connect` and `release`.
+    pub network_actions: BTreeMap<&'static str, Histogram>,
     pub health_checks: u64,
     pub failed_health_checks: u64,
 }
@@ -34,11 +45,14 @@ impl Metrics {
     }
 
     pub(crate) fn container_action(&self, action: &'static str, begun: Instant) {
-        let (seconds, mut counters) = (begun.elapsed().as_secs_f64(), locked(&self.0));
-        let histogram = counters.container_actions.entry(action).or_default();
-        histogram.count += 1;
-        histogram.sum += seconds;
-        histogram.buckets.iter_mut().zip(BUCKETS).for_each(|(count, bound)| *count += u64::from(seconds <= bound));
+        locked(&self.0).container_actions.entry(action).or_default().observe(begun);
+    }
+
+    pub(crate) async fn network_action<T>(&self, action: &'static str, work: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        let result = work.await;
+        locked(&self.0).network_actions.entry(action).or_default().observe(begun);
+        result
     }
 
     pub(crate) fn health_check(&self, failed: bool) {

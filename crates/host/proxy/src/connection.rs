@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use rustls::server::{Accepted, Acceptor};
+use rustls::server::{Accepted, Acceptor, ResolvesServerCert};
+use skep_model::proxy::Purpose;
 use skep_model::proxy_protocol::{self, Parsed};
 use skep_routes::config::{EntryPoint, Traffic};
+use skep_routes::dashboard::names_host;
 use skep_routes::rule::Subject;
 use skep_routes::settings::{DEFAULT, Side};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -158,7 +160,9 @@ async fn open_tls(
     let hello = accepted.client_hello();
     let (server_name, alpn) =
         (hello.server_name().unwrap_or_default().to_owned(), Vec::from_iter(hello.alpn().into_iter().flatten()));
-    let position = config.route_tls(entry, &Subject { alpn: &alpn, ..Subject::new(&server_name, client.address.ip()) });
+    let is_dashboard = config.is_dashboard(&client.entry_point, &server_name, &table.plan.hostname);
+    let subject = Subject { alpn: &alpn, ..Subject::new(&server_name, client.address.ip()) };
+    let position = config.route_tls(entry, &subject).filter(|_| !is_dashboard);
     if alpn == [ACME_PROTOCOL]
         && let Some(bundle) = table::challenge(&client.live, &server_name).await
     {
@@ -181,6 +185,9 @@ async fn open_tls(
         Side::Tasks => (None, None),
     };
     let mut server = server.ok_or("there is no TLS configuration for the connection")?.clone();
+    if is_dashboard && let Some(own) = host_certificate(table, client, &server_name) {
+        Arc::make_mut(&mut server).cert_resolver = own;
+    }
     if relay.is_some() {
         // The proxy does not know the task's protocols. The client's last choice is its most conservative.
         Arc::make_mut(&mut server).alpn_protocols = Vec::from_iter(alpn.last().map(|protocol| protocol.to_vec()));
@@ -195,6 +202,16 @@ async fn open_tls(
         Some(balancer) => Opened::Tls(stream, balancer),
         None => Opened::Https(stream),
     })
+}
+
+/// The dashboard's certificate for a client that asks for the host itself, unless the user has chosen one.
+fn host_certificate(Table { plan, .. }: &Table, client: &Client, name: &str) -> Option<Arc<dyn ResolvesServerCert>> {
+    let is_chosen = plan.secrets.iter().any(|secret| secret.purpose() == Some(Purpose::DefaultCertificate))
+        || plan.config.certificates.contains_key(name);
+    if is_chosen || !names_host(name, &plan.hostname) {
+        return None;
+    }
+    plan.dashboard.certificate(&if name.is_empty() { client.destination.ip().to_string() } else { name.to_owned() })
 }
 
 /// East-west: fails unless the task listens. Before the handshake, the calling proxy can still send any request

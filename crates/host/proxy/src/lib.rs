@@ -13,6 +13,7 @@
 mod access_log;
 mod body;
 mod connection;
+mod dashboard;
 mod exchange;
 mod forward;
 mod head;
@@ -29,6 +30,7 @@ mod workers;
 
 use async_recursion::async_recursion as boxed;
 
+pub use dashboard::{Dashboard, DashboardBody, DashboardSlot};
 pub use metrics::{BUCKETS, Counts};
 pub use proxy::Proxy;
 pub use table::Plan;

@@ -107,7 +107,10 @@ fn addresses(plan: &Plan) -> BTreeMap<(String, SocketAddr), Side> {
     for (name, entry) in &plan.config.entry_points {
         let (address, side) = (entry.listen.address, entry.listen.side);
         let addresses = match side {
-            Side::Public if !plan.ports.contains(&address.port()) => continue,
+            // The dashboard's entry point listens only where no other does.
+            Side::Public if plan.ports.contains(&address.port()) == (name == skep_routes::dashboard::ENTRY_POINT) => {
+                continue;
+            }
             Side::Public | Side::Tasks => vec![address],
             Side::Peers => plan.endpoints.own.iter().map(|own| (*own, address.port()).into()).collect(),
         };

@@ -18,7 +18,7 @@ use skep_routes::config::{EntryPoint, Traffic};
 use skep_routes::rule::Subject;
 use skep_routes::service::Scheme;
 use skep_routes::settings::Side;
-use skep_routes::{header, path};
+use skep_routes::{dashboard, header, path};
 
 use crate::access_log::{Line, Log, Outcome};
 use crate::body::{self, Body, Request, Response};
@@ -43,8 +43,12 @@ pub(crate) async fn serve(
     let is_valid = head::normalize(&mut head).is_some();
     exchange.describe(&mut head.headers, &entry.listen);
     let request_id = config.settings.request_id.then(|| head.headers.get(header::REQUEST_ID).cloned()).flatten();
-    let router = route(&exchange, entry, &head).filter(|_| is_valid);
-    record.routed(&exchange, &head, router);
+    let is_dashboard = config.dashboard.is_some() && is_for_dashboard(&exchange, &head);
+    let router = route(&exchange, entry, &head).filter(|_| is_valid && !is_dashboard);
+    // The dashboard has its audit log, and its URLs may have a part of the session.
+    if !is_dashboard {
+        record.routed(&exchange, &head, router);
+    }
 
     let mut response = if !is_valid {
         let mut response = body::status(StatusCode::BAD_REQUEST);
@@ -57,6 +61,10 @@ pub(crate) async fn serve(
     } else {
         let body = Body::of_client(body, entry.listen.read_timeout);
         match admit(&exchange, router) {
+            _ if is_dashboard => {
+                Box::pin(table.plan.dashboard.answer(Request::from_parts(head, body), client.address)).await
+            }
+            _ if client.entry_point == dashboard::ENTRY_POINT => body::error(StatusCode::BAD_REQUEST, "Use https://\n"),
             Ok((router, service)) if config.routers[router].middlewares.is_empty() => {
                 client.append_address(&mut head.headers);
                 forward::send(&mut exchange, service, Request::from_parts(head, body)).await
@@ -81,11 +89,18 @@ pub(crate) async fn serve(
     }))
 }
 
+fn host(head: &Parts) -> &str {
+    path::split_host(header::text(&head.headers, HOST)).0.trim_matches(['[', ']']).trim_end_matches('.')
+}
+
+fn is_for_dashboard(Exchange { table, client, .. }: &Exchange<'_>, head: &Parts) -> bool {
+    let (config, hostname) = (&table.plan.config, &table.plan.hostname);
+    client.tls.is_some() && config.is_dashboard(&client.entry_point, &host(head).to_ascii_lowercase(), hostname)
+}
+
 fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head: &Parts) -> Option<usize> {
     let host = match client.side {
-        Side::Public => {
-            path::split_host(header::text(&head.headers, HOST)).0.trim_matches(['[', ']']).trim_end_matches('.')
-        }
+        Side::Public => host(head),
         _ if client.caller.is_empty() => return None,
         Side::Tasks => "",
         Side::Peers => client.callee()?.1,

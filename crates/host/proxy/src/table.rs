@@ -16,6 +16,7 @@ use skep_routes::middleware::limits::Buckets;
 use skep_routes::service::ServiceKind;
 
 use crate::access_log::{self, Log};
+use crate::dashboard::DashboardSlot;
 use crate::metrics::Counts;
 use crate::tls::server::Tls;
 use crate::upstream::Sockets;
@@ -29,6 +30,7 @@ pub struct Plan {
     /// Ports of the host to listen on, out of those of the entry points.
     pub ports: BTreeSet<u16>,
     pub hostname: String,
+    pub dashboard: Arc<DashboardSlot>,
 }
 
 pub(crate) type LiveTable = Arc<ArcSwap<Table>>;

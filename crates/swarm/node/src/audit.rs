@@ -9,7 +9,7 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Mutex;
 
 use serde::Serialize;
 use skep_model::NodeId;
@@ -30,9 +30,13 @@ pub async fn by<F: Future>(who: String, work: F) -> F::Output {
     REQUESTER.scope(who, work).await
 }
 
+fn requester() -> String {
+    REQUESTER.try_with(Clone::clone).unwrap_or_else(|_| "this node".into())
+}
+
 #[derive(Clone, Debug)]
-pub(crate) struct AuditLog {
-    path: Arc<Mutex<PathBuf>>,
+pub struct AuditLog {
+    path: PathBuf,
 }
 
 #[derive(Serialize)]
@@ -50,17 +54,40 @@ struct Line<'a> {
 
 impl AuditLog {
     pub(crate) fn new(data_root: &Path) -> Self {
-        Self { path: Arc::new(Mutex::new(data_root.join("audit.log"))) }
+        Self { path: data_root.join("audit.log") }
     }
 
     /// Records changes that have taken effect. `view` is from before them, because it still has the names of removed
     /// objects.
     pub(crate) fn record(&self, index: u64, view: &View, changes: &[Change]) {
-        let who = REQUESTER.try_with(Clone::clone).unwrap_or_else(|_| "this node".into());
+        let who = requester();
         for change in changes {
             let (what, id, name) = described(change, view);
             self.write(&Line { at: now().to_string(), who: &who, what, id: &id, name: &name, index: Some(index) });
         }
+    }
+
+    /// Records an action that is no change of Docker's objects.
+    pub fn note(&self, what: &str, name: &str) {
+        self.write(&Line {
+            at: now().to_string(),
+            who: &requester(),
+            what,
+            id: "",
+            name: &format!("{name:.500}"),
+            index: None,
+        });
+    }
+
+    /// Returns the last lines, the newest first. Blocks.
+    pub fn tail(&self, count: usize) -> Vec<serde_json::Value> {
+        let mut lines = Vec::new();
+        for number in 0..=OLD_FILES {
+            let missing = count - lines.len();
+            let Some(Ok(text)) = (missing > 0).then(|| fs::read(numbered(&self.path, number))) else { break };
+            lines.extend(text.rsplit(|byte| *byte == b'\n').flat_map(serde_json::from_slice).take(missing));
+        }
+        lines
     }
 
     /// Records that a node left the swarm.
@@ -78,16 +105,18 @@ impl AuditLog {
 
     fn write(&self, line: &Line<'_>) {
         tracing::info!(target: "audit", who = line.who, what = line.what, id = line.id, name = line.name, index = line.index);
-        let path = self.path.lock().unwrap_or_else(PoisonError::into_inner);
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _alone = skep_os::locked(&WRITING);
+        let path = &self.path;
         let append = || {
             let mut text = serde_json::to_string(line)?;
             text.push('\n');
-            if fs::metadata(&*path).is_ok_and(|m| m.len() + text.len() as u64 > MAX_BYTES) {
+            if fs::metadata(path).is_ok_and(|m| m.len() + text.len() as u64 > MAX_BYTES) {
                 for number in (0..OLD_FILES).rev() {
-                    let _ = fs::rename(numbered(&path, number), numbered(&path, number + 1));
+                    let _ = fs::rename(numbered(path, number), numbered(path, number + 1));
                 }
             }
-            fs::OpenOptions::new().create(true).append(true).mode(0o600).open(&*path)?.write_all(text.as_bytes())
+            fs::OpenOptions::new().create(true).append(true).mode(0o600).open(path)?.write_all(text.as_bytes())
         };
         if let Err(error) = append() {
             tracing::error!(%error, path = %path.display(), "cannot write the audit log");

@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use skep_cluster::{NodeError, Result};
 use skep_model::Timestamp;
 use skep_store::{Action, ObjectKind};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 /// Number of kept events: a client can be this far behind when it resumes or reads.
 const KEPT: usize = 4096;
@@ -121,6 +121,8 @@ pub type EventFeed = broadcast::Receiver<Option<SwarmEvent>>;
 pub(crate) struct EventLog {
     kept: Mutex<Kept>,
     sender: broadcast::Sender<Option<SwarmEvent>>,
+    /// Also signals the changes that make no event.
+    pub(crate) changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -133,11 +135,12 @@ struct Kept {
 
 impl EventLog {
     pub(crate) fn new() -> Self {
-        Self { kept: Mutex::default(), sender: broadcast::channel(KEPT).0 }
+        Self { kept: Mutex::default(), sender: broadcast::channel(KEPT).0, changed: watch::Sender::new(()) }
     }
 
     /// Restarts the history after `index`; earlier events are unknown.
     pub(crate) fn begin_after(&self, index: u64) {
+        self.changed.send_replace(());
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let cursor = EventCursor { index, nth: u32::MAX };
         *kept = Kept { events: VecDeque::new(), complete_after: cursor, last: cursor };
@@ -145,6 +148,7 @@ impl EventLog {
     }
 
     pub(crate) fn applied(&self, index: u64, events: &[skep_store::Event]) {
+        self.changed.send_replace(());
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         for (nth, event) in (0..).zip(events) {
             let cursor = EventCursor { index, nth };
@@ -156,6 +160,7 @@ impl EventLog {
 
     /// Adds an event that is not in the log: a new leader, or a change of reachability.
     pub(crate) fn seen(&self, mut event: SwarmEvent) {
+        self.changed.send_replace(());
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         event.cursor = kept.last;
         self.put(&mut kept, event);

@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use skep_model::doctor::{Diagnosis, Finding, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
-use super::system::host;
 use crate::error::{ApiError, Result};
+use crate::host;
 use crate::remote::{self, PROBE};
 use crate::state::ServerState;
 

@@ -5,7 +5,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use http_body_util::BodyExt;
 use skep_api::ApiVersion;
 use skep_api::body::Body as _;
 use skep_api::container::{ExecCreate, ExecInspect, ExecProcess, ExecStart};
@@ -14,7 +13,7 @@ use skep_engine::container::{Attached, ExecConfig, OutputChunk, StdStream};
 
 use crate::convert::container::words;
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params};
+use crate::extract::{GoJson, Params, read_body};
 use crate::state::ServerState;
 use crate::stream::detach::DetachKeys;
 use crate::stream::hijack::Hijack;
@@ -63,7 +62,7 @@ async fn start(
 ) -> Result<Response> {
     let asked = request.headers().contains_key(header::UPGRADE);
     let upgrade = if asked { Some(hyper::upgrade::on(&mut request)) } else { None };
-    let body = request.into_body().collect().await.map_err(|e| ApiError::invalid(e.to_string()))?.to_bytes();
+    let body = read_body(request.into_body()).await?;
     let options = ExecStart::decode(&body)?;
     let record = state.engine().exec_to_start(&id)?;
     if options.detach {

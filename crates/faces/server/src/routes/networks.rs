@@ -69,7 +69,7 @@ pub(crate) fn id_of(state: &ServerState, reference: &str) -> Option<String> {
 
 /// Services can join the predefined networks of their hosts. A client names these by their id on this host, so this
 /// puts in the name. Every other network of one host is refused (moby `populateNetworkID`).
-pub(super) fn resolve_predefined(state: &ServerState, spec: &mut ServiceSpec) -> Result<()> {
+pub(crate) fn resolve_predefined(state: &ServerState, spec: &mut ServiceSpec) -> Result<()> {
     for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
         if state.node().network_inspect(&attachment.target).is_ok() {
             continue;

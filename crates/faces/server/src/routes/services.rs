@@ -13,8 +13,8 @@ use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 use skep_model::service as model;
-use skep_model::service::{Mode, ResolutionMode};
-use skep_model::task::TaskState;
+use skep_model::service::ResolutionMode;
+use skep_monitor::overview::{TaskCounts, mode_word, task_counts};
 use skep_node::{RegistryAuthFrom, ServiceUpdate};
 use skep_store::View;
 
@@ -32,8 +32,10 @@ pub(crate) fn routes() -> Router<ServerState> {
         .route("/services/{id}", get(inspect).delete(remove))
         .route("/services/{id}/update", post(update))
         .route("/services/{id}/logs", get(logs))
-        // Docker has no such route.
+        // Docker has no such routes.
         .route("/skep/services/{id}/explain", get(explain))
+        .route("/skep/services/check", post(check))
+        .route("/skep/services/{id}/image", get(newest_image))
 }
 
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Service>>> {
@@ -83,37 +85,9 @@ fn to_docker(view: &View, service: &model::Service) -> Service {
     out
 }
 
-fn mode_word(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Replicated { .. } => "replicated",
-        Mode::Global => "global",
-        Mode::ReplicatedJob { .. } => "replicated-job",
-        Mode::GlobalJob => "global-job",
-    }
-}
-
-/// swarmkit `ListServiceStatuses`: the spec says how many replicas are wanted. A global service wants as many tasks as
-/// have the desired state running.
 fn status(view: &View, service: &model::Service) -> ServiceStatus {
-    let count = |wanted: &dyn Fn(&skep_model::task::Task) -> bool| {
-        view.tasks_of_service(&service.id).filter(|task| wanted(task)).count() as u64
-    };
-    let is_job = service.spec.mode.is_job();
-    // Ignore tasks of a job's earlier iterations.
-    let current = |t: &skep_model::task::Task| !is_job || t.job_iteration == service.job_iteration();
-    ServiceStatus {
-        // Tasks that must stop, or whose host is gone, do not count (moby 31999).
-        running_tasks: count(&|t| t.status.state == TaskState::Running && t.is_wanted() && current(t)),
-        desired_tasks: match service.spec.mode {
-            Mode::Replicated { replicas } => replicas,
-            Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
-            Mode::Global => count(&|t| t.desired_state == TaskState::Running),
-            Mode::GlobalJob => count(&|t| {
-                t.desired_state == TaskState::Complete && t.status.state != TaskState::Complete && current(t)
-            }),
-        },
-        completed_tasks: count(&|t| is_job && t.status.state == TaskState::Complete && current(t)),
-    }
+    let TaskCounts { running, desired, completed } = task_counts(view, service);
+    ServiceStatus { running_tasks: running, desired_tasks: desired, completed_tasks: completed }
 }
 
 /// Converts a request's spec to the model, and adds the credentials for the nodes that pull. The node validates it.
@@ -132,18 +106,33 @@ const REGISTRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// Clients pin the image's digest themselves from API 1.30 on, unless told not to. Older ones leave it to the daemon.
 const CLIENTS_PIN_SINCE: ApiVersion = ApiVersion::new(1, 30);
 
+/// Unreadable credentials are ignored, as in moby.
+fn credentials(spec: &model::ServiceSpec) -> Option<RegistryAuth> {
+    let text = String::from_utf8_lossy(&spec.task.container.pull_auth.as_ref()?.0);
+    RegistryAuth::from_header(&text).ok().flatten().filter(|auth| !auth.is_empty())
+}
+
+/// Asks what the service's tag stands for now. `Newer` is null if the service is not pinned, so that nobody knows.
+async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<serde_json::Value>> {
+    let spec = state.node().service_inspect(&id)?.spec;
+    let current =
+        spec.task.container.image.parse::<Reference>().map_err(|error| ApiError::invalid(error.to_string()))?;
+    if current.tag_or_latest().is_none() {
+        return Err(ApiError::invalid("the service names its image by digest alone"));
+    }
+    let mut newest = Reference { digest: None, tag: current.tag_or_latest().map(str::to_owned), ..current };
+    newest.digest = state.node().resolve_image(&newest, credentials(&spec)).await?.digest.map(|it| it.to_string());
+    let newer = current.digest.as_ref().zip(newest.digest.as_ref()).map(|(old, new)| old != new);
+    Ok(Json(serde_json::json!({ "Image": newest.familiar(), "Newer": newer })))
+}
+
 /// Pins the image for clients that don't. Returns moby's warning if the registry does not answer.
 async fn pin(state: &ServerState, version: ApiVersion, spec: &mut model::ServiceSpec) -> Vec<String> {
-    let container = &mut spec.task.container;
-    let image = &mut container.image;
+    let (auth, image) = (credentials(spec), &mut spec.task.container.image);
     let Ok(reference) = image.parse::<Reference>() else { return Vec::new() };
     if version >= CLIENTS_PIN_SINCE || reference.digest.is_some() {
         return Vec::new();
     }
-    // Unreadable credentials are ignored, as in moby.
-    let text = container.pull_auth.as_ref().map(|auth| String::from_utf8_lossy(&auth.0)).unwrap_or_default();
-    let auth = RegistryAuth::from_header(&text).ok().flatten().filter(|auth| !auth.is_empty());
-
     let asked = state.node().resolve_image(&reference, auth);
     match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {
         Ok(Ok(found)) => {
@@ -209,6 +198,13 @@ async fn update(
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<Service>> {
     let service = to_docker(&state.node().view()?, &state.node().service_inspect(&id)?);
     Ok(Json(if query.flag("insertDefaults") { service.with_defaults() } else { service }))
+}
+
+/// Returns a spec as it would be stored, so that an editor can show mistyped keys before it deploys.
+async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
+    let spec = body.try_into()?;
+    skep_model::validate::service(&spec)?;
+    Ok(Json((&spec).into()))
 }
 
 async fn explain(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<Explanation>> {

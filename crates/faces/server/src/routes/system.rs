@@ -21,9 +21,9 @@ use skep_node::LocalState;
 use skep_os::clock::now;
 
 use crate::error::Result;
+use crate::host;
 use crate::state::ServerState;
 
-pub(crate) mod host;
 mod limits;
 
 pub(crate) fn routes() -> Router<ServerState> {

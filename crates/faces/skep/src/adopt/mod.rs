@@ -13,11 +13,11 @@ use anyhow::{Context, bail, ensure};
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use serde_json::Value;
+use skep_cli::escaped;
 use skep_client::{BlockingClient, Client};
 
 use self::source::{Object, Source, text};
 use crate::args::AdoptFlags;
-use crate::swarm::escaped;
 
 struct Adoption<'a> {
     flags: &'a AdoptFlags,

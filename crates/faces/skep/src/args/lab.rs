@@ -1,6 +1,7 @@
 //! `skep lab`: several hosts on one machine.
 
 use clap::{Args, Subcommand};
+use skep_cli::Format;
 
 /// The hosts of a lab are named node1, node2…
 #[derive(Subcommand, Clone, Debug)]
@@ -38,9 +39,8 @@ pub(crate) enum LabCommand {
         /// List the hosts of all labs
         #[arg(short, long)]
         all: bool,
-        /// Output format
-        #[arg(long, default_value = "table", value_parser = ["table", "json"])]
-        format: String,
+        #[command(flatten)]
+        format: Format,
     },
     /// Run a command on a host (default: a shell)
     Exec {

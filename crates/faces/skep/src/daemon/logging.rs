@@ -10,7 +10,9 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::options::DaemonConfig;
 
@@ -25,13 +27,13 @@ pub(super) fn start(config: &DaemonConfig) -> SetLogLevel {
     if config.log_format == "json" {
         let log = log.event_format(Json).with_filter_reloading();
         let handle = log.reload_handle();
-        log.init();
+        log.finish().with(Otlp).init();
         return Box::new(move |config| check(handle.reload(filter(config))));
     }
     let colour = !config.raw_logs && nix::unistd::isatty(std::io::stderr().as_fd()).unwrap_or(false);
     let log = log.with_ansi(colour).with_target(false).with_filter_reloading();
     let handle = log.reload_handle();
-    log.init();
+    log.finish().with(Otlp).init();
     Box::new(move |config| check(handle.reload(filter(config))))
 }
 
@@ -79,6 +81,23 @@ where
         };
         fields.0.extend([("time".to_owned(), json!(time)), ("level".to_owned(), json!(level))]);
         writeln!(writer, "{}", Value::Object(fields.0))
+    }
+}
+
+/// Copies the log to an OpenTelemetry collector, if there is one.
+struct Otlp;
+
+impl<S: Subscriber> Layer<S> for Otlp {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        // The exporter's own HTTP client would keep it busy with debug lines.
+        let (level, target) = (*event.metadata().level(), event.metadata().target());
+        if level <= Level::INFO || target.starts_with("skep") {
+            skep_telemetry::otlp::log(level, || {
+                let mut fields = Fields::default();
+                event.record(&mut fields);
+                fields.0
+            });
+        }
     }
 }
 

@@ -15,13 +15,9 @@ use std::process::ExitCode;
 use facts::Facts;
 use findings::{Finding, State};
 
-pub(crate) fn run(data_root: Option<&Path>, format: &str) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(data_root: Option<&Path>, format: &skep_cli::Format) -> anyhow::Result<ExitCode> {
     let findings = findings::examine(&Facts::gather(data_root));
-    if format == "json" {
-        println!("{}", serde_json::to_string_pretty(&findings)?);
-    } else {
-        print(&findings)?;
-    }
+    format.report(&findings, || print(&findings))?;
     Ok(if findings::worst(&findings) == State::Fails { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

@@ -428,9 +428,28 @@ pub struct StatsSample {
     /// 0 means unlimited.
     pub pids_limit: u64,
     pub blkio: Vec<BlkioEntry>,
+    /// Numbers of reads and writes, on all disks.
+    pub disk_operations: [u64; 2],
     pub networks: BTreeMap<String, NetworkStats>,
     /// The API shows memory and blkio differently for hosts with cgroup v2.
     pub cgroup_v2: bool,
+}
+
+impl StatsSample {
+    /// A line of `memory.stat`, by its names in cgroup v1 and v2.
+    pub fn memory_stat(&self, v1: &str, v2: &str) -> u64 {
+        self.memory_stats.get(if self.cgroup_v2 { v2 } else { v1 }).copied().unwrap_or(0)
+    }
+
+    /// The memory that `docker stats` shows: without the cache that the kernel drops first.
+    pub fn working_set(&self) -> u64 {
+        self.memory_usage.saturating_sub(self.memory_stat("total_inactive_file", "inactive_file"))
+    }
+
+    /// `operation` is `read` or `write`.
+    pub fn disk_bytes(&self, operation: &str) -> u64 {
+        self.blkio.iter().filter(|entry| entry.op == operation).map(|entry| entry.value).sum()
+    }
 }
 
 #[derive(Clone, Debug, Default)]

@@ -135,6 +135,14 @@ impl Engine {
         Ok(())
     }
 
+    /// Sends SIGHUP to an exec that still runs, as a terminal does when its window is closed.
+    pub fn exec_hang_up(&self, exec_id: &str) {
+        let running = self.exec_inspect(exec_id).ok().filter(|exec| exec.running);
+        if let Some(pid) = running.and_then(|exec| rustix::process::Pid::from_raw(exec.pid)) {
+            let _ = rustix::process::kill_process(pid, rustix::process::Signal::HUP);
+        }
+    }
+
     async fn exec_launch(&self, exec: &Arc<Exec>, attached: bool) -> Result<Launched> {
         let container = self.find(exec.container_id.as_str())?;
         let record = container.record();

@@ -300,7 +300,8 @@ impl Engine {
             )));
         }
         let info = if record.state.status.is_alive() {
-            let info = self.inner.sandboxes.connect(&record.id, &request).await?;
+            let connecting = self.inner.sandboxes.connect(&record.id, &request);
+            let info = self.inner.metrics.network_action("connect", connecting).await?;
             add_names(&record, &info);
             Some(info)
         } else {

@@ -56,6 +56,19 @@ impl Engine {
         Ok(Stats { id: container.id.to_string(), name: container.name(), current, previous })
     }
 
+    /// Returns one reading of each container that runs. Blocks.
+    pub fn sample_all(&self) -> Vec<(Arc<ContainerRecord>, StatsSample)> {
+        let running = self.list(ListOptions { all: false }).into_iter().filter(|record| record.state.pid > 0);
+        running
+            .map(|record| {
+                let mut sample = sample(&self.cgroup(&record), record.state.pid);
+                // The host's traffic is not the container's.
+                sample.networks.retain(|_, _| record.host_config.network_mode != "host");
+                (record, sample)
+            })
+            .collect()
+    }
+
     /// Returns a reading every second until the container is removed. They are empty while it does not run.
     #[boxed]
     pub async fn stats_stream(&self, key: &str) -> Result<StatsStream> {
@@ -130,6 +143,9 @@ fn sample_v1(cgroup: &Cgroup, sample: &mut StatsSample) {
     let text = cgroup.read("blkio", "blkio.throttle.io_service_bytes_recursive");
     let text = if text.is_empty() { cgroup.read("blkio", "blkio.throttle.io_service_bytes") } else { text };
     sample.blkio = text.lines().filter_map(blkio_v1).collect();
+    let text = cgroup.read("blkio", "blkio.throttle.io_serviced_recursive");
+    sample.disk_operations =
+        ["read", "write"].map(|op| text.lines().filter_map(blkio_v1).filter(|it| it.op == op).map(|it| it.value).sum());
 }
 
 fn sample_v2(cgroup: &Cgroup, sample: &mut StatsSample) {
@@ -147,7 +163,10 @@ fn sample_v2(cgroup: &Cgroup, sample: &mut StatsSample) {
     sample.memory_stats = owned(&cgroup.read("memory", "memory.stat"));
     sample.pids_current = cgroup.tasks();
     sample.pids_limit = cgroup.number("pids", "pids.max");
-    sample.blkio = cgroup.read("io", "io.stat").lines().flat_map(blkio_v2).collect();
+    let text = cgroup.read("io", "io.stat");
+    sample.blkio = text.lines().flat_map(blkio_v2).collect();
+    sample.disk_operations = ["rios=", "wios="]
+        .map(|key| text.split_whitespace().filter_map(|it| it.strip_prefix(key)?.parse::<u64>().ok()).sum());
 }
 
 fn owned(text: &str) -> BTreeMap<String, u64> {

@@ -261,7 +261,8 @@ impl Engine {
             cgroup.remove();
             Ok::<_, EngineError>(root)
         });
-        let (root, sandbox) = tokio::join!(local, self.inner.sandboxes.teardown(&record.id));
+        let releasing = self.inner.metrics.network_action("release", self.inner.sandboxes.teardown(&record.id));
+        let (root, sandbox) = tokio::join!(local, releasing);
         if let Ok(Some(root)) = root {
             *locked(&container.unmounting) = Some(self.inner.tasks.spawn_blocking(move || drop(root)));
         }

@@ -119,7 +119,8 @@ impl Engine {
         let request = self.sandbox_request(record)?;
         let features = self.inner.features.clone();
         self.inner.tasks.spawn_blocking(move || crate::cgroup::warm_up(&features));
-        let (mounted, sandbox) = tokio::join!(mounting, self.inner.sandboxes.setup(&request));
+        let connecting = self.inner.metrics.network_action("allocate", self.inner.sandboxes.setup(&request));
+        let (mounted, sandbox) = tokio::join!(mounting, connecting);
         // Stored before anything else can fail, so that the clean-up removes the sandbox. It is also on disk: if this
         // daemon dies, the next one finds the container running and knows its network.
         let mut sandbox = sandbox?;

@@ -10,11 +10,13 @@
 
 mod copy;
 mod error;
+mod files;
 mod local;
 mod store;
 mod types;
 
 pub use error::VolumeError;
+pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use local::propagation;
 pub use store::VolumeStore;
 pub(crate) use store::fill;

@@ -28,7 +28,7 @@ pub(super) fn roots(certificates: impl IntoIterator<Item = CertificateDer<'stati
     Arc::new(store)
 }
 
-pub(super) fn key(bundle: &str) -> Result<Arc<CertifiedKey>, Error> {
+pub(crate) fn key(bundle: &str) -> Result<Arc<CertifiedKey>, Error> {
     let key = PrivateKeyDer::from_pem_slice(&tidy(bundle)).map_err(|_| "there is no unencrypted private key")?;
     Ok(Arc::new(CertifiedKey::new(chain(bundle), rustls::crypto::aws_lc_rs::sign::any_supported_type(&key)?)))
 }

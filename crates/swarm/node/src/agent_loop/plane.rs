@@ -44,7 +44,9 @@ pub(crate) async fn run(
                     applied = executor.apply(&plan).await.then_some(plan);
                 }
                 // A swarm without routes does not pay for the thread.
-                let has_routes = !(current.set.routed.is_empty() && current.set.proxy_ports.is_empty());
+                let has_routes = !(current.set.routed.is_empty()
+                    && current.set.proxy_ports.is_empty()
+                    && current.set.dashboard.is_empty());
                 if let Some(proxy) =
                     executor.proxy().filter(|_| std::mem::replace(&mut had_routes, has_routes) || has_routes)
                 {

@@ -5,6 +5,7 @@
 //! another manager. The call returns when the write is committed and applied on this manager, so that the next read of
 //! [`Node::view`] has it.
 
+mod dashboard;
 mod doctor;
 mod images;
 mod info;
@@ -14,6 +15,7 @@ mod networks;
 mod nodes;
 mod proxy;
 mod reach;
+mod records;
 mod secrets;
 mod services;
 mod swarm;
@@ -34,6 +36,7 @@ pub use reach::RemoteContainer;
 pub use services::{RegistryAuthFrom, ServiceUpdate};
 pub use swarm::RotateTokens;
 
+use crate::audit::AuditLog;
 use crate::boxed;
 use crate::config::NodeConfig;
 use crate::events::{EventFeed, EventsFrom, SwarmEvent};
@@ -75,6 +78,15 @@ impl Node {
     /// leaves or joins a swarm.
     pub fn events(&self, from: EventsFrom) -> Result<(Vec<SwarmEvent>, EventFeed)> {
         self.inner.events.subscribe(from)
+    }
+
+    /// Signals every change of this manager's view, of the leader, and of the managers' reachability.
+    pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.inner.events.changed.subscribe()
+    }
+
+    pub fn audit(&self) -> AuditLog {
+        AuditLog::new(&self.inner.config.data_root)
     }
 
     pub fn engine(&self) -> &Engine {

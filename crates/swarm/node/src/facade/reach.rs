@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const BUFFER: usize = 64 * 1024;
 
-/// A task's container on another node.
+/// A task's container on any node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteContainer {
     pub node_id: NodeId,
@@ -34,18 +34,20 @@ pub struct RemoteContainer {
 }
 
 impl Node {
-    /// Finds a task's container on another node: by its id or a prefix, by its name `web.1.<task>`, or by `web.1` for
-    /// the one that is running; with `tasks`, also by the task's id. Returns `None` if it is unknown or this node is
-    /// not a manager.
+    /// Finds a task's container on any node: by its id or a prefix, by its name `web.1.<task>`, or by `web.1` or
+    /// `agent.node2` for the one that is running; with `tasks`, also by the task's id. Returns `None` if it is unknown
+    /// or this node is not a manager.
     pub fn remote_container(&self, reference: &str, tasks: bool) -> Result<Option<RemoteContainer>> {
         let Ok(manager) = self.inner.manager() else { return Ok(None) };
         let view = manager.view();
         let Some(task) = find(&view, reference, tasks)? else { return Ok(None) };
         let (Some(node_id), Some(container)) = (&task.node_id, &task.status.container) else { return Ok(None) };
-        if Some(node_id) == self.info().node_id.as_ref() {
-            return Ok(None);
-        }
         Ok(Some(RemoteContainer { node_id: node_id.clone(), container_id: container.container_id.clone() }))
+    }
+
+    /// Finds the task of a container on any node, by the references of [`Self::remote_container`].
+    pub fn task_of_container(&self, reference: &str) -> Result<Option<Arc<Task>>> {
+        Ok(find(&self.view()?, reference, true)?.cloned())
     }
 
     /// Opens a connection on which that node serves HTTP for its tasks' containers.
@@ -78,12 +80,14 @@ impl Node {
 }
 
 fn find<'v>(view: &'v View, reference: &str, tasks: bool) -> Result<Option<&'v Arc<Task>>> {
-    if let Some((name, last)) = reference.rsplit_once('.') {
+    if let Some((_, last)) = reference.rsplit_once('.') {
         let named = last.parse().ok().and_then(|id| view.task(&id)).filter(|task| task.name() == reference);
         if named.is_some() {
             return Ok(named);
         }
-        let slot = last.parse().ok().map(SlotKey::Slot).zip(view.find_service(name).ok());
+        let (name, place) = reference.split_once('.').unwrap_or_default();
+        let node = || Some(SlotKey::Node(view.find_node(place).ok()?.id.clone()));
+        let slot = place.parse().ok().map(SlotKey::Slot).or_else(node).zip(view.find_service(name).ok());
         let runs = |t: &&Arc<Task>| t.is_live() && t.status.state == TaskState::Running;
         return Ok(slot.and_then(|(slot, service)| {
             view.tasks_of_slot(&service.id, &slot).filter(runs).max_by_key(|t| t.meta.created_at)

@@ -87,7 +87,8 @@ fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
     }
     // As in swarmkit, the id and the name must be of the same object.
     let secrets = spec.task.container.secrets.iter();
-    let lost = secrets.filter(|s| view.secret(&s.secret_id).is_none_or(|found| found.name != s.secret_name));
+    let lost = secrets
+        .filter(|s| view.secret(&s.secret_id).is_none_or(|found| found.name != s.secret_name || found.is_record()));
     all_found("secret", lost.map(|s| s.secret_name.as_str()).collect())?;
     let configs = spec.task.container.configs.iter();
     let lost = configs.filter(|c| view.config(&c.config_id).is_none_or(|found| found.name != c.config_name));

@@ -117,6 +117,11 @@ impl Keeper {
         let wanted = routing.certificates(&view, &routing.compile(&view));
         super::release_memory(routing.services.values());
         let due = |name: &str, issuer: &Issuer| due_at(name, issuer, held.iter().map(|(_, certificate)| certificate));
+        // With it, managers make the certificates for their own addresses.
+        if !by_acme && !routing.dashboard.is_empty() {
+            let name = Issuer::Local.name();
+            let _ = self.signer(name, async { authority::create(name) }).await;
+        }
         // Only this loop knows that no challenge is under way.
         if by_acme {
             for change in

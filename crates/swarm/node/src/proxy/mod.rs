@@ -12,7 +12,7 @@ use skep_model::assignment::AssignmentSet;
 use skep_model::proxy::{RoutedService, files};
 use skep_net::ProxySockets;
 use skep_os::locked;
-use skep_proxy::{Plan, Proxy, Sockets};
+use skep_proxy::{DashboardSlot, Plan, Proxy, Sockets};
 use skep_routes::config::Config;
 
 use crate::hostname::Hostname;
@@ -31,6 +31,7 @@ impl Sockets for NetSockets {
 
 pub(crate) struct HostProxy {
     pub(crate) proxy: Proxy,
+    pub(crate) dashboard: Arc<DashboardSlot>,
     hostname: Hostname,
     /// The part of the last assignments that concerns the proxy, and what it compiled to.
     applied: Mutex<(AssignmentSet, Arc<Config>)>,
@@ -38,7 +39,12 @@ pub(crate) struct HostProxy {
 
 impl HostProxy {
     pub(crate) fn new(sockets: Arc<ProxySockets>, hostname: Hostname) -> Arc<Self> {
-        Arc::new(Self { proxy: Proxy::new(Arc::new(NetSockets(sockets))), hostname, applied: Mutex::default() })
+        Arc::new(Self {
+            proxy: Proxy::new(Arc::new(NetSockets(sockets))),
+            dashboard: Arc::default(),
+            hostname,
+            applied: Mutex::default(),
+        })
     }
 
     /// Blocks.
@@ -48,6 +54,7 @@ impl HostProxy {
             routed: set.routed.clone(),
             proxy_settings: set.proxy_settings.clone(),
             proxy_ports: set.proxy_ports.clone(),
+            dashboard: set.dashboard.clone(),
             secrets: secrets.map(|(id, secret)| (id.clone(), secret.clone())).collect(),
             ..AssignmentSet::default()
         };
@@ -59,6 +66,7 @@ impl HostProxy {
                 own.routed.values().map(|it| &**it),
                 &files(own.secrets.values()),
             );
+            let config = config.with_dashboard(&own.dashboard);
             *applied = (own, Arc::new(config));
         }
         let plan = Plan {
@@ -67,6 +75,7 @@ impl HostProxy {
             secrets: applied.0.secrets.values().cloned().collect(),
             ports: set.proxy_ports.iter().filter(|(_, owner)| owner.is_none()).map(|(port, _)| *port).collect(),
             hostname: self.hostname.get(),
+            dashboard: self.dashboard.clone(),
         };
         if let Err(error) = self.proxy.apply(plan) {
             tracing::error!(%error, "cannot start the proxy");
@@ -96,6 +105,26 @@ impl HostProxy {
             })
         });
         left.chain(failed).collect()
+    }
+
+    /// Returns the dashboard's port and domain as this host knows them, or why it is not reached at `name`.
+    pub(crate) fn dashboard(&self, name: &str) -> Result<(u16, String), String> {
+        let (set, config) = &*locked(&self.applied);
+        let (port, domain) = config.dashboard.clone().ok_or("the leader has not switched it on for this host")?;
+        let advice = "choose another port with `skep settings set dashboard.port=8443`";
+        if self.proxy.listeners().iter().any(|(address, failure)| address.port() == port && failure.is_some()) {
+            return Err(format!("{} has port {port}; {advice}", owner_of(port)));
+        }
+        let is_shared = set.proxy_ports.get(&port).is_some_and(Option::is_none);
+        if is_shared
+            && domain.is_empty()
+            && !config.settings.entry_points.keys().any(|it| config.is_dashboard(it, name, ""))
+        {
+            return Err(format!(
+                "a router on port {port} can match this host's address; set dashboard.domain, or {advice}"
+            ));
+        }
+        Ok((port, domain))
     }
 
     /// Whether another program has a port on which an ACME server would look for the proxy.

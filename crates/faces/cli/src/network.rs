@@ -1,23 +1,32 @@
 //! `skep network …`: commands that `docker network` lacks.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use clap::Subcommand;
 use skep_model::doctor::{Diagnosis, HostChecks, PairChecks};
 
-use crate::args::NetworkCommand;
-use crate::swarm::ask;
+use crate::api::{Api, decode};
+use crate::format::{Format, make_plain};
 
-pub(crate) fn run(host: &str, command: NetworkCommand) -> anyhow::Result<ExitCode> {
-    let NetworkCommand::Doctor { format } = command;
-    let told = ask(host, "GET", "/skep/network/doctor", None)?;
-    let diagnosis: Diagnosis = serde_json::from_value(told.clone()).context("cannot parse the daemon's response")?;
-    if format == "json" {
-        println!("{}", serde_json::to_string_pretty(&told)?);
-    } else {
-        show(&diagnosis)?;
+#[derive(Subcommand)]
+pub enum NetworkCommand {
+    /// Test all connections between hosts (ports, packet sizes), clocks and kernels; report what is wrong and what to
+    /// do
+    Doctor {
+        #[command(flatten)]
+        format: Format,
+    },
+}
+
+pub(crate) async fn run(api: &Api, NetworkCommand::Doctor { format }: NetworkCommand) -> anyhow::Result<ExitCode> {
+    if std::io::stderr().is_terminal() {
+        eprintln!("Testing the connections between all hosts...");
     }
+    let mut answer = api.get("/skep/network/doctor").await?;
+    make_plain(&mut answer);
+    let diagnosis: Diagnosis = decode(answer.clone())?;
+    format.report(&answer, || show(&diagnosis))?;
     Ok(if diagnosis.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -9,41 +9,88 @@ use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
+use clap::{Args, Subcommand};
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
+use hyper::Response;
 use hyper::body::{Frame, Incoming};
-use hyper::{Request, Response};
 use serde::Deserialize;
-use skep_client::{Client, empty};
+use skep_client::empty;
 use skep_os::file::Durability;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-use crate::args::{BackupCommand, SealArgs};
+use crate::api::Api;
+
+#[derive(Subcommand)]
+pub enum BackupCommand {
+    /// Write the whole state of the swarm to a file, while the swarm runs
+    ///
+    /// The backup has the services, secrets, configs, networks, nodes, join tokens and the root certificate with its
+    /// key, as of one moment. It includes every write that was acknowledged before. The file is encrypted with the
+    /// passphrase, or without one with the unlock key if managers are locked (docker swarm update --autolock).
+    /// Otherwise everyone who has the file can read it. Any manager can make a backup. A context counts only if
+    /// --context names it.
+    Backup {
+        /// File to write; `-` is standard output
+        file: PathBuf,
+        /// Encrypt with the passphrase in this file
+        #[arg(long, value_name = "FILE")]
+        passphrase_file: Option<PathBuf>,
+    },
+    /// Make this host the only manager of the swarm in a backup
+    ///
+    /// The host must be outside a swarm or, with --force, its only manager. A file that is truncated, altered or
+    /// encrypted with another key is refused and changes nothing. The replaced state is kept (swarm.replaced beside
+    /// swarm in the data root) until the restored swarm has a leader. Workers that know this host's address come back
+    /// by themselves. Other managers must leave the swarm and join again. A context counts only if --context names it.
+    Restore {
+        /// File to read; `-` is standard input
+        file: PathBuf,
+        #[command(flatten)]
+        seal: SealArgs,
+        /// Replace the swarm of which this host is the only manager
+        #[arg(long)]
+        force: bool,
+        /// Address or interface to listen on, with a port, as for docker swarm init [default: 0.0.0.0:2377]
+        #[arg(long, value_name = "ADDR")]
+        listen_addr: Option<String>,
+        /// Address or interface to advertise, with a port, as for docker swarm init
+        #[arg(long, value_name = "ADDR")]
+        advertise_addr: Option<String>,
+        /// Address or interface for data path traffic, as for docker swarm init
+        #[arg(long, value_name = "ADDR")]
+        data_path_addr: Option<String>,
+    },
+}
+
+/// Key with which a backup was encrypted.
+#[derive(Args)]
+pub struct SealArgs {
+    /// Decrypt with the passphrase in this file
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Decrypt with the unlock key (SWMKEY-1-…) in this file: the swarm's key when the backup was made
+    #[arg(long, value_name = "FILE", conflicts_with = "passphrase_file")]
+    unlock_key_file: Option<PathBuf>,
+}
 
 /// Progress is reported each time that this many bytes have passed.
 const PROGRESS_STEP_BYTES: u64 = 8 * 1024 * 1024;
 
-pub(crate) fn run(host: &str, command: BackupCommand) -> anyhow::Result<()> {
-    let client = Client::new(host.to_owned());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(async {
-        match command {
-            BackupCommand::Backup { file, passphrase_file } => {
-                backup(&file, &client, &SealArgs { passphrase_file, unlock_key_file: None }).await
-            }
-            BackupCommand::Restore { file, seal, force, listen_addr, advertise_addr, data_path_addr } => {
-                let query =
-                    [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
-                let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));
-                let path = format!("/skep/restore?force={force}{}", given.collect::<String>());
-                restore(&file, &client, &seal, &path).await
-            }
+pub(crate) async fn run(api: &Api, command: BackupCommand) -> anyhow::Result<()> {
+    match command {
+        BackupCommand::Backup { file, passphrase_file } => {
+            backup(&file, api, &SealArgs { passphrase_file, unlock_key_file: None }).await
         }
-    });
-    // A blocked read of stdin must not keep the program running.
-    runtime.shutdown_background();
-    done
+        BackupCommand::Restore { file, seal, force, listen_addr, advertise_addr, data_path_addr } => {
+            let query =
+                [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
+            let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));
+            let path = format!("/skep/restore?force={force}{}", given.collect::<String>());
+            restore(&file, api, &seal, &path).await
+        }
+    }
 }
 
 /// Returns the value of `X-Skep-Key`, if there is a key.
@@ -64,8 +111,8 @@ fn key_header(seal: &SealArgs) -> anyhow::Result<Option<String>> {
     Ok(Some(URL_SAFE.encode(json.to_string())))
 }
 
-fn request(method: &str, path: &str, seal: &SealArgs) -> anyhow::Result<hyper::http::request::Builder> {
-    let mut request = Request::builder().method(method).uri(path).header("Host", "skep");
+fn request(api: &Api, method: &str, path: &str, seal: &SealArgs) -> anyhow::Result<hyper::http::request::Builder> {
+    let mut request = api.head(method, path);
     if let Some(key) = key_header(seal)? {
         request = request.header("X-Skep-Key", key);
     }
@@ -106,12 +153,12 @@ impl Progress {
     }
 }
 
-async fn backup(file: &Path, client: &Client, seal: &SealArgs) -> anyhow::Result<()> {
+async fn backup(file: &Path, api: &Api, seal: &SealArgs) -> anyhow::Result<()> {
     let to_stdout = file == Path::new("-");
     if to_stdout && std::io::stdout().is_terminal() {
         bail!("a backup is binary: name a file, or redirect the output");
     }
-    let response = client.send(request("GET", "/skep/backup", seal)?.body(empty())?).await?;
+    let response = api.0.send(request(api, "GET", "/skep/backup", seal)?.body(empty())?).await?;
     if to_stdout {
         let header = receive(response, &mut std::io::stdout().lock()).await?;
         return print_summary(&header, "standard output");
@@ -169,7 +216,7 @@ fn print_summary((header, bytes): &(Vec<u8>, u64), place: &str) -> anyhow::Resul
     Ok(())
 }
 
-async fn restore(file: &Path, client: &Client, seal: &SealArgs, path: &str) -> anyhow::Result<()> {
+async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow::Result<()> {
     let input: Box<dyn AsyncRead + Send + Unpin> = if file == Path::new("-") {
         let stdin = std::io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
         Box::new(tokio::fs::File::from_std(stdin.into()))
@@ -182,8 +229,8 @@ async fn restore(file: &Path, client: &Client, seal: &SealArgs, path: &str) -> a
         progress.add(part.len());
         Frame::data(part)
     });
-    let request = request("POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
-    let answer = client.send(request).await?.into_body().collect().await?.to_bytes();
+    let request = request(api, "POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
+    let answer = api.0.send(request).await?.into_body().collect().await?.to_bytes();
     let node_id: String = serde_json::from_slice(&answer).context("cannot parse the daemon's response")?;
     println!("Swarm restored: this node ({node_id}) is its only manager.");
     println!("To add others, run 'docker swarm join-token manager' (or worker) and follow the instructions.");

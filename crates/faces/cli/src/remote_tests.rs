@@ -6,7 +6,11 @@ use std::sync::mpsc;
 
 use clap::Parser as _;
 
-use crate::args::Cli;
+#[derive(clap::Parser)]
+struct Cli {
+    #[command(subcommand)]
+    command: crate::Command,
+}
 
 /// Runs `skep` with these arguments and `--host`, and returns the requests that the daemon received.
 fn requests(arguments: &[&str]) -> Vec<String> {
@@ -19,7 +23,7 @@ fn requests(arguments: &[&str]) -> Vec<String> {
         }
     });
     let words = ["skep"].iter().chain(arguments).copied().chain(["--host", host.as_str()]);
-    crate::run(Cli::try_parse_from(words).unwrap().command).unwrap();
+    Cli::try_parse_from(words).unwrap().command.run().unwrap();
     received.try_iter().collect()
 }
 

@@ -1,0 +1,101 @@
+//! skep's own commands that talk to a daemon, one file for each group. They use only the public API, and read like
+//! docker's: the same way to choose the daemon, the same tables and `--format`.
+//!
+//! Read first: [`Command`], then `api` and `format`.
+
+#![forbid(unsafe_code)]
+
+mod accounts;
+mod alerts;
+mod api;
+mod backup;
+mod complete;
+mod context;
+mod format;
+mod network;
+mod proxy;
+mod service;
+mod settings;
+mod swarm;
+mod time;
+mod top;
+mod tunnel;
+
+#[cfg(test)]
+mod remote_tests;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+
+use api::Api;
+pub use api::escaped;
+use context::Daemon;
+pub use format::Format;
+
+/// A group of commands, with the flags that choose the daemon.
+#[derive(Args)]
+pub struct Group<T: Subcommand> {
+    #[command(flatten)]
+    daemon: Daemon,
+    #[command(subcommand)]
+    command: T,
+}
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Watch and steer the swarm in the terminal; press ? for the keys
+    Top(Daemon),
+    /// Print the dashboard's URL, or why it is off
+    Dashboard(Daemon),
+    /// Manage the accounts of the dashboard; the first one switches it on
+    Account(Group<accounts::AccountCommand>),
+    /// Manage tokens, with which programs use the API in a role
+    Token(Group<accounts::TokenCommand>),
+    /// Manage the swarm's settings for the dashboard, single sign-on and alerts
+    Settings(Group<settings::SettingsCommand>),
+    /// List alerts, and test their channels
+    Alert(Group<alerts::AlertCommand>),
+    /// Open a shell in a task on any node
+    Shell(tunnel::Shell),
+    /// Forward local ports to a task on any node
+    PortForward(tunnel::PortForward),
+    /// Commands for swarms that `docker swarm` lacks
+    Swarm(Group<swarm::SwarmCommand>),
+    /// Commands for services that `docker service` lacks
+    Service(Group<service::ServiceCommand>),
+    /// Commands for networks that `docker network` lacks
+    Network(Group<network::NetworkCommand>),
+    /// Manage the built-in proxy for HTTP and HTTPS
+    ///
+    /// Routes are labels of services: skep.http=app.example.com, or those of Traefik.
+    Proxy(Group<proxy::ProxyCommand>),
+    /// Join standard input and output to the daemon, for --host ssh://
+    #[command(hide = true)]
+    DialStdio(Daemon),
+}
+
+impl Command {
+    pub fn run(self) -> anyhow::Result<ExitCode> {
+        api::block_on(Box::pin(self.perform()))
+    }
+
+    async fn perform(self) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Top(daemon) => top::run(&daemon).await?,
+            Self::Dashboard(daemon) => println!("{}", settings::dashboard_url(&Api::of(&daemon)?).await?),
+            Self::Account(it) => accounts::account(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Token(it) => accounts::token(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Settings(it) => settings::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Alert(it) => alerts::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Shell(it) => return it.run().await,
+            Self::PortForward(it) => it.run().await?,
+            Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
+            Self::Service(it) => service::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
+            Self::Proxy(it) => proxy::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::DialStdio(daemon) => tunnel::dial_stdio(&daemon).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}

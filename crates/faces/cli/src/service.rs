@@ -1,0 +1,42 @@
+//! `skep service …`: commands that `docker service` lacks.
+
+use std::io::Write;
+
+use clap::Subcommand;
+use skep_model::explain::Explanation;
+use skep_model::text::plain;
+
+use crate::api::{Api, decode, escaped};
+use crate::complete;
+use crate::format::Format;
+
+#[derive(Subcommand)]
+pub enum ServiceCommand {
+    /// Explain why a service is not in the state that its spec asks for, and what to do
+    Explain {
+        /// Name or id
+        #[arg(add = complete::names("/services", "/Spec/Name"))]
+        service: String,
+        #[command(flatten)]
+        format: Format,
+    },
+}
+
+pub(crate) async fn run(api: &Api, ServiceCommand::Explain { service, format }: ServiceCommand) -> anyhow::Result<()> {
+    let explanation = explain(api, &service).await?;
+    format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))
+}
+
+pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanation> {
+    decode(api.get(&format!("/skep/services/{}/explain", escaped(service))).await?)
+}
+
+pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
+    let mut lines = vec![plain(&explanation.summary)];
+    lines.extend(explanation.as_asked.then(|| "Nothing is wrong, and nothing is left to do.".to_owned()));
+    for finding in &explanation.findings {
+        lines.extend([""].into_iter().chain(finding.says.lines()).map(plain));
+        lines.extend(finding.advice.lines().map(|line| format!("  {}", plain(line))));
+    }
+    lines
+}

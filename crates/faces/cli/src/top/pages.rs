@@ -1,0 +1,194 @@
+//! The pages, and the rows of those that come from the overview.
+
+use std::collections::BTreeMap;
+
+use skep_model::overview::{Overview, each};
+use skep_model::usage::Usage;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) enum Kind {
+    #[default]
+    None,
+    Stack,
+    Service,
+    Task,
+    Node,
+    Container,
+}
+
+/// The object of a row.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Target {
+    pub(super) kind: Kind,
+    pub(super) id: String,
+    pub(super) name: String,
+    /// For a container.
+    pub(super) node: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Page {
+    /// The services of one stack, or all.
+    Services(Option<Target>),
+    /// The tasks of one service or node, or all.
+    Tasks(Option<Target>),
+    Nodes,
+    Stacks,
+    Containers,
+    Images,
+    Alerts,
+    Join,
+    Logs(Target),
+    Explain(Target),
+    Help,
+}
+
+/// The pages of `:` and of the keys 1 to 8.
+pub(super) const JUMPS: [Page; 8] = [
+    Page::Services(None),
+    Page::Tasks(None),
+    Page::Nodes,
+    Page::Stacks,
+    Page::Containers,
+    Page::Images,
+    Page::Alerts,
+    Page::Join,
+];
+
+#[derive(Clone, Default)]
+pub(super) struct Row {
+    pub(super) target: Target,
+    pub(super) cells: Vec<String>,
+    pub(super) usage: Usage,
+    pub(super) is_unwell: bool,
+}
+
+impl Row {
+    /// The first cell is the name.
+    pub(super) fn new(kind: Kind, id: &str, cells: &[&str]) -> Self {
+        let target = Target { kind, id: id.to_owned(), name: cells[0].to_owned(), node: None };
+        Self { target, cells: cells.iter().map(|it| (*it).to_owned()).collect(), ..Self::default() }
+    }
+
+    pub(super) fn text(line: String) -> Self {
+        Self { cells: vec![line], ..Self::default() }
+    }
+}
+
+impl Page {
+    pub(super) fn title(&self) -> String {
+        let name = format!("{self:?}").split('(').next().unwrap_or_default().to_lowercase();
+        match self {
+            Self::Services(Some(of)) | Self::Tasks(Some(of)) | Self::Logs(of) | Self::Explain(of) => {
+                format!("{name}({})", of.name)
+            }
+            _ => name,
+        }
+    }
+
+    /// A page of text has none.
+    pub(super) fn columns(&self) -> &'static [&'static str] {
+        match self {
+            Self::Services(_) => &["NAME", "MODE", "REPLICAS", "CPU %", "MEM", "IMAGE", "PORTS"],
+            Self::Tasks(_) => &["NAME", "NODE", "STATE", "CPU %", "MEM", "NET I/O", "BLOCK I/O", "ERROR"],
+            Self::Nodes => {
+                &["HOSTNAME", "STATUS", "AVAILABILITY", "ROLE", "TASKS", "CPU %", "MEM %", "DISK %", "RESERVED CPU/MEM"]
+            }
+            Self::Stacks => &["NAME", "SERVICES"],
+            Self::Containers => &["NAME", "NODE", "STATUS", "IMAGE"],
+            Self::Images => &["IMAGE", "NODE", "SIZE", "ID"],
+            Self::Alerts => &["ALERT", "MESSAGE"],
+            Self::Join | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
+        }
+    }
+
+    /// `None` for a page that must be loaded.
+    pub(super) fn rows(&self, swarm: &Overview) -> Option<Vec<Row>> {
+        Some(match self {
+            Self::Services(of) => services(swarm, of.as_ref()),
+            Self::Tasks(of) => tasks(swarm, of.as_ref()),
+            Self::Nodes => nodes(swarm),
+            Self::Stacks => stacks(swarm),
+            Self::Alerts => each(&swarm.alerts).map(|(id, text)| Row::new(Kind::None, id, &[id, text])).collect(),
+            Self::Help => include_str!("help.txt").lines().map(|line| Row::text(line.to_owned())).collect(),
+            _ => return None,
+        })
+    }
+}
+
+pub(super) fn bytes(value: f64) -> String {
+    if value.is_nan() {
+        return "-".to_owned();
+    }
+    let power = (value.max(1.0).log2() as usize / 10).min(4);
+    format!("{:.*}{}", power.min(1), value / 1024_f64.powi(power as i32), ["B", "KiB", "MiB", "GiB", "TiB"][power])
+}
+
+fn percent(part: f64, whole: f64) -> String {
+    if (part / whole).is_finite() { format!("{:.1}%", 100.0 * part / whole) } else { "-".to_owned() }
+}
+
+/// The usage of an object without a sample.
+const UNKNOWN: [f64; Usage::FIELDS] = [f64::NAN; Usage::FIELDS];
+
+fn usage_of(swarm: &Overview, id: &str) -> Usage {
+    swarm.usage.get(id).copied().flatten().unwrap_or(Usage::from_array(UNKNOWN))
+}
+
+fn services(swarm: &Overview, stack: Option<&Target>) -> Vec<Row> {
+    let mut sums = BTreeMap::<&str, Usage>::new();
+    for (id, task) in each(&swarm.tasks).filter(|(id, _)| swarm.usage.contains_key(*id)) {
+        let sum = sums.entry(&task.service).or_default();
+        *sum = sum.zip(usage_of(swarm, id), |a, b| a + b);
+    }
+    let chosen = each(&swarm.services).filter(|(_, it)| stack.is_none_or(|stack| stack.id == it.stack));
+    let rows = chosen.map(|(id, it)| {
+        let usage = sums.remove(id.as_str()).unwrap_or(Usage::from_array(UNKNOWN));
+        let replicas = format!("{}/{}", it.running, it.desired);
+        let cells =
+            [&*it.name, &it.mode, &replicas, &percent(usage.cpu, 1.0), &bytes(usage.memory), &it.image, &it.ports];
+        Row { usage, is_unwell: it.failing, ..Row::new(Kind::Service, id, &cells) }
+    });
+    rows.collect()
+}
+
+fn tasks(swarm: &Overview, of: Option<&Target>) -> Vec<Row> {
+    let chosen = each(&swarm.tasks).filter(|(_, it)| of.is_none_or(|of| of.id == it.service || of.id == it.node));
+    let rows = chosen.map(|(id, it)| {
+        let usage = usage_of(swarm, id);
+        let node = swarm.nodes.get(&it.node).and_then(Option::as_ref).map_or("", |it| &it.name);
+        let [network, disk] = [[usage.received, usage.sent], [usage.read, usage.written]]
+            .map(|it| it.map(|it| bytes(it) + "/s").join(" "));
+        let cells =
+            [&it.name, node, &it.state, &percent(usage.cpu, 1.0), &bytes(usage.memory), &network, &disk, &it.error];
+        Row { usage, is_unwell: !it.error.is_empty(), ..Row::new(Kind::Task, id, &cells) }
+    });
+    rows.collect()
+}
+
+fn nodes(swarm: &Overview) -> Vec<Row> {
+    let rows = each(&swarm.nodes).map(|(id, it)| {
+        let usage = usage_of(swarm, id);
+        let tasks = each(&swarm.tasks).filter(|(_, task)| task.node == *id).count().to_string();
+        let role = if it.leader { "leader" } else { &it.role };
+        let size = it.memory as f64;
+        let cpu = percent(usage.cpu, it.cpus);
+        let memory = percent(usage.memory, size);
+        let disk = percent(usage.disk, it.disk as f64);
+        let reserved = [percent(it.reserved_cpus, it.cpus), percent(it.reserved_memory as f64, size)].join(" / ");
+        let cells = [&it.name, &it.state, &it.availability, role, &tasks, &cpu, &memory, &disk, &reserved];
+        Row { usage, is_unwell: !it.problem.is_empty(), ..Row::new(Kind::Node, id, &cells) }
+    });
+    rows.collect()
+}
+
+fn stacks(swarm: &Overview) -> Vec<Row> {
+    let mut stacks = BTreeMap::<&str, Vec<bool>>::new();
+    each(&swarm.services).for_each(|(_, it)| stacks.entry(&it.stack).or_default().push(it.failing));
+    stacks.remove("");
+    let row = |(name, failing): (&str, Vec<bool>)| Row {
+        is_unwell: failing.contains(&true),
+        ..Row::new(Kind::Stack, name, &[name, &failing.len().to_string()])
+    };
+    stacks.into_iter().map(row).collect()
+}

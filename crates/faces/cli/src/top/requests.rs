@@ -1,0 +1,144 @@
+//! The requests of `skep top`. Their results come back as [`News`].
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use skep_model::overview::LogLine;
+use tokio::io::{AsyncBufRead, Lines};
+use tokio::sync::mpsc::Sender;
+use tokio::time::{sleep, timeout};
+
+use super::pages::{Kind, Page, Row, Target, bytes};
+use super::state::{Action, News};
+use crate::api::{Api, escaped, text};
+use crate::{service, swarm, tunnel};
+
+pub(super) const WATCH: &str = "/skep/watch";
+/// The daemon sends a message every 10 seconds.
+const SILENCE: Duration = Duration::from_secs(30);
+/// sshd refuses more than ten sessions at once.
+const PARALLEL_NODES: usize = 6;
+
+fn failure(error: anyhow::Error) -> News {
+    News::Notice(format!("{error:#}"))
+}
+
+/// Follows the first connection, and makes a new one whenever the last has ended.
+pub(super) async fn watch(api: Api, first: Lines<impl AsyncBufRead + Unpin>, news: Sender<News>) {
+    follow(first, &news).await;
+    while news.send(News::Disconnected).await.is_ok() {
+        sleep(Duration::from_secs(2)).await;
+        if let Ok(Ok(lines)) = timeout(SILENCE, api.lines(WATCH)).await {
+            follow(lines, &news).await;
+        }
+    }
+}
+
+async fn follow(mut lines: Lines<impl AsyncBufRead + Unpin>, news: &Sender<News>) -> Option<()> {
+    let mut wrap: fn(_) -> News = News::Whole;
+    loop {
+        if let Some(json) = timeout(SILENCE, lines.next_line()).await.ok()?.ok()??.strip_prefix("data:") {
+            news.send(wrap(serde_json::from_str(json).ok()?)).await.ok()?;
+            wrap = News::Difference;
+        }
+    }
+}
+
+pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
+    let lines = match page {
+        Page::Explain(of) => service::explain(&api, &of.id).await.map(|it| service::lines(&it)),
+        Page::Join => join_commands(&api).await,
+        Page::Logs(of) => logs(&api, &of, &news).await.map(|()| Vec::new()),
+        Page::Containers => on_all_nodes(&api, "/containers/json?all=1", container, &news).await.map(|()| Vec::new()),
+        Page::Images => on_all_nodes(&api, "/images/json", image, &news).await.map(|()| Vec::new()),
+        _ => return,
+    };
+    let _ = news.send(lines.map_or_else(failure, |lines| News::Rows(lines.into_iter().map(Row::text).collect()))).await;
+}
+
+async fn join_commands(api: &Api) -> anyhow::Result<Vec<String>> {
+    let (tokens, mut lines) = (&api.get("/swarm").await?["JoinTokens"], Vec::new());
+    ensure!(tokens["Worker"] != "", "only an admin sees the join tokens");
+    for role in ["Worker", "Manager"] {
+        lines.extend([format!("{role}:"), swarm::join_command(api, text(&tokens[role])).await?, String::new()]);
+    }
+    Ok(lines)
+}
+
+async fn logs(api: &Api, of: &Target, news: &Sender<News>) -> anyhow::Result<()> {
+    let kind = format!("{:?}", of.kind).to_lowercase();
+    let mut lines = api.lines(&format!("/skep/logs?follow=1&tail=200&{kind}={}", escaped(&of.id))).await?;
+    while let Some(line) = lines.next_line().await? {
+        let LogLine { time, source, text, .. } = serde_json::from_str(&line)?;
+        let mut row = Row::text(format!("{}Z {source} | {text}", time.get(11..19).unwrap_or_default()));
+        row.target.name = time;
+        news.send(News::Rows(vec![row])).await?;
+    }
+    anyhow::bail!("The log has ended.")
+}
+
+fn container(it: &Value, node: &str) -> Row {
+    let cells = [text(&it["Names"][0]).trim_start_matches('/'), node, text(&it["Status"]), text(&it["Image"])];
+    Row::new(Kind::Container, text(&it["Id"]), &cells)
+}
+
+fn image(it: &Value, node: &str) -> Row {
+    let name = it["RepoTags"][0].as_str().or(it["RepoDigests"][0].as_str()).unwrap_or("<none>");
+    let (id, size) = (text(&it["Id"]).get(7..19).unwrap_or_default(), bytes(it["Size"].as_f64().unwrap_or(0.0)));
+    Row::new(Kind::None, id, &[name, node, &size, id])
+}
+
+async fn on_all_nodes(api: &Api, path: &str, row: fn(&Value, &str) -> Row, news: &Sender<News>) -> anyhow::Result<()> {
+    let ask = |node: Value| async move {
+        let (id, name) = (text(&node["ID"]), text(&node["Description"]["Hostname"]));
+        let listed = api.list(&(tunnel::on(Some(id)) + path)).await.with_context(|| format!("node {name}"));
+        let rows = listed.map(|items| {
+            let mut rows = Vec::from_iter(items.iter().map(|item| row(item, name)));
+            rows.iter_mut().for_each(|row| row.target.node = Some(id.to_owned()));
+            rows
+        });
+        let _ = news.send(rows.map_or_else(failure, News::Rows)).await;
+    };
+    futures_util::stream::iter(api.list("/nodes").await?).for_each_concurrent(PARALLEL_NODES, ask).await;
+    Ok(())
+}
+
+pub(super) async fn act(api: Api, action: Action, target: Target, input: String, news: Sender<News>) {
+    let done = perform(api, action, &target, input.trim(), news.clone()).await;
+    let _ = news.send(done.map_or_else(failure, News::Notice)).await;
+}
+
+async fn perform(api: Api, action: Action, target: &Target, input: &str, news: Sender<News>) -> anyhow::Result<String> {
+    if action == Action::Forward {
+        let ports = tunnel::ports(input).map_err(anyhow::Error::msg)?;
+        let report = move |error| drop(news.try_send(failure(error)));
+        return tunnel::forward(api, target.node.as_deref(), &target.id, Ipv4Addr::LOCALHOST.into(), ports, report)
+            .await;
+    }
+    let path = format!("/{}/{}", if target.kind == Kind::Node { "nodes" } else { "services" }, target.id);
+    let object = api.get(&path).await?;
+    let mut path = format!("{path}/update?version={}", object["Version"]["Index"]);
+    let mut spec = object["Spec"].clone();
+    match action {
+        Action::Scale => {
+            let replicas =
+                spec.pointer_mut("/Mode/Replicated/Replicas").context("only a replicated service can be scaled")?;
+            *replicas = input.parse::<u32>().with_context(|| format!("{input:?} is no number of replicas"))?.into();
+        }
+        Action::Restart => {
+            let count = &mut spec["TaskTemplate"]["ForceUpdate"];
+            *count = count.as_u64().unwrap_or(0).wrapping_add(1).into();
+        }
+        Action::Rollback => path += "&rollback=previous",
+        Action::Drain => spec["Availability"] = json!("drain"),
+        Action::Activate => spec["Availability"] = json!("active"),
+        Action::Promote => spec["Role"] = json!("manager"),
+        Action::Demote => spec["Role"] = json!("worker"),
+        Action::Forward => {}
+    }
+    api.post(&path, &spec).await?;
+    Ok(format!("{} is being updated.", target.name))
+}

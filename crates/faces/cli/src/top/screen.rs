@@ -1,0 +1,153 @@
+//! Lays the state out as the lines of a screen. Every text passes through [`fit`], which makes it plain.
+
+use crossterm::style::{StyledContent, Stylize};
+use skep_model::overview::each;
+use skep_model::text::plain;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+
+use super::pages::{Kind, Row};
+use super::state::{Action, Prompt, State};
+
+pub(super) type Line = StyledContent<String>;
+
+const MAX_COLUMN: usize = 48;
+
+/// Also brings the selection up to date, so that keys act on what the user sees.
+pub(super) fn render(state: &mut State, width: usize, height: usize) -> Vec<Line> {
+    let (rows, room) = (state.rows(), height.saturating_sub(4));
+    let mut title = state.place.page.title();
+    title.extend((!state.place.filter.is_empty()).then(|| format!(" /{}", state.place.filter)));
+    let mut body = if state.place.page.columns().is_empty() {
+        text(state, &rows, width, room)
+    } else {
+        title += &format!(" [{}] by {:?}", rows.len(), state.order).to_lowercase();
+        table(state, &rows, width, room.saturating_sub(1).max(1))
+    };
+    body.resize(room, fit("", width).stylize());
+    let head = [fit(&summary(state), width).reverse(), fit(&title, width).bold()];
+    let foot = [fit(remark(state), width).dark_yellow(), fit(&last_line(state), width).stylize()];
+    head.into_iter().chain(body).chain(foot).take(height).collect()
+}
+
+/// Splits a text after `width` columns.
+fn split(text: &str, width: usize) -> (&str, &str) {
+    let mut used = 0;
+    let end = text.find(|letter: char| {
+        used += letter.width().unwrap_or(0);
+        used > width
+    });
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Cuts or pads a text to `width` columns.
+fn fit(text: &str, width: usize) -> String {
+    let shown = split(&plain(text), width).0.to_owned();
+    format!("{shown}{}", " ".repeat(width.saturating_sub(shown.width())))
+}
+
+fn table(state: &mut State, rows: &[Row], width: usize, room: usize) -> Vec<Line> {
+    let (place, last) = (&mut state.place, rows.len().saturating_sub(1));
+    state.extent = (last, room);
+    place.position = rows.iter().position(|row| row.target == place.selected).unwrap_or(place.position.min(last));
+    place.selected = rows.get(place.position).map(|row| row.target.clone()).unwrap_or_default();
+    let titles = Row::new(Kind::None, "", place.page.columns());
+    let widest = |column: usize| rows.iter().chain([&titles]).map(|row| row.cells[column].width()).fold(0, usize::max);
+    let widths =
+        Vec::from_iter((0..titles.cells.len() - 1).map(|column| widest(column).min(MAX_COLUMN)).chain([width]));
+    let line = |row: &Row| {
+        fit(&Vec::from_iter(row.cells.iter().zip(&widths).map(|(cell, width)| fit(cell, *width))).join("   "), width)
+    };
+    let shown = rows.iter().enumerate().skip(place.position / room * room).take(room).map(|(position, row)| {
+        let line = if row.is_unwell { line(row).red() } else { line(row).stylize() };
+        if position == place.position { line.reverse() } else { line }
+    });
+    [line(&titles).bold()].into_iter().chain(shown).collect()
+}
+
+fn text(state: &mut State, rows: &[Row], width: usize, room: usize) -> Vec<Line> {
+    let next = |text| split(text, width.max(2));
+    let wrapped = rows.iter().flat_map(|row| {
+        std::iter::successors(Some(next(&row.cells[0])), |(_, rest)| (!rest.is_empty()).then(|| next(rest)))
+    });
+    let lines = Vec::from_iter(wrapped.map(|(line, _)| line));
+    state.extent = (lines.len().saturating_sub(room), room);
+    lines[state.place.position.min(state.extent.0)..].iter().take(room).map(|line| fit(line, width).stylize()).collect()
+}
+
+fn summary(State { swarm, host, is_connected, .. }: &State) -> String {
+    if !is_connected {
+        return format!(" DISCONNECTED, trying again   {host}");
+    }
+    let ready = each(&swarm.nodes).filter(|(_, it)| it.state == "ready").count();
+    let running = each(&swarm.tasks).filter(|(_, it)| it.state == "running").count();
+    let (nodes, tasks, alerts) = (swarm.nodes.len(), swarm.tasks.len(), swarm.alerts.len());
+    format!(" nodes {ready}/{nodes}   tasks {running}/{tasks}   alerts {alerts}   {host}")
+}
+
+/// The last notice, or what is wrong with the selection.
+fn remark(State { swarm, place, notice, .. }: &State) -> &str {
+    let id = &place.selected.id;
+    let of_service = || Some(&swarm.services.get(id)?.as_ref()?.finding.as_ref()?.says);
+    let of_node = || Some(&swarm.nodes.get(id)?.as_ref()?.problem);
+    of_service().or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
+}
+
+fn last_line(state: &State) -> String {
+    let keys = match state.place.selected.kind {
+        Kind::None => "Esc back",
+        Kind::Stack => "Enter services  l logs",
+        Kind::Service => "Enter tasks  l logs  e explain  S scale  R restart",
+        Kind::Task => "l logs  s shell  f forward",
+        Kind::Container => "s shell  f forward",
+        Kind::Node => "Enter tasks  D drain  A activate  P promote",
+    };
+    match &state.prompt {
+        None => format!("{keys}  / filter  : jump  ? help  q quit"),
+        Some((Prompt::Filter, input)) => format!("/{input}_"),
+        Some((Prompt::Jump, input)) => format!(":{input}_"),
+        Some((Prompt::Ask(Action::Scale, it), input)) => format!("Replicas of {}: {input}_", it.name),
+        Some((Prompt::Ask(Action::Forward, it), input)) => format!("[LOCAL:]PORT of {}: {input}_", it.name),
+        Some((Prompt::Ask(action, it), _)) => format!("{action:?} {}? [y/N]", it.name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crossterm::event::KeyCode;
+    use skep_model::overview::NodeRow;
+
+    use super::super::state::Effect;
+    use super::*;
+
+    fn add_node(state: &mut State, name: &str) {
+        state.swarm.nodes.insert(name.into(), Some(NodeRow { name: name.into(), ..NodeRow::default() }));
+    }
+
+    fn press(state: &mut State, keys: &str) -> Option<Effect> {
+        keys.chars().fold(None, |_, key| {
+            render(state, 80, 24);
+            state.press(KeyCode::Char(key))
+        })
+    }
+
+    #[test]
+    fn an_action_needs_a_yes_and_stays_with_its_row() {
+        let mut state = State::new(String::new());
+        ["node10", "node9"].iter().for_each(|name| add_node(&mut state, name));
+        assert_eq!(press(&mut state, "3jDn"), None);
+        add_node(&mut state, "node1");
+        assert!(matches!(press(&mut state, "Dy"), Some(Effect::Act(Action::Drain, it, _)) if it.id == "node10"));
+    }
+
+    #[test]
+    fn every_line_is_plain_and_fits_any_screen() {
+        let mut state = State::new("\x1b[2J".into());
+        add_node(&mut state, "蜂の巣\x1b]0;title\x07\n");
+        for (page, size) in ["3", "?"].into_iter().flat_map(|page| (0..30).map(move |size| (page, size))) {
+            press(&mut state, page);
+            let lines = render(&mut state, size, size);
+            assert_eq!(lines.len(), size);
+            assert!(lines.iter().all(|it| it.content().width() == size && !it.content().contains(char::is_control)));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! `skep shell`, `skep port-forward` and `skep dial-stdio`: commands that copy bytes in both directions.
+
+use std::io::{self, IsTerminal};
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use crossterm::terminal;
+use serde_json::{Value, json};
+use skep_model::text::plain;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::api::{Api, escaped, text};
+use crate::complete;
+use crate::context::Daemon;
+
+#[derive(Args)]
+pub struct Shell {
+    #[command(flatten)]
+    daemon: Daemon,
+    /// A task such as web.1, or a container
+    #[arg(add = complete::tasks())]
+    task: String,
+    /// Node of a container that is no task
+    #[arg(long, add = complete::names("/nodes", "/Description/Hostname"))]
+    node: Option<String>,
+}
+
+#[derive(Args)]
+pub struct PortForward {
+    #[command(flatten)]
+    daemon: Daemon,
+    /// A task such as web.1, or a container
+    #[arg(add = complete::tasks())]
+    task: String,
+    /// TCP ports; the local port 0 is any free one
+    #[arg(required = true, value_name = "[LOCAL:]PORT", value_parser = ports)]
+    ports: Vec<(u16, u16)>,
+    /// Address to listen on
+    #[arg(long, default_value = "127.0.0.1")]
+    address: IpAddr,
+    /// Node of a container that is no task
+    #[arg(long, add = complete::names("/nodes", "/Description/Hostname"))]
+    node: Option<String>,
+}
+
+/// The start of the paths for a node.
+pub(crate) fn on(node: Option<&str>) -> String {
+    node.map(|node| format!("/skep/nodes/{}", escaped(node))).unwrap_or_default()
+}
+
+impl Shell {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        ensure!(io::stdin().is_terminal(), "the input device is not a TTY: for scripts use `docker exec`");
+        let api = Api::of(&self.daemon)?;
+        let (width, height) = terminal::size()?;
+        let config = json!({
+            "Cmd": ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"],
+            "Tty": true, "AttachStdin": true, "AttachStdout": true, "ConsoleSize": [height, width],
+        });
+        let created =
+            api.post(&format!("{}/containers/{}/exec", on(self.node.as_deref()), escaped(&self.task)), &config).await?;
+        let exec = format!("/exec/{}", escaped(text(&created["Id"])));
+        let connection = api.upgrade(&format!("{exec}/start"), &json!({ "Tty": true })).await?;
+        tokio::spawn(follow_size(api.clone(), exec.clone()));
+        terminal::enable_raw_mode()?;
+        let joined = join_stdio(connection).await;
+        terminal::disable_raw_mode().and(joined)?;
+        let code = api.get(&format!("{exec}/json")).await?["ExitCode"].as_u64();
+        Ok(ExitCode::from(code.context("the connection to the shell was lost")? as u8))
+    }
+}
+
+async fn follow_size(api: Api, exec: String) -> anyhow::Result<()> {
+    let mut changes = signal(SignalKind::window_change())?;
+    while changes.recv().await.is_some() {
+        let (width, height) = terminal::size()?;
+        api.post(&format!("{exec}/resize?w={width}&h={height}"), &Value::Null).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn dial_stdio(daemon: &Daemon) -> anyhow::Result<()> {
+    let host = daemon.client()?.host;
+    let socket = tokio::net::UnixStream::connect(host.trim_start_matches("unix://")).await;
+    // The client may go away at any time.
+    let _ = join_stdio(socket.with_context(|| format!("cannot connect to the daemon at {host}"))?).await;
+    Ok(())
+}
+
+/// Returns when the connection's output has ended.
+async fn join_stdio(connection: impl AsyncRead + AsyncWrite + Send + 'static) -> io::Result<()> {
+    let file = |stream: &dyn AsFd| stream.as_fd().try_clone_to_owned().map(|it| tokio::fs::File::from_std(it.into()));
+    let (mut input, mut output) = (file(&io::stdin())?, file(&io::stdout())?);
+    let (mut reader, mut writer) = tokio::io::split(connection);
+    tokio::spawn(async move { tokio::io::copy(&mut input, &mut writer).await.and(writer.shutdown().await) });
+    tokio::io::copy(&mut reader, &mut output).await.map(drop)
+}
+
+pub(crate) fn ports(text: &str) -> Result<(u16, u16), String> {
+    let (local, port) = text.split_once(':').unwrap_or((text, text));
+    local.parse().ok().zip(port.parse().ok()).ok_or_else(|| format!("invalid ports {text:?}: use 80 or 8080:80"))
+}
+
+impl PortForward {
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let api = Api::of(&self.daemon)?;
+        for ports in self.ports {
+            let report = |error: anyhow::Error| eprintln!("{}", plain(&format!("{error:#}")));
+            println!("{}", forward(api.clone(), self.node.as_deref(), &self.task, self.address, ports, report).await?);
+        }
+        Ok(tokio::signal::ctrl_c().await?)
+    }
+}
+
+/// Forwards a port until the program ends, and returns a sentence about it. `report` gets the connections that fail.
+pub(crate) async fn forward(
+    api: Api,
+    node: Option<&str>,
+    container: &str,
+    address: IpAddr,
+    (local, port): (u16, u16),
+    report: impl Fn(anyhow::Error) + Clone + Send + 'static,
+) -> anyhow::Result<String> {
+    let path = format!("{}/skep/containers/{}/forward?port={port}", on(node), escaped(container));
+    // A wrong name, port or role shows at once.
+    api.upgrade(&path, &Value::Null).await?;
+    let listener =
+        TcpListener::bind((address, local)).await.with_context(|| format!("cannot listen on port {local}"))?;
+    let sentence = format!("Forwarding from {} -> {port}", listener.local_addr()?);
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await.map_err(|error| report(error.into())) {
+            let (api, path, report) = (api.clone(), path.clone(), report.clone());
+            let _ = client.set_nodelay(true);
+            tokio::spawn(async move {
+                match api.upgrade(&path, &Value::Null).await {
+                    Ok(mut server) => drop(tokio::io::copy_bidirectional(&mut client, &mut server).await),
+                    Err(error) => report(error),
+                }
+            });
+        }
+    });
+    Ok(sentence)
+}

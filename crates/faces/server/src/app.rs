@@ -1,0 +1,232 @@
+//! The steps that all requests share: the version and node in the path, the caller's role, common headers, and
+//! finishing a change whose client has disconnected.
+
+use std::convert::Infallible;
+
+use axum::Router;
+use axum::body::{Body, HttpBody};
+use axum::http::{HeaderValue, Method, Request, Response, header};
+use axum::response::IntoResponse;
+use futures_util::{FutureExt, StreamExt, stream};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use skep_api::version::{UNVERSIONED, split_path};
+use skep_model::access::Role;
+use skep_node::audit;
+use skep_telemetry::otlp::Span;
+use tower::ServiceExt;
+
+use crate::auth::{Caller, Credential};
+use crate::error::{ApiError, Result};
+use crate::extract::{header, set_path};
+use crate::listen::Connection;
+use crate::router::router;
+use crate::state::ServerState;
+use crate::{gate, remote};
+
+/// The newest API version as header text.
+const NEWEST_TEXT: &str = "1.55";
+
+/// The kind of listener on which a request arrived.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Entrance {
+    /// A `--host` of the daemon. Its clients may do everything.
+    Owner,
+    /// See [`remote::is_open_to_managers`].
+    Managers,
+    ReadOnly,
+    /// The dashboard's port, where every request needs a session or a token.
+    Web,
+}
+
+#[derive(Clone)]
+pub(crate) struct App {
+    router: Router,
+    pub(crate) state: ServerState,
+    entrance: Entrance,
+}
+
+impl App {
+    pub(crate) fn new(state: ServerState) -> Self {
+        Self { router: router(state.clone()), state, entrance: Entrance::Owner }
+    }
+
+    pub(crate) fn at(&self, entrance: Entrance) -> Self {
+        Self { entrance, ..self.clone() }
+    }
+
+    /// `peer` describes the connection for the audit log.
+    pub(crate) async fn answer(&self, mut request: Request<Body>, peer: String) -> Response<Body> {
+        let parent = header(request.headers(), "traceparent");
+        // Managers ask for samples all the time.
+        let is_traced = self.entrance != Entrance::Managers || !parent.is_empty();
+        let span = Span::start(request.method().as_str(), request.uri().path(), parent).filter(|_| is_traced);
+        if let Some(Ok(parent)) = span.as_ref().map(|span| span.traceparent().parse()) {
+            request.headers_mut().insert("traceparent", parent);
+        }
+        let mut response = self.enter(request, peer).await.into_response();
+        if let Some(span) = span {
+            span.end(response.status().as_u16());
+        }
+        let headers = response.headers_mut();
+        let mut set = |name: &'static str, value: HeaderValue| {
+            headers.entry(name).or_insert(value);
+        };
+        set("api-version", HeaderValue::from_static(NEWEST_TEXT));
+        set("docker-experimental", HeaderValue::from_static("false"));
+        set("ostype", HeaderValue::from_static("linux"));
+        let server = format!("skep/{} (linux)", self.state.about().version);
+        if let Ok(value) = HeaderValue::from_str(&server) {
+            set(header::SERVER.as_str(), value);
+        }
+        response
+    }
+
+    async fn enter(&self, mut request: Request<Body>, peer: String) -> Result<Response<Body>> {
+        strip_version(&mut request)?;
+        if self.entrance != Entrance::Managers {
+            remote::strip_node(&mut request)?;
+        } else if !remote::is_open_to_managers(request.method(), request.uri().path()) {
+            return Err(ApiError::not_found("page not found"));
+        }
+        let version = request.extensions().get().copied().filter(|_| request.method() == Method::GET);
+        let conversion = version.and_then(|version| skep_api::shape::conversion(request.uri().path(), version));
+        let response = match self.entrance {
+            Entrance::Owner | Entrance::Managers => self.route(request, peer).await,
+            Entrance::ReadOnly | Entrance::Web => self.route_by_role(request, peer).boxed().await?,
+        };
+        Ok(converted(response, conversion).await)
+    }
+
+    async fn route_by_role(&self, mut request: Request<Body>, peer: String) -> Result<Response<Body>> {
+        let credential =
+            Credential::take(&mut request)?.or((self.entrance == Entrance::ReadOnly).then_some(Credential::Socket));
+        let credential = credential
+            .ok_or_else(|| ApiError::unauthorized("sign in, or send the header `Authorization: Bearer TOKEN`"))?;
+        let caller = Caller::identify(self.state.node(), credential)?;
+        let who = format!("{} ({peer})", caller.name);
+        let mut request = audit::by(who.clone(), gate::admit(&self.state, &caller, request)).await?;
+        request.extensions_mut().insert(caller.clone());
+        let path = request.uri().path().to_owned();
+        let is_limited = caller.role != Role::Admin;
+        let redaction = gate::redaction(&path).filter(|_| is_limited && request.method() == Method::GET);
+        let mut response = match request.headers().contains_key(header::UPGRADE) {
+            true => self.relay(request, who, &caller).await?,
+            false => self.route(request, who).await,
+        };
+        if is_limited && path.ends_with("/exec") {
+            response = remote::remember_exec(response, self.state.exec_owners(), caller.clone()).await?;
+        }
+        let lapse = caller.lapse(self.state.node().clone());
+        Ok(converted(response, redaction).await.map(|body| cut_off(body, lapse)))
+    }
+
+    /// Serves a request that takes over its connection. The handler gets a second connection, so that this one can be
+    /// cut when the caller's access ends.
+    async fn relay(&self, request: Request<Body>, who: String, caller: &Caller) -> Result<Response<Body>> {
+        let app = self.clone();
+        let (ours, theirs) = tokio::io::duplex(64 << 10);
+        let mut extensions = request.extensions().clone();
+        extensions.remove::<OnUpgrade>();
+        let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
+            request.extensions_mut().extend(extensions.clone());
+            let (app, who) = (app.clone(), who.clone());
+            async move { Ok::<_, Infallible>(app.route(request.map(Body::new), who).await) }
+        });
+        let connection = TokioIo::new(Connection::Manager(theirs));
+        tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(connection, service).with_upgrades());
+        let lapse = caller.clone().lapse(self.state.node().clone()).boxed();
+        let relayed = async { remote::relay(&self.state, remote::handshake(ours).await?, request, lapse).await };
+        relayed.await.map_err(|error| ApiError::internal(format!("cannot relay the request: {error}")))
+    }
+
+    /// A read is cancelled with its connection. A change runs to its end, so that a client that disconnects during a
+    /// create or start leaves nothing half done.
+    async fn route(&self, mut request: Request<Body>, who: String) -> Response<Body> {
+        if self.entrance != Entrance::Managers {
+            match remote::destination(&self.state, &mut request) {
+                Ok(None) => {}
+                Ok(Some(node_id)) => return remote::send(&self.state, request, &node_id).await.into_response(),
+                Err(error) => return error.into_response(),
+            }
+        }
+        let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+        let call = self.router.clone().oneshot(request);
+        if reads {
+            return call.await.into_response();
+        }
+        match self.state.work().spawn(audit::by(who, call)).await {
+            Ok(Ok(response)) => response,
+            Err(error) => {
+                tracing::error!(%error, "a request handler panicked");
+                ApiError::internal("internal error: the request handler panicked, see the daemon's log").into_response()
+            }
+        }
+    }
+}
+
+/// Ends a stream with an error when `lapse` completes.
+fn cut_off(body: Body, lapse: impl Future<Output = ()> + Send + 'static) -> Body {
+    if body.size_hint().exact().is_some() {
+        return body;
+    }
+    Body::from_stream(stream::try_unfold(
+        (body.into_data_stream(), lapse.boxed()),
+        |(mut rest, mut lapse)| async move {
+            tokio::select! {
+                chunk = rest.next() => Ok(chunk.transpose()?.map(|chunk| (chunk, (rest, lapse)))),
+                () = &mut lapse => Err(axum::Error::new("the caller's access has ended")),
+            }
+        },
+    ))
+}
+
+async fn converted(response: Response<Body>, conversion: Option<fn(&mut serde_json::Value)>) -> Response<Body> {
+    const MAX_BYTES: usize = 64 << 20;
+    let Some(conversion) = conversion.filter(|_| response.status().is_success()) else { return response };
+    let body = axum::body::to_bytes(response.into_body(), MAX_BYTES).await.unwrap_or_default();
+    match serde_json::from_slice(&body).map(serde_json::Value::Object) {
+        Ok(mut value) => {
+            conversion(&mut value);
+            axum::Json(value).into_response()
+        }
+        Err(error) => ApiError::internal(format!("cannot read the node's answer: {error}")).into_response(),
+    }
+}
+
+/// Removes `/v1.NN` from the path, checks the version, and stores it as a request extension.
+fn strip_version(request: &mut Request<Body>) -> Result<()> {
+    let uri = request.uri().clone();
+    let (version, rest) = split_path(uri.path());
+    request.extensions_mut().insert(version.map_or(Ok(UNVERSIONED), |version| version.check())?);
+    set_path(request, rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_api::ApiVersion;
+
+    use super::*;
+
+    fn request(path: &str) -> Request<Body> {
+        Request::builder().uri(path).body(Body::empty()).unwrap()
+    }
+
+    #[test]
+    fn the_version_is_removed_from_the_path() {
+        let mut r = request("/v1.41/containers/json?all=1");
+        strip_version(&mut r).unwrap();
+        assert_eq!(r.uri(), "/containers/json?all=1");
+        assert_eq!(r.extensions().get::<ApiVersion>(), Some(&ApiVersion::new(1, 41)));
+        let mut r = request("/_ping");
+        strip_version(&mut r).unwrap();
+        assert_eq!(r.extensions().get::<ApiVersion>(), Some(&UNVERSIONED));
+    }
+
+    #[test]
+    fn versions_out_of_range_are_refused() {
+        assert_eq!(strip_version(&mut request("/v1.60/info")).unwrap_err().status, 400);
+        assert_eq!(strip_version(&mut request("/v1.10/info")).unwrap_err().status, 400);
+        assert_eq!(skep_api::version::NEWEST.to_string(), NEWEST_TEXT);
+    }
+}

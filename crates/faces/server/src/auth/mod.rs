@@ -1,0 +1,9 @@
+//! Finds out who sends a request: by token, session, password or single sign-on. `gate` decides what they may do.
+
+mod caller;
+pub(crate) mod oidc;
+pub(crate) mod password;
+pub(crate) mod session;
+pub(crate) mod token;
+
+pub(crate) use caller::{Caller, Credential};

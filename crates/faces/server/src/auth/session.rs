@@ -1,0 +1,104 @@
+//! Sessions of the dashboard. They are signed and not stored, so they are valid on every manager, and one can sign in
+//! while the swarm has no leader.
+//!
+//! A session has two halves, and every request needs both. Scripts cannot read the cookie. Other sites, and services on
+//! other ports of the host, which do get the cookie, cannot read the CSRF token.
+
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use serde::{Deserialize, Serialize};
+use skep_model::Timestamp;
+use skep_model::access::{Account, Role};
+use skep_model::record::Record;
+use skep_model::settings::{DASHBOARD_SESSION, OIDC_CLAIM, OIDC_CLIENT_ID, OIDC_ISSUER, OIDC_ROLES};
+use skep_store::View;
+
+use super::token;
+
+pub(super) const COOKIE: &str = "__Host-skep";
+
+/// The swarm's key for session cookies. It is made with the first account.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SigningKey(pub(crate) String);
+
+impl Record for SigningKey {
+    const KIND: &'static str = "session-key";
+}
+
+/// A session whose user has signed out, with the time at which it would have ended. The key is its id.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Ended(pub(crate) Timestamp);
+
+impl Record for Ended {
+    const KIND: &'static str = "ended-session";
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    /// The digest of the CSRF token.
+    pub(crate) id: String,
+    pub(crate) user: String,
+    /// After single sign-on. An account's role is looked up for each request.
+    pub(crate) oidc_role: Option<Role>,
+    pub(crate) ends: Timestamp,
+}
+
+impl Session {
+    /// Returns the header that sets the cookie, and the CSRF token.
+    pub(crate) fn begin(view: &View, user: &str, oidc_role: Option<Role>, now: Timestamp) -> Option<(String, String)> {
+        let (csrf, length) = (token::random(), view.settings().duration(DASHBOARD_SESSION));
+        let session = Self { id: token::digest(&csrf), user: user.to_owned(), oidc_role, ends: now.plus(length) };
+        let text = BASE64.encode(serde_json::to_vec(&session).ok()?);
+        let signature = BASE64.encode(hmac::sign(&session.key_and_role(view)?.0, text.as_bytes()));
+        let attributes = format!("Path=/; Max-Age={}; Secure; HttpOnly; SameSite=Strict", length.as_secs());
+        Some((format!("{COOKIE}={text}.{signature}; {attributes}"), csrf))
+    }
+
+    pub(super) fn verify(view: &View, cookie: &str, csrf: &str, now: Timestamp) -> Option<(Self, Role)> {
+        let (text, signature) = cookie.split_once('.')?;
+        let session: Self = serde_json::from_slice(&BASE64.decode(text).ok()?).ok()?;
+        let (key, role) = session.key_and_role(view)?;
+        hmac::verify(&key, text.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
+        let is_open = now < session.ends && view.record_id::<Ended>(&session.id).is_none();
+        (is_open && session.id == token::digest(csrf)).then_some((session, role))
+    }
+
+    /// The key depends on the password, or on the settings of single sign-on, so that changing them ends the session.
+    fn key_and_role(&self, view: &View) -> Option<(hmac::Key, Role)> {
+        let (basis, role) = match &self.oidc_role {
+            None => view.record::<Account>(&self.user).map(|account| (account.password_hash, account.role))?,
+            Some(role) => {
+                let settings = view.settings();
+                (
+                    [OIDC_ISSUER, OIDC_CLIENT_ID, OIDC_CLAIM, OIDC_ROLES].map(|it| settings.text(it)).join("\n"),
+                    role.clone(),
+                )
+            }
+        };
+        Some((hmac::Key::new(hmac::HMAC_SHA256, (view.record::<SigningKey>("")?.0 + &basis).as_bytes()), role))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::SecretId;
+    use skep_store::{Batch, Change, Store};
+
+    use super::*;
+
+    #[test]
+    fn a_session_needs_both_halves_unchanged_and_ends() {
+        let (mut store, key) = (Store::new(), SigningKey(token::random()).to_secret("", SecretId::from_bits(1)));
+        store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![Change::CreateSecret(Box::new(key))])).unwrap();
+        let (header, csrf) = Session::begin(store.read(), "ada", Some(Role::ReadOnly), Timestamp::ZERO).unwrap();
+        let cookie = header.split(['=', ';']).nth(1).unwrap();
+        let verify = |cookie: &str, csrf: &str, hour: i64| {
+            Session::verify(store.read(), cookie, csrf, Timestamp::from_secs(hour * 3600))
+        };
+        let (session, _) = verify(cookie, &csrf, 11).unwrap();
+        assert!(verify(cookie, &csrf, 12).is_none() && verify(cookie, &session.id, 0).is_none());
+        let forged = BASE64.encode(serde_json::to_vec(&Session { oidc_role: Some(Role::Admin), ..session }).unwrap());
+        assert!(verify(&format!("{forged}.{}", cookie.split_once('.').unwrap().1), &csrf, 0).is_none());
+    }
+}

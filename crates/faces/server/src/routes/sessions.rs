@@ -1,0 +1,166 @@
+//! Signing in to the dashboard and out of it.
+
+use std::net::IpAddr;
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use futures_util::TryFutureExt;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use skep_model::access::{Account, Role};
+use skep_model::error::sentence;
+use skep_model::settings::OIDC_ISSUER;
+use skep_node::audit;
+use skep_os::clock::now;
+use skep_store::View;
+
+use crate::auth::oidc::Provider;
+use crate::auth::session::{Ended, Session};
+use crate::auth::{Caller, password};
+use crate::error::{ApiError, Result};
+use crate::extract::{OwnJson, header};
+use crate::state::ServerState;
+
+/// The only routes that need no credential. They exist on the dashboard's port alone.
+pub(crate) fn public_routes() -> Router<ServerState> {
+    Router::new()
+        .route("/skep/sign-in", get(methods).post(sign_in))
+        .route("/skep/sign-in/oidc", get(begin_oidc).post(finish_oidc))
+}
+
+pub(crate) fn routes() -> Router<ServerState> {
+    Router::new()
+        .route("/skep/session", get(inspect))
+        .route("/skep/session/end", post(end))
+        .route("/skep/session/password", post(change_password))
+}
+
+async fn methods(State(state): State<ServerState>) -> Result<Json<Value>> {
+    Ok(Json(json!({ "OIDC": !state.node().view()?.settings().text(OIDC_ISSUER).is_empty() })))
+}
+
+/// `view` is the one in which the user was checked.
+async fn begin(
+    state: &ServerState,
+    view: &View,
+    user: &str,
+    oidc_role: Option<Role>,
+    client: IpAddr,
+) -> Result<Response> {
+    let who = format!("{} {user} ({client})", if oidc_role.is_some() { "oidc" } else { "account" });
+    let (cookie, csrf) = Session::begin(view, user, oidc_role, now())
+        .ok_or_else(|| ApiError::internal("there is no key for sessions; creating an account makes one"))?;
+    audit::by(who, async { state.node().audit().note("session.begin", user) }).await;
+    Ok(([("set-cookie", cookie)], Json(json!({ "CSRF": csrf }))).into_response())
+}
+
+async fn check_password(view: &View, name: &str, password: String, client: IpAddr) -> Result<Account> {
+    let attempt = async {
+        password::verify(view.record(name), password).await.ok_or_else(|| ApiError::forbidden("wrong name or password"))
+    };
+    password::throttled(client, attempt).await
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct SignIn {
+    name: String,
+    password: String,
+}
+
+async fn sign_in(
+    State(state): State<ServerState>,
+    Extension(client): Extension<IpAddr>,
+    OwnJson(body): OwnJson<SignIn>,
+) -> Result<Response> {
+    let (view, name) = (state.node().view()?, body.name.trim().to_lowercase());
+    check_password(&view, &name, body.password, client).await?;
+    begin(&state, &view, &name, None, client).await
+}
+
+/// The provider accepts only the URLs that were registered with it.
+fn redirect(headers: &HeaderMap) -> String {
+    format!("https://{}/", header(headers, "host"))
+}
+
+fn oidc_failed(error: skep_telemetry::Error) -> ApiError {
+    ApiError::forbidden(format!("single sign-on failed: {}", sentence(&*error)))
+}
+
+async fn begin_oidc(
+    State(state): State<ServerState>,
+    Extension(client): Extension<IpAddr>,
+    headers: HeaderMap,
+) -> Result<Json<Value>> {
+    let settings = state.node().view()?.settings();
+    let attempt = async { Provider::discover(settings).await?.begin(&redirect(&headers)) };
+    password::throttled(client, attempt.map_err(oidc_failed)).await.map(Json)
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Authorization {
+    code: String,
+    verifier: String,
+}
+
+async fn finish_oidc(
+    State(state): State<ServerState>,
+    Extension(client): Extension<IpAddr>,
+    headers: HeaderMap,
+    OwnJson(body): OwnJson<Authorization>,
+) -> Result<Response> {
+    let view = state.node().view()?;
+    let attempt = async {
+        Provider::discover(view.settings()).await?.finish(&redirect(&headers), &body.code, &body.verifier).await
+    };
+    let (user, role) = password::throttled(client, attempt.map_err(oidc_failed)).await?;
+    begin(&state, &view, &user, Some(role), client).await
+}
+
+async fn inspect(caller: Option<Extension<Caller>>) -> Json<Value> {
+    let (name, role) = caller.map_or(("owner".to_owned(), Role::Admin), |Extension(it)| (it.name, it.role));
+    Json(json!({ "Name": name, "Role": role }))
+}
+
+fn session(caller: Option<Extension<Caller>>) -> Result<Session> {
+    caller.and_then(|Extension(it)| it.session).ok_or_else(|| ApiError::invalid("the request has no session"))
+}
+
+async fn end(State(state): State<ServerState>, caller: Option<Extension<Caller>>) -> Result<()> {
+    let (session, node, view) = (session(caller)?, state.node(), state.node().view()?);
+    node.write_record(&view, &session.id, Some(&Ended(session.ends))).await?;
+    node.audit().note("session.end", &session.user);
+    for (id, _) in Vec::from_iter(view.records().filter(|(_, Ended(at))| *at < now())) {
+        let _ = node.write_record::<Ended>(&view, id, None).await;
+    }
+    Ok(())
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PasswordChange {
+    current: String,
+    new: String,
+}
+
+/// Ends all sessions of the account.
+async fn change_password(
+    State(state): State<ServerState>,
+    caller: Option<Extension<Caller>>,
+    client: Option<Extension<IpAddr>>,
+    OwnJson(body): OwnJson<PasswordChange>,
+) -> Result<()> {
+    let (Session { user, oidc_role: None, .. }, Some(Extension(client))) = (session(caller)?, client) else {
+        return Err(ApiError::invalid("the session has no account"));
+    };
+    let view = state.node().view()?;
+    let account = check_password(&view, &user, body.current, client).await?;
+    let account = Account { password_hash: password::hash(body.new).await?, ..account };
+    state.node().write_record(&view, &user, Some(&account)).await?;
+    state.node().audit().note("account.password", &user);
+    Ok(())
+}

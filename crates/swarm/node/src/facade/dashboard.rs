@@ -1,0 +1,66 @@
+//! The dashboard's side of the proxy: its requests, its address, and certificates.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::proxy::Purpose;
+use skep_proxy::{Dashboard, pem};
+use skep_routes::certificates::Issuer;
+
+use super::Node;
+use crate::boxed;
+use crate::proxy::certificates::{find, held};
+
+impl Node {
+    pub fn serve_dashboard(&self, server: Box<dyn Dashboard>) {
+        let _ = self.inner.host().proxy.dashboard.server.set(server);
+    }
+
+    /// Returns the dashboard's URL on this manager, or on one that this worker reaches. The error says why there is
+    /// none.
+    #[boxed]
+    pub async fn dashboard_url(&self) -> Result<String, String> {
+        let info = self.info();
+        // `None` on a worker.
+        let wanted = self.view().ok().as_ref().map(skep_control::routing::dashboard).transpose()?;
+        let manager = match wanted {
+            Some(_) => info.node_addr.parse().ok(),
+            None => self.inner.member().and_then(|member| {
+                let reached = info.remote_managers.iter().filter(|it| !member.has_lost(&it.node_id));
+                reached.flat_map(|it| it.addr.parse::<SocketAddr>()).map(|it| it.ip()).next()
+            }),
+        };
+        let manager = manager.ok_or("this host is not connected to a swarm's manager")?;
+        let served = || self.inner.host().proxy.dashboard(&manager.to_string());
+        // A new account or port takes a moment to be in force.
+        for _ in 0..50 {
+            if wanted.is_none() || (served().ok() == wanted && self.local_authority().is_some()) {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(40)).await;
+        }
+        let (port, domain) = served()?;
+        let host =
+            if domain.is_empty() { SocketAddr::new(manager, port).to_string() } else { format!("{domain}:{port}") };
+        Ok(format!("https://{}", host.trim_end_matches(":443")))
+    }
+
+    /// See [`Dashboard::authority`].
+    pub fn local_authority(&self) -> Option<String> {
+        Some(find(&self.view().ok()?, Purpose::Signer, Issuer::Local.name())?.text().to_owned())
+    }
+
+    /// Name, start and end of the certificates whose end would break something.
+    pub fn certificates_in_use(&self) -> Vec<(String, Timestamp, Timestamp)> {
+        let Ok(view) = self.view() else { return Vec::new() };
+        // The swarm renews its own certificates, so they count only after an order has failed.
+        let served = held(&view)
+            .into_iter()
+            .filter(|(secret, it)| it.issuer.is_none() || find(&view, Purpose::Failure, secret.subject()).is_some());
+        let root = view.cluster().and_then(|cluster| pem::describe(&cluster.root_ca.cert_pem).ok());
+        let named =
+            served.map(|(_, it)| (it.names.join(", "), it)).chain(root.map(|it| ("the swarm's root".to_owned(), it)));
+        named.map(|(name, it)| (name, it.not_before, it.not_after)).collect()
+    }
+}
