@@ -34,6 +34,18 @@ setup() {
     [ -z "$made" ] || rm -f $policy
 }
 
+# The dashboard's checks and browser tests need Node.js 20 and npm packages; building skep does not. Without such a
+# Node.js, SKEP_WEB stays empty.
+setup_web() {
+    SKEP_WEB=
+    command -v npm >/dev/null || setup nodejs npm
+    node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' || return 0
+    SKEP_WEB=crates/faces/dashboard
+    [ $SKEP_WEB/node_modules/.package-lock.json -nt $SKEP_WEB/package-lock.json ] && return 0
+    say "installing the dashboard's test tools (npm ci)"
+    npm ci --prefix $SKEP_WEB --ignore-scripts --no-audit --no-fund
+}
+
 build() {
     say "building skep (release, static) into $CARGO_TARGET_DIR"
     [ -x "$SKEP_BIN" ] || say "the first build compiles every dependency: 15 to 20 minutes on two cores, less on more"

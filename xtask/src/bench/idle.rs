@@ -74,15 +74,17 @@ fn spec(replicas: u64, not_on: Option<&str>) -> Value {
 }
 
 /// Work that a host's daemon has done since its start.
-struct Work {
+pub(super) struct Work {
     /// Number of context switches of its threads.
-    switches: f64,
-    ms: f64,
+    pub(super) switches: f64,
+    pub(super) ms: f64,
+    /// Its anonymous memory now.
+    pub(super) heap_kib: f64,
     written: f64,
 }
 
 impl Work {
-    fn of(host: &Host) -> anyhow::Result<Self> {
+    pub(super) fn of(host: &Host) -> anyhow::Result<Self> {
         let process = daemon_of(host)?;
         let read = |name: &str| std::fs::read_to_string(format!("{process}/{name}"));
         let mut switches = 0.0;
@@ -95,14 +97,19 @@ impl Work {
         let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
         let ticks = |at: usize| fields.get(at).and_then(|t| t.parse::<f64>().ok()).context("no such field in stat");
         // User and system time in hundredths of a second.
-        Ok(Self { switches, ms: (ticks(11)? + ticks(12)?) * 10.0, written: number(&read("io")?, "write_bytes:") })
+        Ok(Self {
+            switches,
+            heap_kib: number(&read("status")?, "RssAnon:"),
+            ms: (ticks(11)? + ticks(12)?) * 10.0,
+            written: number(&read("io")?, "write_bytes:"),
+        })
     }
 }
 
 /// Value of the line that begins with `name`.
 fn number(text: &str, name: &str) -> f64 {
     let value = text.lines().find_map(|line| line.strip_prefix(name));
-    value.and_then(|value| value.trim().parse().ok()).unwrap_or_default()
+    value.and_then(|value| value.trim().trim_end_matches(" kB").parse().ok()).unwrap_or_default()
 }
 
 /// The daemon's directory in `/proc`. Its arguments contain its host's directory.

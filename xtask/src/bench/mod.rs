@@ -6,6 +6,7 @@
 mod api;
 mod build;
 mod cluster;
+mod dashboard;
 mod drops;
 mod engine;
 mod http;
@@ -46,6 +47,8 @@ enum Part {
     Network,
     /// Cost of a swarm at rest to its hosts, and of new tasks to hosts that do not run them; skep only
     Idle,
+    /// Cost of metrics and speed of the dashboard with 50 hosts and 1,000 tasks; skep only, needs what ./test installs
+    Dashboard,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,
     /// Live nodes reported as down, on an idle network and under packet loss; takes twice --minutes
@@ -141,6 +144,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     }
     if wanted(Part::Http) {
         http::measure(&skep, &tar, options.rounds, &mut ours)?;
+    }
+    if wanted(Part::Dashboard) {
+        dashboard::measure(&skep, &mut ours)?;
     }
     if wanted(Part::Idle) {
         idle::measure(&skep, &mut ours)?;

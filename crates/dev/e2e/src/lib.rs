@@ -18,6 +18,7 @@ pub mod linear;
 pub mod load;
 pub mod plugin;
 pub mod service;
+pub mod shell;
 pub mod token;
 
 use std::path::{Path, PathBuf};
@@ -172,7 +173,8 @@ impl Lab {
         Self::launch(arguments, &[])
     }
 
-    fn launch(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
+    /// The same, with environment variables for the daemons.
+    pub fn launch(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         let name = format!("e2e-{}", std::process::id());
         let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new() };
         let mut words = vec!["lab", "up", "--isolated", "--name", &lab.name];

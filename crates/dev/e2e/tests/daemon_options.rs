@@ -94,6 +94,7 @@ fn metrics_have_the_names_of_dockerd() {
     for start in [
         r#"engine_daemon_container_states_containers{state="running"} 1"#,
         r#"engine_daemon_container_actions_seconds_bucket{action="start",le="+Inf"} "#,
+        r#"engine_daemon_network_actions_seconds_count{action="allocate"} "#,
         r#"swarm_manager_nodes{state="down"} 0"#,
         r#"swarm_manager_tasks_total{state="running"} 1"#,
         "swarm_manager_leader 1",

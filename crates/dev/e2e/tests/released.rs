@@ -11,7 +11,7 @@ use serde_json::Value;
 use skep_e2e::api::{Answer, call};
 use skep_e2e::compare::changed;
 use skep_e2e::load::{self, Load};
-use skep_e2e::{LATER, Lab, SOON, eventually, skep_binary};
+use skep_e2e::{LATER, Lab, Ran, SOON, eventually, skep_binary};
 
 /// Path of the data root when `released/make` made it.
 const MADE_AT: &str = "/var/lib/skep-lab/released/node1/data";
@@ -200,6 +200,7 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
 
     // Workers come first and the leader last, as in docs/howto/upgrading.md.
     let leader = lab.await_leader(1);
+    let mut tokens = Vec::new();
     let followers = (1..=3).filter(|node| *node != leader);
     for node in [4].into_iter().chain(followers).chain([leader]) {
         hosts.upgrade(node, &new);
@@ -215,6 +216,12 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
             for reader in 1..=3 {
                 eventually(SOON, "it is read", || lab.docker(reader, &format!("config inspect {name}")).code == 0);
             }
+        }
+        // Managers of both releases store a token, also under an old leader.
+        if node != 4 {
+            let host = format!("--host=unix://{}", lab.socket(node));
+            let created = Command::new(&new).args(["token", "create", &format!("t{node}"), &host]).output();
+            tokens.push(Ran::new("skep token create".into(), created.expect("skep runs")).ok());
         }
         // Ignore a network's containers, because each host lists its own.
         (1..=3).for_each(|reader| await_unchanged(lab.socket(reader), &said, &["Containers"]));
@@ -233,6 +240,10 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
         let db = lab.docker(node, "ps -q --filter label=com.docker.swarm.service.name=db").ok();
         let read = lab.docker(node, &format!("exec {db} cat /run/secrets/password /data/file /settings")).ok();
         assert_eq!(read, "hiddenhiddenas they were");
+    }
+    for (node, token) in (1..=3).flat_map(|node| tokens.iter().map(move |token| (node, token))) {
+        let curl = ["curl", "-s", "--unix-socket", "/run/skep/readonly.sock", "--oauth2-bearer", token];
+        assert!(lab.on(node, &[&curl[..], &["http://d/skep/session"]].concat()).ok().contains("token t"));
     }
     // All objects can still be changed.
     lab.docker(leader, "service update --detach --env-add B=2 db").ok();

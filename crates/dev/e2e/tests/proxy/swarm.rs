@@ -1,14 +1,19 @@
-//! A lab with the image `echo` (see `src/bin/echo-server.rs`), the overlay `net`, and a folder for files.
+//! A lab with the image `echo` (see `src/bin/echo-server.rs`), whose program is `$SERVER`, and the overlay `net`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 
-use skep_e2e::{LATER, Lab, Ran, SOON, eventually, skep_binary};
+use skep_e2e::shell::Shell;
+use skep_e2e::{Lab, SOON};
 
-pub(crate) struct Swarm {
-    pub(crate) lab: Lab,
-    pub(crate) folder: tempfile::TempDir,
+pub(crate) struct Swarm(Shell);
+
+impl std::ops::Deref for Swarm {
+    type Target = Shell;
+
+    fn deref(&self) -> &Shell {
+        &self.0
+    }
 }
 
 impl Swarm {
@@ -18,32 +23,11 @@ impl Swarm {
     }
 
     pub(crate) fn of(lab: Lab) -> Option<Self> {
-        let swarm =
-            (!lab.is_dockerd()).then(|| Self { lab, folder: tempfile::tempdir().expect("a temporary folder") })?;
+        let mut swarm = Self(Shell::of(lab)?);
+        swarm.0.export("SERVER", env!("CARGO_BIN_EXE_echo-server"));
         swarm.lab.give_program("echo", env!("CARGO_BIN_EXE_echo-server"));
         swarm.sh("docker network create -d overlay --attachable net").ok();
         Some(swarm)
-    }
-
-    /// A script for this machine, in which `docker` and `skep` talk to the first host. `$SERVER` is the program in the
-    /// image, `$NODE1` and so on are the hosts, and `get` is a curl that takes every name for `$TO`, or the first host.
-    pub(crate) fn script(&self, script: &str) -> Command {
-        const FUNCTIONS: &str = r#"skep() { "$SKEP" "$@"; }
-            get() { curl -sS -m 20 --noproxy '*' --connect-to "::${TO:-$NODE1}:" "$@"; }"#;
-        let mut command = Command::new("sh");
-        command.args(["-ec", &format!("{FUNCTIONS}\n{script}")]).current_dir(&self.folder).env_remove("DOCKER_CONTEXT");
-        command.env("DOCKER_HOST", format!("unix://{}", self.lab.socket(1))).env("SKEP", skep_binary());
-        command.env("SERVER", env!("CARGO_BIN_EXE_echo-server")).env("MACHINE", self.lab.machine_address());
-        command.envs((1..=self.lab.size()).map(|node| (format!("NODE{node}"), self.lab.address(node))));
-        command
-    }
-
-    pub(crate) fn sh(&self, script: &str) -> Ran {
-        Ran::new(script.to_owned(), self.script(script).output().expect("sh runs"))
-    }
-
-    pub(crate) fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.folder.path().join(name), text).expect("the file is written");
     }
 
     /// Creates a service of the image on `net`, and waits for its tasks.
@@ -51,27 +35,6 @@ impl Swarm {
         let common = format!("-d --no-resolve-image --name {name} -e NAME={name} --replicas {replicas} --network net");
         self.sh(&format!("docker service create {common} {flags} echo $SERVER")).ok();
         self.lab.await_running(name, replicas);
-    }
-
-    #[track_caller]
-    pub(crate) fn says(&self, script: &str, text: &str) {
-        let ran = self.sh(script);
-        assert!(ran.stdout.contains(text) || ran.stderr.contains(text), "expected {text:?}: {ran:#?}");
-    }
-
-    /// Repeats the script until its output has `text`.
-    #[track_caller]
-    pub(crate) fn soon(&self, script: &str, text: &str) {
-        let mut last = String::new();
-        eventually(LATER, &format!("`{script}` says {text:?}"), || {
-            let ran = self.sh(script);
-            let output = ran.stdout + &ran.stderr;
-            if output != last && !output.contains(text) {
-                eprintln!("waiting for {text:?}: {output:.600}");
-            }
-            last = output;
-            last.contains(text)
-        });
     }
 
     pub(crate) fn connect(&self, node: usize, port: u16, first: &[u8]) -> Connection {

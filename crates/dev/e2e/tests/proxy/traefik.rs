@@ -38,7 +38,7 @@ fn requests_are_answered_as_traefik_answers_them() {
     swarm.soon("docker service ls | grep -c 1/1", "4");
     let has_peer = swarm.sh("command -v traefik").code == 0;
     if has_peer {
-        let mounts = "-v $(command -v traefik):/traefik -v /run/docker.sock:/var/run/docker.sock";
+        let mounts = "-v $(command -v traefik):/traefik -v /run/skep/readonly.sock:/var/run/docker.sock";
         let run =
             format!("docker -H unix://{} run -d --network net -p 80-82:80-82 -p 443-444:443-444", swarm.lab.socket(2));
         let libraries = "-v /lib:/lib:ro -v /lib64:/lib64:ro";

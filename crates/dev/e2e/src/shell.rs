@@ -1,0 +1,71 @@
+//! Shell scripts that run against a lab of skep hosts, in a folder of their own.
+
+use std::process::Command;
+
+use crate::{LATER, Lab, Ran, eventually, skep_binary};
+
+pub struct Shell {
+    pub lab: Lab,
+    pub folder: tempfile::TempDir,
+    variables: Vec<(String, String)>,
+}
+
+impl Shell {
+    /// Returns `None` on dockerd.
+    pub fn of(lab: Lab) -> Option<Self> {
+        (!lab.is_dockerd()).then(|| Self {
+            lab,
+            folder: tempfile::tempdir().expect("a temporary folder"),
+            variables: Vec::new(),
+        })
+    }
+
+    pub fn export(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// A script for this machine, in which `docker` and `skep` talk to the first host. `$NODE1` and so on are
+    /// the hosts, `$HOST1` their sockets, and `get` is a curl that takes every name for `$TO`, or the first host.
+    pub fn script(&self, script: &str) -> Command {
+        const FUNCTIONS: &str = r#"skep() { "$SKEP" "$@"; }
+            get() { curl -sS -m 20 --noproxy '*' --connect-to "::${TO:-$NODE1}:" "$@"; }"#;
+        let mut command = Command::new("sh");
+        command.args(["-ec", &format!("{FUNCTIONS}\n{script}")]).current_dir(&self.folder).env_remove("DOCKER_CONTEXT");
+        command.env("DOCKER_HOST", format!("unix://{}", self.lab.socket(1))).env("SKEP", skep_binary());
+        command.envs(self.variables.clone()).env("LAB", self.lab.name()).env("MACHINE", self.lab.machine_address());
+        command.envs((1..=self.lab.size()).map(|node| (format!("NODE{node}"), self.lab.address(node))));
+        command.envs(
+            (1..=self.lab.size()).map(|node| (format!("HOST{node}"), format!("unix://{}", self.lab.socket(node)))),
+        );
+        command
+    }
+
+    pub fn sh(&self, script: &str) -> Ran {
+        Ran::new(script.to_owned(), self.script(script).output().expect("sh runs"))
+    }
+
+    pub fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.folder.path().join(name), text).expect("the file is written");
+    }
+
+    #[track_caller]
+    pub fn says(&self, script: &str, text: &str) {
+        let ran = self.sh(script);
+        assert!(ran.stdout.contains(text) || ran.stderr.contains(text), "expected {text:?}: {ran:#?}");
+    }
+
+    /// Repeats the script until its output has `text`.
+    #[track_caller]
+    pub fn soon(&self, script: &str, text: &str) {
+        let mut last = String::new();
+        eventually(LATER, &format!("`{script}` says {text:?}"), || {
+            let ran = self.sh(script);
+            let output = ran.stdout + &ran.stderr;
+            if output != last && !output.contains(text) {
+                eprintln!("waiting for {text:?}: {output:.600}");
+            }
+            last = output;
+            last.contains(text)
+        });
+    }
+}

@@ -1,0 +1,9 @@
+//! The dashboard, roles, metrics, alerts and skep's own commands. Docker has none of them.
+
+mod alerts;
+mod browser;
+mod commands;
+mod metrics;
+mod port;
+mod roles;
+mod setup;
