@@ -87,6 +87,7 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
     let _pid_file = PidFile::create(&settings.options.config.pidfile)?;
     set_oom_score(settings.options.config.oom_score_adjust);
     let open_files = raise_open_files_limit().context("cannot raise the limit of open files")?;
+    skep_os::memory::release_large_blocks();
     let main = runtime("skep", WORKER_THREADS)?;
     let beats = Beats::of_runtime(Instant::now());
     let cluster = runtime("skep-cluster", 1)?;

@@ -16,6 +16,13 @@ pub fn release_unused() {
     crate::sys::trim_heap();
 }
 
+/// Makes the allocator return large blocks to the kernel when they are freed. By default glibc learns their size and
+/// keeps them, such as the 19 MiB of a password's hash, once for each thread.
+pub fn release_large_blocks() {
+    #[cfg(target_env = "gnu")]
+    crate::sys::set_heap_thresholds(2 << 20);
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

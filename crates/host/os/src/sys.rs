@@ -31,3 +31,11 @@ pub(crate) fn trim_heap() {
     // SAFETY: the function takes no pointer, locks each arena, and touches only free memory.
     unsafe { libc::malloc_trim(0) };
 }
+
+#[cfg(target_env = "gnu")]
+pub(crate) fn set_heap_thresholds(bytes: libc::c_int) {
+    for threshold in [libc::M_MMAP_THRESHOLD, libc::M_TRIM_THRESHOLD] {
+        // SAFETY: the function takes no pointer, and only sets a number under the allocator's lock.
+        unsafe { libc::mallopt(threshold, bytes) };
+    }
+}

@@ -44,6 +44,18 @@ fn the_port_opens_with_the_first_account_and_takes_nothing_from_services() {
 }
 
 #[test]
+fn hashing_passwords_leaves_no_memory_behind() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let heap_kib = || -> u64 {
+        let status = shell.lab.on(1, &["sh", "-c", "awk '/^RssAnon/ { print $2 }' /proc/$(cat /run/skep.pid)/status"]);
+        status.ok().parse().unwrap()
+    };
+    let before = heap_kib();
+    shell.sh("for _ in 1 2 3; do echo correct-horse | skep account update ada --password-stdin; done").ok();
+    assert!(heap_kib() < before + 10_000, "{before} KiB before");
+}
+
+#[test]
 fn a_backup_has_accounts_tokens_and_settings() {
     let Some(shell) = swarm(1, 0) else { return };
     shell.sh("skep token create ci >token; skep settings set dashboard.port=8443; skep swarm backup file").ok();

@@ -25,7 +25,6 @@ async fn compute<T: Send + 'static>(work: impl FnOnce(Argon2<'_>) -> T + Send + 
     let turn = TURN.acquire().await;
     skep_os::blocking(move || {
         let result = work(Argon2::default());
-        skep_os::memory::release_unused();
         drop(turn);
         result
     })

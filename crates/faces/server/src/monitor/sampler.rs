@@ -137,6 +137,5 @@ async fn save(state: &ServerState) -> Instant {
     if let Err(error) = blocking(move || write_private(&path, &bytes, Durability::Synced)).await {
         tracing::warn!(%error, "cannot save the history of usage");
     }
-    skep_os::memory::release_unused();
     Instant::now()
 }
