@@ -27,6 +27,13 @@ test("a service that cannot run is explained, and becomes an alert", async () =>
   await sees("task-failing/large");
 });
 
+test("a task that keeps crashing is explained also while it runs", async () => {
+  const flags = "--name flaky --restart-delay 1ms --constraint node.hostname==node1 --mount src=flaky,dst=/a";
+  sh(`${CREATE} ${flags} busybox sh -c 'echo >>/a/runs; [ $(wc -l </a/runs) = 3 ] && exec sleep 1d; exit 7'`);
+  await sees("flaky.1 failed recently: task: non-zero exit (7)");
+  sh("docker service rm flaky");
+});
+
 test("logs are merged over nodes, live, searchable also in ended tasks, and stay text", async () => {
   await open("Services");
   await follow("shop_web");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{NodeRow, Overview, ServiceRow, TaskRow};
 use skep_model::service::{Mode, Service, UpdateState};
@@ -81,23 +82,34 @@ fn service_row(view: &View, service: &Service, now: Timestamp) -> ServiceRow {
         running: counts.running,
         desired: counts.desired,
         ports: Vec::from_iter(ports).join(", "),
-        finding: is_incomplete
-            .then(|| skep_control::explain_tasks(view, service, now).findings.into_iter().next())
-            .flatten(),
+        finding: is_incomplete.then(|| first_finding(view, service, now)).flatten(),
         failing,
     }
 }
 
+/// A task that keeps crashing has no finding while it runs, so its last failure stands in.
+fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Finding> {
+    skep_control::explain_tasks(view, service, now).findings.into_iter().next().or_else(|| {
+        let last = failed_tasks(view, service).max_by_key(|task| task.status.at)?;
+        let says = format!("{} failed recently: {}.", task_name(view, last), last.status.error);
+        Some(Finding { about: Topic::Failing, says, advice: String::new() })
+    })
+}
+
+fn current_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+    let tasks = view.tasks_of_service(&service.id).map(|task| &**task);
+    tasks.filter(|task| task.desired_state < TaskState::Remove && task.job_iteration == service.job_iteration())
+}
+
+/// Failures of an earlier spec do not count.
+fn failed_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+    let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    current_tasks(view, service).filter(move |task| has_failed(task) && *task.spec == service.spec.task)
+}
+
 fn is_failing(view: &View, service: &Service, counts: &TaskCounts, now: Timestamp) -> bool {
-    let tasks = || {
-        view.tasks_of_service(&service.id)
-            .filter(|it| it.desired_state < TaskState::Remove && it.job_iteration == service.job_iteration())
-    };
-    let failed = || {
-        tasks().filter(|it| {
-            matches!(it.status.state, TaskState::Failed | TaskState::Rejected) && *it.spec == service.spec.task
-        })
-    };
+    let tasks = || current_tasks(view, service);
+    let failed = || failed_tasks(view, service);
     let fine = tasks().filter(|it| it.is_live() || it.status.state == TaskState::Complete).count() as u64;
     let is_short = match service.spec.mode {
         Mode::ReplicatedJob { total_completions, .. } => fine == counts.completed && fine < total_completions,

@@ -35,7 +35,13 @@ impl Inbox {
         let listener = TcpListener::bind((lab.machine_address(), 0)).expect("a free port");
         let inbox = Arc::new(Self { port: listener.local_addr().expect("an address").port(), ..Self::default() });
         let own = inbox.clone();
-        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| _ = protocol(&own, &stream)));
+        std::thread::spawn(move || {
+            // A host that loses power never closes its connection.
+            for stream in listener.incoming().flatten() {
+                let own = own.clone();
+                std::thread::spawn(move || protocol(&own, &stream));
+            }
+        });
         inbox
     }
 

@@ -90,7 +90,7 @@ impl Page {
     pub(super) fn columns(&self) -> &'static [&'static str] {
         match self {
             Self::Services(_) => &["NAME", "MODE", "REPLICAS", "CPU %", "MEM", "IMAGE", "PORTS"],
-            Self::Tasks(_) => &["NAME", "NODE", "STATE", "CPU %", "MEM", "NET I/O", "BLOCK I/O", "ERROR"],
+            Self::Tasks(_) => &["NAME", "NODE", "STATE", "CPU %", "MEM", "NET I/O PER S", "BLOCK I/O PER S", "ERROR"],
             Self::Nodes => {
                 &["HOSTNAME", "STATUS", "AVAILABILITY", "ROLE", "TASKS", "CPU %", "MEM %", "DISK %", "RESERVED CPU/MEM"]
             }
@@ -157,8 +157,8 @@ fn tasks(swarm: &Overview, of: Option<&Target>) -> Vec<Row> {
     let rows = chosen.map(|(id, it)| {
         let usage = usage_of(swarm, id);
         let node = swarm.nodes.get(&it.node).and_then(Option::as_ref).map_or("", |it| &it.name);
-        let [network, disk] = [[usage.received, usage.sent], [usage.read, usage.written]]
-            .map(|it| it.map(|it| bytes(it) + "/s").join(" "));
+        let [network, disk] =
+            [[usage.received, usage.sent], [usage.read, usage.written]].map(|it| it.map(bytes).join(" / "));
         let cells =
             [&it.name, node, &it.state, &percent(usage.cpu, 1.0), &bytes(usage.memory), &network, &disk, &it.error];
         Row { usage, is_unwell: !it.error.is_empty(), ..Row::new(Kind::Task, id, &cells) }

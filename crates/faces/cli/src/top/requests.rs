@@ -81,7 +81,8 @@ async fn logs(api: &Api, of: &Target, news: &Sender<News>) -> anyhow::Result<()>
 }
 
 fn container(it: &Value, node: &str) -> Row {
-    let cells = [text(&it["Names"][0]).trim_start_matches('/'), node, text(&it["Status"]), text(&it["Image"])];
+    let image = text(&it["Image"]).split('@').next().unwrap_or_default();
+    let cells = [text(&it["Names"][0]).trim_start_matches('/'), node, text(&it["Status"]), image];
     Row::new(Kind::Container, text(&it["Id"]), &cells)
 }
 

@@ -1,4 +1,5 @@
 // The picture: every node with its tasks, and what is wrong.
+import { useMemo } from "preact/hooks";
 import { byName, bytes, colour, count, percent } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
 import { nodes, services, swarm, tasksBy, used } from "../lib/swarm.js";
@@ -70,7 +71,19 @@ function card(node, tasks, marked) {
 }
 
 /** @type {(tasks: TaskRow[], marked: string) => Content} */
-function tiles(tasks, marked) {
+const tiles = (tasks, marked) => html`<${Tiles} tasks=${tasks} marked=${marked} />`;
+
+/**
+ * Tiles without usage are not drawn again for each round of samples, which would make scrolling stutter.
+ * @param {{ tasks: TaskRow[], marked: string }} props
+ */
+function Tiles({ tasks, marked }) {
+  const isDetailed = swarm.Tasks.size <= MAX_DETAILED_TASKS;
+  return useMemo(() => drawTiles(tasks, marked, isDetailed), [isDetailed ? tasks : swarm.Index, marked]);
+}
+
+/** @type {(tasks: TaskRow[], marked: string, isDetailed: boolean) => Content} */
+function drawTiles(tasks, marked, isDetailed) {
   const drawn = tasks
     .sort(byName)
     .slice(0, MAX_TILES)
@@ -79,7 +92,7 @@ function tiles(tasks, marked) {
       return html`
         <a key=${id} href="#/tasks/${id}" class=${classes} style=${colour(Name.split(".")[0])}>
           ${State === "running" ? Name : `${Name} ${State}`}
-          ${swarm.Tasks.size <= MAX_DETAILED_TASKS && details(id, Image)}
+          ${isDetailed && details(id, Image)}
         </a>`;
     });
   return html`<div class="tiles">${drawn}${tasks.length > MAX_TILES && `and ${tasks.length - MAX_TILES} more`}</div>`;

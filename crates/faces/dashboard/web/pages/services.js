@@ -73,7 +73,8 @@ export function ServiceTable({ rows }) {
 function Service({ service, view }) {
   const { id, Name, Stack } = service;
   /** @type {Finding[]} */
-  const findings = useGet(`/skep/services/${id}/explain`, swarm.Index).data?.Findings ?? [];
+  const explained = useGet(`/skep/services/${id}/explain`, swarm.Index).data?.Findings ?? [];
+  const findings = explained.length === 0 && service.Finding ? [service.Finding] : explained;
   const { data, error } = useGet(`/services/${id}`, swarm.Index);
   const sentences = findings.map((it) => `${it.Says} ${it.Advice ?? ""}`);
   const views = {
