@@ -51,7 +51,7 @@ pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
 
 /// A series has its full size from its second sample on, so a minute takes as much memory as a day.
 fn cost(lab: &Lab<'_>, state: &str, out: &mut Figures) -> anyhow::Result<()> {
-    std::thread::sleep(LENGTH / 2);
+    std::thread::sleep(LENGTH + Duration::from_secs(10));
     let leader = lab.leader(0)?;
     let hosts = [("leader", leader), ("follower", (leader + 1) % 3), ("worker", 3)];
     let before = hosts.map(|(_, host)| Work::of(&lab.hosts[host]));
@@ -60,7 +60,7 @@ fn cost(lab: &Lab<'_>, state: &str, out: &mut Figures) -> anyhow::Result<()> {
         let (work, before) = (Work::of(&lab.hosts[host])?, before?);
         let mut put = |what: &str, value| out.entry(format!("metrics_{role}_{what}_{state}")).or_default().push(value);
         put("core_percent", (work.ms - before.ms) / LENGTH.as_secs_f64() / 10.0);
-        put("wakeups_per_s", (work.switches - before.switches) / LENGTH.as_secs_f64());
+        put("wakeups_per_s", work.switches_since(&before) / LENGTH.as_secs_f64());
         put("mib", work.heap_kib / 1024.0);
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Measures what an idle swarm costs its hosts, and what a host has to do when tasks start on other hosts.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -30,7 +31,7 @@ pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
             let mut put = |what: &str, value: f64| {
                 out.entry(format!("idle_{swarm}_{}_{what}", host.name)).or_default().push(value)
             };
-            put("wakeups_per_s", (work.switches - before.switches) / seconds);
+            put("wakeups_per_s", work.switches_since(&before) / seconds);
             put("core_percent", (work.ms - before.ms) / seconds / 10.0);
             put("kib_written", (work.written - before.written) / 1024.0);
         }
@@ -75,8 +76,8 @@ fn spec(replicas: u64, not_on: Option<&str>) -> Value {
 
 /// Work that a host's daemon has done since its start.
 pub(super) struct Work {
-    /// Number of context switches of its threads.
-    pub(super) switches: f64,
+    /// Number of context switches, by the path of the thread.
+    switches: BTreeMap<PathBuf, f64>,
     pub(super) ms: f64,
     /// Its anonymous memory now.
     pub(super) heap_kib: f64,
@@ -84,14 +85,20 @@ pub(super) struct Work {
 }
 
 impl Work {
+    /// Leaves out the threads that have ended.
+    pub(super) fn switches_since(&self, before: &Self) -> f64 {
+        self.switches.iter().map(|(thread, count)| (count - before.switches.get(thread).unwrap_or(&0.0)).max(0.0)).sum()
+    }
+
     pub(super) fn of(host: &Host) -> anyhow::Result<Self> {
         let process = daemon_of(host)?;
         let read = |name: &str| std::fs::read_to_string(format!("{process}/{name}"));
-        let mut switches = 0.0;
+        let mut switches = BTreeMap::new();
         for thread in std::fs::read_dir(format!("{process}/task"))?.flatten() {
             // A thread may have just ended. Its switches do not matter.
             let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
-            switches += number(&status, "voluntary_ctxt_switches:") + number(&status, "nonvoluntary_ctxt_switches:");
+            let count = number(&status, "voluntary_ctxt_switches:") + number(&status, "nonvoluntary_ctxt_switches:");
+            switches.insert(thread.path(), count);
         }
         let stat = read("stat")?;
         let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();

@@ -21,7 +21,8 @@ use crate::observed::seconds;
 use crate::remote;
 use crate::state::ServerState;
 
-const PERIOD: Duration = Duration::from_secs(30);
+/// A sample wakes its node about 25 times.
+const PERIOD: Duration = Duration::from_secs(60);
 /// The period while somebody is watching.
 const SHORT_PERIOD: Duration = Duration::from_secs(5);
 /// The history is also saved when the daemon stops.
