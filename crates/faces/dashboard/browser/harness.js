@@ -1,4 +1,4 @@
-// What the tests share. crates/dev/e2e/tests/operations/browser.rs starts their swarm.
+// Helpers of the browser tests. crates/dev/e2e/tests/operations/browser.rs starts their swarm.
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { after, test as nodeTest } from "node:test";

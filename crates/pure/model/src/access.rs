@@ -10,7 +10,7 @@ use crate::error::{Invalid, invalid};
 use crate::record::Record;
 use crate::{Timestamp, validate};
 
-/// As text: `read-only`, `operator:STACK,STACK` or `admin`.
+/// Its text is `read-only`, `operator:STACK,STACK` or `admin`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Role {

@@ -21,11 +21,11 @@ enum Kind {
     Text,
     Password,
     Switch,
-    /// From 1 to this limit.
+    /// A number from 1 to this limit.
     Number(u16),
     Duration,
     Domain,
-    /// With one of these schemes.
+    /// A URL with one of these schemes.
     Url(&'static [&'static str]),
     Roles,
 }

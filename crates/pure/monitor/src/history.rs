@@ -23,7 +23,7 @@ struct Tier {
     points: u64,
 }
 
-/// By the name of the series; the rings are for [`HOUR`] and [`DAY`].
+/// Two rings for each series by name: the last hour and the last day.
 #[derive(Default, Serialize, Deserialize)]
 pub struct History(BTreeMap<String, [Ring; 2]>);
 

@@ -1,4 +1,4 @@
-// What has happened: logs, events, alerts and the audit log.
+// The pages for logs, events, alerts and the audit log.
 import { isAdmin, post, stream } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
 import { reloadAll, useLoad, useNodes } from "../lib/load.js";

@@ -1,4 +1,4 @@
-// What each node keeps by itself: containers, images, and the disk space that they take.
+// Each node's containers and images, and the disk space that they take.
 import { isAdmin, post } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { html, url } from "../lib/html.js";

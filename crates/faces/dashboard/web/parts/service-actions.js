@@ -1,4 +1,4 @@
-// What a user can do to a service.
+// The buttons that change a service.
 import { get, messageOf, remove } from "../lib/api.js";
 import { pinned, update } from "../lib/specs.js";
 import { button, failure } from "./basics.js";

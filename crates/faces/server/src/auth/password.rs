@@ -53,7 +53,7 @@ pub(crate) async fn verify(account: Option<Account>, password: String) -> Option
 pub(crate) async fn throttled<T>(client: IpAddr, attempt: impl Future<Output = Result<T>>) -> Result<T> {
     /// The time at which each client's failures are forgotten.
     static DEBTS: Mutex<BTreeMap<IpAddr, Duration>> = Mutex::new(BTreeMap::new());
-    // One IPv6 client has a whole /64.
+    // An IPv6 client has a whole /64.
     let network = match client {
         IpAddr::V4(_) => client,
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
