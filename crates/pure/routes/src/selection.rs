@@ -120,8 +120,9 @@ pub fn is_other_proxy(spec: &ServiceSpec) -> bool {
 /// The labels and variables that could define routes, for this proxy or for one that reads containers' labels.
 pub fn route_definitions(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
     let container = &spec.task.container;
-    let labels =
-        spec.labels.iter().chain(&container.labels).filter(|(key, _)| is_own_label(key) || is_traefik_label(key));
+    // `traefik.enable` alone gives a service the default route.
+    let is_route = |key: &str| is_own_label(key) || key.to_ascii_lowercase().starts_with("traefik.");
+    let labels = spec.labels.iter().chain(&container.labels).filter(move |(key, _)| is_route(key));
     let variables = container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
     labels.map(|(key, value)| (&**key, &**value)).chain(variables.filter_map(|it| it.split_once('=')))
 }

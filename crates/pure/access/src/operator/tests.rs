@@ -1,3 +1,4 @@
+use skep_model::network::Network;
 use skep_model::secret::SecretBytes;
 use skep_model::service::{EndpointSpec, NetworkAttachmentConfig, PortConfig, Service};
 use skep_model::task::{LogDriver, Placement, VolumeOptions};
@@ -17,8 +18,13 @@ fn spec(stack: &str, edit: impl Fn(&mut ServiceSpec)) -> ServiceSpec {
 
 /// Asks as the operator of `shop`, in a swarm with one service.
 fn may_run(existing: ServiceSpec, wanted: impl Fn(&mut ServiceSpec)) -> Verdict {
-    let (mut store, service) = (Store::new(), Service::new(ServiceId::from_bits(1), existing));
-    store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![Change::CreateService(Box::new(service))])).unwrap();
+    let network = |name: &str| {
+        let spec = NetworkSpec { name: name.into(), ingress: name == "ingress", ..NetworkSpec::default() };
+        Change::CreateNetwork(Box::new(Network::new(name.parse().unwrap(), spec)))
+    };
+    let service = Change::CreateService(Box::new(Service::new(ServiceId::from_bits(1), existing)));
+    let mut store = Store::new();
+    store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![network("ingress"), network("shared"), service])).unwrap();
     Operator { stacks: &["shop".to_owned()].into(), view: store.read() }.may_run(&spec("shop", wanted))
 }
 
@@ -56,6 +62,7 @@ fn an_operator_keeps_the_privileges_of_a_service_and_adds_none() {
         },
         |it| it.endpoint = Some(EndpointSpec { ports: vec![PortConfig::default()], ..EndpointSpec::default() }),
         |it| _ = it.labels.insert("Traefik.http.routers.a.rule".into(), "Host(`bank.test`)".into()),
+        |it| _ = it.labels.insert("traefik.enable".into(), "true".into()),
     ];
     for (number, privilege) in privileges.into_iter().enumerate() {
         assert!(may_run(spec("bank", privilege), privilege).is_err(), "{number}");
