@@ -22,7 +22,8 @@ fn top_shows_and_steers_the_swarm_over_ssh() {
     shell.sh(&format!("{CREATE} --name web --constraint node.hostname==node2 busybox {program}")).ok();
     shell.sh(&format!("{CREATE} --name large --reserve-memory 1T busybox")).ok();
     let _server = Following::start(shell.script("exec tmux -S tmux -f /dev/null -D"));
-    shell.soon("ls", "tmux");
+    // Until this server listens, `new` would start another that nobody ends.
+    shell.soon("tmux -S tmux show -g status", "status on");
     shell.sh("tmux -S tmux new -d -x 130 -y 30 'skep -H ssh://node1 top; echo ended $?; cat'").ok();
     let screen = "tmux -S tmux capture-pane -p";
     let press = |keys: &str, text: &str| {
