@@ -79,7 +79,7 @@ fn arguments(given: impl Iterator<Item = OsString>) -> Vec<OsString> {
     if arguments.first().is_some_and(|program| Path::new(program).file_name() == Some(OsStr::new("dockerd"))) {
         arguments.insert(1, "daemon".into());
     }
-    // As with docker, the daemon may be chosen before the command.
+    // The flag that chooses the daemon may come before the command, as with docker.
     let first = arguments.get(1).and_then(|it| it.to_str()).unwrap_or_default();
     let command = if first.contains('=') { 2 } else { 3 };
     if matches!(first.split('=').next(), Some("-H" | "--host" | "-c" | "--context")) && command < arguments.len() {

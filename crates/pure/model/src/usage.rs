@@ -38,7 +38,7 @@ impl Usage {
     }
 }
 
-/// One reading of a host's counters, as it sends them to a manager.
+/// The counters that a host sends to a manager.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Sample {

@@ -106,7 +106,7 @@ pub(crate) async fn sample(state: ServerState) -> Sample {
         Sample {
             uptime: skep_os::clock::since_boot().as_secs_f64(),
             host: Counters::read().totals(&space),
-            // As in `df`, the part that only root may use does not count.
+            // The blocks reserved for root do not count, as in `df`.
             disk_size: space.used() + space.available,
             containers: containers.collect(),
         }
