@@ -119,3 +119,37 @@ fn the_cache_keeps_to_a_tenth_of_the_disk_and_a_full_disk_fails_only_the_build()
     assert_eq!(stamp("new"), new);
     assert_ne!(stamp("old"), old);
 }
+
+#[test]
+fn a_failed_build_has_freed_its_space_when_the_client_sees_the_error() {
+    let lab = Lab::up(&["--workers", "0", "--no-swarm", "--disk", "400M"]);
+    if lab.is_dockerd() {
+        return;
+    }
+    lab.give_busybox();
+    let workspaces = lab.data_root(1).join("workspaces");
+    let left = || std::fs::read_dir(&workspaces).expect("the folder of workspaces").count();
+    // Their removal takes longer than the client needs to exit.
+    let many_files = "mkdir many; cd many; seq 30000 | xargs mkdir";
+    for context in Context::buildkit(&lab).into_iter().chain([Context::new(&lab, Protocol::Classic)]) {
+        context.on_busybox(&format!("RUN {many_files}; exit 3"), "").fails("code: 3");
+        assert_eq!(left(), 0, "the failed step, {:?}", context.protocol);
+        let stages = [
+            &format!("RUN --mount=type=cache,target=/c {many_files}; touch /c/ready; sleep 600"),
+            "FROM busybox",
+            "RUN --mount=type=cache,target=/c until rm /c/ready; do usleep 10000; done; exit 3",
+            "COPY --from=0 /many /",
+        ];
+        context.on_busybox(&stages.join("\n"), "").fails("code: 3");
+        assert_eq!(left(), 0, "the stage beside it, {:?}", context.protocol);
+        context.on_busybox("RUN --mount=type=cache,target=/c cat /dev/zero >/c/huge", "").fails("code: 1");
+        assert!(cache_bytes(&lab) < 40 << 20, "the cache mount, {:?}", context.protocol);
+        context.shell("truncate -s 500M huge");
+        context.on_busybox("COPY huge /", "").fails("space left on device");
+        assert!(cache_bytes(&lab) < 40 << 20, "the context, {:?}", context.protocol);
+    }
+    let classic = Context::new(&lab, Protocol::Classic);
+    classic.shell("mkdir many; cd many; seq 10000 | xargs mkdir");
+    classic.on_busybox("NONSENSE", "").fails("unknown instruction");
+    assert_eq!(left(), 0, "the uploaded context");
+}

@@ -31,8 +31,8 @@ impl Builder {
     pub async fn open(engine: Engine, config: BuilderConfig) -> Self {
         let (root, images) = (engine.config().data_root.join("build"), engine.images().clone());
         let cache = Arc::new(skep_os::blocking(move || Cache::open(root, images)).await);
-        let (sessions, build_ended) = Default::default();
-        let host = Arc::new(Host { config, engine, cache, sessions, peers: OnceLock::new(), build_ended });
+        let (sessions, build_ended, trimming) = Default::default();
+        let host = Arc::new(Host { config, engine, cache, sessions, peers: OnceLock::new(), build_ended, trimming });
         tokio::spawn(keep_trimmed(host.clone()));
         Self { grpc: Arc::new(Service::new(host.clone())), classic: Arc::default(), host }
     }
@@ -88,9 +88,7 @@ impl Builder {
 
 async fn keep_trimmed(host: Arc<Host>) {
     loop {
-        if let Err(error) = host.cache.clone().trim(host.config.cache_limit).await {
-            tracing::warn!(%error, "could not trim the build cache");
-        }
+        host.trim_cache().await;
         host.build_ended.notified().await;
         tokio::time::sleep(TRIM_DELAY).await;
     }

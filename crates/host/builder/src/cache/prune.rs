@@ -125,6 +125,11 @@ impl Cache {
         disk.map_or((0, 0), |disk| (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize))
     }
 
+    pub(crate) fn is_disk_nearly_full(&self) -> bool {
+        let (bytes, free_bytes) = self.disk_bytes();
+        free_bytes < bytes / 10
+    }
+
     /// Returns the removed rows, each with the bytes that it freed.
     pub(crate) async fn prune(self: Arc<Self>, prune: Prune) -> Result<Vec<Usage>> {
         let images = self.images.clone();

@@ -15,6 +15,7 @@ use skep_os::locked;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use self::lines::Lines;
 use self::query::{Query, UPLOAD};
@@ -73,13 +74,17 @@ impl Builds {
         if query.text("buildid").starts_with(UPLOAD) {
             return self.pass_context(query.text("buildid"), request.context).await.map(|()| stream::empty().boxed());
         }
-        let (job, outputs) = (Job::new(host, query.request(&request.logins)?, progress), query.outputs()?);
+        let workspaces = TaskTracker::new();
+        let job = Job::new(host.clone(), query.request(&request.logins)?, progress, workspaces.clone());
+        let outputs = query.outputs()?;
         outputs.check()?;
         let definition = match query.text("remote") {
-            UPLOAD => job.read_upload(self.await_context(query.text("buildid")).await?).boxed().await?,
-            "" => job.read_upload(request.context).boxed().await?,
-            _ => job.read_definition().boxed().await?,
+            UPLOAD => job.read_upload(self.await_context(query.text("buildid")).await?).boxed().await,
+            "" => job.read_upload(request.context).boxed().await,
+            _ => job.read_definition().boxed().await,
         };
+        // An error drops the job here.
+        let (job, definition) = host.free_on_error(&workspaces, definition.map(|definition| (job, definition))).await?;
         let ((sender, receiver), cancel) = (mpsc::channel(16), CancellationToken::new());
         locked(&self.running).retain(|(_, token)| !token.is_cancelled());
         locked(&self.running).push((query.text("buildid").to_owned(), cancel.clone()));
@@ -97,6 +102,7 @@ impl Builds {
                 }
             };
             let result = result.unwrap_or_else(|| Err(invalid("context canceled")));
+            let result = host.free_on_error(&workspaces, result).await;
             let mut last: Vec<_> =
                 std::iter::from_fn(|| events.try_recv().ok()).flat_map(|e| lines.of_event(e)).collect();
             last.extend(lines.of_result(&result, query.all("t")));

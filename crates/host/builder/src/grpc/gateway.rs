@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use skep_os::locked;
+use tokio_util::task::TaskTracker;
 use tonic::Status;
 
 use super::{Service, Solve, llb, questions};
@@ -15,9 +16,11 @@ use crate::wire::proto::{self, FrontendRequest, Outcome};
 
 impl Service {
     pub(super) async fn build(&self, solve: &Solve, request: FrontendRequest) -> Result<Outcome, Status> {
-        let outer = solve.request().await?;
-        let built = solve.ended.run_until_cancelled(self.run_frontend(solve, outer, request).boxed()).await;
-        Ok(built.ok_or_else(|| Status::cancelled("context canceled"))??)
+        let (outer, workspaces) = (solve.request().await?, TaskTracker::new());
+        let built =
+            solve.ended.run_until_cancelled(self.run_frontend(solve, outer, request, &workspaces).boxed()).await;
+        let built = built.ok_or_else(|| Status::cancelled("context canceled"))?;
+        Ok(self.host.free_on_error(&workspaces, built).await?)
     }
 
     async fn run_frontend(
@@ -25,6 +28,7 @@ impl Service {
         solve: &Solve,
         outer: &proto::SolveRequest,
         asked: FrontendRequest,
+        workspaces: &TaskTracker,
     ) -> Result<Outcome> {
         // For a remote context, buildx names a policy session even if it found no policy.
         let is_remote = asked.attributes.contains_key("context") || asked.inputs.contains_key("context");
@@ -42,7 +46,7 @@ impl Service {
             cache_imports: if asked.cache_imports.is_empty() { imports } else { asked.cache_imports },
             ..Request::default()
         };
-        let job = Job::new(self.host.clone(), request, solve.progress.clone());
+        let job = Job::new(self.host.clone(), request, solve.progress.clone(), workspaces.clone());
         match asked.frontend.as_str() {
             "dockerfile.v0" => {}
             "gateway.v0" => skep_build::text::check_frontend(job.request.get("source")).map_err(invalid)?,

@@ -10,7 +10,9 @@ mod stages;
 mod step;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use serde_json::Value;
@@ -22,6 +24,7 @@ use skep_engine::{Engine, Workspace};
 use skep_image::{ImageStore, Lease};
 use skep_os::try_blocking;
 use tokio::sync::{Notify, OnceCell};
+use tokio_util::task::TaskTracker;
 
 pub(crate) use self::images::CACHE_MEMBER;
 use crate::cache::{Cache, CacheLimit, CachePeers, CacheSearch, Record};
@@ -30,6 +33,9 @@ use crate::files::Files;
 use crate::progress::{Change, Progress, Task};
 use crate::request::Request;
 use crate::session::{Session, Sessions};
+
+/// Longest delay of an error while the failed build's files are removed.
+const REMOVAL_DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
 pub struct BuilderConfig {
@@ -49,6 +55,30 @@ pub(crate) struct Host {
     pub(crate) peers: OnceLock<Arc<dyn CachePeers>>,
     /// Notified at the end of every build.
     pub(crate) build_ended: Notify,
+    /// Held during a trim. A second trim would skip the entries that the first has open.
+    pub(crate) trimming: tokio::sync::Mutex<()>,
+}
+
+impl Host {
+    pub(crate) async fn trim_cache(&self) {
+        let _alone = self.trimming.lock().await;
+        if let Err(error) = self.cache.clone().trim(self.config.cache_limit).await {
+            tracing::warn!(%error, "could not trim the build cache");
+        }
+    }
+
+    /// Delays the error of a build until its space is free: it may have filled the disk, and the client's next command
+    /// would fail too. Drop the job first, since it holds workspaces and cache entries.
+    pub(crate) async fn free_on_error<T>(&self, workspaces: &TaskTracker, result: Result<T>) -> Result<T> {
+        if result.is_err() {
+            workspaces.close();
+            let _ = tokio::time::timeout(REMOVAL_DEADLINE, workspaces.wait()).await;
+            if self.cache.is_disk_nearly_full() {
+                self.trim_cache().await;
+            }
+        }
+        result
+    }
 }
 
 /// A base image, or the result of a stage.
@@ -80,6 +110,8 @@ pub(crate) struct Job {
     pub(crate) host: Arc<Host>,
     pub(crate) request: Request,
     pub(crate) progress: Progress,
+    /// Counts the workspaces of this build that are still on disk.
+    workspaces: TaskTracker,
     /// Steps that this build has run or found, by key.
     pub(crate) records: Mutex<BTreeMap<String, (Record, Lease)>>,
     /// Steps from `--cache-from`, by key.
@@ -99,10 +131,10 @@ impl Drop for Job {
 }
 
 impl Job {
-    pub(crate) fn new(host: Arc<Host>, request: Request, progress: Progress) -> Arc<Self> {
+    pub(crate) fn new(host: Arc<Host>, request: Request, progress: Progress, workspaces: TaskTracker) -> Arc<Self> {
         let search = host.peers.get().and_then(|peers| peers.search());
         let (records, imported, sources, ignored, plans) = Default::default();
-        Arc::new(Self { host, request, progress, records, imported, search, sources, ignored, plans })
+        Arc::new(Self { host, request, progress, workspaces, records, imported, search, sources, ignored, plans })
     }
 
     pub(crate) fn images(&self) -> &ImageStore {
@@ -117,14 +149,19 @@ impl Job {
         try_blocking(move || work(&job)).await
     }
 
+    /// Blocks.
+    fn workspace(&self, lower: Vec<PathBuf>) -> Result<Workspace> {
+        Ok(self.host.engine.workspace(lower, self.workspaces.token())?)
+    }
+
     /// Returns an empty directory.
     pub(crate) fn scratch(&self) -> Result<Workspace> {
-        Ok(self.host.engine.workspace(Vec::new())?)
+        self.workspace(Vec::new())
     }
 
     /// Blocks.
     pub(crate) fn mount(&self, layers: &Lease) -> Result<Workspace> {
-        Ok(self.host.engine.workspace(self.images().layer_dirs(layers.layers())?)?)
+        self.workspace(self.images().layer_dirs(layers.layers())?)
     }
 
     /// Returns `None` for a client that has no session.

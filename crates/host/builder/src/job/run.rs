@@ -167,7 +167,7 @@ impl Job {
         }
         let lower = [vec![points.unmount().to_owned()], self.images().layer_dirs(below.layers())?].concat();
         setup.held.push(Box::new((points, below)));
-        Ok(self.host.engine.workspace(lower)?)
+        self.workspace(lower)
     }
 
     pub(super) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {

@@ -3,24 +3,28 @@
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
 use super::Engine;
 use crate::container::GraphDirs;
 use crate::error::{EngineError, Result};
 use crate::rootfs::overlay::Durability;
 use crate::rootfs::{self, RootDir};
 
-/// Unmounted and removed when dropped, or at the next start if the daemon is killed.
+/// Unmounted and removed in the background when dropped, or at the next start if the daemon is killed.
 #[derive(Debug)]
 pub struct Workspace {
     pub(super) directory: PathBuf,
     pub(super) graph: GraphDirs,
+    token: TaskTrackerToken,
 }
 
 impl Engine {
-    /// Mounts `lower`, which begins with the topmost layer. Without layers, the root is a plain directory. Blocks.
-    pub fn workspace(&self, lower: Vec<PathBuf>) -> Result<Workspace> {
+    /// Mounts `lower`, which begins with the topmost layer. Without layers, the root is a plain directory. `token`
+    /// lives until the files are removed. Blocks.
+    pub fn workspace(&self, lower: Vec<PathBuf>, token: TaskTrackerToken) -> Result<Workspace> {
         let directory = self.workspaces().join(format!("{:016x}", rand::random::<u64>()));
-        let workspace = Workspace { graph: rootfs::graph(&directory, lower), directory };
+        let workspace = Workspace { graph: rootfs::graph(&directory, lower), directory, token };
         let graph = &workspace.graph;
         // Only root may enter: images have set-user-ID programs and device nodes.
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&graph.upper);
@@ -67,10 +71,14 @@ impl Workspace {
 
 impl Drop for Workspace {
     fn drop(&mut self) {
-        let directory = std::mem::take(&mut self.directory);
+        let (directory, token) = (std::mem::take(&mut self.directory), self.token.clone());
+        let removal = move || {
+            remove(&directory);
+            drop(token);
+        };
         match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn_blocking(move || remove(&directory))),
-            Err(_) => remove(&directory),
+            Ok(runtime) => drop(runtime.spawn_blocking(removal)),
+            Err(_) => removal(),
         }
     }
 }
