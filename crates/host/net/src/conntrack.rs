@@ -105,7 +105,7 @@ impl Conntrack {
         let mut writer = Writer::default();
         for key in keys {
             writer.begin_in(SUBSYSTEM, DELETE, 0, family);
-            writer.nested(TUPLE_ORIGINAL, |writer| writer.bytes.extend_from_slice(&key.original));
+            writer.nested(TUPLE_REPLY, |writer| writer.bytes.extend_from_slice(&key.reply));
             writer.attribute(ID, &key.id);
             writer.end();
         }
@@ -117,8 +117,11 @@ impl Conntrack {
     }
 }
 
+/// Names a connection by its reply tuple, which has the backend. A client may reuse its port between the dump and the
+/// deletion. The new connection then has the same original tuple, and often the same id: the kernel hashes that tuple
+/// and the entry's address in memory.
 struct Key {
-    original: Vec<u8>,
+    reply: Vec<u8>,
     id: Vec<u8>,
 }
 
@@ -132,11 +135,11 @@ fn chosen<A: Address>(body: &[u8], gone: &impl Fn(&Connection<A>) -> bool) -> Op
             _ => {}
         }
     }
-    let original = original?;
-    let (_, original_destination, protocol) = tuple(original)?;
-    let (reply_source, ..) = tuple(reply?)?;
+    let reply = reply?;
+    let (_, original_destination, protocol) = tuple(original?)?;
+    let (reply_source, ..) = tuple(reply)?;
     let connection = Connection { protocol, original_destination, reply_source };
-    gone(&connection).then(|| Key { original: original.to_vec(), id: id.unwrap_or_default().to_vec() })
+    gone(&connection).then(|| Key { reply: reply.to_vec(), id: id.unwrap_or_default().to_vec() })
 }
 
 /// Source, destination and protocol of a tuple.
@@ -147,4 +150,45 @@ fn tuple<A: Address>(value: &[u8]) -> Option<(A, A, u8)> {
     };
     let address = |kind| A::from_bytes(&part(1, value, kind)?);
     Some((address(A::TRACKED_SOURCE)?, address(A::TRACKED_SOURCE + 1)?, *part(2, value, 1)?.first()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, UdpSocket};
+
+    use super::*;
+    use crate::link::Namespace;
+    use crate::nft::{Chain, ChainType, Hook, HookPoint, NftSocket, Ownership, Rule, Table};
+
+    #[test]
+    fn a_port_that_is_reused_during_the_deletion_keeps_its_new_connection() {
+        // Only this thread enters the new namespace.
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+        let namespace = Namespace::current().unwrap();
+        namespace.links().set_up(1).unwrap();
+        let [vip, old, new] = [2, 3, 4].map(|last| Ipv4Addr::new(127, 0, 0, last));
+        let [to_old, to_new] = [old, new].map(|backend| {
+            let mut table = Table::new(Family::Ip, "test", Ownership::Shared);
+            let hook = Hook::new(ChainType::Nat, HookPoint::Output, -100);
+            table.chain("output", Chain::base(hook, vec![Rule::new().destination(vip).dnat(backend)]));
+            table
+        });
+        let mut nft = NftSocket::open(namespace.fd()).unwrap();
+        nft.apply(None, &to_new).unwrap();
+        let [conntrack, other] = [(); 2].map(|()| Conntrack::open(namespace.fd()).unwrap());
+        let client = UdpSocket::bind("127.0.0.1:0").unwrap();
+        // The two connections have the same id only if the kernel reuses the memory, which it mostly does.
+        for _ in 0..10 {
+            nft.apply(Some(&to_new), &to_old).unwrap();
+            client.send_to(b"old", (vip, 80)).unwrap();
+            nft.apply(Some(&to_old), &to_new).unwrap();
+            let reuse_port = |_: &Connection<Ipv4Addr>| {
+                other.forget(&[old].into(), |_| true).unwrap();
+                client.send_to(b"new", (vip, 80)).unwrap();
+                true
+            };
+            assert_eq!(conntrack.forget(&[old].into(), reuse_port).unwrap(), 1);
+            assert_eq!(other.forget(&[new].into(), |_| true).unwrap(), 1, "the new connection is tracked");
+        }
+    }
 }
