@@ -408,12 +408,10 @@ async fn certificates_are_renewed_and_one_that_ran_out_still_comes_back() {
     eventually("both have the new root", 15, || !rotating(&node) && converged(&node) == 2).await;
     let certificate = |host: &Host| host.tls().current().identity.certificate.clone();
     let (first, old) = (certificate(&hosts[1]), hosts[1].tls());
-    let seen = |host: &Host| {
-        let id = host.node.info().node_id.unwrap();
-        node.node_inspect(id.as_str()).unwrap().description.tls_certificate
-    };
+    let id = hosts[1].node.info().node_id.unwrap();
+    let seen = || node.node_inspect(id.as_str()).unwrap().description.tls_certificate;
     eventually("the worker renewed, and shows it", 10, || {
-        certificate(&hosts[1]) != first && seen(&hosts[1]) == certificate(&hosts[1])
+        certificate(&hosts[1]) != first && seen() == certificate(&hosts[1])
     })
     .await;
     // An expired certificate that was replaced is refused; only a node's last one is accepted.
@@ -421,10 +419,15 @@ async fn certificates_are_renewed_and_one_that_ran_out_still_comes_back() {
     let stale = Connection::lazy(&hosts[0].address, &old).unwrap();
     assert_eq!(call(&stale, "Ca.Issue").await.unwrap_err().code(), Code::PermissionDenied);
 
-    // All hosts sleep until no certificate is valid any more.
-    for host in &hosts {
-        host.node.shutdown().await;
+    // All hosts sleep until no certificate is valid any more. The worker must not stop between a renewal and its next
+    // session: the leader would not know that certificate as its last (ADR 0010).
+    hosts[1].node.shutdown().await;
+    while seen() != certificate(&hosts[1]) {
+        hosts[1].restart().await;
+        eventually("the worker shows its certificate", 20, || seen() == certificate(&hosts[1])).await;
+        hosts[1].node.shutdown().await;
     }
+    hosts[0].node.shutdown().await;
     eventually("every certificate ran out", 15, || {
         hosts.iter().all(|host| host.tls().current().identity.has_expired(now()))
     })
