@@ -174,6 +174,9 @@ pub fn accept_clients(namespace: &Namespace, ifname: &str) -> io::Result<()> {
         // Accepted sockets then answer with the mark from the start, which finds a route even if there is no default
         // one.
         ("ipv4/tcp_fwmark_accept", "1"),
+        // Early demux picks the socket before conntrack changes the source port. Linux 6.1 would then deliver a new
+        // connection's packets to the older one that came from the same client port through another host.
+        ("ipv4/ip_early_demux", "0"),
     ])
 }
 
