@@ -72,7 +72,9 @@ pub fn run(options: Options) -> Outcome {
 /// Runs the world with load and faults.
 fn storm(world: &mut World, dice: &mut Dice) {
     world.calm = false;
-    let end = world.now + dice.millis(5_000, 20_000);
+    // Some storms outlast the failover delay several times.
+    let longest_ms = if dice.percent(20) { 45_000 } else { 20_000 };
+    let end = world.now + dice.millis(5_000, longest_ms);
     let (wish_gap, fault_gap) = (dice.millis(100, 1_500), dice.millis(200, 4_000));
     let mut next_wish = world.now;
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap * 2);

@@ -5,6 +5,8 @@
 //! agents 2
 //! create web replicas=3 image=ok:1 port=8080 parallelism=1
 //! create db stop-after=3s        a service whose task never runs twice
+//! create db storage=nfs on=n4    a pinned service with storage: local, nfs, external or bind
+//! create db image=stubborn:1 grace=5s    a service whose task takes five seconds to stop
 //! scale web 5 | update web ok:2 | rollback web | remove web
 //! drain n4 | pause n4 | activate n4 | promote n4 | demote leader
 //! leave n4 | remove-node n4      the host joins again soon
@@ -27,6 +29,7 @@ use crate::run::settle;
 use crate::trace::Detail;
 use crate::world::client::{Wish, spec};
 use crate::world::faults::Fault;
+use crate::world::storage::{Kind, pin};
 use crate::world::{LogKind, Setup, World};
 
 /// Plays a script with the real consensus. It executes every line that begins with `> `, and writes the events that
@@ -101,7 +104,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
             settle(world);
         }
         ["create", service, ref rest @ ..] => {
-            let spec = Box::new(service_spec(service, rest)?);
+            let spec = Box::new(service_spec(world, service, rest)?);
             return wish(world, Wish::Create { name: name(service), spec });
         }
         ["scale", service, replicas] => {
@@ -172,7 +175,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-fn service_spec(name: &str, settings: &[&str]) -> Result<skep_model::service::ServiceSpec, String> {
+fn service_spec(world: &World, name: &str, settings: &[&str]) -> Result<skep_model::service::ServiceSpec, String> {
     let mut spec = spec(name, "ok:1");
     for setting in settings {
         match setting.split_once('=') {
@@ -189,6 +192,12 @@ fn service_spec(name: &str, settings: &[&str]) -> Result<skep_model::service::Se
             Some(("stop-after", after)) => {
                 spec.labels.insert(STOP_AFTER_LABEL.into(), after.into());
             }
+            Some(("storage", kind)) => {
+                let kind = Kind::named(kind).ok_or_else(|| format!("{kind} is no kind of storage"))?;
+                spec.task.container.mounts = vec![kind.mount(name)];
+            }
+            Some(("on", node)) => pin(&mut spec, host(world, node)?),
+            Some(("grace", grace)) => spec.task.container.stop_grace_period = Some(time(grace)?),
             None if *setting == "global" => spec.mode = Mode::Global,
             _ => return Err(format!("{setting} is not understood")),
         }

@@ -35,6 +35,7 @@ golden! {
     a_worker_takes_over
     a_manager_taken_out_while_cut_off
     workers_that_leave_and_join_again
+    a_pinned_database_outlasts_a_cut
 }
 
 /// Returns the story of a worker whose daemon is away for eight seconds.

@@ -110,8 +110,9 @@ impl World {
                 }
                 Effect::Forget => daemon.agent.reports.forget(&task),
                 effect => {
-                    let image = daemon.agent.worker.task(&task).map(|t| t.spec.container.image.clone());
-                    let image = image.unwrap_or_default();
+                    let Some(known) = daemon.agent.worker.task(&task) else { continue };
+                    self.storage.note(known, host);
+                    let image = known.spec.container.image.clone();
                     match effect {
                         Effect::Start => self.begin_start(host, task, image),
                         effect => self.engine_begins(host, task, &image, effect),
@@ -125,6 +126,7 @@ impl World {
 
     /// Handles a leader's answer to a heartbeat: tasks that may not run without a leader may continue or start.
     pub(crate) fn answered_heartbeat(&mut self, host: HostId, sent: Duration) {
+        self.storage.answered(host, self.hosts[host.0].boot_shows(sent), self.now);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         daemon.agent.answered = Some(sent);
         let leases = daemon.agent.worker.leases(sent).into_iter();

@@ -25,6 +25,7 @@ use crate::node_ids::node_of;
 use crate::trace::Detail;
 use crate::world::invariants::Evidence;
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
+use crate::world::storage::{give_storage, most_replicas};
 use crate::world::{Asker, Event, World};
 
 /// Deadline of a write, interval for looking for a leader, and time to wait for a leader that may be gone
@@ -141,7 +142,7 @@ pub(crate) fn spec(name: &str, image: &str) -> ServiceSpec {
     spec
 }
 
-fn random_spec(name: &str, view: &View, dice: &mut Dice) -> ServiceSpec {
+fn random_spec(name: &str, view: &View, hosts: usize, dice: &mut Dice) -> ServiceSpec {
     let mut spec = spec(name, &image(dice));
     spec.mode = if dice.percent(20) { Mode::Global } else { Mode::Replicated { replicas: dice.below(5) as u64 } };
     spec.task.container.stop_grace_period = Some(dice.millis(100, 1_000));
@@ -165,6 +166,9 @@ fn random_spec(name: &str, view: &View, dice: &mut Dice) -> ServiceSpec {
     }
     if dice.percent(20) {
         job(&mut spec, dice);
+    }
+    if dice.percent(40) {
+        give_storage(&mut spec, hosts, dice);
     }
     let networks: Vec<_> = view.networks().filter(|n| !n.spec.ingress).collect();
     if let Some(network) = dice.pick(&networks).filter(|_| dice.clone().percent(60)) {
@@ -192,7 +196,7 @@ pub(crate) fn any_wish(view: &View, hosts: usize, dice: &mut Dice) -> Wish {
     match dice.below(100) {
         0..30 => {
             let name = format!("s{}", dice.below(6));
-            let spec = Box::new(random_spec(&name, view, dice));
+            let spec = Box::new(random_spec(&name, view, hosts, dice));
             Wish::Create { name, spec }
         }
         30..50 => Wish::Scale { name: known(dice), replicas: dice.below(7) as u64 },
@@ -244,7 +248,7 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
         }
         Wish::Scale { name, replicas } => {
             view.find_service(name).ok().filter(|s| matches!(s.spec.mode, Mode::Replicated { .. }))?;
-            update(name, &|spec| spec.mode = Mode::Replicated { replicas: *replicas })
+            update(name, &|spec| spec.mode = Mode::Replicated { replicas: most_replicas(spec).min(*replicas) })
         }
         Wish::Image { name, image } => update(name, &|spec| {
             // A job gets another job's image.

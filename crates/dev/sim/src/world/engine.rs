@@ -239,6 +239,7 @@ impl World {
         {
             self.violated(violation);
         }
+        self.begins_to_write(task);
         let ends = match temper {
             Temper::Flaky if self.dice.engine.percent(50) => Some((self.dice.engine.millis(300, 6_000), 1)),
             Temper::Broken => Some((self.dice.engine.millis(1, 50), 1)),

@@ -13,6 +13,7 @@ mod leader;
 pub(crate) mod places;
 mod roles;
 mod session;
+pub(crate) mod storage;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use self::host::{Daemon, Host};
 use self::invariants::Watch;
 use self::places::{Calls, Due, Keeper};
 use self::roles::{JOIN_AGAIN, manager_info};
+use self::storage::Storage;
 use self::wire::{Stream, Way};
 use crate::HostId;
 use crate::dice::Dice;
@@ -97,6 +99,7 @@ pub(crate) struct World {
     pub(crate) asked: BTreeMap<Ticket, Asker>,
     pub(crate) client: Client,
     pub(crate) calls: Calls,
+    pub(crate) storage: Storage,
     pub(crate) watch: Watch,
     pub(crate) names: crate::trace::Names,
     /// Percentage of the engine's effects that fail.
@@ -165,6 +168,7 @@ impl World {
             asked: BTreeMap::new(),
             client: Client::default(),
             calls: Calls::default(),
+            storage: Storage::default(),
             watch: Watch::new(),
             names: crate::trace::Names::default(),
             engine_trouble: 0,
@@ -451,6 +455,7 @@ const RATES_PPM: usize = 5_000;
 /// Returns the changes of `swarm init` and of the joins after it.
 fn found(managers: usize, hosts: usize) -> Batch {
     let mut changes = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut Dice::new(1));
+    changes.push(storage::settings());
     let empty = Store::new();
     for host in (0..hosts).map(HostId) {
         let role = if host.0 < managers { Role::Manager } else { Role::Worker };

@@ -7,6 +7,7 @@ mod jobs;
 mod members;
 mod once;
 mod one_leader;
+mod one_writer;
 mod orphans;
 mod places;
 mod ports;
@@ -35,6 +36,7 @@ use crate::HostId;
 use crate::world::World;
 use crate::world::client::TAG;
 use crate::world::engine::Place;
+use crate::world::storage::Writer;
 
 /// Result of a check: `Ok` if the invariant holds, otherwise a sentence that says what is wrong.
 pub(crate) type Holds = Result<(), String>;
@@ -65,6 +67,11 @@ pub(crate) trait Invariant {
         Ok(())
     }
     fn ended(&mut self, _task: &TaskId) {}
+
+    /// A container with storage was started while these others, which have storage too, were running.
+    fn writes(&mut self, _new: &Writer, _others: &[Writer]) -> Holds {
+        Ok(())
+    }
 
     /// A container of a node, which is not a task, now uses this address, or has ended.
     fn placed(&mut self, _key: &Key, _address: Ipv4Addr, _node: &NodeId, _state: &State) -> Holds {
@@ -221,6 +228,7 @@ impl Watch {
                 ("a request takes effect once", Box::new(once::Once::default())),
                 ("a living container's address is its own", Box::new(places::Places::default())),
                 ("what may not run twice does not", Box::new(twice::Twice::default())),
+                ("storage has one writer", Box::new(one_writer::OneWriter)),
                 ("every reconcile of a settled world is empty", Box::new(quiet::Quiet)),
             ],
             entries: 0,
@@ -281,6 +289,10 @@ impl Watch {
 
     pub(crate) fn ended(&mut self, task: &TaskId) {
         self.all.iter_mut().for_each(|(_, invariant)| invariant.ended(task));
+    }
+
+    pub(crate) fn writes(&mut self, new: &Writer, others: &[Writer]) -> Holds {
+        self.each(|invariant| invariant.writes(new, others))
     }
 
     pub(crate) fn placed(&mut self, key: &Key, address: Ipv4Addr, node: &NodeId) -> Holds {

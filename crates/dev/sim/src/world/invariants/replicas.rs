@@ -80,23 +80,25 @@ fn exact(view: &View, service: &Service) -> Holds {
         return Err(format!("{name} has two running tasks in one slot"));
     }
     let takes = |availability| availability == Availability::Active;
-    let active = view.nodes().filter(|n| takes(n.spec.availability) && n.status.state == NodeState::Ready).count();
+    let open = || view.nodes().filter(|n| takes(n.spec.availability) && n.status.state == NodeState::Ready);
     let wanted = match service.spec.mode {
         Mode::Replicated { replicas } => usize::try_from(replicas).unwrap_or(usize::MAX),
-        Mode::Global => active,
+        Mode::Global => open().count(),
         Mode::ReplicatedJob { .. } | Mode::GlobalJob => return Ok(()),
     };
+    // A pinned service needs its one host.
+    let constraints = service.spec.task.placement.iter().flat_map(|placement| &placement.constraints);
+    let pinned_to = constraints.filter_map(|constraint| constraint.strip_prefix("node.hostname==")).next();
+    let can_run = open().any(|node| pinned_to.is_none_or(|name| node.description.hostname == name));
     // A paused node keeps its task of a global service, but gets no new one.
     let most = if service.spec.mode == Mode::Global { view.nodes_len() } else { wanted };
     let waiting = waiting_for_an_address(view, service);
-    let least = if may_end(service) || active == 0 { 0 } else { wanted.saturating_sub(waiting) };
+    let least = if may_end(service) || !can_run { 0 } else { wanted.saturating_sub(waiting) };
     if running.len() < least || running.len() > most {
         return Err(format!("{name} has {} running tasks of {wanted}", running.len()));
     }
     match service.update_status.as_ref().map(|s| s.state) {
-        Some(UpdateState::Updating | UpdateState::RollbackStarted)
-            if !may_end(service) && active > 0 && waiting == 0 =>
-        {
+        Some(UpdateState::Updating | UpdateState::RollbackStarted) if !may_end(service) && can_run && waiting == 0 => {
             Err(format!("an update of {name} is still under way"))
         }
         _ => Ok(()),
