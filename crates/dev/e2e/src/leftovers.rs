@@ -17,7 +17,7 @@ pub(crate) fn links(host_address: &str) -> Vec<String> {
     ports.chain([switch.into()]).map(|link| read(&link.join("ifindex"))).filter(|index| !index.is_empty()).collect()
 }
 
-/// Returns the lab's namespaces, links, cgroups, processes and mounts that still exist.
+/// Returns the lab's namespaces, links, cgroups, processes, loop devices and mounts that still exist.
 pub(crate) fn of(lab: &str, links: &[String]) -> Vec<String> {
     let folder = format!("skep-lab/{lab}/");
     let namespaces =
@@ -29,8 +29,10 @@ pub(crate) fn of(lab: &str, links: &[String]) -> Vec<String> {
         read(&process.join("cgroup")).contains(&folder)
             || read(&process.join("cmdline")).contains(&format!("--data-root\0/var/lib/{folder}"))
     });
-    let paths = namespaces.chain(links).chain(cgroups).chain(processes).map(|path| path.display().to_string());
+    let disks = list("/sys/block").into_iter().filter(|disk| read(&disk.join("loop/backing_file")).contains(&folder));
+    let paths = namespaces.chain(links).chain(cgroups).chain(processes).chain(disks);
     paths
+        .map(|path| path.display().to_string())
         .chain(read(Path::new("/proc/mounts")).lines().filter(|line| line.contains(&folder)).map(str::to_owned))
         .collect()
 }

@@ -129,6 +129,66 @@ fn daemons_are_paused_packets_are_lost_and_disks_fill() {
     eventually(LATER, "nothing is left", || traces(&name).is_empty());
 }
 
+#[test]
+fn a_daemon_is_restarted_in_order_while_its_containers_run() {
+    let lab = Lab::host(&["--live-restore"]);
+    lab.docker(1, "run -d --name stays busybox sleep 1000").ok();
+    let container = || lab.docker(1, "inspect -f {{.State.Running}},{{.State.Pid}} stays").ok();
+    let daemon = || lab.on(1, &["cat", "/run/skep.pid"]).stdout;
+    let running = container();
+    let restart = || {
+        let before = daemon();
+        lab.lab(&["restart", "node1"]).ok();
+        assert_ne!(daemon(), before);
+        assert_eq!(container(), running);
+    };
+    restart();
+    let log = std::fs::read_to_string(lab.data_root(1).with_file_name("daemon.log")).expect("the daemon's log");
+    assert!(lab.is_dockerd() || log.contains("daemon stopped"), "{log}");
+    lab.lab(&["pause", "node1"]).ok();
+    restart();
+    lab.on(1, &["sh", "-c", "kill -9 $(cat /run/skep.pid)"]).ok();
+    restart();
+    // The host does not start a daemon again that has stopped in order.
+    lab.on(1, &["sh", "-c", "kill $(cat /run/skep.pid)"]).ok();
+    eventually(SOON, "the daemon has stopped", || daemon().is_empty());
+    restart();
+    lab.lab(&["kill", "node1"]).ok();
+    lab.lab(&["restart", "node1"]).fails("is not running");
+}
+
+#[test]
+fn an_ext4_disk_loses_what_was_not_synced_when_its_host_is_killed() {
+    // The second host has a copy of the first one's mount, which must not keep that disk busy.
+    let lab = Lab::up(&["--workers", "1", "--no-swarm", "--disk", "512M", "--disk-type", "ext4"]);
+    let root = lab.data_root(1);
+    for round in ["first", "second"] {
+        let script = format!("cd {}; echo {round} >synced; sync synced .; echo {round} >{round}", root.display());
+        lab.on(1, &["sh", "-ec", &script]).ok();
+        lab.lab(&["kill", "node1"]).ok();
+        lab.lab(&["start", "node1"]).ok();
+        let read = |name: &str| lab.on(1, &["cat", &root.join(name).to_string_lossy()]).stdout;
+        assert_eq!(read("synced").trim(), round);
+        assert_eq!(read(round), "");
+    }
+    std::fs::write(lab.data_root(2).join("file"), "text").expect("the other host's disk works");
+}
+
+#[test]
+fn a_host_behind_nat_is_reached_at_an_address_that_it_does_not_have() {
+    let lab = Lab::up(&["--workers", "1", "--no-swarm", "--nat", "node2"]);
+    let reaches = |node, address: &str| lab.on(node, &["busybox", "ping", "-c1", "-W1", address]).code == 0;
+    assert!(lab.lab(&["ls"]).ok().contains("behind NAT as 10.92.2.2"));
+    let addresses = lab.on(2, &["ip", "-4", "-o", "address"]).ok();
+    assert!(addresses.contains("10.92.2.2/") && !addresses.contains(lab.address(2)), "{addresses}");
+    eventually(SOON, "both directions work", || reaches(1, lab.address(2)) && reaches(2, lab.address(1)));
+    assert!(!reaches(2, lab.address(2)));
+    lab.lab(&["kill", "node2"]).ok();
+    assert!(!reaches(1, lab.address(2)), "the router does not answer for a dead host");
+    lab.lab(&["start", "node2"]).ok();
+    eventually(SOON, "the host is reached again", || reaches(1, lab.address(2)));
+}
+
 /// The "machine" is host 1 of another lab, so that this machine's firewall stays as it is. Host 2 is the outside.
 #[test]
 fn a_lab_reaches_the_outside_and_gets_the_machines_images() {

@@ -1,18 +1,19 @@
-//! Process with pid 1 of a lab host: sets up the mount namespace, starts the daemon, restarts it when it dies, and
-//! reaps orphaned processes. When it ends, so does the host.
+//! Process with pid 1 of a lab host: sets up the mount namespace, starts the daemon, restarts it when it dies or on
+//! request, and reaps orphaned processes. When it ends, so does the host.
 //!
 //! This is the body of the hidden command `skep lab-host`, a process with one thread.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::wait::{WaitStatus, waitpid};
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, sethostname, setsid};
 use serde::{Deserialize, Serialize};
 use skep_os::file::Durability;
@@ -32,6 +33,8 @@ pub struct HostSpec {
     pub resolv_conf: PathBuf,
     pub pid_file: PathBuf,
     pub log_file: PathBuf,
+    /// If this file exists when the host is woken, it stops the daemon, starts it again, and removes the file.
+    pub restart_request: PathBuf,
     /// Program and arguments of the daemon.
     pub daemon: Vec<String>,
 }
@@ -78,26 +81,33 @@ fn prepare(spec: &HostSpec) -> Result<()> {
     Ok(())
 }
 
-fn start_daemon(spec: &HostSpec) -> Result<Child> {
+fn start_daemon(spec: &HostSpec) -> Result<Pid> {
     let log = OpenOptions::new()
         .create(true)
         .append(true)
         .open(&spec.log_file)
         .map_err(file("cannot open", &spec.log_file))?;
     let stderr_log = log.try_clone().map_err(file("cannot open", &spec.log_file))?;
-    Command::new(&spec.daemon[0])
+    // The daemon would inherit a blocked signal.
+    let _ = SigSet::from(WAKE).thread_unblock();
+    let child = Command::new(&spec.daemon[0])
         .args(&spec.daemon[1..])
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(stderr_log)
         .process_group(0)
-        .spawn()
-        .map_err(file("cannot start", Path::new(&spec.daemon[0])))
+        .spawn();
+    let _ = SigSet::from(WAKE).thread_block();
+    let child = child.map_err(file("cannot start", Path::new(&spec.daemon[0])))?;
+    Ok(Pid::from_raw(child.id().cast_signed()))
 }
 
 /// Delay before a daemon that died is restarted, as by systemd's `Restart=always`. One that was stopped (exit code 0)
 /// is not.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
+
+/// Signal after which the host looks at its children and for a restart request.
+pub(crate) const WAKE: Signal = Signal::SIGCHLD;
 
 fn run(spec: &HostSpec) -> ! {
     let fail = |error: LabError| -> ! {
@@ -108,32 +118,48 @@ fn run(spec: &HostSpec) -> ! {
     if let Err(error) = prepare(spec) {
         fail(error);
     }
-    let mut daemon = match start_daemon(spec) {
-        Ok(child) => Some(Pid::from_raw(child.id().cast_signed())),
+    match start_daemon(spec) {
+        Ok(daemon) => supervise(spec, daemon),
         Err(error) => fail(error),
-    };
-    let mut restart_at: Option<Instant> = None;
+    }
+}
+
+/// Without a daemon the host stays up, as a real one would.
+fn supervise(spec: &HostSpec, first: Pid) -> ! {
+    let mut daemon = Some(first);
+    let mut is_restarting = false;
     loop {
-        // An error means that there are no children. The host stays up, as a real one would.
-        let status = match waitpid(None, restart_at.map(|_| nix::sys::wait::WaitPidFlag::WNOHANG)) {
-            Ok(status) => status,
-            Err(_) => WaitStatus::StillAlive,
-        };
-        if let (Some(pid), true) = (status.pid(), status.pid() == daemon) {
-            let _ = pid;
-            let stopped = matches!(status, WaitStatus::Exited(_, 0));
+        let ended = reap(daemon);
+        if ended.is_some() {
             daemon = None;
-            restart_at = (!stopped).then(|| Instant::now() + RESTART_DELAY);
         }
-        match restart_at {
-            Some(at) if Instant::now() >= at => {
-                restart_at = None;
-                daemon = start_daemon(spec).ok().map(|child| Pid::from_raw(child.id().cast_signed()));
+        let has_died = ended.is_some_and(|status| !matches!(status, WaitStatus::Exited(_, 0)));
+        let is_requested = spec.restart_request.exists();
+        match daemon {
+            None if is_requested => {
+                daemon = start_daemon(spec).ok();
+                is_restarting = false;
+                let _ = std::fs::remove_file(&spec.restart_request);
             }
-            _ if status == WaitStatus::StillAlive => std::thread::sleep(Duration::from_millis(20)),
-            _ => {}
+            None if has_died => {
+                std::thread::sleep(RESTART_DELAY);
+                daemon = start_daemon(spec).ok();
+            }
+            Some(pid) if is_requested && !is_restarting => {
+                is_restarting = true;
+                let _ = kill(pid, Signal::SIGTERM);
+                // It may be paused.
+                let _ = kill(pid, Signal::SIGCONT);
+            }
+            _ => _ = SigSet::from(WAKE).wait(),
         }
     }
+}
+
+/// Reaps all children that have ended. Returns the daemon's status if it is among them.
+fn reap(daemon: Option<Pid>) -> Option<WaitStatus> {
+    let ended = std::iter::from_fn(|| waitpid(None, Some(WaitPidFlag::WNOHANG)).ok().filter(|s| s.pid().is_some()));
+    ended.filter(|status| status.pid() == daemon).last()
 }
 
 /// Runs a command with this terminal on the host whose pid 1 is `init_pid`, and returns its exit code.

@@ -2,7 +2,7 @@
 //!
 //! A host has a network, mount, UTS and PID namespace, and its own `/run`, hostname, state folder and cgroup parent.
 //! All hosts and this machine are connected to one switch. Killing a host kills its PID namespace: everything on it
-//! ends at once, as in a power failure, and its disk (the state folder) remains.
+//! ends at once, as in a power failure, and its disk (the state folder) remains. A host can be behind one-to-one NAT.
 //!
 //! Decides what a host consists of and how it is named. Must not know what runs on it beyond "a daemon with a Docker
 //! socket": a swarm is formed through the same API that users have.
@@ -21,9 +21,10 @@ mod wire;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 pub use machine::{HostInfo, HostState, Lab, UpOptions};
-pub use state::{Loss, Role};
+pub use state::{DiskType, Loss, Role};
 
 /// Default folder for the state of labs.
 pub const DEFAULT_ROOT: &str = "/var/lib/skep-lab";
@@ -59,6 +60,10 @@ pub enum LabError {
     Nft { what: String, source: skep_net::nft::NftError },
     #[error("the daemon of host {0} is not running")]
     NoDaemonProcess(String),
+    #[error("the daemon of host {node} did not stop within {seconds} s: see its log ({log}), or kill the host")]
+    NotStopped { node: String, seconds: u64, log: PathBuf },
+    #[error("the disk at {0} is still in use: end the programs of this machine that have files open on it")]
+    DiskBusy(PathBuf),
     #[error("invalid packet loss {0}%: use 0 to 100")]
     Percent(u8),
     #[error("the daemon of {node} did not answer within {seconds} s; its log ({log}) ends with:\n{tail}")]
@@ -73,4 +78,16 @@ pub type Result<T, E = LabError> = std::result::Result<T, E>;
 
 fn file<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> LabError + 'a {
     move |source| LabError::File { what, path: path.to_owned(), source }
+}
+
+/// Polls `done` until it is true. Returns false if it is not within `limit`.
+fn within(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + limit;
+    while !done() {
+        if Instant::now() > deadline {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    true
 }

@@ -1,4 +1,4 @@
-//! Operations on a lab: up, ls, exec, kill, start, pause, partition, loss, heal, down.
+//! Operations on a lab: up, ls, exec, kill, start, restart, pause, partition, loss, heal, down.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,12 +12,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use skep_client::BlockingClient;
 
-use crate::host::HostSpec;
-use crate::state::{self, HostFile, HostPaths, LabFile, Loss, Role};
-use crate::{LabError, Result, cgroup, disk, file, uplink, wire};
+use crate::host::{HostSpec, WAKE};
+use crate::state::{self, DiskType, HostFile, HostPaths, LabFile, Loss, Role};
+use crate::{LabError, Result, cgroup, disk, file, uplink, wire, within};
 
 /// Time limit for a daemon to answer on its socket.
 const DAEMON_DEADLINE: Duration = Duration::from_secs(20);
+/// Time limit for a daemon to end after SIGTERM.
+const STOP_DEADLINE: Duration = Duration::from_secs(60);
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 const CLUSTER_PORT: u16 = 2377;
 
@@ -25,8 +27,11 @@ const CLUSTER_PORT: u16 = 2377;
 pub struct UpOptions {
     pub managers: u8,
     pub workers: u8,
-    /// Size of a disk in memory for each host's data root. `None` uses a folder on this machine's disk.
+    /// Size of a disk for each host's data root. `None` uses a folder on this machine's disk.
     pub disk_bytes: Option<u64>,
+    pub disk_type: DiskType,
+    /// Names of the hosts that are behind one-to-one NAT.
+    pub behind_nat: Vec<String>,
     /// Do not join the daemons to a swarm.
     pub no_swarm: bool,
     /// Give the hosts no connection to the outside.
@@ -52,6 +57,8 @@ pub struct HostInfo {
     pub name: String,
     pub role: Role,
     pub address: Ipv4Addr,
+    /// Address on the host's own interface, if it is behind NAT.
+    pub private_address: Option<Ipv4Addr>,
     pub docker_host: String,
     pub state: HostState,
     #[serde(flatten)]
@@ -99,9 +106,11 @@ impl Lab {
         let taken: Vec<u8> = LabFile::all(root).iter().map(|lab| lab.subnet_index).collect();
         let subnet_index = (0..=255).find(|i| !taken.contains(i) && wire::is_free(*i)).ok_or(LabError::NoSubnet)?;
         let role = |i: u8| if i <= options.managers { Role::Manager } else { Role::Worker };
-        let hosts = (1..=options.managers + options.workers)
-            .map(|number| HostFile { name: format!("node{number}"), role: role(number), number })
-            .collect();
+        let host = |number| {
+            let name = format!("node{number}");
+            HostFile { is_behind_nat: options.behind_nat.contains(&name), name, role: role(number), number }
+        };
+        let hosts = (1..=options.managers + options.workers).map(host).collect();
         let file = LabFile {
             name: name.into(),
             subnet_index,
@@ -113,9 +122,10 @@ impl Lab {
             daemon: options.daemon.clone(),
             daemon_args: options.daemon_args.clone(),
         };
-        file.save(root)?;
-        drop(turn);
         let lab = Self { root: root.to_owned(), file };
+        options.behind_nat.iter().try_for_each(|node| lab.host(node).map(drop))?;
+        lab.file.save(root)?;
+        drop(turn);
         let made = (|| {
             wire::make_switch(&lab.file)?;
             if lab.file.has_uplink {
@@ -123,7 +133,7 @@ impl Lab {
             }
             for host in &lab.file.hosts {
                 if let Some(size) = options.disk_bytes {
-                    disk::make(&lab.paths(host).data, size)?;
+                    disk::make(&lab.paths(host), options.disk_type, size)?;
                 }
                 lab.boot(host, program)?;
             }
@@ -165,6 +175,7 @@ impl Lab {
 
     fn boot(&self, host: &HostFile, program: &Path) -> Result<()> {
         let paths = self.paths(host);
+        disk::attach(&paths)?;
         // /run is empty after a boot.
         let _ = std::fs::remove_dir_all(&paths.run);
         for folder in [&paths.run, &paths.data] {
@@ -214,6 +225,7 @@ impl Lab {
             resolv_conf,
             pid_file: paths.pid.clone(),
             log_file: paths.log.clone(),
+            restart_request: paths.restart_request.clone(),
             daemon,
         };
         let spec =
@@ -295,6 +307,7 @@ impl Lab {
                 name: host.name.clone(),
                 role: host.role,
                 address: self.file.address(host),
+                private_address: host.private_address(),
                 docker_host: format!("unix://{}", self.paths(host).socket.display()),
                 loss: self.file.loss.get(&host.name).copied().unwrap_or_default(),
                 disk_bytes: self.file.disk_bytes,
@@ -315,30 +328,40 @@ impl Lab {
         crate::host::exec(pid, command)
     }
 
-    fn power_off(&self, host: &HostFile) {
+    /// Fails if the disk's power could not be cut. The host is off in any case.
+    fn power_off(&self, host: &HostFile) -> Result<()> {
+        let (pid, paths) = (self.init_pid(host), self.paths(host));
         // The link goes first: other hosts must not notice how the processes end.
-        let pid = self.init_pid(host);
         wire::disconnect_host(&self.file, host);
+        // Nor must clients on the daemon's socket notice how the disk ends.
+        if let Some(daemon) = pid.and_then(|init| self.daemon_pid(host, init)).filter(|_| paths.disk_image.exists()) {
+            let _ = kill(Pid::from_raw(daemon), Signal::SIGSTOP);
+            within(Duration::from_secs(1), || is_stopped(daemon));
+        }
+        // Before the processes end: with them go their overlay mounts, and that syncs the disk.
+        let cut = disk::cut_power(&paths);
         if let Some(pid) = pid {
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             // The kernel ends every process in the PID namespace before pid 1 is gone.
-            let deadline = Instant::now() + Duration::from_secs(10);
-            while Path::new(&format!("/proc/{pid}")).exists() && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(2));
-            }
+            within(Duration::from_secs(10), || !Path::new(&format!("/proc/{pid}")).exists());
         }
-        let _ = std::fs::remove_file(self.paths(host).pid);
+        let _ = std::fs::remove_file(paths.pid);
         cgroup::remove(&self.file.name, Some(&host.name));
+        cut
     }
 
-    /// Ends a host as in a power failure.
+    /// Ends a host as in a power failure. Its data root then shows what the host will find at its next start.
     pub fn kill(&self, node: &str) -> Result<()> {
         let host = self.host(node)?;
         if self.init_pid(host).is_none() {
             return Err(LabError::NotRunning(node.into()));
         }
-        self.power_off(host);
-        Ok(())
+        self.power_off(host)?;
+        let paths = self.paths(host);
+        if paths.disk_image.exists() {
+            disk::detach(&paths);
+        }
+        disk::attach(&paths)
     }
 
     /// Starts a killed host with its old disk, and waits for its daemon.
@@ -348,6 +371,21 @@ impl Lab {
             return Err(LabError::Running(node.into()));
         }
         self.boot(host, program)?;
+        self.await_daemon(host)
+    }
+
+    /// Stops a host's daemon with SIGTERM, starts it again, and waits for it. Containers keep running. If the daemon is
+    /// gone already, it is only started.
+    pub fn restart(&self, node: &str) -> Result<()> {
+        let host = self.host(node)?;
+        let init = self.init_pid(host).ok_or_else(|| LabError::NotRunning(node.into()))?;
+        let paths = self.paths(host);
+        std::fs::write(&paths.restart_request, "").map_err(file("cannot write", &paths.restart_request))?;
+        kill(Pid::from_raw(init), WAKE)
+            .map_err(|e| LabError::Io { what: format!("cannot signal host {node}"), source: e.into() })?;
+        if !within(STOP_DEADLINE, || !paths.restart_request.exists()) {
+            return Err(LabError::NotStopped { node: node.into(), seconds: STOP_DEADLINE.as_secs(), log: paths.log });
+        }
         self.await_daemon(host)
     }
 
@@ -391,13 +429,9 @@ impl Lab {
         kill(Pid::from_raw(daemon), signal)
             .map_err(|e| LabError::Io { what: format!("cannot signal the daemon of {node}"), source: e.into() })?;
         // The kernel stops the process a moment after the signal.
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while is_stopped(daemon) != paused {
-            if Instant::now() > deadline {
-                let what = format!("the daemon of {node} did not react to the signal");
-                return Err(LabError::Io { what, source: std::io::ErrorKind::TimedOut.into() });
-            }
-            std::thread::sleep(Duration::from_millis(1));
+        if !within(Duration::from_secs(5), || is_stopped(daemon) == paused) {
+            let what = format!("the daemon of {node} did not react to the signal");
+            return Err(LabError::Io { what, source: std::io::ErrorKind::TimedOut.into() });
         }
         Ok(())
     }
@@ -416,11 +450,11 @@ impl Lab {
         // The kernel takes some time to end a namespace, so all hosts go at once.
         std::thread::scope(|scope| {
             for host in &self.file.hosts {
-                scope.spawn(|| self.power_off(host));
+                scope.spawn(|| self.power_off(host).ok());
             }
         });
         for host in &self.file.hosts {
-            disk::remove(&self.paths(host).data);
+            disk::detach(&self.paths(host));
         }
         if self.file.has_uplink {
             uplink::disconnect(&self.file);

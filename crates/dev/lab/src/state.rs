@@ -17,6 +17,16 @@ pub enum Role {
     Worker,
 }
 
+/// File system of a host's own disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DiskType {
+    /// In memory. It keeps everything when the host is killed.
+    #[default]
+    Tmpfs,
+    /// On a loop device. It loses what was not synced when the host is killed.
+    Ext4,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LabFile {
     pub(crate) name: String,
@@ -55,6 +65,21 @@ pub(crate) struct HostFile {
     pub(crate) role: Role,
     /// Last octet of its address, counted from 1.
     pub(crate) number: u8,
+    /// True if a router has the host's address, and translates it one to one.
+    #[serde(default)]
+    pub(crate) is_behind_nat: bool,
+}
+
+impl HostFile {
+    /// Address on the host's own interface, if it is behind NAT. No other host has a route to it.
+    pub(crate) fn private_address(&self) -> Option<Ipv4Addr> {
+        self.is_behind_nat.then(|| Ipv4Addr::new(10, 92, self.number, 2))
+    }
+
+    /// Address of the NAT router on the host's side.
+    pub(crate) fn router_address(&self) -> Ipv4Addr {
+        Ipv4Addr::new(10, 92, self.number, 1)
+    }
 }
 
 impl LabFile {
@@ -115,7 +140,11 @@ pub(crate) struct HostPaths {
     /// Mounted at the host's `/run`.
     pub(crate) run: PathBuf,
     pub(crate) data: PathBuf,
+    /// File behind the loop device, if the host has an ext4 disk.
+    pub(crate) disk_image: PathBuf,
     pub(crate) log: PathBuf,
+    /// Exists from `lab restart` until the host has started the new daemon.
+    pub(crate) restart_request: PathBuf,
     /// File with the pid of the host's first process, in this machine's numbering.
     pub(crate) pid: PathBuf,
     pub(crate) socket: PathBuf,
@@ -127,6 +156,8 @@ impl HostPaths {
         let run = folder.join("run");
         Self {
             data: folder.join("data"),
+            disk_image: folder.join("disk.img"),
+            restart_request: run.join("skep-lab-restart"),
             log: folder.join("daemon.log"),
             pid: folder.join("init.pid"),
             socket: run.join("docker.sock"),

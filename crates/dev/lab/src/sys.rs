@@ -1,7 +1,8 @@
-//! The lab's `unsafe` calls: fork, and entering namespaces.
+//! The lab's `unsafe` calls: fork, entering namespaces, and the shutdown of a file system.
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 
 use nix::sched::{CloneFlags, setns};
 use nix::unistd::{ForkResult, Pid, fork};
@@ -32,4 +33,17 @@ pub(crate) fn enter(pid: i32, kinds: &[(&str, CloneFlags)]) -> io::Result<()> {
         setns(file, *flag)?;
     }
     Ok(())
+}
+
+/// Shuts down the whole file system that `file` is on, without writing its data or its journal. The caller must have
+/// made sure that it is a lab's own.
+pub(crate) fn shut_down_file_system(file: &File) -> io::Result<()> {
+    /// `EXT4_IOC_SHUTDOWN`.
+    const SHUTDOWN: nix::sys::ioctl::ioctl_num_type = nix::request_code_read!(b'X', 125, size_of::<u32>());
+    /// `EXT4_GOING_FLAGS_NOLOGFLUSH`.
+    const WITHOUT_FLUSH: u32 = 2;
+    let flags = WITHOUT_FLUSH;
+    // SAFETY: the descriptor is open, and the kernel reads one `u32` that lives until the call returns.
+    let result = unsafe { nix::libc::ioctl(file.as_raw_fd(), SHUTDOWN, &raw const flags) };
+    Ok(nix::errno::Errno::result(result).map(drop)?)
 }

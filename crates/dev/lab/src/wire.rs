@@ -1,6 +1,8 @@
 //! The switch of a lab: a namespace with two bridges. `br0` connects the hosts and this machine. Hosts that a partition
 //! cuts off are moved to `br1`, where they reach only each other.
 //!
+//! A host behind NAT has a router in a namespace of its own, which takes the host's place and address on the switch.
+//!
 //! Every netlink socket is opened on a thread of its own that has entered the socket's namespace.
 
 use std::fs::File;
@@ -13,7 +15,9 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
-use skep_net::nft::{Chain, Family, Hook, NftError, NftSocket, Ownership, Rule, Table, Verdict, removal};
+use skep_net::nft::{
+    Chain, ChainType, Family, Hook, HookPoint, NftError, NftSocket, Ownership, Rule, Table, Verdict, removal,
+};
 
 use crate::state::{HostFile, LabFile, Loss};
 use crate::{LabError, Result, file};
@@ -27,6 +31,10 @@ pub(crate) fn netns_path(lab: &str, node: &str) -> PathBuf {
 
 fn switch_path(lab: &str) -> PathBuf {
     netns_path(lab, "switch")
+}
+
+fn router_path(lab: &str, node: &str) -> PathBuf {
+    netns_path(lab, &format!("{node}-nat"))
 }
 
 fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> LabError {
@@ -164,7 +172,12 @@ fn connect(
             LinkUnspec::new_with_index(host_end).name(name).address(mac).setns_by_fd(target_file.as_raw_fd()).build();
         handle.link().set(send).execute().await.map_err(netlink("cannot move a link to its host"))
     })?;
-    with_netlink(Some(target), async |handle: Handle| {
+    configure(target, name, address, gateway)
+}
+
+/// Brings a link up with an address, and with a default route through `gateway`.
+fn configure(netns: &Path, name: &str, address: Ipv4Addr, gateway: Option<Ipv4Addr>) -> Result<()> {
+    with_netlink(Some(netns), async |handle: Handle| {
         if let Ok(lo) = index_of(&handle, "lo").await {
             bring_up(&handle, lo).await?;
         }
@@ -208,7 +221,46 @@ pub(crate) fn connect_host(lab: &LabFile, host: &HostFile) -> Result<()> {
     let path = netns_path(&lab.name, &host.name);
     drop_netns(&path);
     make_netns(&path)?;
-    connect(&lab.name, &host.name, &path, "eth0", lab.address(host), Some(lab.machine_address()))
+    let Some(private) = host.private_address() else {
+        return connect(&lab.name, &host.name, &path, "eth0", lab.address(host), Some(lab.machine_address()));
+    };
+    let router = router_path(&lab.name, &host.name);
+    drop_netns(&router);
+    make_netns(&router)?;
+    translate(&router, lab.address(host), private)?;
+    let host_file = File::open(&path).map_err(file("cannot open", &path))?;
+    with_netlink(Some(&router), async |handle: Handle| {
+        let pair = LinkVeth::new("inside", "host").build();
+        handle.link().add(pair).execute().await.map_err(netlink("cannot create the link to a NAT router"))?;
+        let host_end = index_of(&handle, "host").await?;
+        let send = LinkUnspec::new_with_index(host_end).name("eth0").setns_by_fd(host_file.as_raw_fd()).build();
+        handle.link().set(send).execute().await.map_err(netlink("cannot move a link to its host"))
+    })?;
+    configure(&router, "inside", host.router_address(), None)?;
+    configure(&path, "eth0", private, Some(host.router_address()))?;
+    connect(&lab.name, &host.name, &router, "eth0", lab.address(host), Some(lab.machine_address()))
+}
+
+/// Makes a namespace a router that translates between two addresses and keeps the ports. As in the strictest clouds,
+/// it drops packets from another source address, and the host does not reach its own public address.
+fn translate(router: &Path, public: Ipv4Addr, private: Ipv4Addr) -> Result<()> {
+    let mut table = Table::new(Family::Ip, "nat", Ownership::Shared);
+    let inward = vec![Rule::new().input("eth0").destination(public).dnat(private)];
+    table.chain("inward", Chain::base(Hook::new(ChainType::Nat, HookPoint::Prerouting, -100), inward));
+    let outward = vec![Rule::new().output("eth0").source(private).snat(public)];
+    table.chain("outward", Chain::base(Hook::new(ChainType::Nat, HookPoint::Postrouting, 100), outward));
+    let only_own = vec![
+        Rule::new().input("inside").source_outside(private.into()).verdict(Verdict::Drop),
+        Rule::new().input("inside").destination(public).verdict(Verdict::Drop),
+    ];
+    table.chain("check", Chain::base(Hook::new(ChainType::Filter, HookPoint::Prerouting, -300), only_own));
+    let namespace = File::open(router).map_err(file("cannot open", router))?;
+    let applied = NftSocket::open(namespace).and_then(|mut socket| socket.apply(None, &table));
+    applied.map_err(|source| LabError::Nft { what: "cannot set up a NAT router".into(), source })?;
+    // The file belongs to the namespace of the thread that opens it.
+    with_netlink(Some(router), async |_| {
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").map_err(io("cannot turn on forwarding in a NAT router"))
+    })
 }
 
 /// Disconnects a host. Its end of the link goes with its namespace; the switch's end is deleted, so that other hosts
@@ -219,6 +271,7 @@ pub(crate) fn disconnect_host(lab: &LabFile, host: &HostFile) {
         handle.link().del(index).execute().await.map_err(netlink("cannot delete a link"))
     });
     drop_netns(&netns_path(&lab.name, &host.name));
+    drop_netns(&router_path(&lab.name, &host.name));
 }
 
 /// Moves the hosts in `cut_off` to the second bridge, and all others to the first.

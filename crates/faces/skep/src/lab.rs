@@ -17,14 +17,24 @@ fn program() -> anyhow::Result<PathBuf> {
 pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
     let root = Path::new(DEFAULT_ROOT);
     match command {
-        LabCommand::Up { managers, workers, which, disk, no_swarm, isolated, daemon, daemon_args } => {
+        LabCommand::Up { managers, workers, which, disk, disk_type, nat, no_swarm, isolated, daemon, daemon_args } => {
             let begun = Instant::now();
             let program = program()?;
             let daemon = match daemon {
                 Some(other) => vec![other],
                 None => vec![program.to_string_lossy().into_owned(), "daemon".to_owned()],
             };
-            let options = UpOptions { managers, workers, disk_bytes: disk, no_swarm, isolated, daemon, daemon_args };
+            let options = UpOptions {
+                managers,
+                workers,
+                disk_bytes: disk,
+                disk_type: disk_type.unwrap_or_default(),
+                behind_nat: nat,
+                no_swarm,
+                isolated,
+                daemon,
+                daemon_args,
+            };
             let lab = Lab::up(root, &which.name, &options, &program)?;
             let hosts = lab.hosts();
             println!("Lab {} is up: {} hosts in {:.2} s", lab.name(), hosts.len(), begun.elapsed().as_secs_f64());
@@ -56,6 +66,10 @@ pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
             let lab = Lab::open(root, &which.name)?;
             let program = program()?;
             nodes.iter().try_for_each(|node| lab.start(node, &program).inspect(|()| println!("{node}")))?;
+        }
+        LabCommand::Restart { which, nodes } => {
+            let lab = Lab::open(root, &which.name)?;
+            nodes.iter().try_for_each(|node| lab.restart(node).inspect(|()| println!("{node}")))?;
         }
         LabCommand::Partition { which, nodes } => {
             Lab::open(root, &which.name)?.partition(&nodes)?;
@@ -134,6 +148,9 @@ fn print_table(hosts: &[HostInfo]) -> std::io::Result<()> {
         if host.loss != Loss::default() {
             let Loss { to_host_percent, from_host_percent } = host.loss;
             state.push_str(&format!(", loses {to_host_percent}% in, {from_host_percent}% out"));
+        }
+        if let Some(private) = host.private_address {
+            state.push_str(&format!(", behind NAT as {private}"));
         }
         if let Some(bytes) = host.disk_bytes {
             state.push_str(&format!(", disk of {} MiB", bytes >> 20));

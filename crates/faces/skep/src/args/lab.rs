@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use skep_cli::Format;
+use skep_lab::DiskType;
 
 /// The hosts of a lab are named node1, node2…
 #[derive(Subcommand, Clone, Debug)]
@@ -16,9 +17,15 @@ pub(crate) enum LabCommand {
         workers: u8,
         #[command(flatten)]
         which: LabName,
-        /// Give every host a disk of its own of this size (64M, 1G) for its data; it is in memory, and can fill up
+        /// Give every host a disk of its own of this size (64M, 1G) for its data; it can fill up
         #[arg(long, value_name = "SIZE", value_parser = size)]
         disk: Option<u64>,
+        /// File system of the disks: tmpfs (default), or ext4, which loses unsynced data when its host is killed
+        #[arg(long, value_name = "TYPE", value_parser = disk_type, requires = "disk")]
+        disk_type: Option<DiskType>,
+        /// Put a host behind one-to-one NAT, as in a cloud: its address is on none of its interfaces (repeatable)
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        nat: Vec<String>,
         /// Start the daemons without forming a swarm
         #[arg(long)]
         no_swarm: bool,
@@ -71,6 +78,13 @@ pub(crate) enum LabCommand {
         #[arg(required = true)]
         nodes: Vec<String>,
     },
+    /// Stop the daemons of hosts with SIGTERM and start them again; their containers go on running
+    Restart {
+        #[command(flatten)]
+        which: LabName,
+        #[arg(required = true)]
+        nodes: Vec<String>,
+    },
     /// Cut hosts off from all others (they still reach each other)
     Partition {
         #[command(flatten)]
@@ -117,6 +131,14 @@ pub(crate) enum LabCommand {
         #[command(flatten)]
         which: LabName,
     },
+}
+
+fn disk_type(text: &str) -> Result<DiskType, String> {
+    match text {
+        "tmpfs" => Ok(DiskType::Tmpfs),
+        "ext4" => Ok(DiskType::Ext4),
+        _ => Err("use tmpfs or ext4".to_owned()),
+    }
 }
 
 /// Parses a size in bytes, with K, M or G for binary multiples.
