@@ -37,6 +37,25 @@ impl Lab {
         leader.expect("eventually saw one")
     }
 
+    /// Waits until `docker node ls`, asked through `through`, shows this status for a node: `Ready` or `Down`.
+    #[track_caller]
+    pub fn await_node(&self, through: usize, node: usize, status: &str) {
+        let line = format!("node{node} {status}");
+        eventually(LATER, &line, || {
+            let listed = self.docker_words(through, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]).stdout;
+            listed.lines().any(|listed| listed == line)
+        });
+    }
+
+    /// Kills a host's daemon with SIGKILL, and waits until the host has started the next one.
+    #[track_caller]
+    pub fn kill_daemon(&self, node: usize) {
+        let pid = || self.on(node, &["cat", "/run/skep.pid"]).stdout.trim().to_owned();
+        let killed = pid();
+        self.on(node, &["kill", "-9", &killed]).ok();
+        eventually(LATER, "the daemon is back", || self.docker(node, "ps").code == 0 && pid() != killed);
+    }
+
     /// Runs a `docker` command that changes something, and repeats it as long as the error says to: if another change
     /// came between its read and its write, or if there is no leader at the moment.
     #[track_caller]

@@ -12,6 +12,7 @@ pub mod api;
 pub mod build;
 mod cluster;
 pub mod compare;
+pub mod database;
 pub mod kept;
 mod leftovers;
 pub mod linear;
@@ -292,13 +293,7 @@ impl Lab {
     /// to.
     pub fn give_program(&self, image: &str, program: &str) {
         let folder = busybox_folder();
-        let linked = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
-        let linked = String::from_utf8_lossy(&linked).into_owned();
-        for file in linked.split_whitespace().filter(|word| word.starts_with('/')).chain([program]) {
-            let inside = folder.path().join(file.trim_start_matches('/'));
-            std::fs::create_dir_all(inside.parent().expect("a folder")).expect("a folder");
-            std::fs::copy(file, inside).unwrap_or_else(|error| panic!("{file}: {error}"));
-        }
+        copy_program(folder.path(), program);
         let tar = tar_of(&folder);
         for node in 1..=self.size() {
             self.docker_with_input(node, &["import", "-", image], &tar).ok();
@@ -440,6 +435,17 @@ fn busybox_folder() -> tempfile::TempDir {
     .expect("a file");
     std::fs::write(folder.path().join("etc/group"), "root:x:0:\nalice:x:1000:\nwheel:x:10:alice\n").expect("a file");
     folder
+}
+
+/// Copies a program of this machine into a root file system, with the libraries that it is linked to.
+fn copy_program(root: &Path, program: &str) {
+    let linked = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
+    let linked = String::from_utf8_lossy(&linked).into_owned();
+    for file in linked.split_whitespace().filter(|word| word.starts_with('/')).chain([program]) {
+        let inside = root.join(file.trim_start_matches('/'));
+        std::fs::create_dir_all(inside.parent().expect("a folder")).expect("a folder");
+        std::fs::copy(file, inside).unwrap_or_else(|error| panic!("{file}: {error}"));
+    }
 }
 
 fn tar_of(folder: &tempfile::TempDir) -> Vec<u8> {

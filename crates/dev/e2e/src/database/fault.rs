@@ -1,0 +1,109 @@
+//! Faults that a database must survive. Each one is over when [`Fault::inflict`] returns.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use super::SERVICE;
+use crate::{LATER, Lab, eventually};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The host has no network for this many seconds.
+    Cut(u64),
+    /// The host has no network, and meanwhile the leader's power fails.
+    CutUnderAnotherLeader,
+    /// The host has no network, and meanwhile the service is updated.
+    CutDuringUpdate,
+    /// The daemon is stopped by SIGSTOP for this many seconds.
+    PausedDaemon(u64),
+    KilledDaemon,
+    RestartedDaemon,
+    PowerFailure,
+    ForcedUpdate,
+    /// The leader's power fails.
+    LeaderChange,
+}
+
+impl Fault {
+    /// Faults of every kind, with cuts of 1 to 40 seconds. The seed decides their order and their lengths.
+    pub fn seeded(seed: u64) -> Vec<Self> {
+        let draw = |purpose: &str| {
+            let mut hasher = DefaultHasher::new();
+            (seed, purpose).hash(&mut hasher);
+            hasher.finish()
+        };
+        let between = |purpose: &str, least: u64, most: u64| least + draw(purpose) % (most - least + 1);
+        let mut faults = vec![
+            Self::Cut(between("blip", 1, 2)),
+            Self::Cut(between("short cut", 3, 10)),
+            // Longer than the failover delay.
+            Self::Cut(between("long cut", 32, 40)),
+            Self::CutUnderAnotherLeader,
+            Self::CutDuringUpdate,
+            // Long enough for the node to count as down.
+            Self::PausedDaemon(between("pause", 11, 13)),
+            Self::KilledDaemon,
+            Self::RestartedDaemon,
+            Self::PowerFailure,
+            Self::ForcedUpdate,
+            Self::LeaderChange,
+        ];
+        faults.sort_by_cached_key(|fault| draw(&format!("{fault:?}")));
+        faults
+    }
+
+    /// Whether a database that can run nowhere else starts anew because of it.
+    pub fn restarts_the_database(self) -> bool {
+        matches!(self, Self::PowerFailure | Self::ForcedUpdate | Self::CutDuringUpdate)
+    }
+
+    /// Inflicts the fault on the worker `node`, and waits until the swarm has all its nodes again. The lab's first three
+    /// hosts must be managers.
+    pub fn inflict(self, lab: &Lab, node: usize) {
+        let host = format!("node{node}");
+        let update = || lab.change(1, &format!("service update --detach --no-resolve-image --force {SERVICE}"));
+        // The length of an outage is the input of the test, not a wait for something.
+        let last = |seconds| std::thread::sleep(Duration::from_secs(seconds));
+        let cut = |meanwhile: &dyn Fn()| {
+            lab.lab(&["partition", &host]).ok();
+            meanwhile();
+            lab.lab(&["heal"]).ok();
+        };
+        match self {
+            Self::Cut(seconds) => cut(&|| last(seconds)),
+            Self::CutUnderAnotherLeader => cut(&|| {
+                lab.await_node(1, node, "Down");
+                change_leader(lab);
+            }),
+            Self::CutDuringUpdate => cut(&|| {
+                lab.await_node(1, node, "Down");
+                update();
+            }),
+            Self::PausedDaemon(seconds) => {
+                lab.lab(&["pause", &host]).ok();
+                last(seconds);
+                lab.lab(&["resume", &host]).ok();
+            }
+            Self::KilledDaemon => lab.kill_daemon(node),
+            Self::RestartedDaemon => drop(lab.lab(&["restart", &host]).ok()),
+            Self::PowerFailure => {
+                lab.lab(&["kill", &host]).ok();
+                lab.await_node(1, node, "Down");
+                lab.lab(&["start", &host]).ok();
+            }
+            Self::ForcedUpdate => update(),
+            Self::LeaderChange => change_leader(lab),
+        }
+        for node in 1..=lab.size() {
+            lab.await_node(1, node, "Ready");
+        }
+    }
+}
+
+fn change_leader(lab: &Lab) {
+    let old = lab.await_leader(1);
+    let (host, other) = (format!("node{old}"), old % 3 + 1);
+    lab.lab(&["kill", &host]).ok();
+    eventually(LATER, "another manager leads", || lab.leader(other).is_some_and(|leader| leader != old));
+    lab.lab(&["start", &host]).ok();
+}

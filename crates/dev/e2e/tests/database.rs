@@ -1,0 +1,41 @@
+//! A real PostgreSQL through the faults of an ordinary year.
+
+use std::time::{Duration, Instant};
+
+use skep_e2e::database::{Database, Fault};
+use skep_e2e::{LATER, Lab, eventually};
+
+fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// `SKEP_E2E_SEED` chooses other faults. With `SKEP_E2E_MINUTES` it goes on with the next seeds for that long.
+#[test]
+fn a_pinned_database_loses_no_row_and_outages_do_not_restart_it() {
+    let lab = Lab::up(&["--managers", "3", "--workers", "1", "--disk", "1G", "--disk-type", "ext4"]);
+    if lab.is_dockerd() {
+        return; // It starts a second server after a long cut.
+    }
+    let database = Database::start(&lab, "--constraint node.hostname==node4");
+    let end = Instant::now() + Duration::from_secs(60 * number("SKEP_E2E_MINUTES", 0));
+    let mut started_at = database.started_at();
+    for seed in number("SKEP_E2E_SEED", 1).. {
+        for fault in Fault::seeded(seed) {
+            eprintln!("seed {seed}: {fault:?}");
+            fault.inflict(&lab, 4);
+            if fault.restarts_the_database() {
+                let before = started_at.clone();
+                eventually(LATER * 2, "another server runs", || {
+                    started_at = database.started_at();
+                    started_at != before
+                });
+            }
+            // conformance: differs | docker service with a volume, pinned, through outages | its task is left alone while the node is down
+            eprintln!("all {} committed rows are there", database.assert_whole());
+            assert_eq!(database.started_at(), started_at, "{fault:?} restarted the database");
+        }
+        if Instant::now() >= end {
+            break;
+        }
+    }
+}
