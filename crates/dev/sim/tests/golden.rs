@@ -36,6 +36,9 @@ golden! {
     a_manager_taken_out_while_cut_off
     workers_that_leave_and_join_again
     a_pinned_database_outlasts_a_cut
+    shared_storage_waits_for_the_failover_delay
+    the_loss_of_the_managers_stops_no_writer
+    hosts_find_out_that_a_volume_is_shared
 }
 
 /// Returns the story of a worker whose daemon is away for eight seconds.

@@ -33,9 +33,15 @@ pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanat
 
 pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
     let mut lines = vec![plain(&explanation.summary)];
-    lines.extend(explanation.as_asked.then(|| "Nothing is wrong, and nothing is left to do.".to_owned()));
-    for finding in &explanation.findings {
-        lines.extend([""].into_iter().chain(finding.says.lines()).map(plain));
+    let verdict = match explanation.risks.is_empty() {
+        true => "Nothing is wrong, and nothing is left to do.",
+        false => "Nothing is wrong at the moment.",
+    };
+    lines.extend(explanation.as_asked.then(|| verdict.to_owned()));
+    let findings = explanation.findings.iter().map(|finding| (finding.says.clone(), finding));
+    let risks = explanation.risks.iter().map(|risk| (format!("Risk to its data: {}", risk.says), risk));
+    for (says, finding) in findings.chain(risks) {
+        lines.extend([""].into_iter().chain(says.lines()).map(plain));
         lines.extend(finding.advice.lines().map(|line| format!("  {}", plain(line))));
     }
     lines

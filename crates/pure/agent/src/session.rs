@@ -92,6 +92,11 @@ impl<M: PartialEq> Session<M> {
         self.sequence = Some(results_in);
     }
 
+    /// Whether this host's assignments are those of this session. Only then does an answered heartbeat confirm them.
+    pub fn is_current(&self) -> bool {
+        self.sequence.is_some()
+    }
+
     /// Returns true if a change applies to the assignments that this host has. If it does not, the caller asks for all
     /// of them.
     pub fn incremental(&mut self, applies_to: u64, results_in: u64) -> bool {

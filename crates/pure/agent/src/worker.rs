@@ -1,88 +1,198 @@
 //! All tasks of one host. Each has a state machine, which is made when the task is assigned and dropped when nothing of
-//! it is left.
+//! it is left. The worker decides what concerns more than one machine: when a task may start, and when it must give way
+//! to its replacement.
 
-use std::collections::BTreeMap;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use skep_model::assignment::{AssignmentSet, TaskReport};
 use skep_model::task::{Task, TaskState};
+use skep_model::task_error::{CUT_OFF, REPLACED};
 use skep_model::{TaskId, Timestamp};
 
 use crate::fence::{may_run_until, until_told_again};
-use crate::task::{Effect, TaskEvent, TaskMachine, earlier};
+use crate::guard::Guards;
+use crate::isolation::Isolation;
+use crate::slot::{Found, Strays, waits_for};
+use crate::task::{Effect, TaskEvent, TaskMachine};
 
 /// Effects of one step, each with its task.
 pub type Effects = Vec<(TaskId, Effect)>;
 
+/// The present moment on both of the host's clocks.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    pub wall: Timestamp,
+    /// Nobody can set this clock, so promises to other hosts are measured on it.
+    pub since_boot: Duration,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Worker {
     machines: BTreeMap<TaskId, TaskMachine>,
+    strays: Strays,
+    /// True once a manager has sent assignments to this daemon.
+    is_told: bool,
+    start_first: BTreeSet<TaskId>,
+    guards: Guards,
+    isolation: Isolation,
 }
 
 impl Worker {
-    pub fn new() -> Self {
-        Self::default()
+    /// `found` has all containers of tasks that exist on this host.
+    pub fn new(found: Vec<Found>) -> Self {
+        Self { strays: Strays::new(found), ..Self::default() }
     }
 
     /// Takes the whole present assignments after every change. Tasks that are not among them must leave.
-    pub fn assign(&mut self, set: &AssignmentSet, now: Timestamp, out: &mut Effects) {
+    pub fn assign(&mut self, set: &AssignmentSet, now: Now, out: &mut Effects) {
+        self.is_told = true;
+        self.follow(set, now, out);
+    }
+
+    /// Takes assignments from the disk, which apply until a manager has sent new ones.
+    pub fn resume(&mut self, saved: AssignmentSet, now: Now, out: &mut Effects) {
+        self.follow(&until_told_again(saved), now, out);
+    }
+
+    fn follow(&mut self, set: &AssignmentSet, now: Now, out: &mut Effects) {
+        self.start_first.clone_from(&set.start_first);
+        self.guards.assign(&set.guards, now.since_boot);
+        let own_node = set.tasks.values().next().and_then(|task| task.node_id.as_ref());
+        let others = set.nodes.iter().filter(|(id, _)| Some(*id) != own_node);
+        self.isolation.know(others.map(|(_, node)| node.vtep).collect());
         for (id, task) in &set.tasks {
-            if self.machines.contains_key(id) {
-                if self.differs(id, task) {
-                    self.handle(id, TaskEvent::Assigned(Box::new(task.clone())), now, out);
+            match self.machines.get(id) {
+                Some(machine) if machine.needs(task) => {
+                    self.step(id, TaskEvent::Assigned(Box::new(task.clone())), now, out);
                 }
-            } else {
-                let mut machine = TaskMachine::new(task.clone());
-                let mut effects = Vec::new();
-                machine.begin(&mut effects);
-                self.machines.insert(id.clone(), machine);
-                out.extend(effects.into_iter().map(|effect| (id.clone(), effect)));
+                Some(_) => {}
+                None => self.add(task, out),
             }
         }
         for id in &set.left {
             if self.machines.get(id).is_some_and(|machine| !machine.has_left()) {
-                self.handle(id, TaskEvent::Left, now, out);
+                self.step(id, TaskEvent::Left, now, out);
             }
         }
         let gone: Vec<_> = self.machines.keys().filter(|id| !set.tasks.contains_key(*id)).cloned().collect();
         for id in gone {
-            self.handle(&id, TaskEvent::Withdrawn, now, out);
+            self.step(&id, TaskEvent::Withdrawn, now, out);
         }
+        self.decide(now, out);
     }
 
-    /// Takes assignments from the disk, which apply until a manager has sent new ones.
-    pub fn resume(&mut self, saved: AssignmentSet, now: Timestamp, out: &mut Effects) {
-        self.assign(&until_told_again(saved), now, out);
-    }
-
-    /// Whether an assignment of a task has anything that this host has not seen.
-    fn differs(&self, id: &TaskId, task: &Task) -> bool {
-        self.machines.get(id).is_some_and(|machine| machine.needs(task))
+    fn add(&mut self, task: &Task, out: &mut Effects) {
+        let mut machine = TaskMachine::new(task.clone());
+        let mut effects = Vec::new();
+        machine.begin(&mut effects);
+        self.strays.adopt(&task.id);
+        self.machines.insert(task.id.clone(), machine);
+        out.extend(effects.into_iter().map(|effect| (task.id.clone(), effect)));
     }
 
     /// Passes the result of an effect, or an event of a container, to the task's machine. Unknown tasks are skipped.
-    pub fn handle(&mut self, id: &TaskId, event: TaskEvent, now: Timestamp, out: &mut Effects) {
+    pub fn handle(&mut self, id: &TaskId, event: TaskEvent, now: Now, out: &mut Effects) {
+        if let TaskEvent::Removed(result) = &event {
+            self.strays.removed(id, result.is_ok(), now.wall);
+        }
+        self.step(id, event, now, out);
+        self.decide(now, out);
+    }
+
+    fn step(&mut self, id: &TaskId, event: TaskEvent, now: Now, out: &mut Effects) {
         let Some(machine) = self.machines.get_mut(id) else { return };
         let mut effects = Vec::new();
-        machine.handle(event, now, &mut effects);
+        machine.handle(event, now.wall, &mut effects);
         if effects.contains(&Effect::Forget) {
             self.machines.remove(id);
         }
         out.extend(effects.into_iter().map(|effect| (id.clone(), effect)));
     }
 
-    /// Wakes every machine whose time has come.
-    pub fn due(&mut self, now: Timestamp, out: &mut Effects) {
-        let due = |m: &TaskMachine| m.wake_at().is_some_and(|at| at <= now);
-        let ids: Vec<_> = self.machines.iter().filter(|(_, m)| due(m)).map(|(id, _)| id.clone()).collect();
-        for id in ids {
-            self.handle(&id, TaskEvent::Due, now, out);
+    /// Removes strays, evicts the tasks that must give way, and starts those that may.
+    fn decide(&mut self, now: Now, out: &mut Effects) {
+        if self.is_told {
+            out.extend(self.strays.due(now.wall).into_iter().map(|id| (id, Effect::RemoveStray)));
+        }
+        let evict = |machine: &TaskMachine| Some((machine.task().id.clone(), self.eviction(machine, now)?));
+        let evictions: Vec<_> = self.guarded().filter_map(evict).collect();
+        for (id, event) in evictions {
+            self.step(&id, event, now, out);
+        }
+        let cleared = self.machines.iter().filter(|(_, machine)| self.may_start(machine, now));
+        for id in cleared.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.step(&id, TaskEvent::Cleared, now, out);
         }
     }
 
-    /// Time at which [`Worker::due`] must be called next.
-    pub fn wake_at(&self) -> Option<Timestamp> {
-        self.machines.values().fold(None, |at, machine| earlier(at, machine.wake_at()))
+    /// The machines that have a guard and are not evicted yet.
+    fn guarded(&self) -> impl Iterator<Item = &TaskMachine> {
+        self.guards.tasks().filter_map(|id| self.machines.get(id)).filter(|machine| !machine.is_evicted())
+    }
+
+    fn eviction(&self, machine: &TaskMachine, now: Now) -> Option<TaskEvent> {
+        if self.guards.of(machine)?.is_replaced && machine.may_run() {
+            return Some(TaskEvent::Evicted { grace: Duration::ZERO, reason: REPLACED });
+        }
+        let retreat = self.guards.retreat(machine)?;
+        let is_due = self.isolation.is_cut_off(retreat.after, now.since_boot);
+        is_due.then_some(TaskEvent::Evicted { grace: retreat.grace, reason: CUT_OFF })
+    }
+
+    fn may_start(&self, machine: &TaskMachine, now: Now) -> bool {
+        let task = machine.task();
+        let is_slot_free =
+            || !self.strays.occupy_slot_of(task) && !self.machines.values().any(|other| waits_for(task, other));
+        // An answer that comes before a manager's assignments does not confirm those from the disk.
+        let answered = self.isolation.answered().filter(|_| self.is_told);
+        machine.wants_to_start()
+            && (self.start_first.contains(&task.id) || is_slot_free())
+            && self.guards.allow_start(machine, answered, now.since_boot)
+    }
+
+    /// Wakes every machine whose time has come.
+    pub fn due(&mut self, now: Now, out: &mut Effects) {
+        let due = |m: &TaskMachine| m.wake_at().is_some_and(|at| at <= now.wall);
+        let ids: Vec<_> = self.machines.iter().filter(|(_, m)| due(m)).map(|(id, _)| id.clone()).collect();
+        for id in ids {
+            self.step(&id, TaskEvent::Due, now, out);
+        }
+        self.decide(now, out);
+    }
+
+    /// Time until [`Worker::due`] and [`Worker::probes`] must be called next.
+    pub fn rest(&self, now: Now) -> Option<Duration> {
+        let retries = self.machines.values().filter_map(TaskMachine::wake_at).chain(self.strays.wake_at());
+        let isolation = self.first_retreat().and_then(|after| self.isolation.wake_at(after));
+        retries.map(|at| at.since(now.wall)).chain(isolation.map(|at| at.saturating_sub(now.since_boot))).min()
+    }
+
+    /// Silence of the leader after which the first task stops, if this host is cut off.
+    fn first_retreat(&self) -> Option<Duration> {
+        self.guarded().filter_map(|machine| self.guards.retreat(machine)).map(|retreat| retreat.after).min()
+    }
+
+    /// Records that a leader answered the heartbeat that was sent at `sent`. The caller reports the latest answer
+    /// whenever it wakes. While [`Worker::awaits_answers`], it wakes for each one and calls [`Worker::due`].
+    pub fn answered(&mut self, sent: Duration) {
+        self.isolation.answer(sent);
+    }
+
+    /// Returns the addresses whose gossip port the caller must probe now. The result goes to [`Worker::probed`].
+    pub fn probes(&mut self, now: Now) -> Option<Vec<Ipv4Addr>> {
+        let needed_after = self.first_retreat()?;
+        self.isolation.begin_round(needed_after, now.since_boot)
+    }
+
+    /// Takes the result of the last probes: an address that answered, if any did.
+    pub fn probed(&mut self, answered_by: Option<Ipv4Addr>, now: Now, out: &mut Effects) {
+        self.isolation.end_round(answered_by);
+        self.decide(now, out);
     }
 
     /// The task, with the status that was last reported.
@@ -105,9 +215,11 @@ impl Worker {
         self.machines.get(id).map(TaskMachine::container_id).filter(|id| !id.is_empty())
     }
 
-    /// Returns true if some task needs a lease. If none does, an answered heartbeat need not wake the caller.
-    pub fn has_leases(&self) -> bool {
-        self.tasks().any(|task| task.stop_after().is_some() && !task.status.state.is_terminal())
+    /// Returns true if some task needs a lease, or its guard holds it back. Otherwise an answered heartbeat need not
+    /// wake the caller.
+    pub fn awaits_answers(&self) -> bool {
+        let has_leases = self.tasks().any(|task| task.stop_after().is_some() && !task.status.state.is_terminal());
+        has_leases || self.guarded().any(TaskMachine::wants_to_start)
     }
 
     /// Returns the leases that an answered heartbeat extends: the task, its container, and until when it may run.

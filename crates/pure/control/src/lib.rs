@@ -14,6 +14,7 @@
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `schedule` (nodes).
 #![forbid(unsafe_code)]
 
+mod claim;
 mod ctx;
 mod dirty;
 mod plan;

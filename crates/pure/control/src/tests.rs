@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_agent::task::{ContainerFacts, Effect, Exit, Observation, Started, TaskEvent};
-use skep_agent::worker::{Effects, Worker};
+use skep_agent::worker::{Effects, Now, Worker};
 use skep_model::assignment::TaskReport;
 use skep_model::cluster::Cluster;
 use skep_model::network::{Network, NetworkSpec};
@@ -19,6 +19,7 @@ use crate::dispatch::Assigner;
 use crate::plan::split;
 use crate::{Ctx, Dirty, SeededIds, membership, tick};
 
+pub(crate) mod away;
 mod fence;
 mod jobs;
 mod life;
@@ -51,10 +52,17 @@ pub(crate) struct World {
     /// Images that cannot be pulled, and images whose containers exit at once, with their exit code.
     pub(crate) missing: BTreeSet<String>,
     pub(crate) exits: BTreeMap<String, i64>,
+    /// True if the hosts find their volumes to be shared, whatever the specs say.
+    pub(crate) has_shared_volumes: bool,
 }
 
 pub(crate) fn node_id(name: &str) -> NodeId {
     name.parse().unwrap()
+}
+
+/// All hosts booted at the time zero.
+fn on_a_host(wall: Timestamp) -> Now {
+    Now { wall, since_boot: wall.since(Timestamp::ZERO) }
 }
 
 impl World {
@@ -74,6 +82,7 @@ impl World {
             forgetful: false,
             missing: BTreeSet::new(),
             exits: BTreeMap::new(),
+            has_shared_volumes: false,
         };
         world.apply(begin);
         for number in 1..=nodes {
@@ -116,6 +125,15 @@ impl World {
         self.hosts.insert(id.clone(), Host::default());
         let down = membership::down(self.view(), &id, "heartbeat failure", self.now);
         self.apply(down.into_iter().collect());
+    }
+
+    /// Cuts a node off: its containers run on, and the leader notices.
+    pub(crate) fn cut_off(&mut self, name: &str) {
+        let id = node_id(name);
+        self.hosts.get_mut(&id).unwrap().up = false;
+        let down = membership::down(self.view(), &id, "heartbeat failure", self.now).unwrap();
+        self.apply(vec![down]);
+        self.settle();
     }
 
     pub(crate) fn view(&self) -> &View {
@@ -164,13 +182,15 @@ impl World {
         let mut assigner = Assigner::new(&view);
         let mut reports: BTreeMap<TaskId, TaskReport> = BTreeMap::new();
         let mut acted = false;
+        let now = on_a_host(self.now);
         for (id, host) in self.hosts.iter_mut().filter(|(_, host)| host.up) {
             let mut set = assigner.assignments(id);
             // Here the balancers of every host always comply at once.
             set.left = set.tasks.keys().cloned().collect();
             let mut effects = Effects::new();
-            host.worker.assign(&set, self.now, &mut effects);
-            host.worker.due(self.now, &mut effects);
+            host.worker.answered(now.since_boot);
+            host.worker.assign(&set, now, &mut effects);
+            host.worker.due(now, &mut effects);
             while !effects.is_empty() {
                 for (task, effect) in std::mem::take(&mut effects) {
                     acted = true;
@@ -178,8 +198,11 @@ impl World {
                         reports.insert(task.clone(), TaskReport { task_id: task.clone(), status: status.clone() });
                     }
                     let image = host.worker.task(&task).map(|t| t.spec.container.image.clone()).unwrap_or_default();
+                    if effect == Effect::Create && self.has_shared_volumes {
+                        host.worker.handle(&task, TaskEvent::HasSharedVolume, now, &mut effects);
+                    }
                     for event in perform(&mut host.running, &task, &effect, &image, &self.missing, &self.exits) {
-                        host.worker.handle(&task, event, self.now, &mut effects);
+                        host.worker.handle(&task, event, now, &mut effects);
                     }
                 }
             }
@@ -217,8 +240,8 @@ impl World {
     }
 
     fn next_wake(&self) -> Option<Timestamp> {
-        let hosts = self.hosts.values().filter(|h| h.up).filter_map(|h| h.worker.wake_at());
-        hosts.chain(self.wake_at).min()
+        let rests = self.hosts.values().filter(|h| h.up).filter_map(|h| h.worker.rest(on_a_host(self.now)));
+        rests.map(|rest| self.now.plus(rest)).chain(self.wake_at).min()
     }
 
     /// Checks what must hold at any time, whatever the test does.
@@ -281,7 +304,12 @@ impl World {
         let host = self.hosts.get_mut(&node).unwrap();
         assert!(host.running.remove(task), "it does not run");
         let mut effects = Effects::new();
-        host.worker.handle(task, TaskEvent::Exited(Exit { code, cause: String::new() }), self.now, &mut effects);
+        host.worker.handle(
+            task,
+            TaskEvent::Exited(Exit { code, cause: String::new() }),
+            on_a_host(self.now),
+            &mut effects,
+        );
         let reports = effects.into_iter().filter_map(|(task_id, effect)| match effect {
             Effect::Report(status) => Some(TaskReport { task_id, status }),
             _ => None,
@@ -353,7 +381,7 @@ fn perform(
             running.remove(task);
             vec![ended(143)]
         }
-        Effect::Remove => {
+        Effect::Remove | Effect::RemoveStray => {
             running.remove(task);
             vec![TaskEvent::Removed(Ok(()))]
         }

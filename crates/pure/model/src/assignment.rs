@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ use crate::secret::{Config, Secret};
 use crate::service::PortConfig;
 use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
-use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 /// Everything sent to one node, keyed so that two sets can be compared.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +38,10 @@ pub struct AssignmentSet {
     /// Tasks to stop that get no new connections any more, as every host has confirmed: they may have their stop
     /// signal.
     pub left: BTreeSet<TaskId>,
+    /// Tasks that may start while an earlier container of their slot still stops. All others wait for it.
+    pub start_first: BTreeSet<TaskId>,
+    /// Tasks that are the only writer of their storage.
+    pub guards: BTreeMap<TaskId, Guard>,
     /// Services that the proxy routes to. Every node has their networks.
     pub routed: BTreeMap<ServiceId, Arc<RoutedService>>,
     pub proxy_settings: Labels,
@@ -44,6 +49,34 @@ pub struct AssignmentSet {
     pub proxy_ports: BTreeMap<u16, Option<String>>,
     /// The port of the dashboard with its domain, which may be empty. At most one entry.
     pub dashboard: BTreeMap<u16, String>,
+}
+
+/// Instructions that keep a task the only writer of its storage (ADR 0022).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Guard {
+    /// Time for which the node must be down before the task's replacement starts.
+    pub delay: Duration,
+    /// True if the spec shows that other hosts may reach the storage. Otherwise the guard applies only if one of the
+    /// task's volumes on this host is shared.
+    pub is_shared: bool,
+    /// True if the host must stop the task when it has lost all other nodes.
+    pub stops_when_alone: bool,
+    /// True if its replacement runs on another node already. It is killed without its grace period.
+    pub is_replaced: bool,
+    pub predecessor: Predecessor,
+}
+
+/// State of the slot's earlier task on another node, from the least to the most restrictive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Predecessor {
+    /// There is none to wait for.
+    #[default]
+    Ended,
+    /// Its node has been down since this time. The new task waits for the guard's delay.
+    Away(Timestamp),
+    /// Its node is up and will report its end. The new task waits for that.
+    Stopping,
 }
 
 /// A task's address on one network.
@@ -116,6 +149,8 @@ pub struct AssignmentKeys {
     pub secrets: Vec<SecretId>,
     pub configs: Vec<ConfigId>,
     pub left: Vec<TaskId>,
+    pub start_first: Vec<TaskId>,
+    pub guards: Vec<TaskId>,
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
@@ -150,6 +185,18 @@ fn apply_map<K: Ord, V>(map: &mut BTreeMap<K, V>, put: BTreeMap<K, V>, gone: &[K
     map.extend(put);
 }
 
+/// Returns the added and the removed members.
+fn diff_set(old: &BTreeSet<TaskId>, new: &BTreeSet<TaskId>) -> (BTreeSet<TaskId>, Vec<TaskId>) {
+    (new.difference(old).cloned().collect(), old.difference(new).cloned().collect())
+}
+
+fn apply_set(set: &mut BTreeSet<TaskId>, put: BTreeSet<TaskId>, gone: &[TaskId]) {
+    for task in gone {
+        set.remove(task);
+    }
+    set.extend(put);
+}
+
 macro_rules! each_table {
     ($do:ident) => {
         $do!(tasks);
@@ -159,6 +206,7 @@ macro_rules! each_table {
         $do!(nodes);
         $do!(secrets);
         $do!(configs);
+        $do!(guards);
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);
@@ -176,8 +224,8 @@ impl AssignmentSet {
             };
         }
         each_table!(table);
-        change.put.left = new.left.difference(&self.left).cloned().collect();
-        change.gone.left = self.left.difference(&new.left).cloned().collect();
+        (change.put.left, change.gone.left) = diff_set(&self.left, &new.left);
+        (change.put.start_first, change.gone.start_first) = diff_set(&self.start_first, &new.start_first);
         change
     }
 
@@ -188,8 +236,8 @@ impl AssignmentSet {
             };
         }
         each_table!(table);
-        self.left.retain(|task| !change.gone.left.contains(task));
-        self.left.extend(change.put.left);
+        apply_set(&mut self.left, change.put.left, &change.gone.left);
+        apply_set(&mut self.start_first, change.put.start_first, &change.gone.start_first);
     }
 }
 

@@ -13,6 +13,9 @@ pub struct Explanation {
     pub as_asked: bool,
     /// Obstacles, the most important first.
     pub findings: Vec<Finding>,
+    /// Dangers to the service's data in a later outage or update. They do not count against `as_asked`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub risks: Vec<Finding>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,4 +48,6 @@ pub enum Topic {
     Node,
     /// The proxy does not serve a route.
     Route,
+    /// The service's storage could get two writers, or be left behind. Only among the risks.
+    Data,
 }

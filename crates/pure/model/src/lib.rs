@@ -28,6 +28,7 @@ pub mod node;
 pub mod secret;
 pub mod service;
 mod stop_after;
+pub mod storage;
 pub mod task;
 pub mod task_error;
 pub mod template;

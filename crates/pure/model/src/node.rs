@@ -98,7 +98,15 @@ pub struct NodeStatus {
     pub since: Timestamp,
 }
 
+/// Message of a node that is down because of `docker swarm leave`.
+pub const LEFT_THE_SWARM: &str = "node left the swarm";
+
 impl NodeStatus {
+    /// Whether the node has left the swarm. It never returns: a host that joins again is another node.
+    pub fn has_left(&self) -> bool {
+        self.state == NodeState::Down && self.message == LEFT_THE_SWARM
+    }
+
     /// The VXLAN endpoint (underlay address), if it is IPv4.
     pub fn vtep(&self) -> Option<Ipv4Addr> {
         match self.address {

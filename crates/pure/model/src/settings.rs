@@ -1,4 +1,4 @@
-//! `skep settings`: the swarm's settings for the dashboard, single sign-on, metrics and alerts.
+//! `skep settings`: the swarm's settings for the dashboard, single sign-on, metrics, alerts and failover.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use crate::Labels;
 use crate::access::Role;
 use crate::error::{Invalid, invalid};
 use crate::record::Record;
+use crate::storage::{FAILOVER_DELAYS, parse_failover_delay};
 use crate::time::parse_go_duration;
 
 pub struct Setting {
@@ -24,6 +25,7 @@ enum Kind {
     /// A number from 1 to this limit.
     Number(u16),
     Duration,
+    FailoverDelay,
     Domain,
     /// A URL with one of these schemes.
     Url(&'static [&'static str]),
@@ -58,6 +60,7 @@ settings! {
     ALERTS_MAIL_TO: "alerts.mail-to", "", Kind::Text, "Recipients, separated by commas";
     ALERTS_DELAY: "alerts.delay", "30s", Kind::Duration, "Time that a problem, or its end, must last";
     ALERTS_DISK_PERCENT: "alerts.disk-percent", "90", Kind::Number(100), "Use of a disk that raises an alert";
+    FAILOVER_DELAY: "failover.delay", "30s", Kind::FailoverDelay, "Time before the only writer of shared storage is replaced";
     TRUSTED_CA: "trusted-ca", "", Kind::Text, "PEM of more authorities for OIDC and alerts";
 }
 
@@ -139,6 +142,7 @@ impl Kind {
             Self::Duration => {
                 (parse_go_duration(value).is_some_and(|it| it > 0), "a duration such as 30s or 12h".to_owned())
             }
+            Self::FailoverDelay => (parse_failover_delay(value).is_some(), FAILOVER_DELAYS.to_owned()),
             Self::Domain => {
                 (value.split('.').all(is_label), "a name in lower case, such as swarm.example.com".to_owned())
             }

@@ -138,6 +138,11 @@ impl Task {
         crate::stop_after::stop_after(&self.service_labels).ok().flatten()
     }
 
+    /// Time between its stop signal and its kill.
+    pub fn stop_grace_period(&self) -> Duration {
+        self.spec.container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD)
+    }
+
     /// Whether the task is on this network: by an address it has or, on a node-local network, by its template.
     pub fn joins(&self, network: &NetworkId) -> bool {
         let named = |n: &NetworkAttachmentConfig| n.target == network.as_str();

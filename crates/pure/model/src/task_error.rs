@@ -6,3 +6,7 @@ pub const NODE_CHANGED: &str = "assigned node no longer meets constraints";
 pub const START_FAILED: &str = "starting container failed";
 pub const INVALID_MOUNT: &str = "invalid mount config";
 pub const SUBNET_OVERLAPS: &str = "overlaps with";
+/// Reasons why a host stopped the only writer of shared storage sooner than it was asked to.
+pub const CUT_OFF: &str =
+    "stopped because its node had lost all other nodes, so that its replacement is the only writer";
+pub const REPLACED: &str = "killed because its replacement already wrote to the same storage";

@@ -12,6 +12,7 @@ pub use crate::names::name;
 use crate::node::BUILDER_LABEL;
 use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
 pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
+use crate::storage::{FAILOVER_DELAY_LABEL, failover_delay};
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
 use crate::traffic;
 use crate::{Labels, proxy};
@@ -85,8 +86,9 @@ pub fn update_deadline(labels: &Labels) -> Result<Option<Duration>, Invalid> {
 }
 
 /// Our own service labels. Others with our prefix are refused, so that a misspelt label does not silently do nothing.
-const SERVICE_LABELS: [&str; 16] = [
+const SERVICE_LABELS: [&str; 17] = [
     STOP_AFTER_LABEL,
+    FAILOVER_DELAY_LABEL,
     UPDATE_DEADLINE_LABEL,
     traffic::SOURCE_LABEL,
     traffic::POLICY_LABEL,
@@ -227,6 +229,11 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     known_labels("service", &spec.labels, &SERVICE_LABELS)?;
     traffic::check_service(&spec.labels)?;
     stop_after(&spec.labels)?;
+    if failover_delay(&spec.labels)?.is_some() && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
+        return invalid(format!(
+            "label {FAILOVER_DELAY_LABEL}: the tasks of a global service never fail over; remove it"
+        ));
+    }
     update_deadline(&spec.labels)?;
     task(&spec.task)?;
     let negative = |count: u64| i64::try_from(count).is_err();
@@ -310,7 +317,8 @@ mod tests {
     fn a_misspelt_skep_label_is_refused() {
         refused(
             |s| _ = s.labels.insert("skep.network.allow-form".into(), "web".into()),
-            "unknown label skep.network.allow-form: a service can have skep.stop-after, skep.update-deadline, \
+            "unknown label skep.network.allow-form: a service can have skep.stop-after, skep.failover-delay, \
+             skep.update-deadline, \
              skep.mesh.source, skep.mesh.policy, skep.mesh.proxy-protocol, skep.balance.affinity, \
              skep.network.allow-from, skep.http, skep.http.port, skep.http.middlewares, skep.east-west, \
              skep.east-west.allow, skep.east-west.middlewares, skep.east-west.retries, skep.east-west.split, \

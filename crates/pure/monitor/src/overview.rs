@@ -119,6 +119,7 @@ fn is_failing(view: &View, service: &Service, counts: &TaskCounts, now: Timestam
     has_given_up
         || failed().filter(|it| now.since(it.status.at) < RECENT).count() >= 2
         || tasks().any(|it| it.is_live() && !it.status.error.is_empty())
+        || tasks().any(|task| task.slot.is_some() && is_away(view, task))
         || service
             .update_status
             .as_ref()
@@ -134,14 +135,29 @@ pub fn task_name(view: &View, task: &Task) -> String {
 }
 
 fn task_row(view: &View, task: &Task) -> TaskRow {
+    let state = match (task.is_wanted(), is_away(view, task)) {
+        (false, _) => "stopping",
+        (true, true) => "unknown",
+        (true, false) => task.status.state.as_str(),
+    };
     TaskRow {
         name: task_name(view, task),
         service: task.service_id.to_string(),
         image: image(&task.spec),
         node: task.node_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
-        state: if task.is_wanted() { task.status.state.as_str() } else { "stopping" }.to_owned(),
-        error: task.status.error.clone(),
+        state: state.to_owned(),
+        error: task_error(view, task).to_owned(),
     }
+}
+
+/// Whether the task is left alone on a node that is down. Its state is the last one that the node reported.
+fn is_away(view: &View, task: &Task) -> bool {
+    task.is_live() && node_of(view, task).is_some_and(is_down)
+}
+
+/// The error that lists show for a task.
+pub fn task_error<'a>(view: &View, task: &'a Task) -> &'a str {
+    if is_away(view, task) { "its node is down: this is its last known state" } else { &task.status.error }
 }
 
 pub fn mode_word(mode: Mode) -> &'static str {
@@ -160,10 +176,10 @@ pub struct TaskCounts {
 }
 
 /// swarmkit `ListServiceStatuses`: the spec says how many replicas are wanted. A global service wants as many tasks as
-/// have the desired state running.
+/// have the desired state running, on nodes that are not down.
 pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
-    let count =
-        |wanted: &dyn Fn(&Task) -> bool| view.tasks_of_service(&service.id).filter(|task| wanted(task)).count() as u64;
+    let present = || view.tasks_of_service(&service.id).filter(|task| !is_away(view, task));
+    let count = |wanted: &dyn Fn(&Task) -> bool| present().filter(|task| wanted(task)).count() as u64;
     let is_job = service.spec.mode.is_job();
     // Ignore tasks of a job's earlier iterations.
     let current = |t: &Task| !is_job || t.job_iteration == service.job_iteration();

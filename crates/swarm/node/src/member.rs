@@ -528,7 +528,7 @@ impl Member {
 
 /// Removes everything that the swarm ran on this host.
 pub(crate) async fn take_away(executor: &dyn Executor) {
-    for task_id in executor.found().await {
+    for task_id in executor.found().await.into_iter().map(|found| found.task_id) {
         if let Err(error) = executor.remove_stray(&task_id).await {
             tracing::warn!(task.id = %task_id, error, "cannot remove a task's container");
         }

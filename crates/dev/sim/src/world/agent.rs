@@ -1,11 +1,14 @@
 //! Simulated agent loop: assignments in, effects out, results back (after `agent_loop/worker.rs`).
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use skep_agent::fence::may_run_until;
 use skep_agent::reports::Reports;
+use skep_agent::slot::Found;
 use skep_agent::task::{Effect, TaskEvent};
 use skep_agent::worker::{Effects, Worker};
+use skep_control::dispatch::PortProbe;
 use skep_model::TaskId;
 use skep_model::task::Task;
 use skep_store::SlotKey;
@@ -16,11 +19,13 @@ use crate::world::engine::Place;
 use crate::world::session::Line;
 use crate::world::{Event, World};
 
+/// Time after which a round of probes that nobody answers ends (`probe_port`).
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_200);
+
 /// State of an agent, which is lost with the daemon.
 pub(crate) struct Agent {
     worker: Worker,
     pub(crate) reports: Reports,
-    strays_removed: bool,
     wakes_at: Option<Duration>,
     /// Time at which the last answered heartbeat was sent.
     answered: Option<Duration>,
@@ -32,11 +37,10 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) fn new(now: Duration) -> Self {
+    pub(crate) fn new(now: Duration, found: Vec<Found>) -> Self {
         Self {
-            worker: Worker::new(),
+            worker: Worker::new(found),
             reports: Reports::default(),
-            strays_removed: false,
             wakes_at: None,
             answered: None,
             waiting: Vec::new(),
@@ -53,20 +57,13 @@ fn place(task: &Task) -> Option<Place> {
 impl World {
     /// Applies the saved assignments. `fresh` is true if a manager sent them, false if they are from the disk.
     pub(crate) fn take_assignments(&mut self, host: HostId, fresh: bool) {
-        let now = self.hosts[host.0].clock(self.now);
+        let now = self.hosts[host.0].now(self.now);
         let there = &mut self.hosts[host.0];
         let (Some(daemon), Some(set)) = (&mut there.daemon, &there.saved) else { return };
         let mut effects = Effects::new();
         match fresh {
             true => daemon.agent.worker.assign(set, now, &mut effects),
             false => daemon.agent.worker.resume(set.clone(), now, &mut effects),
-        }
-        let mut strays = Vec::new();
-        if fresh && !std::mem::replace(&mut daemon.agent.strays_removed, true) {
-            strays = there.engine.containers.keys().filter(|id| !set.tasks.contains_key(*id)).cloned().collect();
-        }
-        for task in strays {
-            self.remove_container(host, &task);
         }
         self.perform(host, effects);
         if fresh {
@@ -75,7 +72,7 @@ impl World {
     }
 
     pub(crate) fn task_event(&mut self, host: HostId, task: &TaskId, event: TaskEvent) {
-        let now = self.hosts[host.0].clock(self.now);
+        let now = self.hosts[host.0].now(self.now);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         let mut effects = Effects::new();
         daemon.agent.worker.handle(task, event, now, &mut effects);
@@ -83,7 +80,7 @@ impl World {
     }
 
     pub(crate) fn worker_due(&mut self, host: HostId) {
-        let now = self.hosts[host.0].clock(self.now);
+        let now = self.hosts[host.0].now(self.now);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         if daemon.agent.wakes_at.is_some_and(|at| at <= self.now) {
             daemon.agent.wakes_at = None;
@@ -109,10 +106,12 @@ impl World {
                     daemon.agent.reports.post(task, status);
                 }
                 Effect::Forget => daemon.agent.reports.forget(&task),
+                Effect::RemoveStray => self.engine_begins(host, task, "", Effect::RemoveStray),
                 effect => {
                     let Some(known) = daemon.agent.worker.task(&task) else { continue };
                     self.storage.note(known, host);
-                    let image = known.spec.container.image.clone();
+                    let (name, image) = (known.name(), known.spec.container.image.clone());
+                    self.hosts[host.0].engine.names.insert(task.clone(), name);
                     match effect {
                         Effect::Start => self.begin_start(host, task, image),
                         effect => self.engine_begins(host, task, &image, effect),
@@ -120,6 +119,7 @@ impl World {
                 }
             }
         }
+        self.probe_peers(host);
         self.wake_worker(host);
         self.report(host);
     }
@@ -129,6 +129,8 @@ impl World {
         self.storage.answered(host, self.hosts[host.0].boot_shows(sent), self.now);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         daemon.agent.answered = Some(sent);
+        daemon.agent.worker.answered(sent);
+        let awaits_answers = daemon.agent.worker.awaits_answers();
         let leases = daemon.agent.worker.leases(sent).into_iter();
         let leases: Vec<_> =
             leases.filter_map(|(task, _, until)| Some((task.id.clone(), place(task)?, until))).collect();
@@ -139,6 +141,31 @@ impl World {
         for (task, image) in std::mem::take(&mut daemon.agent.waiting) {
             self.begin_start(host, task, image);
         }
+        if awaits_answers {
+            self.worker_due(host);
+        }
+    }
+
+    /// Probes the other hosts, if the worker must know whether it is cut off.
+    fn probe_peers(&mut self, host: HostId) {
+        let there = &mut self.hosts[host.0];
+        let (now, life) = (there.now(self.now), there.life);
+        let Some(addresses) = there.daemon.as_mut().and_then(|daemon| daemon.agent.worker.probes(now)) else { return };
+        let answers = |address: &Ipv4Addr| {
+            let mut peers = self.hosts.iter().filter(|peer| peer.address() == IpAddr::V4(*address));
+            peers.any(|peer| self.probe_port(host, peer.id) != PortProbe::Unanswered)
+        };
+        let answered_by = addresses.into_iter().find(answers);
+        let took = if answered_by.is_some() { Duration::from_millis(1) } else { PROBE_TIMEOUT };
+        self.after(took, Event::Probed { host, life, answered_by });
+    }
+
+    pub(crate) fn probed(&mut self, host: HostId, answered_by: Option<Ipv4Addr>) {
+        let now = self.hosts[host.0].now(self.now);
+        let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
+        let mut effects = Effects::new();
+        daemon.agent.worker.probed(answered_by, now, &mut effects);
+        self.perform(host, effects);
     }
 
     /// Starts a container. A task that may not run without a leader gets its lease first.
@@ -158,9 +185,9 @@ impl World {
     fn wake_worker(&mut self, host: HostId) {
         let there = &mut self.hosts[host.0];
         let life = there.life;
-        let Some(at) = there.daemon.as_ref().and_then(|d| d.agent.worker.wake_at()) else { return };
+        let Some(rest) = there.daemon.as_ref().and_then(|d| d.agent.worker.rest(there.now(self.now))) else { return };
         // Never at once: after the clock was set back, the worker would ask again and again.
-        let due = self.now + there.until(at, self.now).max(Duration::from_millis(1));
+        let due = self.now + rest.max(Duration::from_millis(1));
         let Some(daemon) = &mut there.daemon else { return };
         if daemon.agent.wakes_at.is_none_or(|already| due < already) {
             daemon.agent.wakes_at = Some(due);

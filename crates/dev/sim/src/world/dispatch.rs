@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_control::dispatch::{CHECK_PERIOD, Gossip, Opening, PortProbe, managers};
-use skep_model::node::Role;
+use skep_model::node::{LEFT_THE_SWARM, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
@@ -61,7 +61,7 @@ impl World {
             Up::Leaves => {
                 let (view, (_, clock)) = (self.log.view(host), self.times(host));
                 let Some(leader) = self.leader(host) else { return };
-                let down = leader.sessions.left(&view, &node_id, "node left the swarm", clock);
+                let down = leader.sessions.left(&view, &node_id, LEFT_THE_SWARM, clock);
                 self.input(host, Input::Changes(down.into_iter().collect()));
             }
             Up::Said(message) => {
@@ -162,7 +162,7 @@ impl World {
     }
 
     /// Probes a host's gossip port.
-    fn probe_port(&self, from: HostId, there: HostId) -> PortProbe {
+    pub(crate) fn probe_port(&self, from: HostId, there: HostId) -> PortProbe {
         if !self.net.reaches(from, there) || !self.hosts[there.0].has_power {
             PortProbe::Unanswered
         } else if self.hosts[there.0].daemon.is_some() && !self.hosts[there.0].is_outside {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_agent::slot::Found;
 use skep_agent::task::{ContainerFacts, Effect, Exit, Observation, Started, TaskEvent};
 use skep_model::{ServiceId, TaskId};
 use skep_store::SlotKey;
@@ -35,6 +36,8 @@ pub(crate) struct Container {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Engine {
     pub(crate) containers: BTreeMap<TaskId, Container>,
+    /// Names of the tasks, as the containers' labels have them.
+    pub(crate) names: BTreeMap<TaskId, String>,
     /// Leases of the supervisor, which kills a container when its lease ends, by the host's time since boot
     /// (`supervisor/server/lease.rs`).
     leases: BTreeMap<TaskId, Lease>,
@@ -49,6 +52,16 @@ struct Lease {
 impl Engine {
     pub(crate) fn running(&self) -> impl Iterator<Item = &TaskId> {
         self.containers.iter().filter(|(_, c)| c.state == State::Running).map(|(id, _)| id)
+    }
+
+    /// The containers that a new daemon finds.
+    pub(crate) fn found(&self) -> Vec<Found> {
+        let found = |(id, container): (&TaskId, &Container)| Found {
+            task_id: id.clone(),
+            task_name: self.names.get(id).cloned().unwrap_or_default(),
+            is_running: container.state == State::Running,
+        };
+        self.containers.iter().map(found).collect()
     }
 
     /// Cuts the power: no container runs any more, but the disk keeps them.
@@ -99,7 +112,7 @@ fn takes(effect: &Effect, temper: Temper, dice: &mut Dice) -> Duration {
         Effect::Start => dice.millis(10, 80),
         Effect::Stop { grace, .. } if temper == Temper::Stubborn => *grace,
         Effect::Stop { .. } => dice.millis(2, 300),
-        Effect::Kill | Effect::Remove => dice.millis(2, 20),
+        Effect::Kill | Effect::Remove | Effect::RemoveStray => dice.millis(2, 20),
         Effect::Wait | Effect::Report(_) | Effect::Forget => Duration::ZERO,
     }
 }
@@ -129,6 +142,11 @@ impl World {
         if let Some(event) = self.carry_out(host, life, &task, &image, &effect)
             && alive
         {
+            let has_container =
+                matches!(event, TaskEvent::Created(Ok(_)) | TaskEvent::Observed(Observation::Known { .. }));
+            if has_container && self.storage.is_shared(&task) {
+                self.task_event(host, &task, TaskEvent::HasSharedVolume);
+            }
             self.task_event(host, &task, event);
         }
     }
@@ -185,8 +203,8 @@ impl World {
                 self.container_ends(host, task, 137);
                 None
             }
-            Effect::Remove if unlucky => Some(TaskEvent::Removed(Err("busy".into()))),
-            Effect::Remove => {
+            Effect::Remove | Effect::RemoveStray if unlucky => Some(TaskEvent::Removed(Err("busy".into()))),
+            Effect::Remove | Effect::RemoveStray => {
                 self.remove_container(host, task);
                 Some(TaskEvent::Removed(Ok(())))
             }

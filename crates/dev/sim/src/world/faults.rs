@@ -123,6 +123,7 @@ impl World {
             }
             Fault::Engine { trouble } => self.engine_trouble = trouble,
         }
+        self.note_isolation();
     }
 
     /// Sets a host's clock. Its leader notices that, as `SteadyClock` does.
@@ -167,6 +168,7 @@ impl World {
             self.set_disk(host, Disk::Fine);
             self.boot(host);
         }
+        self.note_isolation();
     }
 }
 

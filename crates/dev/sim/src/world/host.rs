@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use skep_agent::attachments::Key;
+use skep_agent::worker::Now;
 use skep_model::assignment::AssignmentSet;
 use skep_model::node::{NodeDescription, Role};
 use skep_model::{NodeId, Timestamp};
@@ -100,9 +101,9 @@ impl Host {
         Timestamp(EPOCH.0 + nanos + drift + self.skew_ms * 1_000_000)
     }
 
-    /// Returns the time until the wall clock shows `at`.
-    pub(crate) fn until(&self, at: Timestamp, now: Duration) -> Duration {
-        at.since(self.clock(now))
+    /// Returns the time on both clocks.
+    pub(crate) fn now(&self, now: Duration) -> Now {
+        Now { wall: self.clock(now), since_boot: self.since_boot(now) }
     }
 
     /// Returns the time since boot by the host's own clock, which nobody can set.

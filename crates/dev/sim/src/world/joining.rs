@@ -44,7 +44,8 @@ impl World {
         there.is_outside = true;
         there.saved = None;
         if let Some(daemon) = &mut there.daemon {
-            (daemon.agent, daemon.keeper, daemon.asks_to_join) = (Agent::new(now), Keeper::default(), false);
+            (daemon.agent, daemon.keeper, daemon.asks_to_join) =
+                (Agent::new(now, Vec::new()), Keeper::default(), false);
         }
         for task in there.engine.containers.keys().cloned().collect::<Vec<_>>() {
             self.container_ends(host, &task, 137);

@@ -17,6 +17,7 @@ pub(crate) mod storage;
 mod wire;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use skep_agent::task::Effect;
@@ -49,6 +50,7 @@ pub(crate) enum Event {
     OpenDeadline { host: HostId, life: u64, stream: u64 },
     Beat { host: HostId, life: u64, stream: u64 },
     Worker { host: HostId, life: u64 },
+    Probed { host: HostId, life: u64, answered_by: Option<Ipv4Addr> },
     Engine { host: HostId, life: u64, task: TaskId, image: String, effect: Effect },
     ContainerEnds { host: HostId, task: TaskId, code: i64 },
     Leader { host: HostId, reign: u64 },
@@ -243,6 +245,7 @@ impl World {
             | Event::OpenDeadline { host, .. }
             | Event::Beat { host, .. }
             | Event::Worker { host, .. }
+            | Event::Probed { host, .. }
             | Event::Engine { host, .. }
             | Event::Leader { host, .. }
             | Event::Round { host, .. }
@@ -277,6 +280,7 @@ impl World {
             Event::OpenDeadline { host, life, stream } if self.lives(host, life) => self.open_deadline(host, stream),
             Event::Beat { host, life, stream } if self.lives(host, life) => self.beat(host, stream),
             Event::Worker { host, life } if self.lives(host, life) => self.worker_due(host),
+            Event::Probed { host, life, answered_by } if self.lives(host, life) => self.probed(host, answered_by),
             Event::Engine { host, life, task, image, effect } => self.engine_did(host, life, task, image, effect),
             Event::ContainerEnds { host, task, code } => self.container_due(host, &task, code),
             Event::Leader { host, reign } => self.leader_due(host, reign),
@@ -296,6 +300,7 @@ impl World {
             | Event::OpenDeadline { .. }
             | Event::Beat { .. }
             | Event::Worker { .. }
+            | Event::Probed { .. }
             | Event::Certificate { .. }
             | Event::AskToJoin { .. }
             | Event::Place { .. }
@@ -376,7 +381,7 @@ impl World {
         there.has_power = true;
         there.life += 1;
         there.daemon = Some(Daemon {
-            agent: Agent::new(self.now),
+            agent: Agent::new(self.now, there.engine.found()),
             keeper: Keeper::default(),
             leader: None,
             log_stopped: false,

@@ -207,7 +207,9 @@ impl World {
         match message {
             Down::Heartbeat(sent) => {
                 let is_next_due = line.session.answered(now);
-                self.answered_heartbeat(host, Duration::from_nanos(sent));
+                if line.session.is_current() {
+                    self.answered_heartbeat(host, Duration::from_nanos(sent));
+                }
                 if is_next_due {
                     self.send_heartbeat(host);
                 }

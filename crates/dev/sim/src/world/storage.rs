@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::TaskId;
 use skep_model::record::Record;
 use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
+use skep_model::settings::{self, Settings};
 use skep_model::task::{Mount, MountKind, Placement, Task, VolumeOptions};
-use skep_model::{SecretId, ServiceId};
+use skep_model::{SecretId, ServiceId, TaskId};
 use skep_store::Change;
 
 use crate::HostId;
@@ -77,6 +77,8 @@ pub(crate) struct Writer {
     pub(crate) is_shared: bool,
     /// Longest time for which no leader answered its host, since the host was given the task.
     pub(crate) away: Duration,
+    /// True if its host was told to stop it when cut off, and has had the whole failover delay to notice the cut.
+    pub(crate) could_tell: bool,
 }
 
 /// All tasks with storage that hosts have begun to prepare, and the time of each host's last answered heartbeat.
@@ -84,11 +86,15 @@ pub(crate) struct Writer {
 pub(crate) struct Storage {
     writers: BTreeMap<TaskId, Writer>,
     answered: BTreeMap<HostId, Duration>,
+    /// Hosts that reach no other one and have a working daemon and engine, and since when.
+    alone_since: BTreeMap<HostId, Duration>,
 }
 
 /// The swarm's settings, for its first log entry.
 pub(crate) fn settings() -> Change {
-    let settings = skep_model::settings::Settings::default();
+    let mut settings = Settings::default();
+    let set = settings.set(settings::FAILOVER_DELAY.key, Some(format!("{}s", FAILOVER_DELAY.as_secs())));
+    assert_eq!(set, Ok(()), "the simulator's failover delay is a valid setting");
     Change::CreateSecret(Box::new(settings.to_secret("", SecretId::from_bits(1))))
 }
 
@@ -141,6 +147,7 @@ impl Storage {
             storage: mount.source.replace(SLOT_TEMPLATE, &task.slot.unwrap_or(0).to_string()),
             is_shared: Kind::named(&mount.source) != Some(Kind::Local),
             away: Duration::ZERO,
+            could_tell: false,
         });
     }
 
@@ -153,22 +160,46 @@ impl Storage {
         self.answered.insert(host, sent);
     }
 
-    fn silence(&self, host: HostId, now: Duration) -> Duration {
-        now.saturating_sub(self.answered.get(&host).copied().unwrap_or(Duration::ZERO))
+    /// Whether other hosts reach the task's storage. Its host learns that from the volume.
+    pub(crate) fn is_shared(&self, task: &TaskId) -> bool {
+        self.writers.get(task).is_some_and(|writer| writer.is_shared)
     }
 
-    fn writer(&self, task: &TaskId, now: Duration) -> Option<Writer> {
-        let writer = self.writers.get(task)?;
-        Some(Writer { away: writer.away.max(self.silence(writer.host, now)), ..writer.clone() })
+    fn silence(&self, host: HostId, now: Duration) -> Duration {
+        now.saturating_sub(self.answered.get(&host).copied().unwrap_or(Duration::ZERO))
     }
 }
 
 impl World {
+    /// Records which hosts can tell that they are cut off, after a fault or a repair.
+    pub(crate) fn note_isolation(&mut self) {
+        for host in &self.hosts {
+            let is_alone = self.hosts.iter().all(|other| other.id == host.id || !self.net.reaches(host.id, other.id));
+            let works = host.daemon.is_some() && host.frozen_until <= self.now && self.engine_trouble == 0;
+            if is_alone && works {
+                self.storage.alone_since.entry(host.id).or_insert(self.now);
+            } else {
+                self.storage.alone_since.remove(&host.id);
+            }
+        }
+    }
+
+    fn writer(&self, task: &TaskId) -> Option<Writer> {
+        let writer = self.storage.writers.get(task)?;
+        let guard = self.hosts[writer.host.0].saved.as_ref().and_then(|set| set.guards.get(task));
+        let had_time = self.storage.alone_since.get(&writer.host).is_some_and(|at| *at + FAILOVER_DELAY <= self.now);
+        Some(Writer {
+            away: writer.away.max(self.storage.silence(writer.host, self.now)),
+            could_tell: had_time && guard.is_some_and(|guard| guard.stops_when_alone),
+            ..writer.clone()
+        })
+    }
+
     /// Shows the invariants a container that has just started, beside every other one that runs and has storage.
     pub(crate) fn begins_to_write(&mut self, task: &TaskId) {
-        let Some(new) = self.storage.writer(task, self.now) else { return };
+        let Some(new) = self.writer(task) else { return };
         let running = self.hosts.iter().flat_map(|host| host.engine.running()).filter(|other| *other != task);
-        let others: Vec<Writer> = running.filter_map(|other| self.storage.writer(other, self.now)).collect();
+        let others: Vec<Writer> = running.filter_map(|other| self.writer(other)).collect();
         if let Err(violation) = self.watch.writes(&new, &others) {
             self.violated(violation);
         }

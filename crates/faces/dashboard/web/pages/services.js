@@ -72,8 +72,10 @@ export function ServiceTable({ rows }) {
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
   const { id, Name, Stack } = service;
-  /** @type {Finding[]} */
-  const explained = useGet(`/skep/services/${id}/explain`, swarm.Index).data?.Findings ?? [];
+  /** @type {{ Findings: Finding[], Risks?: Finding[] } | undefined} */
+  const explanation = useGet(`/skep/services/${id}/explain`, swarm.Index).data;
+  const explained = explanation?.Findings ?? [];
+  const risks = (explanation?.Risks ?? []).map((risk) => `Risk to its data: ${risk.Says} ${risk.Advice ?? ""}`);
   const findings = explained.length === 0 && service.Finding ? [service.Finding] : explained;
   const { data, error } = useGet(`/services/${id}`, swarm.Index);
   const sentences = findings.map((it) => `${it.Says} ${it.Advice ?? ""}`);
@@ -92,5 +94,6 @@ function Service({ service, view }) {
       ${Stack && link(url`#/stacks/${Stack}`, `Stack ${Stack}`)} ${link(url`#/overview/${id}`, "Show on the nodes")}
     </p>
     ${sentences.length > 0 && html`<p class=${service.Failing ? "note bad" : "note"}>${sentences.join("\n")}</p>`}
+    ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${tabs(url`#/services/${id}`, view, views)}`;
 }

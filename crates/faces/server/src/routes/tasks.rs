@@ -14,6 +14,7 @@ use skep_engine::container::StdStream;
 use skep_model::error::RpcCode;
 use skep_model::task::TaskState;
 use skep_model::{ServiceId, TaskId};
+use skep_monitor::overview::task_error;
 use skep_node::{LogRequest, TaskLog};
 use skep_os::clock::now;
 use skep_store::View;
@@ -81,16 +82,15 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
     let filters = query.filters()?;
     filters.validate(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
     let selection = Selection::new(&state, &filters)?;
-    let network = |id: &skep_model::NetworkId| view.network(id).map(AsRef::as_ref);
     // With a filter for services, look only at their tasks.
     let tasks: Vec<Task> = match &selection.services {
         Some(ids) => ids
             .iter()
             .flat_map(|id| view.tasks_of_service(id))
             .filter(|t| selection.has(&view, t))
-            .map(|t| Task::from_model(t, network))
+            .map(|t| to_docker(&view, t))
             .collect(),
-        None => view.tasks().filter(|t| selection.has(&view, t)).map(|t| Task::from_model(t, network)).collect(),
+        None => view.tasks().filter(|t| selection.has(&view, t)).map(|t| to_docker(&view, t)).collect(),
     };
     Ok(Json(tasks))
 }
@@ -98,7 +98,13 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<Task>> {
     let task = state.node().task_inspect(&id)?;
     let view = state.node().view()?;
-    Ok(Json(Task::from_model(&task, |id| view.network(id).map(AsRef::as_ref))))
+    Ok(Json(to_docker(&view, &task)))
+}
+
+fn to_docker(view: &View, task: &skep_model::task::Task) -> Task {
+    let mut shown = Task::from_model(task, |id| view.network(id).map(AsRef::as_ref));
+    task_error(view, task).clone_into(&mut shown.status.error);
+    shown
 }
 
 async fn logs(

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::service::PortConfig;
-use skep_model::task::{ContainerStatus, DEFAULT_STOP_GRACE_PERIOD, Task, TaskState, TaskStatus};
+use skep_model::task::{ContainerStatus, Task, TaskState, TaskStatus};
 use skep_model::task_error::UNHEALTHY;
 
 use super::{
     ContainerFacts, DRAIN, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,
-    TaskEvent,
+    TaskEvent, earlier,
 };
 
 /// State of the container, as far as this machine knows.
@@ -33,6 +33,13 @@ enum Phase {
     Gone,
 }
 
+/// A stop that this host decided by itself.
+#[derive(Clone, Copy, Debug)]
+struct Eviction {
+    grace: Duration,
+    reason: &'static str,
+}
+
 /// State machine of one task on this host.
 #[derive(Clone, Debug)]
 pub struct TaskMachine {
@@ -46,6 +53,8 @@ pub struct TaskMachine {
     container_id: String,
     /// It is being stopped because it became unhealthy.
     unhealthy: bool,
+    eviction: Option<Eviction>,
+    has_shared_volume: bool,
     wake_at: Option<Timestamp>,
 }
 
@@ -59,6 +68,8 @@ impl TaskMachine {
             left: false,
             container_id: String::new(),
             unhealthy: false,
+            eviction: None,
+            has_shared_volume: false,
             wake_at: None,
         }
     }
@@ -74,6 +85,32 @@ impl TaskMachine {
 
     pub fn container_id(&self) -> &str {
         &self.container_id
+    }
+
+    pub(crate) fn has_shared_volume(&self) -> bool {
+        self.has_shared_volume
+    }
+
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.eviction.is_some()
+    }
+
+    /// Whether the task starts as soon as it gets [`TaskEvent::Cleared`].
+    pub(crate) fn wants_to_start(&self) -> bool {
+        self.phase == Phase::Ready && self.task.desired_state >= TaskState::Running && !self.must_stop()
+    }
+
+    /// Whether the container runs, is being started, or has not been observed yet.
+    pub(crate) fn may_run(&self) -> bool {
+        match self.phase {
+            Phase::Observing | Phase::Starting | Phase::Up | Phase::Leaving | Phase::Stopping => true,
+            Phase::Pulling | Phase::Creating | Phase::Ready | Phase::Ended | Phase::Removing | Phase::Gone => false,
+        }
+    }
+
+    /// Whether the container may still run, although the task should stop or counts as ended.
+    pub(crate) fn is_on_its_way_out(&self) -> bool {
+        self.may_run() && (self.must_stop() || self.task.status.state.is_terminal())
     }
 
     /// Time at which the machine needs a [`TaskEvent::Due`].
@@ -97,6 +134,10 @@ impl TaskMachine {
                 self.left = true;
                 self.settle(now, out);
             }
+            TaskEvent::Cleared if self.wants_to_start() => self.start(now, out),
+            TaskEvent::Cleared => {}
+            TaskEvent::Evicted { grace, reason } => self.evict(Eviction { grace, reason }, now, out),
+            TaskEvent::HasSharedVolume => self.has_shared_volume = true,
             TaskEvent::Observed(observation) => self.observed(observation, now, out),
             TaskEvent::Pulled(result) => self.pulled(result, now, out),
             TaskEvent::Created(result) => self.created(result, now, out),
@@ -126,11 +167,11 @@ impl TaskMachine {
     }
 
     fn may_have_clients(&self) -> bool {
-        self.served && !self.left && !self.withdrawn
+        self.served && !self.left && !self.withdrawn && !self.is_evicted()
     }
 
     fn must_stop(&self) -> bool {
-        self.withdrawn || !self.task.is_wanted()
+        self.withdrawn || self.is_evicted() || !self.task.is_wanted()
     }
 
     /// Takes the next step of the present phase, if there is one.
@@ -139,14 +180,6 @@ impl TaskMachine {
             // Wait for the result of the last effect.
             Phase::Observing | Phase::Pulling | Phase::Creating | Phase::Starting => {}
             Phase::Ready if self.must_stop() => self.end(TaskState::Shutdown, "shutdown", "", now, out),
-            Phase::Ready if self.task.desired_state >= TaskState::Running => {
-                self.phase = Phase::Starting;
-                // A task with a health check stays in this state, and users look for its container.
-                self.task.status.container =
-                    Some(ContainerStatus { container_id: self.container_id.clone(), pid: 0, exit_code: 0 });
-                self.report(TaskState::Starting, "starting", "", now, out);
-                out.push(Effect::Start);
-            }
             Phase::Ready => {}
             Phase::Up if self.must_stop() && self.may_have_clients() => {
                 self.phase = Phase::Leaving;
@@ -163,16 +196,33 @@ impl TaskMachine {
         }
     }
 
+    fn start(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+        self.phase = Phase::Starting;
+        // A task with a health check stays in this state, and users look for its container.
+        self.task.status.container =
+            Some(ContainerStatus { container_id: self.container_id.clone(), pid: 0, exit_code: 0 });
+        self.report(TaskState::Starting, "starting", "", now, out);
+        out.push(Effect::Start);
+    }
+
     fn stop(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
-        let grace = self.grace();
-        let drain = if self.served && !self.withdrawn && !self.unhealthy { DRAIN } else { Duration::ZERO };
+        let grace = self.eviction.map_or_else(|| self.task.stop_grace_period(), |eviction| eviction.grace);
+        let is_orderly = !self.withdrawn && !self.unhealthy && !self.is_evicted();
+        let drain = if self.served && is_orderly { DRAIN } else { Duration::ZERO };
+        // The engine rounds the grace period up to whole seconds, which an eviction has no time for.
+        let margin = if self.is_evicted() { Duration::ZERO } else { KILL_MARGIN };
         self.phase = Phase::Stopping;
-        self.wake_at = Some(now.plus(drain).plus(grace).plus(KILL_MARGIN));
+        self.wake_at = Some(now.plus(drain).plus(grace).plus(margin));
         out.push(Effect::Stop { drain, grace });
     }
 
-    fn grace(&self) -> Duration {
-        self.task.spec.container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD)
+    fn evict(&mut self, eviction: Eviction, now: Timestamp, out: &mut Vec<Effect>) {
+        self.eviction = Some(eviction);
+        if self.phase == Phase::Stopping {
+            // It has its stop signal already, so only the kill comes sooner.
+            self.wake_at = earlier(self.wake_at, Some(now.plus(eviction.grace)));
+        }
+        self.settle(now, out);
     }
 
     fn observed(&mut self, observation: Observation, now: Timestamp, out: &mut Vec<Effect>) {
@@ -317,7 +367,8 @@ impl TaskMachine {
         self.task.status.container = Some(ContainerStatus { container_id, pid, exit_code: exit.code });
         let message = "started";
         if self.must_stop() && !self.unhealthy {
-            self.end(TaskState::Shutdown, "shutdown", "", now, out);
+            let reason = self.eviction.map_or("", |eviction| eviction.reason);
+            self.end(TaskState::Shutdown, "shutdown", reason, now, out);
         } else if self.unhealthy {
             let error = format!("task: non-zero exit ({}): {UNHEALTHY}", exit.code);
             self.end(TaskState::Failed, message, &error, now, out);

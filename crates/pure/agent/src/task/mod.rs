@@ -3,6 +3,7 @@
 //! ```text
 //!  observe -> accepted -> preparing(pull, create) -> ready -> starting -> running -> complete | failed
 //!                 \____________ rejected                 \________ failed
+//!  ready -> starting: when the leader wants it, and the worker has found its slot free
 //!  desired shutdown: wait until no host sends it new connections, stop, kill after the grace period -> shutdown
 //!  withdrawn: the same, then remove -> forget
 //! ```
@@ -85,6 +86,15 @@ pub enum TaskEvent {
     Withdrawn,
     /// No host sends the task new connections any more.
     Left,
+    /// Nothing else on this host keeps the task from starting.
+    Cleared,
+    /// The task must end within `grace`, whatever the leader wants, because another task gets its storage.
+    Evicted {
+        grace: Duration,
+        reason: &'static str,
+    },
+    /// Other hosts may reach one of the container's volumes. Comes before `Observed` or `Created`.
+    HasSharedVolume,
     Observed(Observation),
     Pulled(Result<(), String>),
     /// The container's id.
@@ -122,6 +132,8 @@ pub enum Effect {
     /// Remove the container with everything that belongs to it, whether it runs or not. A missing container is no
     /// error. Result: `Removed`.
     Remove,
+    /// Remove the container of a task that has no machine. Result: `Removed`.
+    RemoveStray,
     /// Report this status to the manager.
     Report(TaskStatus),
     /// Nothing of the task is left on this host. The machine can be dropped.

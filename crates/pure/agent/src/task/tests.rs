@@ -35,6 +35,7 @@ fn words(effects: &[Effect]) -> String {
         Effect::Stop { drain, grace } => format!("drain({}) stop({})", drain.as_secs(), grace.as_secs()),
         Effect::Kill => "kill".into(),
         Effect::Remove => "remove".into(),
+        Effect::RemoveStray => "remove stray".into(),
         Effect::Forget => "forget".into(),
         Effect::Report(status) if status.error.is_empty() => format!("{}:{}", status.state.as_str(), status.message),
         Effect::Report(status) => format!("{}:{}:{}", status.state.as_str(), status.message, status.error),
@@ -47,6 +48,8 @@ impl Stage {
     fn check(&mut self, event: TaskEvent, expected: &str) -> &mut Self {
         let mut out = Vec::new();
         self.machine.handle(event.clone(), self.now, &mut out);
+        // The task is alone on its host.
+        self.machine.handle(TaskEvent::Cleared, self.now, &mut out);
         assert_eq!(words(&out), expected, "{event:?}");
         self
     }

@@ -14,6 +14,7 @@ use skep_model::{NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::selection;
 use skep_store::{AddressOwner, Event, Object, View};
 
+use super::guards::{add_guards, may_change_guards};
 use crate::routing::{Routing, identity_name};
 
 /// Assignments of one node. For many nodes of one view use [`Assigner`].
@@ -73,6 +74,7 @@ impl<'a> Assigner<'a> {
                 set.tasks.insert(task.id.clone(), (**task).clone());
             }
         }
+        add_guards(self.view, &mut set);
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);
         self.add_files(&mut set);
@@ -324,6 +326,9 @@ impl Affected {
     /// they see. If the task takes no more connections, all nodes are told at once, because it stops only when all have
     /// stopped sending it any.
     pub fn note(&mut self, event: &Event) {
+        if may_change_guards(event) {
+            self.add_others_soon();
+        }
         match &event.object {
             Object::Task(old, new) => {
                 for task in [old, new].into_iter().flatten() {

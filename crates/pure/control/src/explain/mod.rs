@@ -4,8 +4,11 @@
 
 mod place;
 mod routes;
+mod storage;
 mod words;
 
+#[cfg(test)]
+mod storage_tests;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +22,9 @@ use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
 use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, START_FAILED, SUBNET_OVERLAPS, UNHEALTHY};
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
-use skep_store::View;
+use skep_store::{SlotKey, View};
 
+use crate::claim::predecessors;
 use words::{count, hosts, names, span};
 
 /// Explains the state of a service and its tasks as of `now`.
@@ -51,7 +55,8 @@ pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanat
     if !complete && findings.is_empty() {
         findings.push(finding(Topic::Starting, "The leader has not processed it yet.", ""));
     }
-    Explanation { service: service.spec.name.clone(), summary, as_asked: complete && findings.is_empty(), findings }
+    let as_asked = complete && findings.is_empty();
+    Explanation { service: service.spec.name.clone(), summary, as_asked, findings, risks: about.risks() }
 }
 
 fn finding(about: Topic, says: impl Into<String>, advice: impl Into<String>) -> Finding {
@@ -294,6 +299,12 @@ impl ServiceContext<'_> {
         out
     }
 
+    /// Whether an earlier task of the slot has not reported its end. The host may hold the task back for it.
+    fn has_predecessor(&self, task: &Task) -> bool {
+        let may_run = |key| predecessors(self.view, self.service, &key).iter().any(|t| !t.status.state.is_terminal());
+        SlotKey::of(task).is_some_and(may_run)
+    }
+
     fn starting(&self, out: &mut Vec<Finding>) {
         let begun = |t: &Task| {
             t.is_live() && (TaskState::Assigned..TaskState::Running).contains(&t.status.state) && !self.is_lost(t)
@@ -306,7 +317,7 @@ impl ServiceContext<'_> {
                 (_, Some(at)) if task.desired_state < TaskState::Running => {
                     format!("{name} starts on {on} in {} (restart delay).", span(at.since(self.now)))
                 }
-                (TaskState::Ready, _) if task.desired_state < TaskState::Running => {
+                (TaskState::Ready, _) if task.desired_state < TaskState::Running || self.has_predecessor(&task) => {
                     format!("{name} is ready on {on} and waits for the previous task to end.")
                 }
                 (TaskState::Assigned | TaskState::Accepted, _) => {

@@ -98,7 +98,10 @@ impl ServiceContext<'_> {
         }
         for (node, tasks) in lost {
             let (wanted, past): (Vec<_>, Vec<_>) = tasks.into_iter().partition(|t| t.is_wanted());
-            if !wanted.is_empty() {
+            let down = wanted.first().and_then(|task| self.node(task)).filter(|n| n.status.state == NodeState::Down);
+            if let Some(down) = down {
+                out.push(self.left_alone(down, &wanted));
+            } else if !wanted.is_empty() {
                 out.push(finding(
                     Topic::Node,
                     format!("{node}, so the state of {} there is unknown.", names(&wanted)),

@@ -1,7 +1,8 @@
-//! Makes sure that a task with `skep.stop-after` never runs twice, even if its host is cut off: the next task waits
-//! until the old one must have stopped.
+//! Makes a slot's next task wait for the old one, if that has `skep.stop-after` or is the only writer of shared storage
+//! ([`Claim`]). While the old one's node is up, it waits for the report of its end. Once that node is down or removed,
+//! it waits for the failover delay, and with `stop-after` until the old task must have stopped.
 //!
-//! Why that is enough: a host stops such a task `stop_after` after it *sent* the last heartbeat that a leader
+//! Why `stop-after` rules two out: a host stops such a task `stop_after` after it *sent* the last heartbeat that a leader
 //! answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the node down at `d`, after
 //! `h`: a leader answers no heartbeat of a node that it declared down, and a leader that was voted out answers none
 //! once its lease is over, which is before the next one can be elected and declare any node down. So the old task ends
@@ -13,10 +14,12 @@
 use std::time::Duration;
 
 use skep_model::node::NodeState;
-use skep_model::task::{Task, TaskState};
-use skep_model::{ServiceId, TaskId, Timestamp};
-use skep_store::SlotKey;
+use skep_model::service::Service;
+use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::{TaskId, Timestamp};
+use skep_store::{SlotKey, View};
 
+use crate::claim::{Claim, predecessors};
 use crate::plan::Plan;
 
 /// Time for the kill to take effect on a machine under load.
@@ -26,15 +29,40 @@ const CLOCKS: u32 = 50;
 /// The task counts as running until its host reports its end.
 const NEVER: Timestamp = Timestamp(i64::MAX);
 
-/// Time from which a task that should stop certainly does not run. `None` if it has ended already, or may run twice.
-pub(super) fn over_at(plan: &Plan, task: &Task) -> Option<Timestamp> {
-    let (view, after) = (plan.view(), task.stop_after()?);
-    let surely = |since: Timestamp| plan.at_the_latest(since).plus(after + after / CLOCKS + KILL);
+/// Whether the service may have tasks that others wait for.
+pub(super) fn applies(view: &View, service: &Service) -> bool {
+    let is_claimed =
+        |template: &TaskSpec| Claim::of_template(view, service, template, None).is_some_and(|claim| claim.is_shared);
+    let is_fenced = |task: &Task| {
+        task.stop_after().is_some() || (task.spec_version != service.spec_version && is_claimed(&task.spec))
+    };
+    is_claimed(&service.spec.task) || view.tasks_of_service(&service.id).any(|task| is_fenced(task))
+}
+
+/// Time from which a task that should stop counts as ended. `None` if it has ended already, or nothing waits for it.
+pub(super) fn over_at(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
+    let claim = || Claim::of(plan.view(), service, task).filter(|claim| claim.is_shared);
+    ends_at(plan, task, claim)
+}
+
+/// Like [`over_at`], but also for a task that only the host of the next one waits for. That host is told of it as long
+/// as it is in the store.
+pub(super) fn needed_until(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
+    ends_at(plan, task, || Claim::of(plan.view(), service, task))
+}
+
+fn ends_at(plan: &Plan, task: &Task, claim: impl FnOnce() -> Option<Claim>) -> Option<Timestamp> {
+    if task.status.state.is_terminal() && task.status.state != TaskState::Orphaned {
+        return None;
+    }
+    let killed_after = task.stop_after().map(|after| after + after / CLOCKS + KILL);
+    let wait = killed_after.max(claim().map(|claim| claim.delay))?;
+    let surely = |since: Timestamp| plan.at_the_latest(since).plus(wait);
+    let view = plan.view();
     let node = view.node(task.node_id.as_ref()?);
     match (task.status.state, node) {
         // Its node was removed, or had been down for long, when this was recorded.
         (TaskState::Orphaned, _) => Some(surely(task.status.at)),
-        (state, _) if state.is_terminal() => None,
         (_, Some(node)) if node.status.state == NodeState::Down => Some(surely(node.status.since)),
         (_, None) => Some(view.revoked(task.node_id.as_ref()?).map_or(NEVER, surely)),
         // The node is up and will report.
@@ -43,8 +71,8 @@ pub(super) fn over_at(plan: &Plan, task: &Task) -> Option<Timestamp> {
 }
 
 /// The last task of this slot that should stop and may still run, and until when.
-pub(super) fn lingering(plan: &Plan, service: &ServiceId, key: &SlotKey) -> Option<(Timestamp, TaskId)> {
-    let stopping = plan.view().tasks_of_slot(service, key).filter(|t| !t.is_wanted());
-    let until = stopping.filter_map(|t| Some((over_at(plan, t)?, t.id.clone())));
+pub(super) fn lingering(plan: &Plan, service: &Service, key: &SlotKey) -> Option<(Timestamp, TaskId)> {
+    let stopping = predecessors(plan.view(), service, key).into_iter();
+    let until = stopping.filter_map(|t| Some((over_at(plan, service, t)?, t.id.clone())));
     until.filter(|(at, _)| *at > plan.now()).max()
 }

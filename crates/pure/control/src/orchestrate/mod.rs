@@ -2,9 +2,10 @@
 //!
 //! Each service is reconciled on its own, from the View alone. Its tasks are grouped by slot ([`slot`]), ended tasks
 //! are replaced ([`restart`]), the number of slots is corrected ([`replicated`], [`global`], [`job`]), slots with an
-//! old template are updated ([`update`]), old tasks are deleted ([`reap`]), and some tasks must not run twice
-//! ([`fence`]).
+//! old template are updated ([`update`]), old tasks are deleted ([`reap`]), some tasks wait for a node that is down
+//! ([`away`]), and some must not run twice ([`fence`]).
 
+mod away;
 mod fence;
 mod global;
 mod job;
@@ -25,16 +26,18 @@ use skep_store::{Change, NewTask, SlotKey, View};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
+use crate::schedule::Vacancies;
 
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let keys: BTreeSet<ServiceId> = if dirty.everything {
         let view = plan.view();
         view.services().map(|s| s.id.clone()).chain(view.services_with_tasks().cloned()).collect()
     } else {
-        dirty.services.clone()
+        let successors = dirty.services.iter().filter_map(|id| successor(plan.view(), id));
+        successors.chain(dirty.services.iter().cloned()).collect()
     };
+    let mut reconciler = ServiceReconciler { plan, ids, fenced: false, vacancies: None };
     for id in keys {
-        let mut reconciler = ServiceReconciler { plan, ids, fenced: false };
         match reconciler.plan.view().service(&id).cloned() {
             None => reap::removed_service(reconciler.plan, &id),
             Some(service) => reconciler.reconcile(&service),
@@ -42,12 +45,20 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     }
 }
 
-/// Reconciles one service.
+/// The service that has the name of a removed one. Its tasks may wait for those of the removed service.
+fn successor(view: &View, removed: &ServiceId) -> Option<ServiceId> {
+    let task = view.tasks_of_service(removed).next().filter(|_| view.service(removed).is_none())?;
+    view.find_service(&task.service_name).ok().map(|service| service.id.clone())
+}
+
+/// Reconciles one service after the other.
 struct ServiceReconciler<'a> {
     plan: &'a mut Plan,
     ids: &'a mut dyn IdSource,
     /// Whether the service has tasks that must not run twice.
     fenced: bool,
+    /// Computed when the first task is found on a node that is down.
+    vacancies: Option<Vacancies>,
 }
 
 impl ServiceReconciler<'_> {
@@ -56,7 +67,7 @@ impl ServiceReconciler<'_> {
         self.check_update(service);
         let Some(service) = self.plan.view().service(&service.id).cloned() else { return };
         let service = &*service;
-        self.fenced = self.plan.view().tasks_of_service(&service.id).any(|t| t.stop_after().is_some());
+        self.fenced = fence::applies(self.plan.view(), service);
         match service.spec.mode {
             Mode::Replicated { replicas } => {
                 self.restart(service);
@@ -91,7 +102,7 @@ impl ServiceReconciler<'_> {
     /// Creates a task from the service's current template.
     fn create(&mut self, service: &Service, key: &SlotKey, mut start: TaskStart) -> TaskId {
         if self.fenced
-            && let Some((_, old)) = fence::lingering(self.plan, &service.id, key)
+            && let Some((_, old)) = fence::lingering(self.plan, service, key)
         {
             start = TaskStart { start_after: start.start_after, restart: start.restart, ..TaskStart::after(&old) };
         }

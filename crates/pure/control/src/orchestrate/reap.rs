@@ -32,8 +32,7 @@ pub(super) fn history(plan: &mut Plan, service: &Service) {
     let tasks: Vec<_> = plan.view().tasks_of_service(&service.id).cloned().collect();
     for task in tasks {
         let unwanted = !task.is_wanted();
-        // The next task of the slot needs this one until it has certainly stopped.
-        let lingers = fence::over_at(plan, &task).filter(|at| *at > plan.now());
+        let lingers = still_needed(plan, service, &task);
         lingers.into_iter().for_each(|at| plan.wake(at));
         let removing = task.desired_state >= TaskState::Remove && is_over(plan.view(), &task) && lingers.is_none();
         if removing || (unwanted && task.node_id.is_none()) || (unwanted && task.status.state < TaskState::Assigned) {
@@ -53,11 +52,20 @@ pub(super) fn history(plan: &mut Plan, service: &Service) {
             }
         };
         // The last task is always kept, because it shows whether the slot has finished.
-        let old = slot.tasks.iter().filter(|t| is_past(t) && Some(&t.id) != last.as_ref());
-        for task in old.take(surplus) {
+        let old = slot.tasks.iter().filter(|t| is_past(t) && Some(&t.id) != last.as_ref()).take(surplus);
+        let unneeded: Vec<_> = old.filter(|task| still_needed(plan, service, task).is_none()).collect();
+        for task in unneeded {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
         }
     }
+}
+
+/// The next task of a slot needs a stopping one until that counts as ended. `None` if that time has passed.
+fn still_needed(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
+    if task.is_wanted() {
+        return None;
+    }
+    fence::needed_until(plan, service, task).filter(|at| *at > plan.now())
 }
 
 fn is_past(task: &Task) -> bool {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_model::NodeId;
 use skep_model::service::Service;
 use skep_model::task::TaskState;
-use skep_store::SlotKey;
+use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots};
-use super::{ServiceReconciler, TaskStart};
+use super::{ServiceReconciler, TaskStart, on_lost_node};
 
 impl ServiceReconciler<'_> {
     pub(super) fn replicated(&mut self, service: &Service, replicas: u64) {
@@ -26,7 +26,7 @@ impl ServiceReconciler<'_> {
             });
         } else {
             let surplus = usize::try_from(have - replicas).unwrap_or(usize::MAX);
-            for slot in removal_order(occupied).into_iter().take(surplus) {
+            for slot in removal_order(self.plan.view(), occupied).into_iter().take(surplus) {
                 for task in &slot.tasks {
                     self.desire(&task.id, TaskState::Remove);
                 }
@@ -37,11 +37,11 @@ impl ServiceReconciler<'_> {
 
 /// Sorts slots in the order in which they are removed: first those that do not run, then those on the nodes with the
 /// most of them, so that the rest stays spread (swarmkit's `slotsByIndex`).
-fn removal_order(slots: Vec<&Slot>) -> Vec<&Slot> {
+fn removal_order<'a>(view: &View, slots: Vec<&'a Slot>) -> Vec<&'a Slot> {
     let mut per_node: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut ranked: Vec<(bool, usize, &Slot)> = Vec::new();
     for slot in slots {
-        let runs = slot.runs();
+        let runs = slot.live().any(|t| t.status.state == TaskState::Running && !on_lost_node(view, t));
         let node = slot.live().find(|t| !runs || t.status.state == TaskState::Running).and_then(|t| t.node_id.clone());
         let nth = match node.filter(|_| runs) {
             Some(node) => {

@@ -15,6 +15,13 @@ use crate::plan::Plan;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).
 const OLD_TASK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest grace period that fits into [`OLD_TASK_TIMEOUT`], beside the time to leave the balancers and to be killed.
+const COVERED_GRACE: Duration = Duration::from_secs(40);
+
+/// Time by which a long grace period extends the wait for the task's end.
+pub(super) fn extra_grace(task: &Task) -> Duration {
+    task.stop_grace_period().saturating_sub(COVERED_GRACE)
+}
 
 impl ServiceReconciler<'_> {
     /// Replaces every wanted task that has ended or must not stay on its node.
@@ -28,6 +35,9 @@ impl ServiceReconciler<'_> {
             let gone: Vec<_> = slot.wanted().filter(|t| !has_done_its_job(service, t)).filter(out).cloned().collect();
             // Newest first: a task that has already been replaced needs no other replacement.
             for task in gone.into_iter().rev() {
+                if self.waits_for_its_node(service, &task) {
+                    continue;
+                }
                 match task.start_after {
                     // The task was rejected before its delay was over, so it is not retried earlier.
                     Some(at) if at > self.plan.now() && task.status.state.is_terminal() => self.plan.wake(at),
@@ -139,8 +149,8 @@ impl ServiceReconciler<'_> {
             // Besides the task that this one replaces, an earlier one may still run: the replaced one may have been
             // displaced while it was waiting for it.
             let key = SlotKey::of(task).filter(|_| self.fenced);
-            let lingers = key.and_then(|key| fence::lingering(self.plan, &service.id, &key)).map(|(at, _)| at);
-            match waits_until(self.plan, task).max(lingers) {
+            let lingers = key.and_then(|key| fence::lingering(self.plan, service, &key)).map(|(at, _)| at);
+            match waits_until(self.plan, service, task).max(lingers) {
                 Some(at) if at > self.plan.now() => self.plan.wake(at),
                 Some(_) | None => self.desire(&task.id, goal(service)),
             }
@@ -159,12 +169,13 @@ fn policy(service: &Service) -> RestartPolicy {
 }
 
 /// Until when a prepared task must wait; `None` if it need not.
-fn waits_until(plan: &Plan, task: &Task) -> Option<Timestamp> {
+fn waits_until(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
     let view = plan.view();
     let old = task.replaces.as_ref().and_then(|id| view.task(id));
-    if let Some(over) = old.and_then(|old| fence::over_at(plan, old)) {
+    if let Some(over) = old.and_then(|old| fence::over_at(plan, service, old)) {
         return Some(over).max(task.start_after);
     }
-    let stopping = old.filter(|old| !is_over(view, old)).map(|_| task.meta.created_at.plus(OLD_TASK_TIMEOUT));
+    let given_up_at = |old: &Task| task.meta.created_at.plus(OLD_TASK_TIMEOUT).plus(extra_grace(old));
+    let stopping = old.filter(|old| !is_over(view, old)).map(|old| given_up_at(old));
     stopping.max(task.start_after)
 }

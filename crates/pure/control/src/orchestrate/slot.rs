@@ -28,10 +28,6 @@ impl Slot {
         self.tasks.last()
     }
 
-    pub(super) fn runs(&self) -> bool {
-        self.live().any(|t| t.status.state == TaskState::Running)
-    }
-
     /// The last task, if it has this template and ended by itself, and no task of the slot is live.
     pub(super) fn ended(&self, spec_version: u64) -> Option<&Arc<Task>> {
         let last = self.newest().filter(|_| self.live().next().is_none())?;

@@ -15,8 +15,9 @@ use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::{Change, SlotKey, View};
 
 use super::global::takes_new;
+use super::restart::extra_grace;
 use super::slot::{Slot, ended_by_itself, slots};
-use super::{ServiceReconciler, TaskStart, may_keep};
+use super::{ServiceReconciler, TaskStart, may_keep, on_lost_node};
 
 /// Progress of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,7 +154,7 @@ impl ServiceReconciler<'_> {
             progress(self.plan.view(), service, s, now) == Progress::Dirty || attempts(service, s).next().is_some()
         });
         let failures: Vec<(&Arc<Task>, String)> =
-            all.values().filter_map(|slot| failure(service, slot, monitor, now)).collect();
+            all.values().filter_map(|slot| failure(self.plan.view(), service, slot, monitor, now)).collect();
         let Some((_, what)) = failures.first() else { return };
         if failures.len() as f32 / concerned.count().max(1) as f32 <= config.max_failure_ratio {
             return;
@@ -257,21 +258,25 @@ fn attempts<'a>(service: &'a Service, slot: &'a Slot) -> impl Iterator<Item = &'
 /// When a task that does not run yet is given up. An update must not wait forever for a node or an image.
 fn due(service: &Service, task: &Task) -> Timestamp {
     let patience = update_deadline(&service.spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE);
-    task.start_after.unwrap_or(task.meta.created_at).plus(patience)
+    let old_task_stops = if task.replaces.is_some() { extra_grace(task) } else { Duration::ZERO };
+    task.start_after.unwrap_or(task.meta.created_at).plus(old_task_stops).plus(patience)
 }
 
 /// The slot's first task that ended by itself within the monitored time, or did not run in time, with the message.
 fn failure<'a>(
+    view: &View,
     service: &'a Service,
     slot: &'a Slot,
     monitor: Duration,
     now: Timestamp,
 ) -> Option<(&'a Arc<Task>, String)> {
     let early = |t: &Task| t.ran_since.is_none_or(|since| t.status.at.since(since) <= monitor);
+    // An update of a global service goes on without the nodes that are down.
+    let is_awaited = |t: &Task| t.is_live() && (t.slot.is_some() || !on_lost_node(view, t));
     attempts(service, slot).find_map(|task| {
         if ended_by_itself(task.status.state) && early(task) {
             Some((task, format!("failure or early termination of task {}", task.id)))
-        } else if task.is_live() && task.status.state < TaskState::Running && due(service, task) <= now {
+        } else if is_awaited(task) && task.status.state < TaskState::Running && due(service, task) <= now {
             Some((task, format!("task {} not running in time", task.id)))
         } else {
             None

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use skep_model::node::{Availability, NodeState};
 use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ServiceId, TaskId};
-use skep_store::Change;
+use skep_store::{Change, View};
 
 use super::filter::Requirements;
 use super::node_loads::Load;
+use crate::claim::Claim;
 use crate::plan::Plan;
 
 /// Checks all active nodes. A drained one loses its tasks anyway, and a paused one keeps them.
@@ -44,7 +45,7 @@ pub(crate) fn enforce_requirements(plan: &mut Plan) {
     for task_id in violations {
         // For other code a rejected task has ended. A task that must not run twice has only ended when its host says
         // so, so this one is asked to stop.
-        if plan.view().task(&task_id).is_some_and(|t| t.stop_after().is_some()) {
+        if plan.view().task(&task_id).is_some_and(|task| must_not_run_twice(plan.view(), task)) {
             plan.push(Change::SetTaskDesired { task_id, desired_state: TaskState::Shutdown });
             continue;
         }
@@ -57,6 +58,11 @@ pub(crate) fn enforce_requirements(plan: &mut Plan) {
         };
         plan.push(Change::SetTaskState { task_id, status });
     }
+}
+
+fn must_not_run_twice(view: &View, task: &Task) -> bool {
+    let claim = view.service(&task.service_id).and_then(|service| Claim::of(view, service, task));
+    task.stop_after().is_some() || claim.is_some()
 }
 
 fn has_room(load: &Load, task: &Task, requirements: &Requirements) -> bool {

@@ -9,6 +9,7 @@ mod explain;
 mod filter;
 mod node_loads;
 mod spread;
+mod vacancies;
 
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub(crate) use filter::Refusal;
 use filter::Requirements;
 use node_loads::{NodeLoads, ServicePlacement};
 use spread::Candidates;
+pub(crate) use vacancies::{Vacancies, may_move};
 
 /// Waiting tasks of one template, each with its position among all waiting tasks.
 #[derive(Default)]

@@ -8,7 +8,6 @@ use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::Change;
 
 use super::{World, node_id, replicas};
-use crate::membership;
 
 const STOP_AFTER: Duration = Duration::from_secs(5);
 
@@ -19,13 +18,6 @@ fn single(world: &mut World) -> (ServiceId, NodeId) {
     world.settle();
     let node = world.running(&db)[0].node_id.clone().unwrap();
     (db, node)
-}
-
-fn cut_off(world: &mut World, node: &NodeId) {
-    world.hosts.get_mut(node).unwrap().up = false;
-    let down = membership::down(world.view(), node, "heartbeat failure", world.now).unwrap();
-    world.apply(vec![down]);
-    world.settle();
 }
 
 /// Lets ten seconds pass. The host that is cut off runs its task as long as it may, and afterwards one runs elsewhere.
@@ -48,7 +40,7 @@ fn never_two(world: &mut World, db: &ServiceId, cut_off: &NodeId) {
 fn a_single_instances_replacement_waits_until_the_old_task_must_have_stopped() {
     let mut world = World::new(2);
     let (db, node) = single(&mut world);
-    cut_off(&mut world, &node);
+    world.cut_off(node.as_str());
     let made: Vec<_> = world.tasks(&db).into_iter().filter(|t| t.node_id.as_ref() != Some(&node)).collect();
     assert_eq!((made.len(), made[0].status.state), (1, TaskState::Ready), "it is made ready meanwhile");
     never_two(&mut world, &db, &node);
@@ -60,7 +52,7 @@ fn without_the_label_the_replacement_does_not_wait() {
     let db = world.create("db", |_| {});
     world.settle();
     let node = world.running(&db)[0].node_id.clone().unwrap();
-    cut_off(&mut world, &node);
+    world.cut_off(node.as_str());
     assert_eq!(world.containers(), 2);
 }
 
@@ -90,7 +82,7 @@ fn a_single_instance_never_runs_twice_whatever_changes_meanwhile() {
         println!("{what}");
         let mut world = World::new(2);
         let (db, node) = single(&mut world);
-        cut_off(&mut world, &node);
+        world.cut_off(node.as_str());
         deed(&mut world, &db, &node);
         never_two(&mut world, &db, &node);
         // The other way round: the task is already stopping when its host is lost.
@@ -101,7 +93,7 @@ fn a_single_instance_never_runs_twice_whatever_changes_meanwhile() {
         deed(&mut world, &db, &node);
         world.settle();
         if world.view().node(&node).is_some() {
-            cut_off(&mut world, &node);
+            world.cut_off(node.as_str());
         }
         never_two(&mut world, &db, &node);
     }
@@ -130,7 +122,7 @@ fn a_single_instance_that_no_longer_fits_its_node_stops_before_it_is_replaced() 
     label(&mut world, &node, "slow");
     world.pass(Duration::from_secs(8));
     assert_eq!(world.containers(), 1);
-    cut_off(&mut world, &node);
+    world.cut_off(node.as_str());
     never_two(&mut world, &db, &node);
 }
 
@@ -138,7 +130,7 @@ fn a_single_instance_that_no_longer_fits_its_node_stops_before_it_is_replaced() 
 fn a_displaced_replacement_passes_on_what_it_waits_for() {
     let mut world = World::new(3);
     let (db, node) = single(&mut world);
-    cut_off(&mut world, &node);
+    world.cut_off(node.as_str());
     let waiting = world.tasks(&db).into_iter().find(|t| t.status.state == TaskState::Ready).unwrap();
     world.availability(waiting.node_id.unwrap().as_str(), Availability::Drain);
     // The displaced task may run for longer than the others, until its host reports.
@@ -149,7 +141,7 @@ fn a_displaced_replacement_passes_on_what_it_waits_for() {
 fn a_returning_host_reports_whether_the_task_runs() {
     let mut world = World::new(2);
     let (db, node) = single(&mut world);
-    cut_off(&mut world, &node);
+    world.cut_off(node.as_str());
     world.come_up(&node.to_string());
     world.settle();
     let running = world.running(&db);

@@ -474,6 +474,7 @@ fn a_global_task_that_ended_on_a_lost_node_is_replaced_when_the_node_is_back() {
     world.lead();
     let status = TaskStatus { state: TaskState::Failed, at: world.now, ..TaskStatus::default() };
     world.apply(vec![Change::SetTaskStatus(vec![TaskReport { task_id: lost.id, status }])]);
+    world.lead();
     world.come_up("n2");
     world.settle();
     assert_eq!(world.spread(&all), "n1:1 n2:1");

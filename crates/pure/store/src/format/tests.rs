@@ -14,7 +14,20 @@ const RECORDED: &str = include_str!("schema.txt");
 
 /// Fields of assignments that need no format. Assignments are not replicated: an older host skips such a field, and
 /// gets it with the complete assignments after its upgrade.
-const SKIPPABLE: [&str; 17] = [
+const SKIPPABLE: [&str; 29] = [
+    // An older host starts and stops its tasks without these precautions.
+    "AssignmentKeys.guards",
+    "AssignmentKeys.start_first",
+    "AssignmentSet.guards",
+    "AssignmentSet.start_first",
+    "Guard.delay",
+    "Guard.is_replaced",
+    "Guard.is_shared",
+    "Guard.predecessor",
+    "Guard.stops_when_alone",
+    "Predecessor::Away",
+    "Predecessor::Ended",
+    "Predecessor::Stopping",
     "EndpointRecord.hostname",
     "AssignmentKeys.dashboard",
     "AssignmentSet.dashboard",

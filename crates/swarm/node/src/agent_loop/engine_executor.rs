@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
-use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID};
+use skep_agent::slot::Found;
+use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID, LABEL_TASK_NAME};
 use skep_agent::task::{ContainerFacts, Exit, Health, Observation, Started, TaskEvent};
 use skep_cluster::message::LogRequest;
 use skep_engine::container::{
@@ -22,6 +23,7 @@ use skep_model::kernel;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
+use skep_model::storage::is_shared_volume;
 use skep_model::task::Task;
 use skep_model::task_error::START_FAILED;
 use skep_model::{Labels, NetworkId, TaskId};
@@ -252,6 +254,13 @@ impl Executor for EngineExecutor {
         self.engine.create(request).await.map(|created| created.id.to_string()).map_err(|error| error.to_string())
     }
 
+    fn has_shared_volume(&self, container_id: &str) -> bool {
+        let Ok(record) = self.engine.inspect(container_id) else { return false };
+        let written = record.mounts.iter().filter(|mount| mount.rw && mount.kind == "volume");
+        let mut volumes = written.filter_map(|mount| self.engine.volumes().inspect(&mount.name).ok());
+        volumes.any(|volume| is_shared_volume(&volume.driver, &volume.options))
+    }
+
     async fn start(&self, _task: &Task, container_id: &str) -> Result<Started, String> {
         match self.engine.start(container_id).await {
             // moby's prefix to the engine's error.
@@ -343,12 +352,16 @@ impl Executor for EngineExecutor {
         }
     }
 
-    async fn found(&self) -> Vec<TaskId> {
-        self.engine
-            .list(ListOptions { all: true })
-            .iter()
-            .filter_map(|c| c.config.labels.get(LABEL_TASK_ID)?.parse().ok())
-            .collect()
+    async fn found(&self) -> Vec<Found> {
+        let found = |record: &Arc<ContainerRecord>| {
+            let labels = &record.config.labels;
+            Some(Found {
+                task_id: labels.get(LABEL_TASK_ID)?.parse().ok()?,
+                task_name: labels.get(LABEL_TASK_NAME).unwrap_or(&record.name).clone(),
+                is_running: record.state.status.is_alive(),
+            })
+        };
+        self.engine.list(ListOptions { all: true }).iter().filter_map(found).collect()
     }
 
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String> {

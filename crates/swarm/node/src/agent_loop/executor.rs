@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use skep_agent::slot::Found;
 use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Observation, Started, TaskEvent};
 use skep_cluster::message::LogRequest;
@@ -50,6 +51,8 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn observe(&self, task: &Task) -> Observation;
     async fn pull(&self, task: &Task) -> Result<(), String>;
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String>;
+    /// Whether other hosts may reach a volume that the container writes to.
+    fn has_shared_volume(&self, container_id: &str) -> bool;
     async fn start(&self, task: &Task, container_id: &str) -> Result<Started, String>;
     /// Returns when a container without a health check listens on one of the ports or has ended, at the latest after
     /// `at_most`.
@@ -64,7 +67,7 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn lease(&self, container_id: &str, until: Duration) -> Result<(), String>;
     async fn remove(&self, task: &Task, container_id: Option<&str>) -> Result<(), String>;
     /// Returns the tasks that have a container here, whoever created it.
-    async fn found(&self) -> Vec<TaskId>;
+    async fn found(&self) -> Vec<Found>;
     /// Removes the container of a task that is no longer known.
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String>;
     /// Returns true if new connections now go only where the plan says.

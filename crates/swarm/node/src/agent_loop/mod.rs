@@ -10,6 +10,7 @@
 mod engine_executor;
 mod executor;
 mod log_feed;
+mod peers;
 mod plane;
 mod reached;
 mod reports;

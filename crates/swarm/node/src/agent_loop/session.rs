@@ -342,9 +342,10 @@ impl SessionLoop {
                 self.removed.send_replace(false);
                 self.connected.send_replace(true);
             }
-            Down::Heartbeat { sent_ms } => {
+            Down::Heartbeat { sent_ms } if session.is_current() => {
                 self.answered.send_replace(Some(Duration::from_millis(sent_ms)));
             }
+            Down::Heartbeat { .. } => {}
             Down::Complete { results_in, facts, set } => {
                 let Some(id) = session_id else { return true };
                 session.complete(results_in);

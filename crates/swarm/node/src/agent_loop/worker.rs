@@ -1,24 +1,26 @@
 //! Worker loop: owns the state machines of all tasks, steps them and carries out their effects.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_agent::fence::may_run_until;
 use skep_agent::spec::NodeFacts;
-use skep_agent::task::{Effect, LISTEN_TIMEOUT, Started, TaskEvent, ports_awaited};
-use skep_agent::worker::{Effects, Worker};
-use skep_model::task::Task;
+use skep_agent::task::{Effect, LISTEN_TIMEOUT, Observation, Started, TaskEvent, ports_awaited};
+use skep_agent::worker::{Effects, Now, Worker};
+use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, TaskId};
 use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::engine_executor::ARCHITECTURE;
 use super::executor::{Executor, TaskContext};
+use super::peers::first_to_answer;
 use super::reports::SharedReports;
 use super::session::Assignments;
-use crate::clock::now;
 use crate::hostname::Hostname;
 
 /// Limit of containers that are created or started at once; more would only delay each other.
@@ -39,8 +41,19 @@ pub(crate) struct WorkerLoop {
     /// Effects that are being carried out. They are never cut off: half a start would leave mounts and links behind.
     running: TaskTracker,
     cancel: CancellationToken,
-    /// True once containers of unassigned tasks were removed, which happens after a manager's first assignments.
-    strays_removed: bool,
+}
+
+/// The reason why the loop woke up.
+enum Wakeup {
+    Assignments,
+    Answer,
+    Task(TaskId, TaskEvent),
+    Probed(Option<Ipv4Addr>),
+    Due,
+}
+
+fn now() -> Now {
+    Now { wall: crate::clock::now(), since_boot: skep_os::clock::since_boot() }
 }
 
 impl WorkerLoop {
@@ -59,40 +72,58 @@ impl WorkerLoop {
             configs: BTreeMap::new(),
             networks: BTreeMap::new(),
         };
+        let worker = Worker::new(executor.found().await);
         let mut this = Self {
             executor,
             reports,
             names,
-            worker: Worker::new(),
+            worker,
             context: Arc::new(context),
             heavy: Arc::new(Semaphore::new(HEAVY_AT_ONCE)),
             results,
             answered: answered.clone(),
             running: TaskTracker::new(),
             cancel: cancel.clone(),
-            strays_removed: false,
         };
         let mut effects = Effects::new();
         this.take_assignments(&mut assignments, &mut effects);
+        let mut probes = JoinSet::new();
         loop {
             this.perform(std::mem::take(&mut effects));
-            let wake = this.worker.wake_at().map(|at| at.since(now()));
-            tokio::select! {
+            if let Some(addresses) = this.worker.probes(now()) {
+                probes.spawn(first_to_answer(addresses));
+            }
+            let rest = this.worker.rest(now());
+            let wakeup = tokio::select! {
                 () = cancel.cancelled() => break,
                 changed = assignments.changed() => match changed {
-                    Ok(()) => this.take_assignments(&mut assignments, &mut effects),
+                    Ok(()) => Wakeup::Assignments,
                     Err(_) => break,
                 },
-                changed = answered.changed(), if this.worker.has_leases() => match changed {
-                    Ok(()) => this.extend_leases(*answered.borrow_and_update()),
+                changed = answered.changed(), if this.worker.awaits_answers() => match changed {
+                    Ok(()) => Wakeup::Answer,
                     Err(_) => break,
                 },
-                event = events.recv() => if let Some((task_id, event)) = event {
-                    this.worker.handle(&task_id, event, now(), &mut effects);
-                },
-                () = tokio::time::sleep(wake.unwrap_or_default()), if wake.is_some() => {
+                Some((task_id, event)) = events.recv() => Wakeup::Task(task_id, event),
+                Some(Ok(answered_by)) = probes.join_next() => Wakeup::Probed(answered_by),
+                () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => Wakeup::Due,
+            };
+            // An answer confirms the assignments that came before it, so it is read first and reported last.
+            let sent = *answered.borrow();
+            if matches!(wakeup, Wakeup::Assignments) || assignments.has_changed().unwrap_or(false) {
+                this.take_assignments(&mut assignments, &mut effects);
+            }
+            if let Some(sent) = sent {
+                this.worker.answered(sent);
+            }
+            match wakeup {
+                Wakeup::Task(task_id, event) => this.worker.handle(&task_id, event, now(), &mut effects),
+                Wakeup::Probed(answered_by) => this.worker.probed(answered_by, now(), &mut effects),
+                Wakeup::Answer => {
+                    sent.into_iter().for_each(|sent| this.extend_leases(sent));
                     this.worker.due(now(), &mut effects);
                 }
+                Wakeup::Assignments | Wakeup::Due => this.worker.due(now(), &mut effects),
             }
         }
         this.cancel.cancel();
@@ -114,16 +145,10 @@ impl WorkerLoop {
             true => self.worker.assign(&assignments.set, now(), effects),
             false => self.worker.resume((*assignments.set).clone(), now(), effects),
         }
-        if assignments.fresh && !std::mem::replace(&mut self.strays_removed, true) {
-            let known: Vec<TaskId> = assignments.set.tasks.keys().cloned().collect();
-            let removal = remove_strays(self.executor.clone(), known, self.cancel.clone());
-            self.running.spawn(removal);
-        }
     }
 
     /// Extends the leases of tasks that may not run without a manager, after a leader answered a heartbeat.
-    fn extend_leases(&mut self, answered: Option<Duration>) {
-        let Some(answered) = answered else { return };
+    fn extend_leases(&mut self, answered: Duration) {
         for (_, container_id, until) in self.worker.leases(answered) {
             let (executor, container_id) = (self.executor.clone(), container_id.to_owned());
             self.running.spawn(async move {
@@ -137,8 +162,17 @@ impl WorkerLoop {
     fn perform(&mut self, effects: Effects) {
         for (task_id, effect) in effects {
             match effect {
-                Effect::Report(status) => self.reports.post(task_id, status),
+                Effect::Report(status) => {
+                    // Only a task that this host stopped by itself is shut down with an error.
+                    if status.state == TaskState::Shutdown && !status.error.is_empty() {
+                        tracing::warn!(task.id = %task_id, "a task was {}", status.error);
+                    }
+                    self.reports.post(task_id, status);
+                }
                 Effect::Forget => self.reports.forget(&task_id),
+                Effect::RemoveStray => {
+                    self.running.spawn(remove_stray(self.executor.clone(), task_id, self.results.clone()));
+                }
                 effect => {
                     let Some(task) = self.worker.task(&task_id).cloned() else { continue };
                     let container_id = self.worker.container_id(&task_id).map(str::to_owned);
@@ -169,16 +203,13 @@ fn facts((node_id, hostname): &(NodeId, Hostname)) -> NodeFacts {
     }
 }
 
-async fn remove_strays(executor: Arc<dyn Executor>, known: Vec<TaskId>, cancel: CancellationToken) {
-    for task_id in executor.found().await {
-        if known.contains(&task_id) || cancel.is_cancelled() {
-            continue;
-        }
-        match executor.remove_stray(&task_id).await {
-            Ok(()) => tracing::info!(task.id = %task_id, "removed a container of a task that is gone"),
-            Err(error) => tracing::warn!(task.id = %task_id, error, "cannot remove a container of a task that is gone"),
-        }
+async fn remove_stray(executor: Arc<dyn Executor>, task_id: TaskId, results: mpsc::Sender<(TaskId, TaskEvent)>) {
+    let removed = executor.remove_stray(&task_id).await;
+    match &removed {
+        Ok(()) => tracing::info!(task.id = %task_id, "removed a container of a task that is gone"),
+        Err(error) => tracing::warn!(task.id = %task_id, error, "cannot remove a container of a task that is gone"),
     }
+    let _ = results.send((task_id, TaskEvent::Removed(removed))).await;
 }
 
 /// An effect that is being carried out.
@@ -211,7 +242,13 @@ impl Act {
     async fn perform(self, effect: Effect) {
         let container_id = self.container_id.clone().unwrap_or_default();
         let event = match effect {
-            Effect::Observe => TaskEvent::Observed(self.executor.observe(&self.task).await),
+            Effect::Observe => {
+                let observation = self.executor.observe(&self.task).await;
+                if let Observation::Known { container_id, .. } = &observation {
+                    self.report_volumes(container_id).await;
+                }
+                TaskEvent::Observed(observation)
+            }
             Effect::Pull => match self.cancel.run_until_cancelled(self.executor.pull(&self.task)).await {
                 Some(pulled) => TaskEvent::Pulled(pulled),
                 None => return,
@@ -226,6 +263,9 @@ impl Act {
                     // Whoever removes the containers of this node may have looked before this one was there.
                     let _ = self.executor.remove(&self.task, None).await;
                     return;
+                }
+                if let Ok(container_id) = &created {
+                    self.report_volumes(container_id).await;
                 }
                 TaskEvent::Created(created)
             }
@@ -262,9 +302,15 @@ impl Act {
                 Err(error) => TaskEvent::StopFailed(error),
             },
             Effect::Remove => TaskEvent::Removed(self.executor.remove(&self.task, self.container_id.as_deref()).await),
-            Effect::Report(_) | Effect::Forget => return,
+            Effect::RemoveStray | Effect::Report(_) | Effect::Forget => return,
         };
         self.send(event).await;
+    }
+
+    async fn report_volumes(&self, container_id: &str) {
+        if self.executor.has_shared_volume(container_id) {
+            self.send(TaskEvent::HasSharedVolume).await;
+        }
     }
 
     async fn send(&self, event: TaskEvent) {

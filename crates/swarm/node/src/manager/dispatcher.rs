@@ -20,6 +20,7 @@ use skep_cluster::transport::proto::Envelope;
 use skep_consensus::{Consensus, Notice};
 use skep_control::dispatch::{Heard, LivenessTimeouts, Opening, PortProbe, Sessions, Tell, managers};
 use skep_control::membership;
+use skep_model::node::LEFT_THE_SWARM;
 use skep_model::{NodeId, SessionId, TaskId};
 use skep_store::{Object, View, format};
 use tokio::sync::{mpsc, oneshot};
@@ -303,7 +304,7 @@ impl State {
             Command::Probed { node_id, at, probe } => {
                 self.nodes.probed(&node_id, at, probe, self.began.elapsed());
             }
-            Command::Leave { node_id } => self.left(&node_id, "node left the swarm").await,
+            Command::Leave { node_id } => self.left(&node_id, LEFT_THE_SWARM).await,
             Command::Restarts { node_id } => {
                 tracing::info!(node.id = %node_id, "the node's daemon restarts");
                 let ended = self.nodes.restarts(&node_id, self.began.elapsed());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use skep_agent::slot::Found;
 use skep_agent::task::{ContainerFacts, Exit, Observation, Started, TaskEvent};
 use skep_cluster::message::LogRequest;
 use skep_model::node::NodeDescription;
@@ -110,6 +111,10 @@ impl Executor for FakeHost {
         Ok(id)
     }
 
+    fn has_shared_volume(&self, _container_id: &str) -> bool {
+        false
+    }
+
     async fn start(&self, _task: &Task, container_id: &str) -> Result<Started, String> {
         let containers = self.containers.lock().unwrap();
         let container = containers.get(container_id).ok_or("No such container")?;
@@ -162,8 +167,13 @@ impl Executor for FakeHost {
         self.remove_stray(&task.id).await
     }
 
-    async fn found(&self) -> Vec<TaskId> {
-        self.containers.lock().unwrap().values().map(|c| c.task.clone()).collect()
+    async fn found(&self) -> Vec<Found> {
+        let found = |c: &Container| Found {
+            task_id: c.task.clone(),
+            task_name: c.name.clone(),
+            is_running: *c.running.borrow() == Some(true),
+        };
+        self.containers.lock().unwrap().values().map(found).collect()
     }
 
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! Storage has one writer wherever skep promises it (ADR 0022).
 //!
 //! On one host that is always. On two hosts it is for tasks of one service, unless the host of the earlier task was out
-//! of touch for the whole failover delay.
+//! of touch for the whole failover delay and could not tell that it was cut off.
 
 use super::{Holds, Invariant};
 use crate::world::storage::{FAILOVER_DELAY, Writer};
@@ -11,7 +11,8 @@ pub(crate) struct OneWriter;
 impl Invariant for OneWriter {
     fn writes(&mut self, new: &Writer, others: &[Writer]) -> Holds {
         let is_forbidden = |old: &&Writer| {
-            let is_promised_across_hosts = old.is_shared && old.service == new.service && old.away < FAILOVER_DELAY;
+            let is_excused = old.away >= FAILOVER_DELAY && !old.could_tell;
+            let is_promised_across_hosts = old.is_shared && old.service == new.service && !is_excused;
             old.storage == new.storage && (old.host == new.host || is_promised_across_hosts)
         };
         match others.iter().find(is_forbidden) {

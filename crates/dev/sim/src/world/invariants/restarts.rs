@@ -34,6 +34,7 @@ impl Invariant for Restarts {
                 // replaces.
                 let again = task.start_after.is_some()
                     && task.stop_after().is_none()
+                    && task.spec.container.mounts.is_empty()
                     && before.is_some_and(|b| b.spec_version == task.spec_version);
                 *seen = (task.spec_version, begins + u64::from(again));
             }

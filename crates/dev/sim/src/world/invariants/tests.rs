@@ -23,6 +23,8 @@
 //! - once: not found by seeds. If a repeated request is applied again, 500 seeds (`--model`) have no object that is
 //!   removed between the two. The test below and those of `store/src/requests.rs` show it;
 //! - twice: the slot of a task is free as soon as its node is marked as down (`--model`, seeds 45 and 58);
+//! - one_writer: every task of a node that is down is replaced at once, and hosts start what they are told (`--model`,
+//!   10 seeds of 100, the first is 12; this was a real fault);
 //! - places: a daemon detaches a container that is being started (`--model`, seed 89 of 160; the first is 3). Not
 //!   found: a manager writes an attachment although another one leads by then; 160 seeds have no such moment;
 //! - quiet: a plan keeps changes that have no effect (`--model`, 40 seeds, the first is 1).
@@ -290,6 +292,28 @@ fn what_was_removed_and_is_there_again_is_noticed() {
     invariant.entry(&entry(1, &made, &state, &view)).unwrap();
     invariant.entry(&entry(2, &gone, &state, &view)).unwrap();
     broken(invariant.entry(&entry(3, &made, &state, &view)), "took effect again");
+}
+
+#[test]
+fn two_writers_are_noticed_where_one_is_promised() {
+    use crate::world::storage::{FAILOVER_DELAY, Writer};
+    let new = Writer {
+        name: "db.1.new".into(),
+        service: service_id(),
+        host: HostId(0),
+        storage: "nfs-db".into(),
+        is_shared: true,
+        away: std::time::Duration::ZERO,
+        could_tell: false,
+    };
+    let holds = |old: Writer| one_writer::OneWriter.writes(&new, &[old]).is_ok();
+    let elsewhere = Writer { host: HostId(1), ..new.clone() };
+    assert!(!holds(Writer { away: FAILOVER_DELAY, ..new.clone() }), "on one host nothing excuses it");
+    assert!(!holds(elsewhere.clone()));
+    assert!(!holds(Writer { away: FAILOVER_DELAY, could_tell: true, ..elsewhere.clone() }));
+    assert!(holds(Writer { away: FAILOVER_DELAY, ..elsewhere.clone() }));
+    assert!(holds(Writer { is_shared: false, ..elsewhere.clone() }));
+    assert!(holds(Writer { storage: "nfs-other".into(), ..elsewhere }));
 }
 
 #[test]

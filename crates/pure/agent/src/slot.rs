@@ -1,0 +1,99 @@
+//! One task per slot on this host: a stop-first task starts only when no earlier container of its slot runs here.
+//!
+//! The leader cannot ensure that. It gives up a task whose node is down, and the node may return with the container
+//! still running. So the host checks for itself, from what it runs, and without a time limit.
+
+use std::collections::BTreeMap;
+
+use skep_model::storage::written_by;
+use skep_model::task::Task;
+use skep_model::{TaskId, Timestamp};
+
+use crate::task::{RETRY_DELAY, TaskMachine};
+
+/// A task's container that exists when the daemon starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    pub task_id: TaskId,
+    /// The task's name: `db.1.<id>`.
+    pub task_name: String,
+    pub is_running: bool,
+}
+
+/// Whether `task` must wait for the container of `other`. Tasks that the leader wants side by side do not wait for each
+/// other. A service with storage also waits for a removed one with its name, which had the same volumes.
+pub(crate) fn waits_for(task: &Task, other: &TaskMachine) -> bool {
+    let earlier = other.task();
+    let is_same_slot = earlier.id != task.id && earlier.slot == task.slot && earlier.service_name == task.service_name;
+    is_same_slot
+        && other.is_on_its_way_out()
+        && (earlier.service_id == task.service_id || written_by(&task.spec.container).next().is_some())
+}
+
+/// Containers of tasks that have no state machine. The assignments on disk may be older than the containers, so they
+/// are removed only when a manager has sent assignments without them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Strays(BTreeMap<TaskId, Stray>);
+
+#[derive(Clone, Debug)]
+struct Stray {
+    found: Found,
+    removal: Removal,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Removal {
+    NotAsked,
+    UnderWay,
+    RetryAt(Timestamp),
+}
+
+impl Strays {
+    pub(crate) fn new(found: Vec<Found>) -> Self {
+        let stray = |found: Found| (found.task_id.clone(), Stray { found, removal: Removal::NotAsked });
+        Self(found.into_iter().map(stray).collect())
+    }
+
+    /// Records that the task has a state machine now.
+    pub(crate) fn adopt(&mut self, id: &TaskId) {
+        self.0.remove(id);
+    }
+
+    /// Whether a stray container runs in the task's slot.
+    pub(crate) fn occupy_slot_of(&self, task: &Task) -> bool {
+        let mut running = self.0.values().map(|stray| &stray.found).filter(|found| found.is_running);
+        running.any(|found| found.task_name.rsplit_once('.').is_some_and(|(slot, _)| slot == task.slot_name()))
+    }
+
+    /// Returns the containers to remove now. Call it only after a manager has sent assignments.
+    pub(crate) fn due(&mut self, now: Timestamp) -> Vec<TaskId> {
+        let is_due = |removal: Removal| match removal {
+            Removal::NotAsked => true,
+            Removal::UnderWay => false,
+            Removal::RetryAt(at) => at <= now,
+        };
+        let due = self.0.iter_mut().filter(|(_, stray)| is_due(stray.removal));
+        due.map(|(id, stray)| {
+            stray.removal = Removal::UnderWay;
+            id.clone()
+        })
+        .collect()
+    }
+
+    /// Records the result of a removal.
+    pub(crate) fn removed(&mut self, id: &TaskId, succeeded: bool, now: Timestamp) {
+        if succeeded {
+            self.0.remove(id);
+        } else if let Some(stray) = self.0.get_mut(id) {
+            stray.removal = Removal::RetryAt(now.plus(RETRY_DELAY));
+        }
+    }
+
+    pub(crate) fn wake_at(&self) -> Option<Timestamp> {
+        let retry = |stray: &Stray| match stray.removal {
+            Removal::RetryAt(at) => Some(at),
+            Removal::NotAsked | Removal::UnderWay => None,
+        };
+        self.0.values().filter_map(retry).min()
+    }
+}

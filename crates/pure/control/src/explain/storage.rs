@@ -1,0 +1,126 @@
+//! Explains what happens to a service's data when a host is away: during an outage, and beforehand.
+
+use std::sync::Arc;
+
+use skep_model::explain::{Finding, Topic};
+use skep_model::node::Node;
+use skep_model::storage::{FAILOVER_DELAY_LABEL, Storage};
+use skep_model::task::{MountKind, Task};
+use skep_model::validate::STOP_AFTER_LABEL;
+
+use super::words::{hostname, list, names, span};
+use super::{ServiceContext, finding};
+use crate::claim::{Claim, own_storage, starts_first};
+use crate::dispatch::can_tell_isolation;
+use crate::schedule::may_move;
+
+impl ServiceContext<'_> {
+    /// Says why these wanted tasks stay on a node that is down.
+    pub(super) fn left_alone(&self, node: &Node, tasks: &[Arc<Task>]) -> Finding {
+        let (host, names) = (hostname(node), names(tasks));
+        let down_for = self.now.since(node.status.since);
+        let delayed = tasks.iter().filter(|task| may_move(self.view, self.service, task));
+        let claim = delayed.filter_map(|task| Claim::of(self.view, self.service, task)).find(|claim| claim.is_shared);
+        match claim.filter(|claim| down_for <= claim.delay) {
+            Some(claim) => finding(
+                Topic::Node,
+                format!(
+                    "{host} is down, and {names} may still write to its storage there. It is replaced if {host} stays \
+                     away for {}.",
+                    span(claim.delay)
+                ),
+                format!(
+                    "If {host} is surely off, end the wait with `docker service update --label-add \
+                     {FAILOVER_DELAY_LABEL}=0s {}`, and remove the label afterwards.",
+                    self.name()
+                ),
+            ),
+            None => finding(
+                Topic::Node,
+                format!(
+                    "{host} is down, and no other node can take {names}. It is left alone, and counts as running again \
+                     when {host} returns."
+                ),
+                format!(
+                    "Bring {host} back. If it is gone for good, remove it with `docker node rm {host}`; the data of its \
+                     local volumes does not move to another node."
+                ),
+            ),
+        }
+    }
+
+    /// The cases in which the service's data could meet two writers, or be left behind.
+    pub(super) fn risks(&self) -> Vec<Finding> {
+        let (name, template) = (self.name(), &self.service.spec.task);
+        let storage: Vec<Storage> = own_storage(self.service, template).collect();
+        let (shared, local): (Vec<Storage>, Vec<Storage>) = storage.iter().partition(|storage| storage.is_shared);
+        let live = self.with(Task::is_live);
+        let movable = self.with(|task| task.is_live() && may_move(self.view, self.service, task));
+        let mut risks = Vec::new();
+        if !storage.is_empty() && !live.is_empty() && starts_first(self.service) {
+            let says = format!(
+                "Its updates start the new task before the old one stops, so two tasks write to {} at once. A task \
+                 whose host is away is replaced without delay.",
+                described(&storage)
+            );
+            let advice = format!("If that is not safe: `docker service update --update-order stop-first {name}`.");
+            risks.push(finding(Topic::Data, says, advice));
+        } else if let Some(task) = movable.iter().find(|task| task.stop_after().is_none() && !shared.is_empty()) {
+            risks.push(self.two_writers(task, &shared));
+        }
+        if !local.is_empty() && !movable.is_empty() {
+            let host = movable.iter().find_map(|task| self.node(task)).map_or("NODE", |node| hostname(node));
+            let says = format!(
+                "Each host has its own {}, unless it was created with a plugin or on a server. If its host is away, \
+                 {} starts on another one, with an empty or older volume.",
+                described(&local),
+                names(&movable)
+            );
+            let advice = format!(
+                "Keep it with its data: `docker service update --constraint-add node.hostname=={host} {name}`. For a \
+                 volume that all hosts reach, the label {STOP_AFTER_LABEL} rules out two writers."
+            );
+            risks.push(finding(Topic::Data, says, advice));
+        }
+        risks
+    }
+
+    /// The risk of a task that writes to shared storage and may be replaced on another host.
+    fn two_writers(&self, task: &Task, shared: &[Storage]) -> Finding {
+        let slot = task.slot_name();
+        let can_tell = task.node_id.as_ref().is_some_and(|node| can_tell_isolation(self.view, node));
+        let outage = match Claim::of(self.view, self.service, task) {
+            None => "If its host is away, it is replaced at once, and may still run there".to_owned(),
+            Some(claim) if can_tell => format!(
+                "If its host is away for {}, it is replaced. A host that has lost all other nodes stops it before that; \
+                 one that still reaches some, or whose daemon hangs, does not",
+                span(claim.delay)
+            ),
+            Some(claim) => format!(
+                "If its host is away for {}, it is replaced. Without another worker, that host cannot tell a cut from \
+                 the loss of the managers, and lets it run",
+                span(claim.delay)
+            ),
+        };
+        let says = format!(
+            "{slot} writes to {}, which other hosts may reach too. {outage}. So two writers are not ruled out.",
+            described(shared)
+        );
+        let advice = format!(
+            "Rule them out with `docker service update --force --label-add {STOP_AFTER_LABEL}=30s {}`: the task is then \
+             killed whenever no manager has answered for that long. If only one host has the data, pin the service to it.",
+            self.name()
+        );
+        finding(Topic::Data, says, advice)
+    }
+}
+
+/// `volume db and /srv/files`.
+fn described(storage: &[Storage]) -> String {
+    let describe = |Storage { mount, .. }: &Storage| match mount.kind {
+        MountKind::Volume if mount.source.is_empty() => format!("the volume at {}", mount.target),
+        MountKind::Volume => format!("volume {}", mount.source),
+        MountKind::Bind | MountKind::Tmpfs => mount.source.clone(),
+    };
+    list(&storage.iter().map(describe).collect::<Vec<_>>())
+}

@@ -1,0 +1,35 @@
+//! Decides which tasks are left alone while their node is down. Such a task stays wanted, so its host lets it run, and
+//! it counts as running again when the node returns.
+
+use skep_model::node::{Availability, NodeState};
+use skep_model::service::Service;
+use skep_model::task::Task;
+
+use super::ServiceReconciler;
+use crate::claim::Claim;
+use crate::schedule::Vacancies;
+
+impl ServiceReconciler<'_> {
+    /// Whether the task's node is down and the task waits for it: for the failover delay if it is the only writer of
+    /// shared storage, and for as long as no other node can take it. If the answer is no, the task's replacement is
+    /// counted on another node.
+    pub(super) fn waits_for_its_node(&mut self, service: &Service, task: &Task) -> bool {
+        let view = self.plan.view();
+        let Some(node) = task.node_id.as_ref().and_then(|id| view.node(id)) else { return false };
+        let may_return = node.status.state == NodeState::Down && !node.status.has_left();
+        if !may_return || node.spec.availability == Availability::Drain || task.status.state.is_terminal() {
+            return false;
+        }
+        if task.slot.is_none() {
+            return true;
+        }
+        if let Some(claim) = Claim::of(view, service, task).filter(|claim| claim.is_shared) {
+            let delay_ends = self.plan.at_the_latest(node.status.since).plus(claim.delay);
+            if delay_ends > self.plan.now() {
+                self.plan.wake(delay_ends);
+                return true;
+            }
+        }
+        !self.vacancies.get_or_insert_with(|| Vacancies::new(view)).take(service, task)
+    }
+}

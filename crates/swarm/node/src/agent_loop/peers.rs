@@ -1,0 +1,26 @@
+//! Probes the other nodes' hosts, for a worker that must know whether it is cut off.
+
+use std::net::Ipv4Addr;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use skep_cluster::gossip::{PORT, probe_port};
+use skep_control::dispatch::PortProbe;
+
+/// Returns the first of the hosts whose kernel answers, whether or not a daemon runs there.
+pub(super) async fn first_to_answer(addresses: Vec<Ipv4Addr>) -> Option<Ipv4Addr> {
+    let mut probes: FuturesUnordered<_> = addresses.into_iter().map(answer_of).collect();
+    while let Some(answer) = probes.next().await {
+        if answer.is_some() {
+            return answer;
+        }
+    }
+    None
+}
+
+async fn answer_of(address: Ipv4Addr) -> Option<Ipv4Addr> {
+    let (results, mut reported) = tokio::sync::mpsc::unbounded_channel();
+    probe_port((address, PORT).into(), async move |probe| _ = results.send(probe)).await;
+    // A late answer follows the report that there was none.
+    std::iter::from_fn(|| reported.try_recv().ok()).any(|probe| probe != PortProbe::Unanswered).then_some(address)
+}
