@@ -100,8 +100,9 @@ fn listen(answer: impl Fn(&str) -> String + Send + 'static) -> (String, Arc<Mute
             let n = stream.read(&mut buffer).unwrap_or(0);
             let request = String::from_utf8_lossy(&buffer[..n]).into_owned();
             if request.contains(" HTTP/1.1\r\n") {
+                // Noted first: the test goes on as soon as it has the answer.
+                seen.lock().unwrap().push(request.clone());
                 let _ = stream.write_all(answer(&request).as_bytes());
-                seen.lock().unwrap().push(request);
             }
         }
     });
