@@ -41,7 +41,10 @@ fn log_options_are_obeyed_or_refused() {
         ("--log-opt max-file=x", r#"initialize logging driver: strconv.Atoi: parsing "x": invalid syntax"#),
         ("--log-opt max-file=0", "failed to initialize logging driver: max-file cannot be less than 1"),
         ("--log-opt compress=x", r#"logging driver: strconv.ParseBool: parsing "x": invalid syntax"#),
-        ("--log-opt compress=true", "compress cannot be true when max-file is less than 2 or max-size is not set"),
+        (
+            "--log-opt compress=true --log-opt max-file=1",
+            "compress cannot be true when max-file is less than 2 or max-size is not set",
+        ),
         ("--log-opt 'env-regex=('", "failed to initialize logging driver: error parsing regexp: "),
         ("--log-opt tag={{.Name", "failed to initialize logging driver: template: log-tag:1: unclosed action"),
         (

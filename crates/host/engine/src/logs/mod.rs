@@ -5,6 +5,7 @@
 //! keeps nothing. All other drivers send lines elsewhere (`remote`), and also keep the file so that
 //! it can be read.
 
+mod default_rotation;
 mod fluentd;
 mod gelf;
 mod journald;
@@ -16,6 +17,7 @@ mod syslog;
 mod tag;
 mod writer;
 
+pub(crate) use default_rotation::limit_by_default;
 pub(crate) use options::{check, readable, settings};
 pub(crate) use reader::LogReader;
 pub(crate) use remote::{Remote, error_text};

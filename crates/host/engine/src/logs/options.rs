@@ -32,7 +32,7 @@ enum Driver {
 /// Options of all drivers (moby `builtInLogOpts`). Those for the cache only matter to drivers that keep no log.
 const SHARED: [&str; 6] =
     ["mode", "max-buffer-size", "cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"];
-const FILE: [&str; 3] = ["max-size", "max-file", "compress"];
+pub(super) const FILE: [&str; 3] = ["max-size", "max-file", "compress"];
 /// Options that add attributes to every line.
 const ATTRIBUTES: [&str; 5] = ["labels", "labels-regex", "env", "env-regex", "tag"];
 const SYSLOG: [&str; 3] = ["syslog-address", "syslog-facility", "syslog-format"];
