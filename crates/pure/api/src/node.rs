@@ -121,6 +121,14 @@ pub fn availability(text: &str) -> Result<model::Availability, ConvertError> {
     }
 }
 
+/// A nearly full node is ready, and the store has no message for it.
+fn status_message(node: &model::Node) -> String {
+    if node.status.message.is_empty() && skep_model::disk::is_nearly_full(node) {
+        return "disk nearly full: the node gets no new tasks".to_owned();
+    }
+    node.status.message.clone()
+}
+
 fn state_word(state: model::NodeState) -> &'static str {
     match state {
         model::NodeState::Unknown => "unknown",
@@ -172,7 +180,7 @@ impl Node {
             },
             status: NodeStatus {
                 state: state_word(node.status.state).into(),
-                message: node.status.message.clone(),
+                message: status_message(node),
                 addr: node.status.address.map(|a| a.to_string()).unwrap_or_default(),
             },
             manager_status: node.manager.as_ref().map(|manager| ManagerStatus {

@@ -7,6 +7,7 @@
 //! sends to a worker) and [`plan`] (the kernel state that a worker makes from it).
 #![forbid(unsafe_code)]
 
+pub mod disk;
 pub mod doctor;
 pub mod error;
 pub mod explain;

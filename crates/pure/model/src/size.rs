@@ -14,6 +14,14 @@ pub fn parse_size(text: &str, kilo: f64) -> Result<u64, String> {
     parse(text, kilo)
 }
 
+/// Formats a size in its largest binary unit: `1.5 GiB`.
+pub fn format_bytes(bytes: u64) -> String {
+    const UNITS: [(u64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    let Some((size, unit)) = UNITS.iter().find(|(size, _)| bytes >= *size) else { return format!("{bytes} bytes") };
+    let number = format!("{:.2}", bytes as f64 / *size as f64);
+    format!("{} {unit}", number.trim_end_matches('0').trim_end_matches('.'))
+}
+
 fn parse(text: &str, kilo: f64) -> Result<u64, String> {
     let invalid = || format!("invalid size: '{text}'");
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

@@ -23,7 +23,7 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
     let mut found = Problems::new();
     let mut add = |kind: &str, name: &str, text: String| found.insert(format!("{kind}/{name}"), format!("{text:.500}"));
     for (id, node) in each(&overview.nodes) {
-        if !node.problem.is_empty() {
+        if node.state == "down" {
             add("node-down", &node.name, node.problem.clone());
         }
         let share = |usage: Usage| (100.0 * usage.disk / node.disk.max(1) as f64).ceil();
@@ -103,6 +103,8 @@ pub fn except(these: &Problems, those: &Problems) -> Problems {
 
 #[cfg(test)]
 mod tests {
+    use skep_model::overview::NodeRow;
+
     use super::*;
 
     /// Each letter is a second, in which the problem is present (`x`) or not.
@@ -133,6 +135,16 @@ mod tests {
             day(0),
         );
         assert_eq!(Vec::from_iter(found.keys()), ["certificate-ending/late", NO_LEADER]);
+    }
+
+    #[test]
+    fn a_node_with_another_problem_is_not_reported_as_down() {
+        let is_reported = |state: &str| {
+            let node = NodeRow { state: state.into(), problem: "A problem.".into(), ..NodeRow::default() };
+            let overview = Overview { nodes: [("id".into(), Some(node))].into(), ..Overview::default() };
+            problems(&overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("node-down/")
+        };
+        assert!(is_reported("down") && !is_reported("ready"));
     }
 
     #[test]

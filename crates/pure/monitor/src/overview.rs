@@ -51,9 +51,8 @@ fn word(variant: impl std::fmt::Debug) -> String {
 fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics) -> NodeRow {
     let tasks = view.tasks_of_node(&node.id).filter(|task| !task.status.state.is_terminal());
     let reserved: Vec<Resources> = tasks.filter_map(|task| task.spec.resources.as_ref()?.reservations).collect();
-    let name = &node.description.hostname;
     NodeRow {
-        name: name.clone(),
+        name: node.description.hostname.clone(),
         address: node.status.address.map(|it| it.to_string()).unwrap_or_default(),
         role: word(node.spec.role),
         leader: leader == Some(&node.id),
@@ -64,7 +63,18 @@ fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics
         disk: metrics.disk_size(&node.id),
         reserved_cpus: reserved.iter().map(|it| it.nano_cpus).fold(0, i64::saturating_add) as f64 / 1e9,
         reserved_memory: reserved.iter().map(|it| it.memory_bytes).fold(0, i64::saturating_add),
-        problem: if is_down(node) { format!("Node {name} is down: {}.", node.status.message) } else { String::new() },
+        problem: node_problem(node),
+    }
+}
+
+fn node_problem(node: &Node) -> String {
+    let name = &node.description.hostname;
+    if is_down(node) {
+        format!("Node {name} is down: {}.", node.status.message)
+    } else if skep_model::disk::is_nearly_full(node) {
+        format!("Node {name} gets no new tasks: its disk is nearly full.")
+    } else {
+        String::new()
     }
 }
 

@@ -252,7 +252,9 @@ impl ServiceContext<'_> {
             );
         }
         let image = &self.service.spec.task.container.image;
-        let mut advice = if error.contains(INVALID_MOUNT) {
+        let mut advice = if skep_model::disk::is_named_in(error) {
+            format!("The disk is full. {}", place::FREE_SPACE)
+        } else if error.contains(INVALID_MOUNT) {
             "Create the mount's source on that host, or keep the service to hosts that have it with a constraint."
                 .to_owned()
         } else if error.contains(START_FAILED) {

@@ -3,14 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_model::disk;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Availability, Node, NodeState};
 use skep_model::service::{Mode, PublishMode};
+use skep_model::size::format_bytes;
 use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
 use crate::schedule::Refusal;
+
+/// Advice for a task that failed or waits because of a disk.
+pub(super) const FREE_SPACE: &str =
+    "Free some space on that host (`docker system df` there shows what takes it), or enlarge its disk.";
 
 impl ServiceContext<'_> {
     pub(super) fn without_node(&self, out: &mut Vec<Finding>) {
@@ -33,7 +39,7 @@ impl ServiceContext<'_> {
                     asked.push(format!("{} CPUs", r.nano_cpus as f64 / 1e9));
                 }
                 if r.memory_bytes > 0 {
-                    asked.push(words::bytes(r.memory_bytes));
+                    asked.push(format_bytes(r.memory_bytes.unsigned_abs()));
                 }
             }
             let generic = spec.resources.iter().flat_map(|r| &r.generic).map(|g| g.kind().to_owned());
@@ -74,6 +80,11 @@ impl ServiceContext<'_> {
                 "Each node runs at most {} of its tasks: raise --replicas-max-per-node, or add a node.",
                 placement.max_replicas
             ));
+        }
+        if Refusal::Disk.is_in(error) {
+            let full = self.view.nodes().filter(|node| disk::is_nearly_full(node));
+            let full: Vec<String> = full.map(|node| words::hostname(node).to_owned()).collect();
+            advice.push(format!("The disk is nearly full on {}. {FREE_SPACE}", list(&full)));
         }
         if Refusal::Plugin.is_in(error) {
             advice.push("None of the remaining nodes has the volume driver that it needs.".to_owned());

@@ -71,10 +71,3 @@ pub(super) fn span(time: Duration) -> String {
         _ => count(seconds / 86_400, "day"),
     }
 }
-
-pub(super) fn bytes(bytes: i64) -> String {
-    const UNITS: [(i64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    let Some((size, unit)) = UNITS.iter().find(|(size, _)| bytes >= *size) else { return format!("{bytes} bytes") };
-    let number = format!("{:.2}", bytes as f64 / *size as f64);
-    format!("{} {unit}", number.trim_end_matches('0').trim_end_matches('.'))
-}

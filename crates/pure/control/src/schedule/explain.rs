@@ -16,6 +16,7 @@ impl Refusal {
             Self::Kernel => "missing kernel feature",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
+            Self::Disk => "disk nearly full",
         }
     }
 

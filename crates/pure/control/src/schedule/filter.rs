@@ -24,6 +24,8 @@ pub(crate) enum Refusal {
     Kernel,
     HostPort,
     MaxReplicas,
+    /// Not in swarmkit. It comes last, so that it means that the node fits in every other way.
+    Disk,
 }
 
 /// Requirements of each task of a template.
@@ -103,6 +105,8 @@ impl Requirements {
             Some(Refusal::HostPort)
         } else if self.max_replicas > 0 && u64::from(own) >= self.max_replicas {
             Some(Refusal::MaxReplicas)
+        } else if load.is_nearly_full {
+            Some(Refusal::Disk)
         } else {
             None
         }

@@ -7,6 +7,7 @@ mod constraint;
 mod enforce;
 mod explain;
 mod filter;
+mod full_disk;
 mod node_loads;
 mod spread;
 mod vacancies;
@@ -26,6 +27,7 @@ use skep_store::{Change, View};
 pub(crate) use enforce::enforce_requirements;
 pub(crate) use filter::Refusal;
 use filter::Requirements;
+use full_disk::Home;
 use node_loads::{NodeLoads, ServicePlacement};
 use spread::Candidates;
 pub(crate) use vacancies::{Vacancies, may_move};
@@ -72,7 +74,8 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
         tasks.push((place, *task));
     }
     let nodes = NodeLoads::new(view, services.keys().copied());
-    let mut placer = Placer { nodes, outcomes: vec![None; waiting.len()] };
+    let nearly_full = (0..nodes.loads().len()).filter(|node| nodes.loads()[*node].is_nearly_full).collect();
+    let mut placer = Placer { nodes, nearly_full, outcomes: vec![None; waiting.len()] };
     for (service, templates) in services {
         let mut placement = placer.nodes.placement(service);
         for (spec_version, Template { fixed, free }) in templates {
@@ -83,7 +86,7 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
             placer.free(view, &mut placement, &free);
         }
     }
-    let Placer { nodes, outcomes } = placer;
+    let Placer { nodes, outcomes, .. } = placer;
     waiting.into_iter().zip(outcomes).filter_map(|(task, outcome)| change(&nodes, task, outcome?)).collect()
 }
 
@@ -107,6 +110,8 @@ fn change(nodes: &NodeLoads, task: &Task, outcome: Outcome) -> Option<Change> {
 
 struct Placer {
     nodes: NodeLoads,
+    /// Positions of the nodes whose disks are nearly full.
+    nearly_full: Vec<usize>,
     /// One per waiting task, in the same order.
     outcomes: Vec<Option<Outcome>>,
 }
@@ -117,6 +122,7 @@ impl Placer {
         let node = self.nodes.position(task.node_id.as_ref()?)?;
         let checked = Requirements::of_task(view, task).and_then(|requirements| {
             let refusal = requirements.refusal(&self.nodes.loads()[node], placement.own[node]);
+            let refusal = refusal.filter(|it| *it != Refusal::Disk || !full_disk::has_run_before(view, task));
             refusal.map_or(Ok(requirements), |reason| Err(explain::one(reason)))
         });
         Some(match checked {
@@ -137,10 +143,18 @@ impl Placer {
         };
         let mut candidates = Candidates::new(&self.nodes, placement, &requirements);
         let mut explanation = None;
-        for (place, _) in tasks {
-            self.outcomes[*place] = Some(match candidates.next(&mut self.nodes, placement, &requirements) {
-                Some((node, generic)) => Outcome::Placed(node, generic),
-                None => {
+        for (place, task) in tasks {
+            let home = full_disk::home(view, &self.nodes, &self.nearly_full, placement, &requirements, task);
+            let elsewhere = match home {
+                Some(Home::Preferred(_)) => None,
+                Some(Home::LastResort(_)) | None => candidates.next(&mut self.nodes, placement, &requirements),
+            };
+            self.outcomes[*place] = Some(match (elsewhere, home) {
+                (Some((node, generic)), _) => Outcome::Placed(node, generic),
+                (None, Some(Home::Preferred(node) | Home::LastResort(node))) => {
+                    Outcome::Placed(node, self.nodes.place(node, placement, &requirements))
+                }
+                (None, None) => {
                     let text = explanation.get_or_insert_with(|| explain::all(&self.nodes, placement, &requirements));
                     Outcome::Waits(text.clone())
                 }

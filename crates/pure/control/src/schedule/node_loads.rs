@@ -23,6 +23,7 @@ pub(super) struct Load {
     pub(super) node: Arc<Node>,
     /// Whether it takes new tasks.
     pub(super) open: bool,
+    pub(super) is_nearly_full: bool,
     pub(super) free_nano_cpus: i64,
     pub(super) free_memory_bytes: i64,
     pub(super) generic: GenericStock,
@@ -37,6 +38,7 @@ impl Load {
         let description = &node.description;
         Self {
             open: node.status.state == NodeState::Ready && node.spec.availability == Availability::Active,
+            is_nearly_full: skep_model::disk::is_nearly_full(node),
             free_nano_cpus: description.nano_cpus,
             free_memory_bytes: description.memory_bytes,
             generic: GenericStock::of(&description.generic),

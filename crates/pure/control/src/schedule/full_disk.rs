@@ -1,0 +1,75 @@
+//! Exceptions to the rule that a nearly full node gets no new tasks.
+//!
+//! A slot that is already on such a node may stay there. Otherwise an update or a crash would stop a pinned database,
+//! and this rule would keep it from starting again.
+
+#[cfg(test)]
+mod tests;
+
+use skep_model::NodeId;
+use skep_model::task::{MountKind, Task, TaskState};
+use skep_store::{SlotKey, View};
+
+use super::filter::{Refusal, Requirements};
+use super::node_loads::{NodeLoads, ServicePlacement};
+
+/// Position of a nearly full node on which a task may run, because its slot is there.
+#[derive(Clone, Copy)]
+pub(super) enum Home {
+    /// The node has the task's volume.
+    Preferred(usize),
+    /// The task stays only if no other node fits.
+    LastResort(usize),
+}
+
+/// Finds the task's slot among the `nearly_full` nodes that fit in every other way.
+pub(super) fn home(
+    view: &View,
+    nodes: &NodeLoads,
+    nearly_full: &[usize],
+    placement: &ServicePlacement,
+    requirements: &Requirements,
+    task: &Task,
+) -> Option<Home> {
+    if nearly_full.is_empty() {
+        return None;
+    }
+    let fits = |node: &usize| requirements.refusal(&nodes.loads()[*node], placement.own[*node]) == Some(Refusal::Disk);
+    match last_node(view, task) {
+        Some(id) => {
+            let node = nodes.position(&id).filter(fits)?;
+            Some(if has_local_volume(task) { Home::Preferred(node) } else { Home::LastResort(node) })
+        }
+        None if follows_deleted_task(view, task) => nearly_full.iter().copied().find(fits).map(Home::LastResort),
+        None => None,
+    }
+}
+
+/// Returns whether an earlier task of the slot had a node. For a global service, that was this task's node.
+pub(super) fn has_run_before(view: &View, task: &Task) -> bool {
+    last_node(view, task).is_some() || follows_deleted_task(view, task)
+}
+
+/// Returns the node of the slot's newest task that was assigned.
+fn last_node(view: &View, task: &Task) -> Option<NodeId> {
+    let slot = SlotKey::of(task)?;
+    let assigned = view.tasks_of_slot(&task.service_id, &slot).filter(|it| it.status.state >= TaskState::Assigned);
+    assigned.max_by_key(|it| it.meta.created_at)?.node_id.clone()
+}
+
+/// With a history of fewer than two tasks, an ended task is deleted as soon as the next one exists. The slot may then
+/// have been on any node.
+fn follows_deleted_task(view: &View, task: &Task) -> bool {
+    let is_history_short = view.cluster().is_some_and(|cluster| (0..2).contains(&cluster.spec.task_history_limit));
+    let was_restarted = || SlotKey::of(task).is_some_and(|slot| view.restarts(&task.service_id, &slot).is_some());
+    is_history_short && (task.replaces.is_some() || was_restarted())
+}
+
+/// Returns whether the task would find an empty volume on another node.
+fn has_local_volume(task: &Task) -> bool {
+    task.spec.container.mounts.iter().any(|mount| {
+        let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+        let is_local = driver.is_none_or(|(name, options)| matches!(name.as_str(), "" | "local") && options.is_empty());
+        mount.kind == MountKind::Volume && !mount.source.is_empty() && is_local
+    })
+}
