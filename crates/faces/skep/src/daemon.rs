@@ -206,6 +206,7 @@ async fn serve(
     node_config.default_advertise = config.swarm_default_advertise_addr.clone();
     node_config.labels.send_replace(config.labels()?);
     node_config.generic_resources = config.generic_resources()?;
+    node_config.keeps_images = config.keep_images;
     (node_config.runtimes.cluster, node_config.timing.beats) = cluster;
     let node =
         Node::start(node_config, engine.clone(), builder.clone(), sandboxes).await.context("cannot start the node")?;

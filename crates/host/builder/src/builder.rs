@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use hyper::upgrade::Upgraded;
 use skep_engine::Engine;
 
-use crate::cache::{Cache, CachePeers, Prune, Record, Usage};
+use crate::cache::{Cache, CacheLimit, CachePeers, Prune, Record, Usage};
 use crate::classic::{Builds, ClassicRequest};
 use crate::error::Result;
 use crate::grpc::Service;
@@ -73,6 +73,17 @@ impl Builder {
     #[boxed]
     pub async fn prune(&self, prune: Prune) -> Result<Vec<Usage>> {
         self.host.cache.clone().prune(prune).await
+    }
+
+    /// Removes the least recently used entries until about `bytes` are freed, and returns them. Removes nothing if the
+    /// daemon's options turn the cache's garbage collection off.
+    #[boxed]
+    pub async fn free_space(&self, bytes: u64) -> Result<Vec<Usage>> {
+        if bytes == 0 || self.host.config.cache_limit == CacheLimit::Unlimited {
+            return Ok(Vec::new());
+        }
+        let _alone = self.host.trimming.lock().await;
+        self.host.cache.clone().free_space(bytes).await
     }
 
     /// Lets builds search the caches of other hosts. Only the first call counts.

@@ -29,6 +29,13 @@ pub enum ImageError {
     DigestMismatch { expected: String, actual: String },
     #[error("layer does not match its diff id: the image says {expected}, the data is {actual}")]
     DiffIdMismatch { expected: String, actual: String },
+    #[error("another node sent wrong data for layer {layer}: {why}")]
+    WrongLayer { layer: String, why: String },
+    /// Another host's data was not read to its end. It is either wrong or too large.
+    #[error("no space left on device: layer {layer}, as another node sends it, is larger than the disk ({disk})")]
+    OversizedLayer { layer: String, disk: String },
+    #[error("no space left on device: {0}: free some space, or enlarge the disk")]
+    DiskFull(String),
     #[error("failed to register layer: {0}")]
     Layer(String),
     #[error("failed to {action} {}", path.display())]
@@ -56,11 +63,29 @@ impl ImageError {
             Self::Registry(_)
             | Self::DigestMismatch { .. }
             | Self::DiffIdMismatch { .. }
+            | Self::WrongLayer { .. }
+            | Self::OversizedLayer { .. }
+            | Self::DiskFull(_)
             | Self::Layer(_)
             | Self::Io { .. }
             | Self::Internal(_)
             | Self::Canceled => ErrorKind::Internal,
         }
+    }
+
+    pub fn is_disk_full(&self) -> bool {
+        skep_model::disk::is_named_in(&self.sentence())
+    }
+
+    /// Returns whether the sender of the data is at fault.
+    pub fn is_wrong_content(&self) -> bool {
+        matches!(
+            self,
+            Self::DigestMismatch { .. }
+                | Self::DiffIdMismatch { .. }
+                | Self::WrongLayer { .. }
+                | Self::OversizedLayer { .. }
+        )
     }
 
     pub(crate) fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {

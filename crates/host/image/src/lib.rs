@@ -38,9 +38,11 @@ mod layer;
 mod pack;
 mod unpack;
 
+mod evict;
 mod filter;
 mod query;
 mod remove;
+mod room;
 
 mod archive;
 mod building;
@@ -69,13 +71,15 @@ pub use config::{History, ImageFile, RootFs};
 pub use diff::{ChangeKind, FileChange, changes};
 pub use error::ImageError;
 pub use event::{EventSink, ObjectEvent, ObjectKind, no_events};
+pub use evict::Demand;
 pub use filter::{Filter, parse_instant};
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
 pub use pack::{is_image_xattr, is_incomplete, tree as pack_tree, xattrs};
-pub use peers::{LayerSource, Peers, Turn};
+pub use peers::{Attempt, LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
 pub use registry::{Proxies, RegistryConfig};
+pub use room::Cleaner;
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,

@@ -5,20 +5,28 @@ use std::io;
 use async_trait::async_trait;
 use skep_model::reference::Reference;
 
+use super::ImageError;
 use super::id::{DiffId, Digest, ImageId};
 use super::types::ByteStream;
 
 /// While this exists, other hosts that need the image wait for this host instead of asking the registry.
 pub type Turn = Box<dyn Send + Sync>;
 
+/// Result of asking the other hosts for an image.
+pub struct Attempt {
+    pub turn: Turn,
+    /// The reason, if a host offered the image and it did not arrive: a full disk, or wrong content.
+    pub failure: Option<ImageError>,
+}
+
 #[async_trait]
 pub trait Peers: Send + Sync + std::fmt::Debug {
     /// Brings the image here if a host has it or is getting it. Returns `None` outside a swarm.
-    async fn fetch(&self, digest: &Digest) -> Option<Turn>;
+    async fn fetch(&self, digest: &Digest) -> Option<Attempt>;
 
     /// Has a manager find the image of one of this host's tasks, and brings it here. With `may_pull`, the manager asks
-    /// the registry, too.
-    async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Option<ImageId>;
+    /// the registry, too. The error is an [`Attempt::failure`].
+    async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Result<Option<ImageId>, ImageError>;
 }
 
 /// A host that sends layers. Nothing that it sends is trusted.
@@ -26,4 +34,7 @@ pub trait Peers: Send + Sync + std::fmt::Debug {
 pub trait LayerSource: Send + Sync {
     /// Returns the layer's tar, which may be compressed.
     async fn layer(&self, id: &DiffId) -> io::Result<ByteStream>;
+
+    /// True if it has sent wrong content before. Nothing that it sends is then written before it has been checked.
+    fn is_shunned(&self) -> bool;
 }

@@ -42,6 +42,12 @@ pub(super) struct Kept {
     /// Manifest or index by which it was pulled without credentials. Other hosts may ask for it by this digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) public: Option<Digest>,
+    /// Time of its last pull or fetch. Absent if a user also built, loaded, imported, committed or tagged it here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) obtained: Option<Timestamp>,
+    /// Time at which its last container was removed. It is saved with the next change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) released: Option<Timestamp>,
 }
 
 #[derive(Debug, Default)]
@@ -103,6 +109,7 @@ impl State {
             Some(there) => {
                 there.kept.built |= image.kept.built;
                 there.kept.received &= image.kept.received;
+                there.kept.obtained = there.kept.obtained.and(image.kept.obtained);
                 there.kept.public = image.kept.public.or(there.kept.public.take());
                 there.kept.manifest = image.kept.manifest.or(there.kept.manifest.take());
             }
@@ -114,7 +121,7 @@ impl State {
 
     pub(super) fn delete(&mut self, id: &ImageId) -> Option<Image> {
         let image = self.images.remove(id)?;
-        if self.holds.values().any(|(held, _)| held == id) {
+        if self.is_held(id) {
             self.orphans.insert(id.clone(), image.file.rootfs.diff_ids.clone());
         }
         Some(image)
@@ -144,10 +151,27 @@ impl State {
         self.references.insert(reference, id)
     }
 
-    /// Makes a received image this host's own, so that a name which a user gives it here is found in the swarm.
+    /// Makes an image this host's own. A name that a user gives it here is then found in the swarm, and is not lost to
+    /// a clean-up.
     pub(super) fn claim(&mut self, id: &ImageId) {
         if let Some(image) = self.images.get_mut(id) {
             image.kept.received = false;
+            image.kept.obtained = None;
+        }
+    }
+
+    /// Returns the time of an image's last pull or fetch, or `None` if it could not be had again or another image was
+    /// committed from it.
+    pub(super) fn obtained(&self, image: &Image) -> Option<Timestamp> {
+        // Earlier releases stored no time. They did not tell pulled images from loaded ones, but did mark fetched ones.
+        let obtained = image.kept.obtained.or(image.kept.received.then_some(Timestamp::ZERO));
+        obtained.filter(|_| self.children(&image.id).next().is_none())
+    }
+
+    /// Notes the pull of an image that may have been here before.
+    pub(super) fn obtain_again(&mut self, id: &ImageId, now: Timestamp) {
+        if let Some(image) = self.images.get_mut(id).filter(|it| it.kept.obtained.is_some() || it.kept.received) {
+            image.kept.obtained = Some(now);
         }
     }
 
@@ -224,8 +248,14 @@ impl State {
         Some(diff_ids)
     }
 
-    pub(super) fn release(&mut self, container_id: &str) {
-        self.holds.remove(container_id);
+    pub(super) fn is_held(&self, id: &ImageId) -> bool {
+        self.holds.values().any(|(held, _)| held == id)
+    }
+
+    pub(super) fn release(&mut self, container_id: &str, now: Timestamp) {
+        if let Some(image) = self.holds.remove(container_id).and_then(|(id, _)| self.images.get_mut(&id)) {
+            image.kept.released = Some(now);
+        }
         if self.told {
             self.drop_orphans();
         }

@@ -68,6 +68,7 @@ pub(super) struct Inner {
     pub(super) registries: Registries,
     pub(super) builtin: Mutex<Option<Builtin>>,
     pub(super) peers: OnceLock<Arc<dyn Peers>>,
+    pub(super) cleaner: OnceLock<Arc<dyn super::Cleaner>>,
 }
 
 impl ImageStore {
@@ -102,6 +103,7 @@ impl ImageStore {
                 registries,
                 builtin: Mutex::default(),
                 peers: OnceLock::new(),
+                cleaner: OnceLock::new(),
             };
             let store = Self { inner: Arc::new(inner) };
             // Layers of containers whose image was removed are in `orphans` until the engine has reported its
@@ -140,7 +142,7 @@ impl ImageStore {
 
     /// Called for a removed container. Layers that only it needed are deleted with the next removal or sweep.
     pub fn release(&self, container_id: &str) {
-        self.state().release(container_id);
+        self.state().release(container_id, now());
     }
 
     /// Removes layers that no image and no container needs. The engine calls this after a start, once it has called

@@ -2,6 +2,7 @@
 
 mod archives;
 mod certificates;
+mod disk_space;
 mod registry;
 mod removal;
 

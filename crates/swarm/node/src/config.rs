@@ -31,6 +31,8 @@ pub struct NodeConfig {
     pub labels: watch::Sender<Labels>,
     /// `--node-generic-resource` of the daemon.
     pub generic_resources: Vec<skep_model::generic::GenericResource>,
+    /// `--keep-images` of the daemon: no image is removed when the disk fills.
+    pub keeps_images: bool,
     /// Version in `docker node ls`.
     pub engine_version: String,
     pub timing: Timing,
@@ -48,6 +50,7 @@ impl NodeConfig {
             default_advertise: None,
             labels: watch::Sender::default(),
             generic_resources: Vec::new(),
+            keeps_images: false,
             engine_version: env!("CARGO_PKG_VERSION").to_owned(),
             timing: Timing::default(),
             runtimes: Runtimes::current(),

@@ -31,6 +31,7 @@ pub mod audit;
 mod backup;
 mod state;
 
+mod disk;
 mod sandboxes;
 mod sharing;
 

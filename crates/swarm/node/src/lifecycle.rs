@@ -25,6 +25,7 @@ use crate::address;
 use crate::agent_loop::{EngineExecutor, Executor};
 use crate::audit::AuditLog;
 use crate::config::NodeConfig;
+use crate::disk::DiskKeeper;
 use crate::events::EventLog;
 use crate::info::{LocalState, SwarmInfo};
 use crate::lifecycle::locked::Locked;
@@ -70,6 +71,10 @@ impl CurrentMember for Inner {
     fn current_member(&self) -> Option<Arc<Member>> {
         self.member()
     }
+
+    fn is_outside_swarm(&self) -> bool {
+        matches!(self.get(), Membership::Outside)
+    }
 }
 
 impl Inner {
@@ -80,13 +85,16 @@ impl Inner {
         sandboxes: NetSandboxes,
     ) -> Result<Arc<Self>> {
         let (sender, connections) = tokio::sync::mpsc::channel(1);
-        let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), sandboxes.net().clone(), sender));
+        let disk = DiskKeeper::new(engine.clone(), builder.clone(), config.keeps_images);
+        let net = sandboxes.net().clone();
+        let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), net, disk.clone(), sender));
         let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
         let inner =
             Self::start_with(config, executor, Some(Host { sharing, proxy, engine, sandboxes: sandboxes.clone() }))
                 .await?;
         sandboxes.serve(&(inner.clone() as _));
+        disk.start(&(inner.clone() as _));
         *inner.connections.lock().unwrap_or_else(PoisonError::into_inner) = Some(connections);
         Ok(inner)
     }

@@ -22,6 +22,8 @@ use crate::member::Member;
 pub(crate) trait CurrentMember: Send + Sync {
     /// Returns `None` outside a swarm.
     fn current_member(&self) -> Option<Arc<Member>>;
+    /// False also while the host joins, is locked, or cannot resume its membership.
+    fn is_outside_swarm(&self) -> bool;
 }
 
 /// [`SandboxDriver`] that uses [`Net`], for the daemon's wiring.

@@ -307,6 +307,7 @@ pub(crate) const OPTIONS: &[DaemonOption] = &[
     row("ip6tables", "ip6tables", Switch, NFTABLES, "Enable addition of ip6tables rules").neutral(&["true"]),
     row("iptables", "iptables", Switch, NFTABLES, "Enable addition of iptables rules").neutral(&["true"]),
     row("ipv6", "ipv6", Switch, IPV6, "Enable IPv6 networking for the default bridge network").neutral(&["false"]),
+    row("keep-images", "keep-images", Switch, Obeyed, "Remove no unused images when the disk fills (only in skep)"),
     row("label", "labels", List, Obeyed, "Set key=value labels to the daemon").reloadable(),
     row(
         "live-restore",

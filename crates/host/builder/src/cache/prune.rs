@@ -157,6 +157,17 @@ impl Cache {
         Ok(removed)
     }
 
+    /// Removes idle entries until `bytes` more of the disk are free.
+    pub(crate) async fn free_space(self: Arc<Self>, bytes: u64) -> Result<Vec<Usage>> {
+        // A prune writes to the disk even if it removes nothing, and this is called as long as the disk is short.
+        let cache = self.clone();
+        if skep_os::blocking(move || cache.usage().iter().all(|row| row.is_shared || row.is_in_use)).await {
+            return Ok(Vec::new());
+        }
+        let min_free_bytes = self.disk_bytes().1.saturating_add(bytes);
+        self.prune(Prune { min_free_bytes, ..Prune::default() }).await
+    }
+
     /// Keeps the cache within its limits.
     pub(crate) async fn trim(self: Arc<Self>, limit: CacheLimit) -> Result<()> {
         let max_bytes = match limit {

@@ -12,6 +12,7 @@ use skep_engine::container::{MountRecord, StdStream, TaskFile};
 use skep_engine::{BuildStep, Workspace};
 use skep_image::Lease;
 use skep_model::container::{DeviceRequest, StringOrList};
+use skep_model::disk::Mark;
 use skep_model::secret::SecretBytes;
 use tokio_util::sync::CancellationToken;
 
@@ -85,7 +86,13 @@ impl Job {
         match running.await.map_err(std::io::Error::other)? {
             (root, Ok(0)) => self.blocking(move |job| Ok(job.images().adopt_layer(root.unmount())?)).await,
             (_, Ok(code)) => {
-                Err(BuildError { exit: Some((command, code)), ..invalid(format!("{failed}: exit code: {code}")) })
+                let error = invalid(format!("{failed}: exit code: {code}"));
+                // Not every program says why it failed, and its files are gone when the user looks at the disk.
+                let space = self.images().space();
+                if space.falls_below(Mark::Reserve, 0) {
+                    return Err(error.hint(&format!("no space left on device ({space})")));
+                }
+                Err(BuildError { exit: Some((command, code)), ..error })
             }
             (_, Err(error)) => Err(BuildError::from(error).context(failed)),
         }

@@ -4,6 +4,7 @@ mod download;
 mod inspect;
 mod pull;
 mod push;
+mod receive;
 mod share;
 
 use crate::{ImageStore, RegistryConfig, Result};

@@ -1,11 +1,15 @@
 //! Pull: downloads manifest, config and missing layers, several at a time. The image gets its name only when everything
 //! is complete and verified.
 
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use skep_model::disk::Mark;
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;
@@ -14,6 +18,7 @@ use tokio::sync::OnceCell;
 use super::download::download;
 use crate::auth::RegistryAuth;
 use crate::boxed;
+use crate::compress::decompress;
 use crate::disk::Scratch;
 use crate::id::{DiffId, Digest, ImageId};
 use crate::layer::Incoming;
@@ -27,6 +32,8 @@ use crate::{ImageError, ImageStore, Result};
 
 /// Interval between progress messages of a transfer.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// Few layers unpack to more than this many times their compressed size.
+const LIKELY_MAX_EXPANSION: u64 = 20;
 
 impl ImageStore {
     /// Pulls an image. An error before the first progress message becomes the status of the response, a later one the
@@ -45,6 +52,7 @@ impl ImageStore {
             return Ok(id);
         }
         let (digest, id) = self.obtain(&reference, options.auth.as_ref(), &wanted, &progress).await?;
+        self.state().obtain_again(&id, now());
         let updated = self.take_names(&reference, &digest, &id).await?;
         progress.send(Progress::message(format!("Digest: {digest}"))).await;
         progress.send(status(&reference, updated)).await;
@@ -71,10 +79,11 @@ impl ImageStore {
             Err(_) => connect().await?.1.digest.clone(),
         };
         let is_native = fit(&host_platform(), wanted) > 0;
-        let turn = match self.inner.peers.get().filter(|_| is_native) {
+        let attempt = match self.inner.peers.get().filter(|_| is_native) {
             Some(peers) => peers.fetch(&digest).await,
             None => None,
         };
+        let (turn, failure) = attempt.map_or((None, None), |attempt| (Some(attempt.turn), attempt.failure));
         if let Some(image) = self.offered(&digest).filter(|_| turn.is_some()) {
             progress.send(heading).await;
             return Ok((digest, image.id));
@@ -82,7 +91,8 @@ impl ImageStore {
         // The registry decides who gets a private image, so other hosts need not wait for this one.
         let is_public = is_native && auth.is_none_or(RegistryAuth::is_empty);
         let _turn = turn.filter(|_| is_public);
-        let (session, top) = connect().await?;
+        // If the registry lacks an image that another host has, its answer would hide why the image is not here.
+        let (session, top) = connect().await.map_err(|error| failure.unwrap_or(error))?;
         progress.send(heading).await;
         let outcome = self.fetch(session, reference, top, wanted, progress).await;
         if outcome.is_err() {
@@ -90,7 +100,7 @@ impl ImageStore {
         }
         let (config, manifest, _lease) = outcome?;
         let index = Some(top.bytes.clone()).filter(|top| is_public && *top != manifest);
-        let kept = Kept { public: is_public.then(|| digest.clone()), ..Kept::default() };
+        let kept = Kept { public: is_public.then(|| digest.clone()), obtained: Some(now()), ..Kept::default() };
         Ok((digest, self.add_image(config, kept, index.into_iter().chain([manifest]).collect()).await?))
     }
 
@@ -99,8 +109,11 @@ impl ImageStore {
     pub async fn pull_for_task(&self, image: &str, auth: Option<RegistryAuth>) -> Result<()> {
         let pulled = self.pull(image, PullOptions { auth, platform: None }, ProgressSender::silent()).await;
         let (Err(error), Some(peers)) = (&pulled, self.inner.peers.get()) else { return pulled.map(drop) };
+        if error.is_disk_full() {
+            return pulled.map(drop);
+        }
         let reference = parse_reference(image)?;
-        let Some(id) = peers.fetch_for_task(&reference, matches!(error, ImageError::Registry(_))).await else {
+        let Some(id) = peers.fetch_for_task(&reference, matches!(error, ImageError::Registry(_))).await? else {
             return pulled.map(drop);
         };
         let name = if reference.digest.is_some() { Reference { tag: None, ..reference } } else { tag_key(&reference) };
@@ -209,11 +222,18 @@ impl ImageStore {
             progress.send(Progress::update(short, "Already exists")).await;
             return Ok(());
         }
+        self.ensure_room(short, descriptor.size).await?;
         let scratch = self.inner.layers.scratch()?;
         let path = scratch.join("blob");
         download(session, descriptor, &path, progress).await?;
         progress.send(Progress::update(short, "Download complete")).await;
 
+        // A manifest does not have the unpacked size. Measuring it takes a pass over the blob.
+        let space = self.space();
+        if space.falls_below(Mark::Pressure, descriptor.size.saturating_mul(LIKELY_MAX_EXPANSION)) {
+            let tar_bytes = try_blocking(move || tar_bytes(&path, space.size)).await?;
+            self.ensure_room(short, tar_bytes).await?;
+        }
         self.extract(descriptor, diff_id, scratch, progress.clone()).await?;
         drop(permit);
         progress.send(Progress::update(short, "Pull complete")).await;
@@ -268,6 +288,13 @@ impl ImageStore {
             .await?;
         Ok(updated.as_ref() != Some(id))
     }
+}
+
+/// Returns the uncompressed size of a blob, or `limit` if it is larger.
+fn tar_bytes(blob: &Path, limit: u64) -> Result<u64> {
+    let file = File::open(blob).map_err(ImageError::io("open", blob))?;
+    let counted = decompress(file).and_then(|(_, tar)| io::copy(&mut tar.take(limit), &mut io::sink()));
+    counted.map_err(|error| ImageError::Layer(error.to_string()))
 }
 
 /// Returns the last line of a pull.

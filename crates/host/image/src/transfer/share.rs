@@ -1,25 +1,23 @@
 //! Sends images to other hosts, and receives them. The receiver checks everything against the digest that it asked for.
 
 use std::fs::{self, File};
-use std::io;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::{StreamExt, TryStreamExt};
 use skep_model::reference::Reference;
+use skep_os::clock::now;
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;
 
 use crate::Result;
-use crate::archive::BodyReader;
-use crate::compress::HashWriter;
 use crate::error::ImageError;
 use crate::id::{DiffId, Digest, ImageId};
-use crate::layer::{Incoming, Source};
+use crate::layer::Source;
 use crate::peers::{LayerSource, Peers};
 use crate::registry::manifest::{Descriptor, Document, host_platform};
 use crate::state::{Image, Kept};
-use crate::store::{ImageStore, Lease, parse_config};
+use crate::store::{ImageStore, parse_config};
 use crate::types::{ByteStream, Platform, Unpublished};
 
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -90,45 +88,22 @@ impl ImageStore {
         let config = documents.pop().unwrap_or_default();
         let blobs = check_chain(digest, &documents, &config)?;
         let layers = parse_config(&config)?.rootfs.diff_ids;
+        // A clean-up for one layer must not take those that are here already, or that have just arrived.
+        let lease = self.lease(&layers);
         let blob = |position: usize| blobs.get(position).map(|blob| blob.digest.clone());
         let transfers: Vec<_> =
             layers.iter().enumerate().map(|(at, id)| self.receive_layer(id, blob(at), from)).collect();
-        let _leases: Vec<_> =
-            futures_util::stream::iter(transfers).buffer_unordered(LAYERS_AT_ONCE).try_collect().await?;
-        let kept = Kept { received: true, public: documents.first().map(|_| digest.clone()), ..Kept::default() };
+        let received: Result<Vec<_>> =
+            futures_util::stream::iter(transfers).buffer_unordered(LAYERS_AT_ONCE).try_collect().await;
+        // After other errors the complete layers stay, so that the next host need not send them.
+        if received.as_ref().is_err_and(ImageError::is_disk_full) {
+            drop(lease);
+            self.collect_garbage().await?;
+        }
+        let _leases = received?;
+        let public = documents.first().map(|_| digest.clone());
+        let kept = Kept { received: true, public, obtained: Some(now()), ..Kept::default() };
         self.add_image(config, kept, documents).await
-    }
-
-    /// Fetches a layer unless it is here. `blob` is its digest in a registry, if it has one.
-    #[boxed]
-    pub async fn receive_layer(&self, id: &DiffId, blob: Option<Digest>, from: &dyn LayerSource) -> Result<Lease> {
-        let (lease, lock) = (self.lease(std::slice::from_ref(id)), self.inner.registries.lock(&format!("layer {id}")));
-        let _alone = lock.lock().await;
-        if self.inner.layers.get(id).is_none() {
-            let data = BodyReader::new(from.layer(id).await.map_err(ImageError::io("receive", id.as_str()))?);
-            let (store, id) = (self.clone(), id.clone());
-            try_blocking(move || store.store_layer(id, blob, data)).await?;
-        }
-        Ok(lease)
-    }
-
-    fn store_layer(&self, id: DiffId, blob: Option<Digest>, mut data: BodyReader) -> Result<()> {
-        let layers = &self.inner.layers;
-        let unpack = |data: &mut (dyn io::Read + Send)| match layers.register_new(data, |_| ())?.0 {
-            actual if actual == id => Ok(()),
-            actual => Err(ImageError::DiffIdMismatch { expected: id.to_string(), actual: actual.to_string() }),
-        };
-        let Some(blob) = blob else { return unpack(&mut data) };
-        // A registry's blob is kept as it is, so that a push of the image has the same digest.
-        let scratch = layers.scratch()?;
-        let file = &scratch.join("blob");
-        let mut output = HashWriter::new(File::create(file).map_err(ImageError::io("create", file))?);
-        let received =
-            io::copy(&mut data, &mut output).and_then(|_| output.finish()).map_err(ImageError::io("write", file))?;
-        match received.0 == blob {
-            true => layers.register(&Incoming { file, digest: Some(received), diff_id: Some(id) }, drop).map(drop),
-            false => unpack(&mut File::open(file).map_err(ImageError::io("open", file))?),
-        }
     }
 }
 

@@ -33,6 +33,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::executor::{Executor, LogLine, LogLines, TaskContext};
 use crate::config::NodeConfig;
+use crate::disk::DiskKeeper;
 use crate::hostname::Hostname;
 use crate::proxy::HostProxy;
 
@@ -42,6 +43,7 @@ pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
 pub(crate) struct EngineExecutor {
     engine: Engine,
     net: Net,
+    disk: Arc<DiskKeeper>,
     pub(crate) proxy: Arc<HostProxy>,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
@@ -54,11 +56,18 @@ pub(crate) struct EngineExecutor {
 
 impl EngineExecutor {
     /// `connections` receives managers' connections to the API of this host's containers.
-    pub(crate) fn new(config: &NodeConfig, engine: Engine, net: Net, connections: mpsc::Sender<DuplexStream>) -> Self {
+    pub(crate) fn new(
+        config: &NodeConfig,
+        engine: Engine,
+        net: Net,
+        disk: Arc<DiskKeeper>,
+        connections: mpsc::Sender<DuplexStream>,
+    ) -> Self {
         Self {
             proxy: HostProxy::new(net.proxy_sockets(), config.hostname.clone()),
             engine,
             net,
+            disk,
             hostname: config.hostname.clone(),
             labels: config.labels.subscribe(),
             generic_resources: config.generic_resources.clone(),
@@ -163,6 +172,7 @@ impl Executor for EngineExecutor {
         let missing = self.net.missing_features().await.into_iter().chain(self.engine.missing_features());
         let mut engine_labels = kernel::labels_of_missing(missing);
         engine_labels.extend(self.labels.borrow().clone());
+        engine_labels.extend(self.disk.labels());
         NodeDescription {
             hostname: self.hostname.get(),
             os: "linux".into(),
@@ -190,6 +200,10 @@ impl Executor for EngineExecutor {
             link_mtu: address.and_then(|address| self.net.underlay_mtu(address)),
             ..NodeDescription::default()
         }
+    }
+
+    async fn description_changed(&self) {
+        self.disk.labels_changed().await;
     }
 
     async fn observe(&self, task: &Task) -> Observation {
@@ -220,6 +234,10 @@ impl Executor for EngineExecutor {
         };
         match images.pull_for_task(&request.image, auth).await {
             Ok(()) => Ok(()),
+            // The image exists, so Docker's text below would mislead.
+            Err(error) if error.is_disk_full() || error.is_wrong_content() => {
+                Err(format!("cannot get image {}: {}", familiar(&request.image), error.sentence()))
+            }
             Err(error) => {
                 tracing::warn!(task.id = %task.id, image = request.image, %error, "cannot pull");
                 Err(format!("No such image: {}", familiar(&request.image)))

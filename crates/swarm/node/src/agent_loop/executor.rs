@@ -48,6 +48,10 @@ pub(crate) type LogLines = BoxStream<'static, Result<LogLine, String>>;
 pub(crate) trait Executor: Send + Sync + 'static {
     /// `address` is this node's own, if it is known.
     async fn describe(&self, root_pem: &str, address: Option<IpAddr>) -> NodeDescription;
+    /// Returns when the description has changed in a way that the leader should learn at once.
+    async fn description_changed(&self) {
+        std::future::pending::<()>().await;
+    }
     async fn observe(&self, task: &Task) -> Observation;
     async fn pull(&self, task: &Task) -> Result<(), String>;
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String>;

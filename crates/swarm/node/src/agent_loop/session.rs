@@ -285,6 +285,7 @@ impl SessionLoop {
                     }
                 }
                 _ = renewed.changed() => return Ended::Renewed,
+                () = self.executor.description_changed() => describe.reset_immediately(),
                 _ = describe.tick() => if self.describe(own).await != told {
                     return Ended::Changed;
                 },

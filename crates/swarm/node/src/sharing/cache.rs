@@ -13,7 +13,8 @@ use skep_model::NodeId;
 use tokio::sync::OnceCell;
 
 use super::Sharing;
-use super::peer::{Peer, ask_managers};
+use super::peer::{Peer, Source, ask_managers};
+use super::shun::Shunned;
 use crate::member::Member;
 
 /// A member that takes longer is not asked again during this build.
@@ -22,6 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(1);
 struct Search {
     member: Arc<Member>,
     images: ImageStore,
+    shunned: Arc<Shunned>,
     /// Trusted members, each with whether it still answers. Found at the first miss of the local cache.
     builders: OnceCell<Vec<(Peer, AtomicBool)>>,
 }
@@ -29,7 +31,8 @@ struct Search {
 impl CachePeers for Sharing {
     fn search(&self) -> Option<Box<dyn CacheSearch>> {
         let member = self.member().filter(|member| member.addresses().len() > 1)?;
-        Some(Box::new(Search { member, images: self.images.clone(), builders: OnceCell::new() }))
+        let shunned = self.shunned.clone();
+        Some(Box::new(Search { member, images: self.images.clone(), shunned, builders: OnceCell::new() }))
     }
 }
 
@@ -55,11 +58,12 @@ impl CacheSearch for Search {
             });
         let mut found: Vec<_> = join_all(answers).await.into_iter().flatten().collect();
         found.sort_by_key(|(_, record)| std::cmp::Reverse(record.created));
-        for (peer, record) in found {
-            match self.images.receive_layer(&record.layer, None, peer).await {
+        for (peer, record) in found.into_iter().filter(|(peer, _)| !self.shunned.contains(&peer.id)) {
+            match self.images.receive_layer(&record.layer, None, &Source { peer, is_shunned: false }).await {
                 Ok(layer) => return Some((record, layer)),
                 Err(error) => {
-                    tracing::warn!(node.id = %peer.id, error = error.sentence(), "could not receive a cached step")
+                    tracing::warn!(node.id = %peer.id, error = error.sentence(), "could not receive a cached step");
+                    self.shunned.note(&peer.id, &error);
                 }
             }
         }

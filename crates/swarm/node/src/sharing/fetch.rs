@@ -6,14 +6,14 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use serde_bytes::ByteBuf;
 use skep_cluster::message::Question;
-use skep_image::{Digest, ImageId, Peers, Turn};
+use skep_image::{Attempt, Digest, ImageError, ImageId, Peers};
 use skep_model::Timestamp;
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use tokio::sync::watch;
 
 use super::Sharing;
-use super::peer::{ANSWER_DEADLINE, DOWNLOAD_DEADLINE, Peer};
+use super::peer::{ANSWER_DEADLINE, DOWNLOAD_DEADLINE, Peer, Source};
 use crate::member::Member;
 
 /// An entry of [`Sharing::fetching`], removed when this is dropped.
@@ -49,46 +49,62 @@ impl Sharing {
         self.images.offers_copy(digest).map(|is_copy| Timestamp(is_copy.into())).or(since)
     }
 
-    async fn try_sources(&self, member: &Member, Fetching { digest, since, .. }: &Fetching) {
+    /// Returns the [`Attempt::failure`].
+    async fn try_sources(&self, member: &Member, Fetching { digest, since, .. }: &Fetching) -> Option<ImageError> {
         let (own, question) = ((*since, member.node_id()), Question::Rank(digest.to_string()));
         let peers = Peer::all(member, |id| *id != own.1 && !member.has_lost(id));
         let ranks = join_all(peers.iter().map(|peer| peer.ask::<Option<_>>(&question, ANSWER_DEADLINE))).await;
         let ranked = ranks.into_iter().zip(&peers).filter_map(|(rank, peer)| Some((rank??, peer.id.clone())));
         let question = Question::Documents(digest.to_string());
-        for id in skep_control::sharing::sources(&own, ranked.collect()) {
+        let mut sources = skep_control::sharing::sources(&own, ranked.collect());
+        sources.sort_by_cached_key(|id| self.shunned.contains(id));
+        let mut wrong_content = None;
+        for id in sources {
             let Some(peer) = peers.iter().find(|peer| peer.id == id) else { continue };
             let Some(documents) = peer.ask::<Vec<ByteBuf>>(&question, DOWNLOAD_DEADLINE).await else { continue };
-            match self.images.receive(digest, documents.into_iter().map(ByteBuf::into_vec).collect(), peer).await {
-                Ok(_) => return tracing::info!(%digest, node.id = %id, "received an image from another node"),
-                Err(error) => {
-                    tracing::warn!(%digest, node.id = %id, error = error.sentence(), "could not receive an image")
-                }
+            let documents = documents.into_iter().map(ByteBuf::into_vec).collect();
+            let source = Source { peer, is_shunned: self.shunned.contains(&id) };
+            let Err(error) = self.images.receive(digest, documents, &source).await else {
+                tracing::info!(%digest, node.id = %id, "received an image from another node");
+                return None;
+            };
+            tracing::warn!(%digest, node.id = %id, error = error.sentence(), "could not receive an image");
+            self.shunned.note(&id, &error);
+            if error.is_wrong_content() {
+                wrong_content = Some(error);
+            } else if error.is_disk_full() {
+                // The next host's copy is as large.
+                return Some(error);
             }
         }
+        wrong_content
     }
 }
 
 #[async_trait]
 impl Peers for Sharing {
-    async fn fetch(&self, digest: &Digest) -> Option<Turn> {
+    async fn fetch(&self, digest: &Digest) -> Option<Attempt> {
         let member = self.member()?;
         let fetching = self.begin(digest).await;
-        if self.images.offers_copy(digest).is_none() {
-            self.try_sources(&member, &fetching).await;
-        }
-        Some(Box::new(fetching))
+        let failure = match self.images.offers_copy(digest) {
+            Some(_) => None,
+            None => self.try_sources(&member, &fetching).await,
+        };
+        Some(Attempt { turn: Box::new(fetching), failure })
     }
 
-    async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Option<ImageId> {
-        let member = self.member()?;
+    async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Result<Option<ImageId>, ImageError> {
+        let Some(member) = self.member() else { return Ok(None) };
         for manager in Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id)) {
             let question =
                 Question::TaskImage { image: image.to_string(), may_pull: may_pull && manager.id != member.node_id() };
             if let Some(Some(id)) = manager.ask(&question, DOWNLOAD_DEADLINE).await {
-                self.fetch(&id).await;
-                return self.images.offers_copy(&id).map(|_| id);
+                return match self.fetch(&id).await.and_then(|attempt| attempt.failure) {
+                    Some(error) => Err(error),
+                    None => Ok(self.images.offers_copy(&id).map(|_| id)),
+                };
             }
         }
-        None
+        Ok(None)
     }
 }

@@ -8,6 +8,7 @@ mod fetch;
 mod names;
 mod peer;
 mod serve;
+mod shun;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -17,7 +18,9 @@ use skep_image::{Digest, ImageStore};
 use skep_model::Timestamp;
 use tokio::sync::watch;
 
+pub(crate) use self::names::used_by_services;
 pub(crate) use self::serve::router;
+use self::shun::Shunned;
 use crate::member::Member;
 use crate::sandboxes::CurrentMember;
 
@@ -27,11 +30,18 @@ pub(crate) struct Sharing {
     node: OnceLock<Weak<dyn CurrentMember>>,
     /// Images that this host is getting, with the time at which it began.
     fetching: watch::Sender<BTreeMap<Digest, Timestamp>>,
+    shunned: Arc<Shunned>,
 }
 
 impl Sharing {
     pub(crate) fn new(images: ImageStore, builder: Builder) -> Arc<Self> {
-        let sharing = Arc::new(Self { images, builder, node: OnceLock::new(), fetching: watch::Sender::default() });
+        let sharing = Arc::new(Self {
+            images,
+            builder,
+            node: OnceLock::new(),
+            fetching: watch::Sender::default(),
+            shunned: Arc::default(),
+        });
         sharing.images.use_peers(sharing.clone());
         sharing.builder.use_peers(sharing.clone());
         sharing

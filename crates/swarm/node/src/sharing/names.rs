@@ -58,6 +58,14 @@ pub(super) fn in_use(view: &View, images: Vec<(String, Vec<String>)>) -> Vec<Str
         .collect()
 }
 
+/// Same as [`in_use`], on any member. Returns `None` if no manager answers.
+pub(crate) async fn used_by_services(member: &Member, images: Vec<(String, Vec<String>)>) -> Option<Vec<ImageId>> {
+    match member.manager() {
+        Some(manager) => Some(in_use(&manager.view(), images).iter().flat_map(|id| id.parse()).collect()),
+        None => ask_managers(member, &Question::InUse(images), ANSWER_DEADLINE).await,
+    }
+}
+
 impl Sharing {
     /// Resolves the image of a service: at its registry, or else among the nodes.
     pub(crate) async fn resolve(
@@ -135,10 +143,7 @@ impl Sharing {
         let names = all
             .iter()
             .map(|it| (it.id.to_string(), it.repo_tags.iter().filter(|tag| is_unpublished(tag)).cloned().collect()));
-        if let Some(manager) = member.manager() {
-            return in_use(&manager.view(), names.collect()).iter().flat_map(|id| id.parse()).collect();
-        }
-        ask_managers(&member, &Question::InUse(names.collect()), ANSWER_DEADLINE).await.unwrap_or_else(|| {
+        used_by_services(&member, names.collect()).await.unwrap_or_else(|| {
             tracing::warn!("no manager answers on port 7946: images that no registry has are not pruned");
             let has_no_registry =
                 all.into_iter().filter(|it| it.repo_digests.iter().all(|name| name.ends_with(it.id.as_str())));

@@ -60,11 +60,21 @@ pub(super) async fn ask_managers<T: DeserializeOwned>(
     answers.filter_map(std::future::ready).next().await
 }
 
+/// A peer as the sender of layers.
+pub(super) struct Source<'a> {
+    pub(super) peer: &'a Peer,
+    pub(super) is_shunned: bool,
+}
+
 #[async_trait]
-impl LayerSource for Peer {
+impl LayerSource for Source<'_> {
+    fn is_shunned(&self) -> bool {
+        self.is_shunned
+    }
+
     async fn layer(&self, id: &DiffId) -> io::Result<ByteStream> {
-        let reply =
-            timeout(READ_DEADLINE, self.connection.sharing().layer(pack(id))).await?.map_err(io::Error::other)?;
+        let mut sharing = self.peer.connection.sharing();
+        let reply = timeout(READ_DEADLINE, sharing.layer(pack(id))).await?.map_err(io::Error::other)?;
         let pieces = tokio_stream::StreamExt::timeout(reply.into_inner(), READ_DEADLINE);
         Ok(pieces.map(|piece| Ok(piece?.map_err(io::Error::other)?.body)).boxed())
     }
