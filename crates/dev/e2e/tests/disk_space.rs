@@ -114,7 +114,7 @@ fn task_errors(lab: &Lab, service: &str) -> String {
 #[test]
 fn a_worker_drops_old_releases_and_keeps_those_of_a_rollback() {
     let Some(lab) = small_swarm() else { return };
-    // conformance: differs | docker service update on a filling disk | the node removes fetched images that no service needs
+    // conformance: differs | docker service update on a filling disk | the node removes images that no service needs
     // Each release takes about 11 MiB. The stopped containers of five tasks would keep more than the disk has.
     let mut ids = Vec::new();
     for release in 1..=7 {

@@ -20,6 +20,7 @@
 //! for how they are kept consistent.
 
 mod auth;
+mod cleaner;
 mod config;
 mod error;
 mod event;
@@ -66,6 +67,7 @@ use async_recursion::async_recursion as boxed;
 pub use archive::{BodyReader, BodyWriter};
 pub use auth::RegistryAuth;
 pub use bundle::{Bundle, BundleOptions};
+pub use cleaner::Cleaner;
 pub use compress::decompress_archive;
 pub use config::{History, ImageFile, RootFs};
 pub use diff::{ChangeKind, FileChange, changes};
@@ -79,7 +81,6 @@ pub use peers::{Attempt, LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
 pub use registry::{Proxies, RegistryConfig};
-pub use room::Cleaner;
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,

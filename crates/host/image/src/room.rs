@@ -2,18 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use skep_model::disk::{Mark, Space};
 use skep_model::size::format_bytes;
 
+use super::cleaner::Cleaner;
 use super::{ImageError, ImageStore, Result};
-
-/// Frees disk space. The store cannot do that alone: it knows neither the build cache nor the services.
-#[async_trait]
-pub trait Cleaner: Send + Sync + std::fmt::Debug {
-    /// Removes what may go, if `incoming` more bytes would put the disk under pressure.
-    async fn make_room(&self, incoming: u64);
-}
 
 impl ImageStore {
     /// Only the first call counts.

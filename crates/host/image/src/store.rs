@@ -12,6 +12,7 @@ use skep_os::file::{Durability, write};
 use skep_os::try_blocking;
 use tokio::sync::Mutex as AsyncMutex;
 
+use super::cleaner::Cleaner;
 use super::config::ImageFile;
 use super::event::{EventSink, ObjectEvent, ObjectKind};
 use super::id::{DiffId, Digest, ImageId};
@@ -68,7 +69,7 @@ pub(super) struct Inner {
     pub(super) registries: Registries,
     pub(super) builtin: Mutex<Option<Builtin>>,
     pub(super) peers: OnceLock<Arc<dyn Peers>>,
-    pub(super) cleaner: OnceLock<Arc<dyn super::Cleaner>>,
+    pub(super) cleaner: OnceLock<Arc<dyn Cleaner>>,
 }
 
 impl ImageStore {

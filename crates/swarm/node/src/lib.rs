@@ -32,6 +32,7 @@ mod backup;
 mod state;
 
 mod disk;
+mod disk_report;
 mod sandboxes;
 mod sharing;
 

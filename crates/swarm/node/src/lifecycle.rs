@@ -87,7 +87,7 @@ impl Inner {
         let (sender, connections) = tokio::sync::mpsc::channel(1);
         let disk = DiskKeeper::new(engine.clone(), builder.clone(), config.keeps_images);
         let net = sandboxes.net().clone();
-        let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), net, disk.clone(), sender));
+        let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), net, disk.report.clone(), sender));
         let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
         let inner =

@@ -33,7 +33,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::executor::{Executor, LogLine, LogLines, TaskContext};
 use crate::config::NodeConfig;
-use crate::disk::DiskKeeper;
+use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
 use crate::proxy::HostProxy;
 
@@ -43,7 +43,7 @@ pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
 pub(crate) struct EngineExecutor {
     engine: Engine,
     net: Net,
-    disk: Arc<DiskKeeper>,
+    disk: Arc<DiskReport>,
     pub(crate) proxy: Arc<HostProxy>,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
@@ -60,7 +60,7 @@ impl EngineExecutor {
         config: &NodeConfig,
         engine: Engine,
         net: Net,
-        disk: Arc<DiskKeeper>,
+        disk: Arc<DiskReport>,
         connections: mpsc::Sender<DuplexStream>,
     ) -> Self {
         Self {
@@ -203,7 +203,7 @@ impl Executor for EngineExecutor {
     }
 
     async fn description_changed(&self) {
-        self.disk.labels_changed().await;
+        self.disk.changed().await;
     }
 
     async fn observe(&self, task: &Task) -> Observation {

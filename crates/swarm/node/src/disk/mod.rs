@@ -1,24 +1,22 @@
 //! Keeps this host's disk from filling up, and reports when it is nearly full all the same.
 //!
-//! `model::disk` has the marks, and the image store chooses the images. This module measures, and removes: first the
-//! build cache (`clean`), then images that nothing needs (`demand`).
+//! `model::disk` has the marks, and the image store chooses the images. This module measures (`pace` says when), finds
+//! out which images are needed (`demand`), and removes (`clean`).
 
 mod clean;
 mod demand;
 mod pace;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
 use skep_builder::Builder;
 use skep_engine::Engine;
 use skep_image::Cleaner;
-use skep_model::Labels;
-use skep_model::disk::NEARLY_FULL_LABEL;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::disk_report::DiskReport;
 use crate::sandboxes::CurrentMember;
 
 pub(crate) struct DiskKeeper {
@@ -29,9 +27,7 @@ pub(crate) struct DiskKeeper {
     node: OnceLock<Weak<dyn CurrentMember>>,
     /// Held during a clean-up, so that two do not free the same amount twice.
     cleaning: Mutex<()>,
-    is_nearly_full: AtomicBool,
-    /// Notified when `is_nearly_full` changes.
-    changed: Notify,
+    pub(crate) report: Arc<DiskReport>,
 }
 
 impl DiskKeeper {
@@ -42,10 +38,9 @@ impl DiskKeeper {
             keeps_images,
             node: OnceLock::new(),
             cleaning: Mutex::default(),
-            is_nearly_full: AtomicBool::new(false),
-            changed: Notify::new(),
+            report: Arc::default(),
         };
-        keeper.report();
+        keeper.update_report();
         Arc::new(keeper)
     }
 
@@ -56,44 +51,31 @@ impl DiskKeeper {
         tokio::spawn(self.clone().watch());
     }
 
-    /// Returns the engine labels that tell the leader about this disk.
-    pub(crate) fn labels(&self) -> Labels {
-        let (name, value) = NEARLY_FULL_LABEL;
-        self.is_nearly_full.load(Ordering::Relaxed).then(|| (name.to_owned(), value.to_owned())).into_iter().collect()
-    }
-
-    /// Returns when [`Self::labels`] have changed. There is one waiter, the session.
-    pub(crate) async fn labels_changed(&self) {
-        self.changed.notified().await;
-    }
-
     async fn watch(self: Arc<Self>) {
         let images = self.engine.images();
         let mut rests_until = Instant::now();
         loop {
             let space = images.space();
             // A node does not close while a clean-up could still help.
-            let is_closing = space.is_nearly_full(false) && !self.is_nearly_full.load(Ordering::Relaxed);
+            let is_closing = space.is_nearly_full(false) && !self.report.is_nearly_full();
             if space.to_free(0) > 0 && (is_closing || Instant::now() >= rests_until) {
                 self.clean(0).await;
                 if images.space().to_free(0) > 0 {
                     rests_until = Instant::now() + pace::REST_AFTER_FAILURE;
                 }
             }
-            self.report();
+            self.update_report();
             tokio::time::sleep(pace::until_next_look(images.space())).await;
         }
     }
 
-    /// Measures the disk, and updates the labels.
-    fn report(&self) {
+    fn update_report(&self) {
         let space = self.engine.images().space();
-        let was_nearly_full = self.is_nearly_full.load(Ordering::Relaxed);
+        let was_nearly_full = self.report.is_nearly_full();
         if space.is_nearly_full(was_nearly_full) == was_nearly_full {
             return;
         }
-        self.is_nearly_full.store(!was_nearly_full, Ordering::Relaxed);
-        self.changed.notify_one();
+        self.report.set_nearly_full(!was_nearly_full);
         let path = self.engine.config().data_root.display();
         if was_nearly_full {
             tracing::info!(%path, %space, "the disk has room again");
