@@ -8,6 +8,9 @@ use skep_e2e::{Following, LATER, Lab, Registry, busybox_tar, eventually};
 
 const MIB: u64 = 1 << 20;
 const DISK_BYTES: u64 = 60 * MIB;
+/// Images of swarms are named after a registry that does not run, so that no test asks Docker Hub for them.
+const BASE: &str = "node1:5000/base";
+const APP: &str = "node1:5000/app";
 const NO_SPACE: &str = "space left on device";
 
 /// Hosts with small disks, without the built-in image, whose size depends on the build.
@@ -44,8 +47,8 @@ fn pull_and_use(lab: &Lab, image: &str) {
 /// One manager, and one worker that knows it.
 fn small_swarm() -> Option<Lab> {
     let lab = small_lab(&["--managers", "1", "--workers", "1"])?;
-    import(&lab, 1, "base", 0);
-    on_worker(&lab, "first", "base");
+    import(&lab, 1, BASE, 0);
+    on_worker(&lab, "first", BASE);
     lab.await_running("first", 1);
     Some(lab)
 }
@@ -118,7 +121,7 @@ fn a_worker_drops_old_releases_and_keeps_those_of_a_rollback() {
     // Each release takes about 11 MiB. The stopped containers of five tasks would keep more than the disk has.
     let mut ids = Vec::new();
     for release in 1..=7 {
-        let image = format!("app:{release}");
+        let image = format!("{APP}:{release}");
         ids.push(import(&lab, 1, &image, 4));
         match release {
             1 => on_worker(&lab, "app", &image),
@@ -195,7 +198,7 @@ fn a_nearly_full_node_gets_no_new_tasks_but_keeps_its_own() {
     Following::start(overview).await_text("Node node2 gets no new tasks: its disk is nearly full.");
 
     // conformance: differs | docker service create with a nearly full node | the node gets no new tasks
-    on_worker(&lab, "new", "base");
+    on_worker(&lab, "new", BASE);
     eventually(LATER, "the task says why", || task_errors(&lab, "new").contains("disk nearly full on 1 node"));
     let explained = explain(&lab, "new");
     assert!(explained.contains("The disk is nearly full on node2."), "{explained}");
@@ -213,11 +216,11 @@ fn a_nearly_full_node_gets_no_new_tasks_but_keeps_its_own() {
 #[test]
 fn a_task_whose_image_does_not_fit_reports_a_full_disk() {
     let Some(lab) = small_swarm() else { return };
-    let id = import(&lab, 1, "big", 8);
+    let id = import(&lab, 1, APP, 8);
     leave_free(&lab, 2, 20);
-    lab.docker(2, &format!("pull big@{id}")).fails(NO_SPACE);
-    on_worker(&lab, "pinned", "big");
-    on_worker(&lab, "loose", "--no-resolve-image big");
+    lab.docker(2, &format!("pull {APP}@{id}")).fails(NO_SPACE);
+    on_worker(&lab, "pinned", APP);
+    on_worker(&lab, "loose", &format!("--no-resolve-image {APP}"));
     for service in ["pinned", "loose"] {
         eventually(LATER, "the task says why", || task_errors(&lab, service).contains(NO_SPACE));
         assert!(!task_errors(&lab, service).contains("No such image"));
@@ -261,8 +264,8 @@ fn every_command_that_writes_reports_a_full_disk() {
 #[test]
 fn a_peer_that_sends_an_endless_layer_fills_nothing_and_is_shunned() {
     let Some(lab) = small_swarm() else { return };
-    let id = import(&lab, 1, "app", 0);
-    let layer = lab.docker_words(1, &["inspect", "-f", "{{index .RootFS.Layers 0}}", "app"]).ok();
+    let id = import(&lab, 1, APP, 0);
+    let layer = lab.docker_words(1, &["inspect", "-f", "{{index .RootFS.Layers 0}}", APP]).ok();
     let blob = lab.data_root(1).join("layers").join(layer.trim_start_matches("sha256:")).join("blob");
     let good = std::fs::read(&blob).expect("the blob");
     let context = Context::new(&lab, Protocol::Classic);
@@ -271,12 +274,12 @@ fn a_peer_that_sends_an_endless_layer_fills_nothing_and_is_shunned() {
 
     for (mebibytes, error) in [(100, "is larger than the disk"), (1, "another node sent wrong data")] {
         context.shell(&format!("truncate -s {mebibytes}M zeros; tar -czf {} zeros", blob.display()));
-        lab.docker(2, &format!("pull app@{id}")).fails(error);
+        lab.docker(2, &format!("pull {APP}@{id}")).fails(error);
         assert_eq!(layers(), before, "nothing of a wrong layer stays");
     }
     assert!(daemon_log(&lab, 2).contains("shunning a node"));
     std::fs::write(&blob, good).expect("the blob");
-    assert_eq!(lab.docker(2, &format!("run --rm app@{id} cat /name")).ok(), "app", "the only source is still asked");
+    assert_eq!(lab.docker(2, &format!("run --rm {APP}@{id} cat /name")).ok(), APP, "the only source is still asked");
 }
 
 #[test]
