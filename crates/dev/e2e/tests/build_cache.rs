@@ -144,7 +144,7 @@ fn a_failed_build_has_freed_its_space_when_the_client_sees_the_error() {
         assert_eq!(left(), 0, "the stage beside it, {:?}", context.protocol);
         context.on_busybox("RUN --mount=type=cache,target=/c cat /dev/zero >/c/huge", "").fails("code: 1");
         assert!(cache_bytes(&lab) < 40 << 20, "the cache mount, {:?}", context.protocol);
-        context.shell("truncate -s 500M huge");
+        context.shell("yes | head -c 500M >huge");
         context.on_busybox("COPY huge /", "").fails("space left on device");
         assert!(cache_bytes(&lab) < 40 << 20, "the context, {:?}", context.protocol);
     }

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::path::Path;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use skep_image::{Bundle, BundleOptions, Digest, normalize_platform};
+use skep_image::{Bundle, BundleOptions, Digest, Subtree, normalize_platform};
 use skep_model::reference::Reference;
 use skep_os::locked;
 
@@ -240,8 +239,8 @@ impl Export<'_> {
             if !is_tar {
                 return session.send_files(position, &Selected::all(Arc::new(Disk::from(root)))?);
             }
-            let (top, all) = (File::open(root.root())?.into(), Path::new(""));
-            session.send_stream(position, &|out| Ok(skep_image::pack_tree(&top, all, all, out)?))
+            let files = Subtree::content_of(File::open(root.root())?.into());
+            session.send_stream(position, &|out| Ok(files.pack(out)?))
         };
         self.job.blocking(send).await
     }

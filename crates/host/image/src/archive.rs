@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use super::compress::decompress_archive;
 use super::disk::Scratch;
+use super::tarball::{ExtractError, Reader};
 use super::types::ByteStream;
 use super::{ImageError, Result};
 
@@ -95,11 +96,6 @@ impl Write for BodyWriter {
     }
 }
 
-/// Copies a body to a file in large writes.
-fn receive(body: impl Read, mut file: File) -> io::Result<u64> {
-    io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, body), &mut file)
-}
-
 /// Files of an archive in a scratch directory. They are named by numbers, because an archive's names cannot be trusted
 /// as paths.
 pub(super) struct Members {
@@ -111,25 +107,26 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn read(input: impl Read + Send, scratch: Scratch) -> Result<Self> {
-        let broken = |error: io::Error| ImageError::Invalid(format!("the archive cannot be read: {error}"));
+        let broken = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => ImageError::Invalid("the archive cannot be read: unexpected EOF".into()),
+            _ => ImageError::Invalid(format!("the archive cannot be read: {error}")),
+        };
         let mut members = Self { scratch, files: BTreeMap::new(), links: BTreeMap::new() };
-        let mut archive = tar::Archive::new(decompress_archive(input).map_err(broken)?);
-        for (index, entry) in archive.entries().map_err(broken)?.enumerate() {
-            let mut entry = entry.map_err(broken)?;
-            let name = clean("", &String::from_utf8_lossy(&entry.path_bytes()));
-            let kind = entry.header().entry_type();
-            if kind.is_symlink() || kind.is_hard_link() {
-                let target = entry.link_name_bytes().unwrap_or_default();
-                let from = if kind.is_symlink() { parent(&name) } else { "" };
-                let target = clean(from, &String::from_utf8_lossy(&target));
+        let mut archive = Reader::new(decompress_archive(input).map_err(broken)?);
+        for index in 0_u64.. {
+            let Some(member) = archive.next_member().map_err(broken)? else { break };
+            let name = clean("", &String::from_utf8_lossy(&member.name));
+            if member.kind.is_symlink() || member.kind.is_hard_link() {
+                let from = if member.kind.is_symlink() { parent(&name) } else { "" };
+                let target = clean(from, &String::from_utf8_lossy(&member.target));
                 members.links.insert(name, target);
-            } else if kind.is_file() {
+            } else if member.kind.is_file() {
                 let path = members.scratch.join(index.to_string());
                 let file = File::create(&path).map_err(ImageError::io("create", &path))?;
-                let written = receive(&mut entry, file).map_err(broken)?;
-                if written != entry.size() {
-                    return Err(broken(io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")));
-                }
+                archive.extract(file).map_err(|error| match error {
+                    ExtractError::Read(error) => broken(error),
+                    ExtractError::Write(error) => ImageError::io("write", &path)(error),
+                })?;
                 members.files.insert(name, path);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::Result;
@@ -45,11 +45,10 @@ pub fn changes(upper: &Path, layers: &[PathBuf]) -> Result<Vec<FileChange>> {
     let layers = layers.iter().map(|layer| open_directory(layer)).collect::<Result<Vec<_>>>()?;
     let mut changes = Vec::new();
     let mut listed = BTreeSet::new();
-    walk(&open_directory(upper)?, Path::new(""), upper, |relative, entry| {
-        let is_whiteout = entry.meta.file_type().is_char_device() && entry.meta.rdev() == 0;
+    walk(&open_directory(upper)?, Path::new(""), &[], upper, |relative, entry| {
         let kind = match below(&layers, relative)? {
             _ if relative.as_os_str().is_empty() => return Ok(()),
-            _ if is_whiteout => ChangeKind::Deleted,
+            _ if entry.is_whiteout() => ChangeKind::Deleted,
             None if MOUNT_POINTS.iter().any(|known| relative == Path::new(known)) => return Ok(()),
             None => ChangeKind::Added,
             Some(old) if entry.meta.is_dir() && old.meta.is_dir() && old.meta.mode() == entry.meta.mode() => {
@@ -74,8 +73,7 @@ pub fn changes(upper: &Path, layers: &[PathBuf]) -> Result<Vec<FileChange>> {
 fn below(layers: &[OwnedFd], path: &Path) -> std::io::Result<Option<Entry>> {
     for layer in layers {
         if let Some(entry) = Entry::open(layer, path)? {
-            let is_whiteout = entry.meta.file_type().is_char_device() && entry.meta.rdev() == 0;
-            return Ok((!is_whiteout).then_some(entry));
+            return Ok((!entry.is_whiteout()).then_some(entry));
         }
         // A parent that is deleted or replaced here hides the layers below.
         for parent in path.ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty()) {

@@ -35,9 +35,12 @@ mod store;
 
 mod compress;
 mod disk;
+mod holes;
 mod layer;
 mod pack;
+mod tarball;
 mod unpack;
+mod xattr;
 
 mod evict;
 mod filter;
@@ -75,8 +78,9 @@ pub use error::ImageError;
 pub use event::{EventSink, ObjectEvent, ObjectKind, no_events};
 pub use evict::Demand;
 pub use filter::{Filter, parse_instant};
+pub use holes::{SparseWriter, copy_content};
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
-pub use pack::{is_image_xattr, is_incomplete, tree as pack_tree, xattrs};
+pub use pack::{Subtree, is_incomplete};
 pub use peers::{Attempt, LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
@@ -87,5 +91,6 @@ pub use types::{
     ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem, Unpublished,
 };
 pub use unpack::{Placement, files as unpack_files};
+pub use xattr::{is_acl, is_image_xattr, xattrs};
 
 type Result<T, E = ImageError> = std::result::Result<T, E>;

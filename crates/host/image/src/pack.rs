@@ -1,5 +1,6 @@
 //! Conversion of a directory to a tar, of a layer or of a container's files: the opposite of `unpack`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Cursor, Read, Write};
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -7,10 +8,13 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Timespec, openat2};
 use rustix::io::Errno;
+use tar::EntryType;
 
 use super::ImageError;
+use super::tarball::{Member, Writer};
+use super::xattr::xattrs;
 
 const BLOCK_BYTES: usize = 512;
 
@@ -39,39 +43,59 @@ pub(super) fn single_file(name: &str, path: &Path) -> Result<impl Read + Send + 
 /// following symlinks, and everything is read through that descriptor. A directory that is replaced by a symlink cannot
 /// lead elsewhere.
 pub(super) fn upper_dir(root: &Path, output: impl Write) -> Result<u64, ImageError> {
-    let mut size_bytes = 0;
-    let top = open_directory(root)?;
-    let mut builder = tar::Builder::new(output);
-    let mut links = Links::new();
-    walk(&top, Path::new(""), root, |relative, entry| match relative.as_os_str().is_empty() {
-        true => Ok(()),
-        false => {
-            if entry.meta.is_file() && !links.contains_key(&(entry.meta.dev(), entry.meta.ino())) {
-                size_bytes += entry.meta.len();
-            }
-            append(&mut builder, relative, entry, &mut links)
+    let mut packer = Packer::new(output);
+    walk(&open_directory(root)?, Path::new(""), &[], root, |relative, entry| {
+        if relative.as_os_str().is_empty() {
+            return Ok(());
         }
+        if entry.is_whiteout() {
+            let mut name = std::ffi::OsString::from(".wh.");
+            name.push(relative.file_name().unwrap_or_default());
+            return packer.append_marker(&relative.with_file_name(name), entry);
+        }
+        if (entry.meta.is_file() || entry.meta.is_dir()) && is_incomplete(&entry.path) {
+            let text = "its content is in the layers below: copy it in a new container and commit that";
+            return Err(io::Error::other(text));
+        }
+        packer.append(relative, entry)?;
+        if entry.meta.is_dir() && entry.is_opaque() {
+            packer.append_marker(&relative.join(".wh..wh..opq"), entry)?;
+        }
+        Ok(())
     })?;
-    builder.finish().map_err(ImageError::io("pack", root))?;
-    Ok(size_bytes)
+    packer.tar.finish().map_err(ImageError::io("pack", root))?;
+    Ok(packer.size_bytes)
 }
 
-/// Writes `start` below `top`, with everything below it, as a tar in which it is called `name`. An empty `start` is
-/// `top` itself, and an empty `name` leaves out its own entry. It may be used while the tree changes.
-pub fn tree(top: &OwnedFd, start: &Path, name: &Path, output: impl Write) -> Result<(), ImageError> {
-    let mut builder = tar::Builder::new(output);
-    // The docker command expects such names when it copies the root.
-    builder.preserve_absolute(true);
-    let mut links = Links::new();
-    walk(top, start, name, |relative, entry| {
-        let below = relative.strip_prefix(start).unwrap_or(relative);
-        let shown = if below.as_os_str().is_empty() { name.to_owned() } else { name.join(below) };
-        match shown.as_os_str().is_empty() || shown == Path::new("/") {
-            true => Ok(()),
-            false => append(&mut builder, &shown, entry, &mut links),
-        }
-    })?;
-    builder.finish().map_err(ImageError::io("pack", name))
+/// A file or a directory with everything below it.
+#[derive(Debug)]
+pub struct Subtree {
+    pub top: OwnedFd,
+    /// Path below `top`; empty for `top` itself.
+    pub start: PathBuf,
+    /// Name of `start` in the tar. It begins every member's name, also if it is `.` or `/`: the docker CLI replaces it
+    /// by the destination. An empty name leaves out the member of `start` itself.
+    pub name: PathBuf,
+    /// Directories below `top` that are packed without their content.
+    pub emptied: &'static [&'static str],
+}
+
+impl Subtree {
+    /// Returns the content of a directory, with names that are relative to it.
+    pub fn content_of(top: OwnedFd) -> Self {
+        Self { top, start: PathBuf::new(), name: PathBuf::new(), emptied: &[] }
+    }
+
+    /// Writes a tar. The files may change meanwhile.
+    pub fn pack(&self, output: impl Write) -> Result<(), ImageError> {
+        let mut packer = Packer::new(output);
+        walk(&self.top, &self.start, self.emptied, &self.name, |relative, entry| {
+            let below = relative.strip_prefix(&self.start).unwrap_or(relative);
+            let name = if below.as_os_str().is_empty() { self.name.clone() } else { self.name.join(below) };
+            if name.as_os_str().is_empty() { Ok(()) } else { packer.append(&name, entry) }
+        })?;
+        packer.tar.finish().map_err(ImageError::io("pack", &self.name))
+    }
 }
 
 pub(super) fn open_directory(path: &Path) -> Result<OwnedFd, ImageError> {
@@ -79,10 +103,12 @@ pub(super) fn open_directory(path: &Path) -> Result<OwnedFd, ImageError> {
     opened.map_err(|error| ImageError::io("open", path)(error.into()))
 }
 
-/// Visits `start` below `top` and everything below it, sorted by name. `shown` stands for `top` in errors.
+/// Visits `start` below `top` and everything below it, sorted by name, but enters no directory in `emptied`. `shown`
+/// stands for `top` in errors.
 pub(super) fn walk(
     top: &OwnedFd,
     start: &Path,
+    emptied: &[&str],
     shown: &Path,
     mut visit: impl FnMut(&Path, &Entry) -> io::Result<()>,
 ) -> Result<(), ImageError> {
@@ -91,7 +117,7 @@ pub(super) fn walk(
         let failed = || ImageError::io("pack", shown.join(&relative));
         let Some(entry) = Entry::open(top, &relative).map_err(failed())? else { continue };
         visit(&relative, &entry).map_err(failed())?;
-        if entry.meta.is_dir() {
+        if entry.meta.is_dir() && !emptied.iter().any(|path| relative == Path::new(path)) {
             let mut children = Vec::new();
             for child in fs::read_dir(&entry.path).map_err(failed())? {
                 children.push(relative.join(child.map_err(failed())?.file_name()));
@@ -102,8 +128,6 @@ pub(super) fn walk(
     }
     Ok(())
 }
-
-type Links = std::collections::BTreeMap<(u64, u64), PathBuf>;
 
 /// An open file of the tree.
 pub(super) struct Entry {
@@ -131,133 +155,91 @@ impl Entry {
         Ok(Some(Self { fd, path, meta }))
     }
 
+    pub(super) fn is_whiteout(&self) -> bool {
+        self.meta.file_type().is_char_device() && self.meta.rdev() == 0
+    }
+
     pub(super) fn is_opaque(&self) -> bool {
-        is_opaque(&self.path)
+        let mut value = [0; 1];
+        rustix::fs::getxattr(&self.path, "trusted.overlay.opaque", &mut value[..]) == Ok(1) && value == *b"y"
     }
 
-    fn link_target(&self) -> io::Result<PathBuf> {
-        let target = rustix::fs::readlinkat(&self.fd, c"", Vec::new())?;
-        Ok(std::ffi::OsStr::from_bytes(target.as_bytes()).into())
-    }
-}
-
-fn append(builder: &mut tar::Builder<impl Write>, relative: &Path, entry: &Entry, links: &mut Links) -> io::Result<()> {
-    let meta = &entry.meta;
-    let kind = meta.file_type();
-    if kind.is_socket() {
-        return Ok(());
-    }
-    if kind.is_char_device() && meta.rdev() == 0 {
-        let mut name = std::ffi::OsString::from(".wh.");
-        name.push(relative.file_name().unwrap_or_default());
-        return append_empty(builder, &relative.with_file_name(name), meta);
-    }
-    let mut header = tar::Header::new_gnu();
-    header.set_metadata(meta);
-    header.set_mode(meta.mode() & 0o7777);
-    header.set_size(0);
-    header.set_username("")?;
-    header.set_groupname("")?;
-    if kind.is_symlink() {
-        header.set_entry_type(tar::EntryType::Symlink);
-        return builder.append_link(&mut header, relative, entry.link_target()?);
-    }
-    if !kind.is_dir() && meta.nlink() > 1 {
-        if let Some(first) = links.get(&(meta.dev(), meta.ino())) {
-            header.set_entry_type(tar::EntryType::Link);
-            return builder.append_link(&mut header, relative, first);
+    /// Returns `None` for a socket, which a tar cannot hold.
+    fn kind(&self) -> Option<EntryType> {
+        match FileType::from_raw_mode(self.meta.mode()) {
+            FileType::RegularFile => Some(EntryType::Regular),
+            FileType::Directory => Some(EntryType::Directory),
+            FileType::Symlink => Some(EntryType::Symlink),
+            FileType::Fifo => Some(EntryType::Fifo),
+            FileType::CharacterDevice => Some(EntryType::Char),
+            FileType::BlockDevice => Some(EntryType::Block),
+            FileType::Socket | FileType::Unknown => None,
         }
-        links.insert((meta.dev(), meta.ino()), relative.to_owned());
     }
-    if (kind.is_file() || kind.is_dir()) && is_incomplete(&entry.path) {
-        return Err(io::Error::other("its content is in the layers below: copy it in a new container and commit that"));
+
+    fn modified(&self) -> Timespec {
+        Timespec { tv_sec: self.meta.mtime(), tv_nsec: self.meta.mtime_nsec() }
     }
-    append_xattrs(builder, &entry.path)?;
-    if kind.is_dir() {
-        header.set_entry_type(tar::EntryType::Directory);
-        builder.append_data(&mut header, directory_name(relative), io::empty())?;
-        if is_opaque(&entry.path) {
-            append_empty(builder, &relative.join(".wh..wh..opq"), meta)?;
+}
+
+struct Packer<W: Write> {
+    tar: Writer<W>,
+    /// Name of the first member of each file that has several names, by device and inode.
+    first_names: BTreeMap<(u64, u64), Vec<u8>>,
+    /// Total size of the regular files.
+    size_bytes: u64,
+}
+
+impl<W: Write> Packer<W> {
+    fn new(output: W) -> Self {
+        Self { tar: Writer::new(output), first_names: BTreeMap::new(), size_bytes: 0 }
+    }
+
+    fn append(&mut self, name: &Path, entry: &Entry) -> io::Result<()> {
+        let Some(kind) = entry.kind() else { return Ok(()) };
+        let meta = &entry.meta;
+        let mut member = Member {
+            mode: meta.mode() & 0o7777,
+            uid: meta.uid(),
+            gid: meta.gid(),
+            modified: entry.modified(),
+            ..Member::new(kind, name.as_os_str().as_bytes().to_vec())
+        };
+        if !meta.is_dir() && meta.nlink() > 1 {
+            let first = self.first_names.entry((meta.dev(), meta.ino())).or_insert_with(|| member.name.clone());
+            if *first != member.name {
+                member.kind = EntryType::Link;
+                member.target.clone_from(first);
+            }
         }
-        return Ok(());
+        // dockerd applies a link's attributes to the file again, and its change of owner would clear capabilities.
+        if !meta.is_symlink() {
+            member.xattrs = xattrs(&entry.path)?;
+        }
+        match member.kind {
+            EntryType::Regular => {
+                member.size = meta.len();
+                self.size_bytes = self.size_bytes.saturating_add(member.size);
+                return self.tar.append(&member, File::open(&entry.path)?);
+            }
+            EntryType::Directory if !member.name.ends_with(b"/") => member.name.push(b'/'),
+            EntryType::Symlink => member.target = rustix::fs::readlinkat(&entry.fd, c"", Vec::new())?.into_bytes(),
+            EntryType::Char | EntryType::Block => member.device = meta.rdev(),
+            _ => {}
+        }
+        self.tar.append(&member, io::empty())
     }
-    if kind.is_file() {
-        header.set_entry_type(tar::EntryType::Regular);
-        header.set_size(meta.len());
-        // A file that is being written may change its size, but the header already has one.
-        let data = File::open(&entry.path)?.take(meta.len()).chain(io::repeat(0)).take(meta.len());
-        return builder.append_data(&mut header, relative, data);
+
+    /// Appends an empty file whose name tells that `entry` hides files of lower layers.
+    fn append_marker(&mut self, name: &Path, entry: &Entry) -> io::Result<()> {
+        let marker = Member::new(EntryType::Regular, name.as_os_str().as_bytes().to_vec());
+        self.tar.append(&Member { modified: entry.modified(), ..marker }, io::empty())
     }
-    header.set_entry_type(if kind.is_fifo() {
-        tar::EntryType::Fifo
-    } else if kind.is_block_device() {
-        tar::EntryType::Block
-    } else {
-        tar::EntryType::Char
-    });
-    header.set_device_major(rustix::fs::major(meta.rdev()))?;
-    header.set_device_minor(rustix::fs::minor(meta.rdev()))?;
-    builder.append_data(&mut header, relative, io::empty())
-}
-
-fn directory_name(relative: &Path) -> PathBuf {
-    let mut name = relative.as_os_str().to_owned();
-    name.push("/");
-    name.into()
-}
-
-fn append_empty(builder: &mut tar::Builder<impl Write>, name: &Path, meta: &fs::Metadata) -> io::Result<()> {
-    let mut header = tar::Header::new_gnu();
-    header.set_entry_type(tar::EntryType::Regular);
-    header.set_mode(0o600);
-    header.set_uid(0);
-    header.set_gid(0);
-    header.set_size(0);
-    header.set_mtime(u64::try_from(meta.mtime()).unwrap_or(0));
-    builder.append_data(&mut header, name, io::empty())
-}
-
-fn is_opaque(path: &Path) -> bool {
-    let mut value = [0; 1];
-    matches!(rustix::fs::getxattr(path, "trusted.overlay.opaque", &mut value[..]), Ok(1)) && value[0] == b'y'
 }
 
 /// Returns whether a part of this file or directory is in a lower layer. With `metacopy`, overlayfs only copies a
 /// file's attributes; with `redirect_dir`, it renames a directory without its content.
 pub fn is_incomplete(path: &Path) -> bool {
-    let has = |name| rustix::fs::getxattr(path, name, &mut [0_u8; 0][..]).is_ok();
+    let has = |name| rustix::fs::getxattr_query(path, name).is_ok();
     has("trusted.overlay.metacopy") || has("trusted.overlay.redirect")
-}
-
-fn append_xattrs(builder: &mut tar::Builder<impl Write>, path: &Path) -> io::Result<()> {
-    let records: Vec<_> =
-        xattrs(path)?.into_iter().map(|(key, value)| (format!("SCHILY.xattr.{key}"), value)).collect();
-    if records.is_empty() {
-        return Ok(());
-    }
-    builder.append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_slice())))
-}
-
-/// Same as moby: security labels of the host and overlayfs's own xattrs do not belong to an image.
-pub fn is_image_xattr(name: &str) -> bool {
-    name == "security.capability" || name.starts_with("user.") && !name.starts_with("user.overlay.")
-}
-
-/// Returns the extended attributes that belong to an image. Follows a link.
-pub fn xattrs(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
-    // An empty buffer asks for the size. Most files have no xattrs.
-    let Ok(size @ 1..) = rustix::fs::listxattr(path, &mut [0_u8; 0]) else { return Ok(Vec::new()) };
-    let mut names = vec![0; size];
-    let length = rustix::fs::listxattr(path, &mut names[..]).unwrap_or(0);
-    let read = |name: &str| {
-        let mut value = vec![0; 65536];
-        let length = rustix::fs::getxattr(path, name, &mut value[..])?;
-        Ok((name.to_owned(), value[..length].to_vec()))
-    };
-    names[..length]
-        .split(|&b| b == 0)
-        .flat_map(std::str::from_utf8)
-        .filter(|name| is_image_xattr(name))
-        .map(read)
-        .collect()
 }

@@ -5,7 +5,6 @@
 //! never followed. Whiteouts (`.wh.name`, `.wh..wh..opq`) become overlayfs's own marks: a character device 0/0 and the
 //! xattr `trusted.overlay.opaque`.
 
-mod pax;
 #[cfg(test)]
 mod properties;
 
@@ -16,25 +15,22 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, Uid, XattrFlags, chmodat, chownat,
-    linkat, lsetxattr, makedev, mkdirat, mknodat, openat, openat2, statat, symlinkat, unlinkat, utimensat,
+    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timestamps, Uid, XattrFlags, chmodat, chownat, linkat,
+    lsetxattr, mkdirat, mknodat, openat, openat2, statat, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
 use tar::EntryType;
 
-use self::pax::{PaxReader, Record, Records};
 use super::ImageError;
 use super::compress::decompress_archive;
+use super::tarball::{ExtractError, Member, Reader};
+use super::xattr::{DEFAULT_ACL, is_of_overlayfs};
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 /// Internal files of aufs, which are ignored.
 const WHITEOUT_META: &[u8] = b".wh..wh.";
-const XATTR_RECORD: &str = "SCHILY.xattr.";
-/// xattrs of overlayfs itself. An image must not set them, because a redirect could name any directory below.
-const RESERVED_XATTRS: [&str; 2] = ["trusted.overlay.", "user.overlay."];
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
-const COPY_BUFFER_BYTES: usize = 128 * 1024;
 
 /// Unpacks `tar` into the existing directory `root`, and returns the size of all regular files.
 pub(super) fn unpack(tar: impl Read, root: &Path) -> Result<u64, ImageError> {
@@ -61,19 +57,10 @@ pub fn files(tar: impl Read + Send, root: OwnedFd, placement: Placement) -> Resu
 
 /// `placement` is `None` for a layer.
 fn unpack_entries(tar: impl Read, root: OwnedFd, placement: Option<Placement>) -> Result<u64, ImageError> {
-    let tar = PaxReader::new(tar);
-    let mut unpacker = Unpacker {
-        root,
-        placement,
-        parent: None,
-        directories: Vec::new(),
-        size_bytes: 0,
-        buffer: vec![0; COPY_BUFFER_BYTES],
-        records: tar.records(),
-    };
-    let mut archive = tar::Archive::new(tar);
-    for entry in archive.entries().map_err(broken)? {
-        unpacker.entry(entry.map_err(broken)?)?;
+    let mut tar = Reader::new(tar);
+    let mut unpacker = Unpacker { root, placement, parent: None, directories: Vec::new(), size_bytes: 0 };
+    while let Some(member) = tar.next_member().map_err(broken)? {
+        unpacker.member(member, &mut tar)?;
     }
     unpacker.finish()?;
     Ok(unpacker.size_bytes)
@@ -81,10 +68,7 @@ fn unpack_entries(tar: impl Read, root: OwnedFd, placement: Option<Placement>) -
 
 /// Converts an error for a tar that is truncated or invalid.
 fn broken(error: io::Error) -> ImageError {
-    if error.kind() == io::ErrorKind::UnexpectedEof
-        || error.to_string().contains("failed to read entire block")
-        || error.to_string().contains("unexpected EOF")
-    {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
         ImageError::Layer("unexpected EOF: the layer's tar is truncated".to_owned())
     } else {
         ImageError::Layer(format!("the layer's tar cannot be read: {error}"))
@@ -96,68 +80,43 @@ struct Unpacker {
     placement: Option<Placement>,
     /// Directory of the previous entry. Most archives are sorted, so most entries need no lookup.
     parent: Option<(Vec<u8>, OwnedFd)>,
-    /// The times of directories are set last, because creating files in them changes these.
-    directories: Vec<(Vec<u8>, Timestamps)>,
+    directories: Vec<Unfinished>,
     size_bytes: u64,
-    buffer: Vec<u8>,
-    /// Extended attributes that the tar crate cannot parse.
-    records: Records,
 }
 
-/// Attributes of an entry, without its type.
-struct Attributes {
-    uid: u32,
-    gid: u32,
-    mode: Mode,
+/// Attributes of a directory that are set last: new files in it would change its times and inherit its default ACL.
+struct Unfinished {
+    path: Vec<u8>,
     times: Timestamps,
-    xattrs: Vec<(String, Vec<u8>)>,
+    default_acl: Option<Vec<u8>>,
 }
 
 impl Unpacker {
-    fn entry(&mut self, mut entry: tar::Entry<'_, impl Read>) -> Result<(), ImageError> {
-        let kind = entry.header().entry_type();
-        if matches!(kind, EntryType::XGlobalHeader | EntryType::XHeader) {
-            return Ok(());
+    fn member(&mut self, mut member: Member, tar: &mut Reader<impl Read>) -> Result<(), ImageError> {
+        if let Some(owner) = self.placement.as_ref().and_then(|placement| placement.owner) {
+            (member.uid, member.gid) = owner;
         }
-        let raw_name = entry.path_bytes().into_owned();
-        let components = components(&raw_name).ok_or_else(|| {
-            ImageError::Layer(format!("invalid tar entry: {:?} is outside of the layer", lossy(&raw_name)))
+        let components = components(&member.name).ok_or_else(|| {
+            ImageError::Layer(format!("invalid tar entry: {:?} is outside of the layer", lossy(&member.name)))
         })?;
-        let mut attributes = attributes(&mut entry, self.records.take())?;
-        if let Some((uid, gid)) = self.placement.as_ref().and_then(|placement| placement.owner) {
-            (attributes.uid, attributes.gid) = (uid, gid);
-        }
         let Some((name, parents)) = components.split_last() else {
             // `./`
-            return if self.placement.is_some() { Ok(()) } else { self.root_directory(kind, &attributes) };
+            return if self.placement.is_some() { Ok(()) } else { self.root_directory(&member) };
         };
         let parent_path = self.path(parents);
         let in_context = |error: Errno| {
-            ImageError::Layer(format!("cannot unpack {:?}: {}", lossy(&raw_name), io::Error::from(error)))
+            ImageError::Layer(format!("cannot unpack {:?}: {}", lossy(&member.name), io::Error::from(error)))
         };
         let parent = self.parent(&parent_path).map_err(in_context)?;
 
         let outcome = if self.placement.is_none() && name.starts_with(WHITEOUT) {
             whiteout(parent.as_fd(), name)
+        } else if member.kind.is_dir() || (member.kind.is_file() && member.name.ends_with(b"/")) {
+            let default_acl = member.xattrs.remove(DEFAULT_ACL);
+            self.directories.push(Unfinished { path: self.path(&components), times: times(&member), default_acl });
+            self.directory(parent.as_fd(), name, &member)
         } else {
-            let is_directory = kind.is_dir() || (kind.is_file() && raw_name.ends_with(b"/"));
-            self.make_way(parent.as_fd(), name, is_directory)
-                .and_then(|covered| {
-                    if is_directory {
-                        self.directory(parent.as_fd(), name, &covered)
-                    } else {
-                        self.other(parent.as_fd(), name, kind, &mut entry, &raw_name)
-                    }
-                })
-                .and_then(|made| {
-                    if made == Made::Whole {
-                        set_attributes(parent.as_fd(), name, kind.is_symlink(), &attributes)?;
-                        if is_directory {
-                            self.directories.push((self.path(&components), attributes.times.clone()));
-                        }
-                    }
-                    Ok(())
-                })
+            self.other(parent.as_fd(), name, &member, tar)
         };
         self.parent = Some((parent_path, parent));
         match outcome {
@@ -175,17 +134,16 @@ impl Unpacker {
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b'/')
     }
 
-    fn root_directory(&mut self, kind: EntryType, attributes: &Attributes) -> Result<(), ImageError> {
-        if !kind.is_dir() {
+    fn root_directory(&mut self, member: &Member) -> Result<(), ImageError> {
+        if !member.kind.is_dir() {
             return Err(ImageError::Layer("invalid tar entry: the root of the layer is not a directory".to_owned()));
         }
-        let at = openat(&self.root, c".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
-            .and_then(|fd| {
-                rustix::fs::fchown(&fd, Some(Uid::from_raw(attributes.uid)), Some(Gid::from_raw(attributes.gid)))?;
-                rustix::fs::fchmod(&fd, attributes.mode)
-            });
+        let at = open_directory(&self.root, b".").and_then(|fd| {
+            rustix::fs::fchown(&fd, Some(Uid::from_raw(member.uid)), Some(Gid::from_raw(member.gid)))?;
+            rustix::fs::fchmod(&fd, Mode::from_raw_mode(member.mode))
+        });
         at.map_err(|error| ImageError::Layer(format!("cannot set up the layer's root: {error}")))?;
-        self.directories.push((Vec::new(), attributes.times.clone()));
+        self.directories.push(Unfinished { path: Vec::new(), times: times(member), default_acl: None });
         Ok(())
     }
 
@@ -207,8 +165,11 @@ impl Unpacker {
                 Some(at) => (&path[..at], &path[at + 1..end]),
                 None => (&b""[..], &path[..end]),
             };
-            match mkdirat(self.resolve(above)?, name, DIRECTORY_MODE) {
-                Ok(()) | Err(Errno::EXIST) => {}
+            let above = self.resolve(above)?;
+            match mkdirat(&above, name, DIRECTORY_MODE) {
+                // The daemon's umask must not change an image.
+                Ok(()) => rustix::fs::fchmod(open_directory(&above, name)?, DIRECTORY_MODE)?,
+                Err(Errno::EXIST) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -256,72 +217,50 @@ impl Unpacker {
         Ok(if kind == FileType::CharacterDevice && there.st_rdev == 0 { Covered::Whiteout } else { Covered::Other })
     }
 
-    fn directory(&self, parent: BorrowedFd<'_>, name: &[u8], covered: &Covered) -> Result<Made, Failure> {
-        if *covered != Covered::Directory {
+    fn directory(&self, parent: BorrowedFd<'_>, name: &[u8], member: &Member) -> Result<(), Failure> {
+        let covered = self.make_way(parent, name, true)?;
+        if covered != Covered::Directory {
             mkdirat(parent, name, DIRECTORY_MODE)?;
         }
-        if *covered == Covered::Whiteout {
+        if covered == Covered::Whiteout {
             // The directory was removed and is created again, so nothing from lower layers may be visible.
             set_xattr(parent, name, "trusted.overlay.opaque", b"y")?;
         }
-        Ok(Made::Whole)
+        set_attributes(parent, name, member)
     }
 
     fn other(
         &mut self,
         parent: BorrowedFd<'_>,
         name: &[u8],
-        kind: EntryType,
-        entry: &mut tar::Entry<'_, impl Read>,
-        raw_name: &[u8],
-    ) -> Result<Made, Failure> {
-        match kind {
-            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                let file = openat(
-                    parent,
-                    name,
-                    OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC,
-                    Mode::from_raw_mode(0o600),
-                )?;
-                let written = copy(entry, &mut std::fs::File::from(file), &mut self.buffer)?;
-                if written != entry.size() {
-                    return Err(Failure::Tar(io::ErrorKind::UnexpectedEof.into()));
-                }
-                self.size_bytes += written;
+        member: &Member,
+        tar: &mut Reader<impl Read>,
+    ) -> Result<(), Failure> {
+        self.make_way(parent, name, false)?;
+        let private = Mode::from_raw_mode(0o600);
+        match member.kind {
+            EntryType::Regular => {
+                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+                self.size_bytes += tar.extract(openat(parent, name, flags, private)?.into())?;
             }
-            EntryType::Symlink => {
-                let target = entry.link_name_bytes().unwrap_or_default();
-                symlinkat(&*target, parent, name)?;
-            }
-            EntryType::Link => {
-                let target = entry.link_name_bytes().unwrap_or_default().into_owned();
-                self.hard_link(parent, name, &target, raw_name)?;
-                return Ok(Made::Link);
-            }
-            EntryType::Char | EntryType::Block | EntryType::Fifo => {
-                let header = entry.header();
-                let (file_type, device) = match kind {
-                    EntryType::Fifo => (FileType::Fifo, 0),
-                    _ => {
-                        let number = |n: io::Result<Option<u32>>| n.ok().flatten().unwrap_or(0);
-                        let device = makedev(number(header.device_major()), number(header.device_minor()));
-                        let char_device = kind == EntryType::Char;
-                        (if char_device { FileType::CharacterDevice } else { FileType::BlockDevice }, device)
-                    }
-                };
-                mknodat(parent, name, file_type, Mode::from_raw_mode(0o600), device)?;
-            }
-            other => {
-                tracing::debug!(kind = ?other, name = %lossy(raw_name), "ignoring a tar entry of an unknown type");
-                return Ok(Made::Nothing);
+            EntryType::Symlink => symlinkat(&*member.target, parent, name)?,
+            // The file already has its attributes.
+            EntryType::Link => return self.hard_link(parent, name, member),
+            EntryType::Char => mknodat(parent, name, FileType::CharacterDevice, private, member.device)?,
+            EntryType::Block => mknodat(parent, name, FileType::BlockDevice, private, member.device)?,
+            EntryType::Fifo => mknodat(parent, name, FileType::Fifo, private, 0)?,
+            kind => {
+                tracing::debug!(?kind, name = %lossy(&member.name), "ignoring a tar entry of an unknown type");
+                return Ok(());
             }
         }
-        Ok(Made::Whole)
+        set_attributes(parent, name, member)
     }
 
-    fn hard_link(&self, parent: BorrowedFd<'_>, name: &[u8], target: &[u8], raw_name: &[u8]) -> Result<(), Failure> {
+    fn hard_link(&self, parent: BorrowedFd<'_>, name: &[u8], member: &Member) -> Result<(), Failure> {
+        let target = &member.target;
         let refused = |why: &str| {
-            Failure::Refused(format!("invalid hardlink {:?} -> {:?}: {why}", lossy(raw_name), lossy(target)))
+            Failure::Refused(format!("invalid hardlink {:?} -> {:?}: {why}", lossy(&member.name), lossy(target)))
         };
         let components = components(target).ok_or_else(|| refused("the target is outside of the layer"))?;
         let (target_name, above) = components.split_last().ok_or_else(|| refused("the target is the layer's root"))?;
@@ -334,16 +273,23 @@ impl Unpacker {
     }
 
     fn finish(&self) -> Result<(), ImageError> {
-        for (path, times) in self.directories.iter().rev() {
-            // A directory that a later entry has replaced needs no times.
-            let Ok(directory) = self.resolve(path) else { continue };
-            let reopened =
-                openat(&directory, c".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
-            reopened
-                .and_then(|fd| rustix::fs::futimens(&fd, times))
-                .map_err(|error| ImageError::Layer(format!("cannot set the times of {:?}: {error}", lossy(path))))?;
+        for directory in &self.directories {
+            // A later entry may have replaced the directory.
+            let Ok(found) = self.resolve(&directory.path) else { continue };
+            directory.finish(&found).map_err(|error| {
+                ImageError::Layer(format!("cannot set the attributes of {:?}: {error}", lossy(&directory.path)))
+            })?;
         }
         Ok(())
+    }
+}
+
+impl Unfinished {
+    fn finish(&self, directory: &OwnedFd) -> Result<(), Errno> {
+        if let Some(acl) = &self.default_acl {
+            set_xattr(directory.as_fd(), b".", DEFAULT_ACL, acl)?;
+        }
+        rustix::fs::futimens(open_directory(directory, b".")?, &self.times)
     }
 }
 
@@ -356,15 +302,6 @@ enum Covered {
     Other,
 }
 
-#[derive(PartialEq, Eq)]
-enum Made {
-    /// A new inode, which gets the entry's attributes.
-    Whole,
-    /// Another name of an inode that already has its attributes.
-    Link,
-    Nothing,
-}
-
 enum Failure {
     System(Errno),
     Tar(io::Error),
@@ -374,6 +311,15 @@ enum Failure {
 impl From<Errno> for Failure {
     fn from(error: Errno) -> Self {
         Self::System(error)
+    }
+}
+
+impl From<ExtractError> for Failure {
+    fn from(error: ExtractError) -> Self {
+        match error {
+            ExtractError::Read(error) => Self::Tar(error),
+            ExtractError::Write(error) => Self::System(Errno::from_io_error(&error).unwrap_or(Errno::IO)),
+        }
     }
 }
 
@@ -394,74 +340,29 @@ fn components(name: &[u8]) -> Option<Vec<&[u8]>> {
     Some(components)
 }
 
-/// `records` are extended attributes that [`PaxReader`] has taken out of the entry.
-fn attributes(entry: &mut tar::Entry<'_, impl Read>, records: Vec<Record>) -> Result<Attributes, ImageError> {
-    let mut xattrs: Vec<_> = records.into_iter().filter_map(|(key, value)| xattr(&key, value)).collect();
-    let mut fine_mtime = None;
-    if let Some(extensions) = entry.pax_extensions().map_err(broken)? {
-        for extension in extensions {
-            let extension = extension.map_err(broken)?;
-            let Ok(key) = extension.key() else { continue };
-            if key == "mtime" {
-                fine_mtime = extension.value().ok().and_then(parse_time);
-            }
-            xattrs.extend(xattr(key, extension.value_bytes().to_vec()));
-        }
-    }
-    let header = entry.header();
-    let id = |id: io::Result<u64>| u32::try_from(id.unwrap_or(0)).unwrap_or(0);
-    let coarse = Timespec { tv_sec: header.mtime().ok().and_then(|t| i64::try_from(t).ok()).unwrap_or(0), tv_nsec: 0 };
-    let mtime = fine_mtime.unwrap_or(coarse);
-    Ok(Attributes {
-        uid: id(header.uid()),
-        gid: id(header.gid()),
-        mode: Mode::from_raw_mode(header.mode().unwrap_or(0o644) & 0o7777),
-        times: Timestamps { last_access: mtime, last_modification: mtime },
-        xattrs,
-    })
+fn open_directory(parent: &OwnedFd, name: &[u8]) -> Result<OwnedFd, Errno> {
+    openat(parent, name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Converts a PAX record to an extended attribute, if it is one.
-fn xattr(key: &str, value: Vec<u8>) -> Option<(String, Vec<u8>)> {
-    let name = key.strip_prefix(XATTR_RECORD)?;
-    let is_reserved = RESERVED_XATTRS.iter().any(|reserved| name.starts_with(reserved));
-    (!is_reserved).then(|| (name.to_owned(), value))
-}
-
-/// Parses a PAX time: decimal seconds with a fraction.
-fn parse_time(text: &str) -> Option<Timespec> {
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let mut tv_sec: i64 = seconds.parse().ok()?;
-    let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
-    let mut tv_nsec: i64 = digits.parse().ok()?;
-    if seconds.starts_with('-') && tv_nsec > 0 {
-        tv_sec -= 1;
-        tv_nsec = 1_000_000_000 - tv_nsec;
-    }
-    Some(Timespec { tv_sec, tv_nsec: tv_nsec as _ })
+fn times(member: &Member) -> Timestamps {
+    Timestamps { last_access: member.modified, last_modification: member.modified }
 }
 
 /// Sets the owner first, because changing it clears set-id bits and file capabilities.
-fn set_attributes(
-    parent: BorrowedFd<'_>,
-    name: &[u8],
-    is_symlink: bool,
-    attributes: &Attributes,
-) -> Result<(), Failure> {
-    let owner = (Some(Uid::from_raw(attributes.uid)), Some(Gid::from_raw(attributes.gid)));
-    chownat(parent, name, owner.0, owner.1, AtFlags::SYMLINK_NOFOLLOW)?;
-    for (key, value) in &attributes.xattrs {
+fn set_attributes(parent: BorrowedFd<'_>, name: &[u8], member: &Member) -> Result<(), Failure> {
+    chownat(parent, name, Some(Uid::from_raw(member.uid)), Some(Gid::from_raw(member.gid)), AtFlags::SYMLINK_NOFOLLOW)?;
+    for (key, value) in member.xattrs.iter().filter(|(key, _)| !is_of_overlayfs(key)) {
         set_xattr(parent, name, key, value)?;
     }
-    if !is_symlink {
+    if !member.kind.is_symlink() {
         // The lines above exclude symlinks, and nobody else writes to this directory.
-        chmodat(parent, name, attributes.mode, AtFlags::empty())?;
+        chmodat(parent, name, Mode::from_raw_mode(member.mode), AtFlags::empty())?;
     }
-    utimensat(parent, name, &attributes.times, AtFlags::SYMLINK_NOFOLLOW)?;
+    utimensat(parent, name, &times(member), AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(())
 }
 
-fn set_xattr(parent: BorrowedFd<'_>, name: &[u8], key: &str, value: &[u8]) -> Result<(), Failure> {
+fn set_xattr(parent: BorrowedFd<'_>, name: &[u8], key: &str, value: &[u8]) -> Result<(), Errno> {
     // `lsetxattrat` needs Linux 6.13. The path of the directory's descriptor has the same effect.
     let mut path = format!("/proc/self/fd/{}/", parent.as_raw_fd()).into_bytes();
     path.extend_from_slice(name);
@@ -472,7 +373,7 @@ fn set_xattr(parent: BorrowedFd<'_>, name: &[u8], key: &str, value: &[u8]) -> Re
             tracing::debug!(key, name = %lossy(name), "ignoring an unsupported xattr");
             Ok(())
         }
-        done => Ok(done?),
+        done => done,
     }
 }
 
@@ -494,7 +395,7 @@ fn whiteout(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Failure> {
         Err(Errno::NOENT) => Ok(mknodat(parent, hidden, FileType::CharacterDevice, Mode::empty(), 0)?),
         // The same layer removes the lower directory and creates a new one.
         Ok(there) if FileType::from_raw_mode(there.st_mode) == FileType::Directory => {
-            set_xattr(parent, hidden, "trusted.overlay.opaque", b"y")
+            Ok(set_xattr(parent, hidden, "trusted.overlay.opaque", b"y")?)
         }
         Ok(_) => Ok(()),
         Err(error) => Err(error.into()),
@@ -507,21 +408,6 @@ fn remove_tree(parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), Failure> {
     path.extend_from_slice(name);
     // std walks the tree by descriptors, and follows no symlinks.
     std::fs::remove_dir_all(Path::new(OsStr::from_bytes(&path))).map_err(Failure::Tar)
-}
-
-fn copy(from: &mut impl Read, to: &mut std::fs::File, buffer: &mut [u8]) -> Result<u64, Failure> {
-    let mut total = 0;
-    loop {
-        let n = match from.read(buffer) {
-            Ok(0) => return Ok(total),
-            Ok(n) => n,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(Failure::Tar(error)),
-        };
-        io::Write::write_all(to, &buffer[..n])
-            .map_err(|error| Failure::System(Errno::from_io_error(&error).unwrap_or(Errno::IO)))?;
-        total += n as u64;
-    }
 }
 
 fn lossy(bytes: &[u8]) -> String {

@@ -11,7 +11,7 @@ use crate::tree::{Entry, Kind, Match, Tree};
 
 /// Raise this when a change to the builder makes another layer from the same step. Hosts of different releases share
 /// their caches.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 /// Returns the SHA-256 of a value in hex. JSON keeps neighbouring fields apart.
 pub fn hash(value: &impl Serialize) -> String {
@@ -50,4 +50,18 @@ pub fn of_files(tree: &dyn Tree, matches: &[Match]) -> io::Result<String> {
         }
     }
     Ok(hex::encode(hasher.finalize()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The tars of its layers lack extended attributes, so other hosts would run their programs without capabilities.
+    #[test]
+    fn no_step_is_taken_from_a_cache_of_the_first_version() {
+        let action = Action::MakeDirectory { path: "/app".to_owned(), owner: String::new() };
+        let key_of_version = |version: u32| hash(&(version, "below", &action, [""; 0]));
+        assert_eq!(of_step("below", &action, &[]), key_of_version(VERSION));
+        assert_ne!(of_step("below", &action, &[]), key_of_version(1));
+    }
 }

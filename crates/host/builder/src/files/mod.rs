@@ -7,6 +7,7 @@ mod copy;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
@@ -75,15 +76,15 @@ impl Tree for Disk {
             kind if kind.is_socket() => return Ok(None),
             _ => Kind::Special { format: meta.mode() & !0o7777, device: meta.rdev() },
         };
-        let xattrs = if meta.is_symlink() { Vec::new() } else { skep_image::xattrs(&path)? };
+        let xattrs = if meta.is_symlink() { BTreeMap::new() } else { skep_image::xattrs(&path)? };
         Ok(Some(Entry {
             kind,
             mode: meta.mode() & 0o7777,
             uid: meta.uid(),
             gid: meta.gid(),
             modified: Timestamp(Timestamp::from_secs(meta.mtime()).0.saturating_add(meta.mtime_nsec())),
-            xattrs: xattrs.into_iter().collect(),
-            inode: (meta.is_file() && meta.nlink() > 1).then(|| meta.ino()),
+            xattrs,
+            inode: (!meta.is_dir() && meta.nlink() > 1).then(|| meta.ino()),
         }))
     }
 

@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::AtFlags;
-use skep_image::{BodyReader, BodyWriter, ByteStream, FileChange, Placement};
+use skep_image::{BodyReader, BodyWriter, ByteStream, FileChange, Placement, Subtree};
 use skep_model::Timestamp;
 use skep_model::path::clean;
 use skep_os::{locked, try_blocking};
@@ -20,7 +20,12 @@ use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::handle::Container;
+use crate::rootfs::overlay::Overlay;
 use crate::rootfs::{self, RootDir};
+use crate::volume::Populate;
+
+/// Mount points of the kernel's file systems in a running container. A copy of its root leaves out their content.
+const KERNEL_MOUNTS: &[&str] = &["dev", "proc", "sys"];
 
 /// A file or directory in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,9 +80,12 @@ impl Engine {
     pub async fn archive(&self, key: &str, path: &str) -> Result<(FileStat, ByteStream)> {
         let container = self.find(key)?;
         let (name, path) = (container.name(), path.to_owned());
+        let is_running_root = clean(&path) == "/" && has_processes(&container.record());
+        let emptied = if is_running_root { KERNEL_MOUNTS } else { &[] };
         let stream = self.packed(&container, Scope::to_read(&path), move |root| {
             let place = Place::find(root, &path).map_err(missing(&path, &name))?;
-            Ok((place.parent, place.file, PathBuf::from(&place.stat.name), place.stat))
+            let name = PathBuf::from(&place.stat.name);
+            Ok((Subtree { top: place.parent, start: place.file, name, emptied }, place.stat))
         });
         let answer = stream.await?;
         self.emit(&container.record(), "archive-path", &[]);
@@ -91,7 +99,7 @@ impl Engine {
         let ((), stream) = self
             .packed(&container, Scope::RootOnly, |root| {
                 let top = root.try_clone().map_err(EngineError::file("failed to open", "/"))?;
-                Ok((top, PathBuf::new(), PathBuf::new(), ()))
+                Ok((Subtree::content_of(top), ()))
             })
             .await?;
         self.emit(&container.record(), "export", &[]);
@@ -141,13 +149,12 @@ impl Engine {
         .await
     }
 
-    /// Writes a tar in the background. `choose` returns its parent directory, its name there and in the tar, and
-    /// anything that the caller needs at once.
+    /// Writes a tar in the background. `choose` returns its files, and anything that the caller needs at once.
     async fn packed<T: Send + 'static>(
         &self,
         container: &Arc<Container>,
         scope: Scope,
-        choose: impl FnOnce(&RootDir) -> Result<(OwnedFd, PathBuf, PathBuf, T)> + Send + 'static,
+        choose: impl FnOnce(&RootDir) -> Result<(Subtree, T)> + Send + 'static,
     ) -> Result<(T, ByteStream)> {
         let (mut writer, stream) = BodyWriter::channel();
         let (chosen, answer) = oneshot::channel();
@@ -156,12 +163,11 @@ impl Engine {
             let chosen = Arc::new(std::sync::Mutex::new(Some(chosen)));
             let told = chosen.clone();
             let pack = move |root: &RootDir| {
-                let (parent, file, name, answer) = choose(root)?;
+                let (files, answer) = choose(root)?;
                 if let Some(chosen) = locked(&told).take() {
                     let _ = chosen.send(Ok(answer));
                 }
-                let packed = skep_image::pack_tree(&parent, &file, &name, &mut writer);
-                match packed {
+                match files.pack(&mut writer) {
                     // If the reader disconnects, nobody needs the rest.
                     Ok(()) => drop(std::io::Write::flush(&mut writer)),
                     Err(error) => writer.fail(&error),
@@ -188,8 +194,7 @@ impl Engine {
         let operation = container.operation.lock().await;
         let record = container.record();
         let graph = self.graph(container);
-        let is_running = matches!(record.state.status, Status::Running | Status::Paused);
-        if is_running {
+        if has_processes(&record) {
             drop(operation);
             let root = match scope {
                 Scope::WithVolumes | Scope::WithNetworkFiles => {
@@ -214,7 +219,7 @@ impl Engine {
                 format!("{} is a part of a volume, and can only be reached while the container runs", part.destination);
             return Err(EngineError::Unavailable(text));
         }
-        let done = match self.sources(&record, &mounts).await {
+        let done = match self.sources(&record, &graph, &mounts).await {
             Ok(mut binds) => {
                 for name in
                     ["hostname", "hosts", "resolv.conf"].into_iter().filter(|_| scope == Scope::WithNetworkFiles)
@@ -223,25 +228,13 @@ impl Engine {
                     let _ = std::fs::File::create_new(container.dir.join(name));
                     binds.insert(0, (container.dir.join(name), Path::new("/etc").join(name)));
                 }
-                let (overlay, durability) = (self.inner.overlay, super::durability(&record));
-                let mount_and_work = move || {
-                    overlay.mount(&graph, durability).map_err(EngineError::file("failed to mount", &graph.merged))?;
-                    let root = RootDir::open(&graph.merged).map_err(EngineError::file("failed to open", &graph.merged));
-                    let result = root.and_then(|root| {
-                        for (source, destination) in binds.iter().filter(|(source, _)| source.exists()) {
-                            root.bind(source, destination)
-                                .map_err(EngineError::file("failed to mount", destination))?;
-                        }
-                        work(&root)
-                    });
-                    rootfs::unmount(&graph.merged);
-                    result
+                let bind_and_work = move |root: &RootDir| {
+                    for (source, destination) in binds.iter().filter(|(source, _)| source.exists()) {
+                        root.bind(source, destination).map_err(EngineError::file("failed to mount", destination))?;
+                    }
+                    work(root)
                 };
-                try_blocking(|| {
-                    rootfs::in_own_mounts(mount_and_work)
-                        .map_err(|error| EngineError::Internal(format!("failed to leave the host's mounts: {error}")))?
-                })
-                .await
+                with_stopped_root(self.inner.overlay, &record, &graph, bind_and_work).await
             }
             Err(error) => Err(error),
         };
@@ -254,17 +247,76 @@ impl Engine {
     }
 
     /// Mounts the volumes of a container, and returns its mounts as paths of the host and of the container.
-    async fn sources(&self, record: &ContainerRecord, mounts: &[&MountRecord]) -> Result<Vec<(PathBuf, PathBuf)>> {
+    ///
+    /// Before the first start, empty volumes get the image's files here. Otherwise a copy out of them would find
+    /// nothing, and after a copy into them the start would not fill them.
+    async fn sources(
+        &self,
+        record: &ContainerRecord,
+        graph: &GraphDirs,
+        mounts: &[&MountRecord],
+    ) -> Result<Vec<(PathBuf, PathBuf)>> {
+        let is_filled = |mount: &MountRecord| mount.kind == "volume" && !mount.mode.split(',').any(|o| o == "nocopy");
+        let mut image_root = None;
+        if record.state.status == Status::Created && mounts.iter().any(|mount| is_filled(mount)) {
+            // The descriptor keeps the files reachable after the unmount.
+            let open = |root: &RootDir| root.try_clone().map_err(EngineError::file("failed to open", "/"));
+            image_root = Some(with_stopped_root(self.inner.overlay, record, graph, open).await?);
+        }
         let mut binds = Vec::new();
         for mount in mounts {
+            let target = PathBuf::from(&mount.destination);
+            let populate = image_root.as_ref().filter(|_| is_filled(mount)).map(|root| Populate {
+                rootfs: format!("/proc/self/fd/{}", root.as_raw_fd()).into(),
+                target: target.clone(),
+            });
             let source = match mount.kind.as_str() {
-                "volume" => self.inner.volumes.mount(&mount.name, record.id.as_str(), None).await?,
+                "volume" => self.inner.volumes.mount(&mount.name, record.id.as_str(), populate).await?,
                 _ => PathBuf::from(&mount.source),
             };
-            binds.push((source, PathBuf::from(&mount.destination)));
+            binds.push((source, target));
+        }
+        if let Some(root) = image_root {
+            // Closing the last reference to an overlay syncs the file system below it.
+            skep_os::blocking(move || drop(root)).await;
         }
         Ok(binds)
     }
+}
+
+fn has_processes(record: &ContainerRecord) -> bool {
+    matches!(record.state.status, Status::Running | Status::Paused)
+}
+
+/// Mounts the root of a container that does not run, visible only to `work`.
+async fn with_stopped_root<T: Send + 'static>(
+    overlay: Overlay,
+    record: &ContainerRecord,
+    graph: &GraphDirs,
+    work: impl FnOnce(&RootDir) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let graph = graph.clone();
+    let durability = super::durability(record);
+    // dockerd creates the working directory with the container, and clients copy files into it before the start.
+    let new_directory = (record.state.status == Status::Created).then(|| PathBuf::from(&record.config.working_dir));
+    let mount_and_work = move || {
+        overlay.mount(&graph, durability).map_err(EngineError::file("failed to mount", &graph.merged))?;
+        let root = RootDir::open(&graph.merged).map_err(EngineError::file("failed to open", &graph.merged));
+        let result = root.and_then(|root| {
+            if let Some(directory) = new_directory {
+                // The start reports a failure. Other files can be copied without the directory.
+                let _ = root.create_dir_all(&directory);
+            }
+            work(&root)
+        });
+        rootfs::unmount(&graph.merged);
+        result
+    };
+    try_blocking(|| {
+        rootfs::in_own_mounts(mount_and_work)
+            .map_err(|error| EngineError::Internal(format!("failed to leave the host's mounts: {error}")))?
+    })
+    .await
 }
 
 /// Error for a path that cannot be found, in moby's words.

@@ -126,7 +126,7 @@ async fn a_broken_archive_leaves_nothing_behind() {
             "failed to register layer",
         ),
         (
-            archive(&[("manifest.json", &list(&["l"])), ("c.json", &config_of(&[&good])), ("l", &good[..700])]),
+            archive(&[("manifest.json", &list(&["l"])), ("c.json", &config_of(&[&good])), ("l", &good[..512])]),
             "failed to register layer",
         ),
         (
@@ -143,7 +143,7 @@ async fn a_broken_archive_leaves_nothing_behind() {
             archive(&[("manifest.json", &list(&["l"])), ("c.json", &config_of(&[])), ("l", &good)]),
             "layers length mismatch",
         ),
-        (archive(&[("manifest.json", &list(&[]))])[..600].to_vec(), "the archive cannot be read"),
+        (archive(&[("manifest.json", &list(&[]))])[..530].to_vec(), "the archive cannot be read"),
     ];
     for (bytes, text) in cases {
         let error = fixture.store.load(body(bytes), vec![], ProgressSender::silent()).await.unwrap_err().sentence();

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 
+use rustix::fs::makedev;
 use tar::{Builder, Header};
 
 use super::*;
@@ -252,4 +253,20 @@ fn a_truncated_tar_is_reported() {
         let text = outcome.unwrap_err().to_string();
         assert!(text.contains("truncated"), "{length}: {text}");
     }
+}
+
+#[test]
+fn files_do_not_inherit_the_default_acl_of_their_directory() {
+    // user::rwx, user:7:rwx, group::rwx, mask::rwx, other::rwx
+    let entries = [1, 2, 4, 0x10, 0x20].map(|tag| [tag, 0, 7, 0, 7, 0, 0, 0]);
+    let acl = [&[2, 0, 0, 0], entries.as_flattened()].concat();
+    let tar = Tar::new()
+        .pax(&[("SCHILY.xattr.system.posix_acl_default", &acl)])
+        .node(EntryType::Directory, "shared/", 0o755)
+        .file("shared/private", "x");
+    let (dir, outcome) = unpacked(&tar.done());
+    outcome.unwrap();
+    let names = |path: &str| Vec::from_iter(crate::xattrs(&dir.path().join(path)).unwrap().into_keys());
+    assert_eq!(names("layer/shared"), [DEFAULT_ACL]);
+    assert_eq!(names("layer/shared/private"), [""; 0]);
 }
