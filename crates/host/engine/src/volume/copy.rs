@@ -1,5 +1,6 @@
 //! Copy-up: an empty volume gets the files that the image has at the mount's target.
 
+use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
@@ -12,6 +13,9 @@ use rustix::fs::{
 };
 
 use super::Populate;
+
+/// Path of the copy of each file that has several names, by device and inode.
+type FirstCopies = HashMap<(u64, u64), PathBuf>;
 
 /// Copies into the empty directory `to`, with the owner and mode of the source directory. Returns `Ok(false)` if there
 /// is no source.
@@ -28,25 +32,32 @@ pub(super) fn populate(from: &Populate, to: &Path) -> io::Result<bool> {
         Err(error) => return Err(error.into()),
     };
     let source = PathBuf::from(format!("/proc/self/fd/{}/.", source.as_raw_fd()));
-    directory(&source, to)?;
+    directory(&source, to, &mut FirstCopies::new())?;
     Ok(true)
 }
 
-fn directory(from: &Path, to: &Path) -> io::Result<()> {
+fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         let kind = entry.file_type()?;
         if kind.is_dir() {
             fs::create_dir(&to)?;
-            directory(&from, &to)?;
+            directory(&from, &to, first_copies)?;
             continue;
         }
         let meta = fs::symlink_metadata(&from)?;
+        if meta.nlink() > 1 {
+            let first = first_copies.entry((meta.dev(), meta.ino())).or_insert_with(|| to.clone());
+            // A file system without hard links, as some network shares are, gets another copy.
+            if *first != to && fs::hard_link(first, &to).is_ok() {
+                continue;
+            }
+        }
         if kind.is_symlink() {
             std::os::unix::fs::symlink(fs::read_link(&from)?, &to)?;
         } else if kind.is_file() {
-            io::copy(&mut File::open(&from)?, &mut File::create(&to)?)?;
+            skep_image::copy_content(&File::open(&from)?, &File::create(&to)?)?;
         } else {
             let node = match () {
                 () if kind.is_fifo() => FileType::Fifo,
