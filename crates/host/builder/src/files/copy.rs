@@ -13,6 +13,8 @@ use skep_build::tree::{Entry, Item, Kind, Match, Tree, is_directory, resolve, se
 
 use super::{Disk, Files, is_archive, unpack};
 
+/// Mode of a directory that no source has, and the most that `--chmod` can give one.
+const DIRECTORY_MODE: u32 = 0o755;
 const THREADS: usize = 4;
 /// Fewer files are not worth another thread.
 const FILES_PER_THREAD: usize = 64;
@@ -60,14 +62,16 @@ impl Destination<'_> {
                     let (path, (uid, gid)) = (self.tree.location(&done), self.owner.unzip());
                     fs::create_dir(&path)?;
                     lchown(&path, uid, gid)?;
-                    fs::set_permissions(
-                        &path,
-                        PermissionsExt::from_mode(skep_build::chmod::apply(self.chmod, 0o755, true).unwrap_or(0o755)),
-                    )?;
+                    fs::set_permissions(&path, PermissionsExt::from_mode(self.new_directory_mode()))?;
                 }
             }
         }
         Ok(done)
+    }
+
+    /// As in Docker, only an octal `--chmod` applies, and it lets nobody but the owner write.
+    fn new_directory_mode(&self) -> u32 {
+        u32::from_str_radix(self.chmod, 8).map_or(DIRECTORY_MODE, |mode| mode & DIRECTORY_MODE)
     }
 
     /// Creates an empty file or directory, unless the path exists.
@@ -106,6 +110,15 @@ impl Destination<'_> {
             self.copy_items(&*input.files, &found.items, &target)?;
         }
         Ok(())
+    }
+
+    /// Copies one file or directory to a new name in the root. Unlike with `COPY`, a directory keeps its attributes.
+    pub(crate) fn replicate(&self, input: &Selected, name: &str) -> io::Result<()> {
+        self.copy(std::slice::from_ref(input), name)?;
+        match input.matches.first().and_then(|found| found.items.first()) {
+            Some(top) => self.set_attributes(&self.tree.location(Path::new(name)), &top.entry),
+            None => Ok(()),
+        }
     }
 
     fn copy_items(&self, files: &dyn Files, items: &[Item], top: &Path) -> io::Result<()> {
@@ -167,14 +180,11 @@ impl Destination<'_> {
         created.map_err(|error| io::Error::other(format!("cannot write /{}: {error}", target.display())))
     }
 
-    /// Sets the owner first, because changing it clears set-id bits and file capabilities.
+    /// Sets the owner first, because changing it clears set-id bits and file capabilities. The mode follows the
+    /// xattrs, because an ACL would undo `--chmod`.
     fn set_attributes(&self, path: &Path, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner.unwrap_or((entry.uid, entry.gid));
         lchown(path, Some(uid), Some(gid))?;
-        if !matches!(entry.kind, Kind::Symlink(_)) {
-            let mode = skep_build::chmod::apply(self.chmod, entry.mode, entry.kind == Kind::Directory);
-            fs::set_permissions(path, PermissionsExt::from_mode(mode.unwrap_or(entry.mode)))?;
-        }
         for (name, value) in &entry.xattrs {
             match rustix::fs::lsetxattr(path, name, value, XattrFlags::empty()) {
                 // As in moby, attributes that this file cannot have are dropped.
@@ -182,8 +192,12 @@ impl Destination<'_> {
                 result => result?,
             }
         }
+        if !matches!(entry.kind, Kind::Symlink(_)) {
+            let mode = skep_build::chmod::apply(self.chmod, entry.mode, entry.kind == Kind::Directory);
+            fs::set_permissions(path, PermissionsExt::from_mode(mode.unwrap_or(entry.mode)))?;
+        }
         // Whole seconds, as the layer's tar has them: the image is then the same on hosts that unpack it.
-        let time = Timespec { tv_sec: entry.modified.0.max(0) / 1_000_000_000, tv_nsec: 0 };
+        let time = Timespec { tv_sec: entry.modified.0.div_euclid(1_000_000_000), tv_nsec: 0 };
         let times = Timestamps { last_access: time, last_modification: time };
         Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
@@ -192,7 +206,7 @@ impl Destination<'_> {
 /// Fails if the path exists, even as a link.
 fn create(files: &dyn Files, item: &Item, path: &Path) -> io::Result<()> {
     match &item.entry.kind {
-        Kind::File => io::copy(&mut File::open(files.location(&item.path))?, &mut File::create_new(path)?).map(drop),
+        Kind::File => skep_image::copy_content(&File::open(files.location(&item.path))?, &File::create_new(path)?),
         Kind::Directory => fs::create_dir(path),
         Kind::Symlink(target) => symlink(target, path),
         Kind::Special { format, device } => {

@@ -150,7 +150,7 @@ impl Job {
             return Ok((self.mount(&snapshot.layers)?, path));
         }
         let copy = self.scratch()?;
-        Destination::new(copy.root()).copy(&[selected], "/source")?;
+        Destination::new(copy.root()).replicate(&selected, "source")?;
         Ok((copy, "source".to_owned()))
     }
 
