@@ -71,7 +71,7 @@ impl Sessions {
 
 #[derive(Clone)]
 pub(crate) struct Session {
-    /// The same for every build of one directory on one client.
+    /// The same for every build on one client whose directory has the same last name.
     pub(crate) shared_key: String,
     sender: SendRequest<tonic::body::Body>,
 }

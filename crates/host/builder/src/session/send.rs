@@ -1,5 +1,6 @@
 //! Sends the result of a build to the client: a directory, or one stream of bytes.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 
@@ -51,9 +52,12 @@ impl Session {
     pub(crate) fn send_files(&self, output: usize, selected: &Selected) -> Result<()> {
         let mut call = self.call_output(output);
         let items: Vec<_> = selected.matches.iter().flat_map(|found| found.items.iter().skip(1)).collect();
+        let mut first_names = HashMap::new();
         for item in &items {
             let size = selected.files.location(&item.path).symlink_metadata()?.len();
-            let stat = Some(stat::from_entry(&item.relative, &item.entry, size));
+            let path = item.relative.as_path();
+            let first_name = item.entry.inode.map(|inode| *first_names.entry(inode).or_insert(path));
+            let stat = Some(stat::from_entry(path, &item.entry, size, first_name.filter(|first| *first != path)));
             call.send(Kind::Stat, Packet { stat, ..Packet::default() });
         }
         call.send(Kind::Stat, Packet::default());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use rustix::fs::{FileType, major, makedev, minor};
 use skep_build::tree::{Entry, Kind};
+use skep_image::{is_acl, is_image_xattr};
 use skep_model::Timestamp;
 
 use crate::wire::proto::Stat;
@@ -22,7 +23,7 @@ pub(super) fn path(bytes: &[u8]) -> PathBuf {
     OsStr::from_bytes(bytes).into()
 }
 
-/// Files from a client belong to root.
+/// Files from a client belong to root, and have no ACLs: those name the users of the client's machine.
 pub(super) fn to_entry(stat: &Stat) -> Entry {
     let has = |bits| stat.mode & bits == bits;
     let kind = match SPECIAL_TYPES.iter().find(|(bits, _)| has(*bits)) {
@@ -31,7 +32,7 @@ pub(super) fn to_entry(stat: &Stat) -> Entry {
         Some((_, kind)) => Kind::Special { format: kind.as_raw_mode(), device: makedev(stat.major, stat.minor) },
         None => Kind::File,
     };
-    let xattrs = stat.xattrs.iter().filter(|(name, _)| skep_image::is_image_xattr(name));
+    let xattrs = stat.xattrs.iter().filter(|(name, _)| is_image_xattr(name) && !is_acl(name));
     Entry {
         kind,
         mode: SPECIAL_BITS.iter().filter(|(go, _)| has(*go)).fold(stat.mode & 0o777, |mode, (_, bit)| mode | bit),
@@ -41,13 +42,15 @@ pub(super) fn to_entry(stat: &Stat) -> Entry {
     }
 }
 
-pub(super) fn from_entry(path: &Path, entry: &Entry, size: u64) -> Stat {
+/// `first_name` is the path of an earlier entry, if this one is a hard link to it.
+pub(super) fn from_entry(path: &Path, entry: &Entry, size: u64, first_name: Option<&Path>) -> Stat {
     let bytes = |path: &Path| Bytes::copy_from_slice(path.as_os_str().as_bytes());
     let mode =
         SPECIAL_BITS.iter().filter(|(_, bit)| entry.mode & bit != 0).fold(entry.mode & 0o777, |m, (go, _)| m | go);
-    let stat = Stat { path: bytes(path), mode, modified: entry.modified.0, ..Stat::default() };
+    let xattrs = entry.xattrs.iter().map(|(name, value)| (name.clone(), Bytes::copy_from_slice(value))).collect();
+    let stat = Stat { path: bytes(path), mode, modified: entry.modified.0, xattrs, ..Stat::default() };
     match &entry.kind {
-        Kind::File => Stat { size, ..stat },
+        Kind::File => Stat { size, link: first_name.map(bytes).unwrap_or_default(), ..stat },
         Kind::Directory => Stat { mode: mode | DIRECTORY, ..stat },
         Kind::Symlink(target) => Stat { mode: mode | SYMLINK, link: bytes(target), ..stat },
         Kind::Special { format, device } => {
