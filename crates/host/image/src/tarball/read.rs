@@ -7,7 +7,7 @@ use rustix::fs::{Timespec, makedev};
 use tar::{EntryType, Header};
 
 use super::pax::Records;
-use super::sparse::Map;
+use super::sparse::{Map, Run};
 use super::{BLOCK_BYTES, MAX_EXTENSION_BYTES, Member, invalid};
 use crate::holes::SparseWriter;
 
@@ -21,6 +21,8 @@ pub(crate) struct Reader<R> {
     /// Number of bytes between the current member's content and the next header.
     padding: u64,
     map: Map,
+    /// Position in the current member's file, holes included.
+    position: u64,
     buffer: Vec<u8>,
 }
 
@@ -40,7 +42,7 @@ struct Extensions {
 
 impl<R: Read> Reader<R> {
     pub(crate) fn new(input: R) -> Self {
-        Self { input: input.take(0), padding: 0, map: Map::default(), buffer: vec![0; COPY_BUFFER_BYTES] }
+        Self { input: input.take(0), padding: 0, map: Map::default(), position: 0, buffer: vec![0; COPY_BUFFER_BYTES] }
     }
 
     /// Skips the rest of the current member. Sparse and contiguous files have the kind `Regular`.
@@ -62,21 +64,23 @@ impl<R: Read> Reader<R> {
 
     /// Writes the content of the current member to an empty file. Returns the number of bytes that the tar had of it.
     pub(crate) fn extract(&mut self, file: File) -> Result<u64, ExtractError> {
-        let map = std::mem::take(&mut self.map);
+        let stored_bytes = self.input.limit();
         let mut output = SparseWriter::new(file);
-        for extent in &map.extents {
-            output.skip_to(extent.offset);
-            let mut missing = extent.length;
-            while missing > 0 {
-                let chunk = &mut self.buffer[..missing.min(COPY_BUFFER_BYTES as u64) as usize];
-                self.input.read_exact(chunk).map_err(ExtractError::Read)?;
-                output.write_all(chunk).map_err(ExtractError::Write)?;
-                missing -= chunk.len() as u64;
+        loop {
+            match self.map.advance_to(self.position) {
+                Run::Data(length) => {
+                    let chunk = at_most(length, &mut self.buffer);
+                    self.input.read_exact(chunk).map_err(ExtractError::Read)?;
+                    output.write_all(chunk).map_err(ExtractError::Write)?;
+                    self.position += chunk.len() as u64;
+                }
+                Run::Hole(length) => {
+                    self.position += length;
+                    output.skip_to(self.position);
+                }
+                Run::End => return output.finish().map(|()| stored_bytes).map_err(ExtractError::Write),
             }
         }
-        output.skip_to(map.size);
-        output.finish().map_err(ExtractError::Write)?;
-        Ok(map.stored_bytes())
     }
 
     /// Returns `None` at the end of the tar.
@@ -126,6 +130,7 @@ impl<R: Read> Reader<R> {
     fn member(&mut self, header: &Header, extensions: Extensions) -> io::Result<Member> {
         let Extensions { records, long_name, long_target } = extensions;
         self.map = self.read_map(header, &records)?;
+        self.position = 0;
         let text = |key| records.get(key).map(<[u8]>::to_vec);
         let name = text("GNU.sparse.name").or(long_name).or(text("path"));
         let target = long_target.or(text("linkpath"));
@@ -178,6 +183,32 @@ impl<R: Read> Reader<R> {
         }
         Ok(map)
     }
+}
+
+/// Reads the content of the current member, with zeros for its holes.
+impl<R: Read> Read for Reader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = match self.map.advance_to(self.position) {
+            Run::Data(length) => {
+                let chunk = at_most(length, buffer);
+                self.input.read_exact(chunk)?;
+                chunk.len()
+            }
+            Run::Hole(length) => {
+                let chunk = at_most(length, buffer);
+                chunk.fill(0);
+                chunk.len()
+            }
+            Run::End => 0,
+        };
+        self.position += length as u64;
+        Ok(length)
+    }
+}
+
+fn at_most(length: u64, buffer: &mut [u8]) -> &mut [u8] {
+    let length = length.min(buffer.len() as u64) as usize;
+    &mut buffer[..length]
 }
 
 /// Returns the sum of a header's bytes, in which the checksum itself counts as spaces.

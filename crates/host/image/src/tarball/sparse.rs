@@ -1,5 +1,6 @@
 //! Maps of sparse files, in GNU tar's four formats. Such a member stores only the extents that have data.
 
+use std::collections::VecDeque;
 use std::io::{self, Read};
 
 use tar::{GnuExtSparseHeader, GnuHeader, GnuSparseHeader};
@@ -12,27 +13,46 @@ const MAX_EXTENTS: usize = 1 << 20;
 /// Digits of the largest 64-bit number.
 const MAX_DIGITS: usize = 20;
 
-#[derive(Clone, Copy)]
-pub(super) struct Extent {
-    pub(super) offset: u64,
-    pub(super) length: u64,
+struct Extent {
+    offset: u64,
+    length: u64,
 }
 
 /// The places of a member's stored bytes in its file.
 #[derive(Default)]
 pub(super) struct Map {
-    pub(super) extents: Vec<Extent>,
+    extents: VecDeque<Extent>,
     pub(super) size: u64,
+}
+
+/// A part of a file, with its length in bytes.
+pub(super) enum Run {
+    Data(u64),
+    Hole(u64),
+    End,
 }
 
 impl Map {
     pub(super) fn without_holes(size: u64) -> Self {
-        Self { extents: vec![Extent { offset: 0, length: size }], size }
+        Self { extents: [Extent { offset: 0, length: size }].into(), size }
+    }
+
+    /// Returns the part that begins at `position`, and forgets the extents before it.
+    pub(super) fn advance_to(&mut self, position: u64) -> Run {
+        while self.extents.front().is_some_and(|extent| extent.offset + extent.length <= position) {
+            self.extents.pop_front();
+        }
+        match self.extents.front() {
+            Some(extent) if extent.offset <= position => Run::Data(extent.offset + extent.length - position),
+            Some(extent) => Run::Hole(extent.offset - position),
+            None if position < self.size => Run::Hole(self.size - position),
+            None => Run::End,
+        }
     }
 
     /// Reads the map of the old GNU format, which continues in blocks between the header and the content.
     pub(super) fn from_gnu(header: &GnuHeader, input: &mut impl Read) -> io::Result<Self> {
-        let mut map = Self { extents: Vec::new(), size: header.real_size()? };
+        let mut map = Self { extents: VecDeque::new(), size: header.real_size()? };
         let mut add = |entries: &[GnuSparseHeader]| {
             let mut used = entries.iter().filter(|entry| !entry.is_empty());
             used.try_for_each(|entry| map.add(entry.offset()?, entry.length()?))
@@ -63,7 +83,7 @@ impl Map {
                 parts.map(|(_, value)| decimal(value)).collect::<io::Result<_>>()?
             }
         };
-        let mut map = Self { extents: Vec::new(), size };
+        let mut map = Self { extents: VecDeque::new(), size };
         for &[offset, length] in numbers.as_chunks().0 {
             map.add(offset, length)?;
         }
@@ -75,14 +95,14 @@ impl Map {
     }
 
     fn add(&mut self, offset: u64, length: u64) -> io::Result<()> {
-        let previous_end = self.extents.last().map_or(0, |last| last.offset + last.length);
+        let previous_end = self.extents.back().map_or(0, |last| last.offset + last.length);
         if offset < previous_end || offset.checked_add(length).is_none_or(|end| end > self.size) {
             return Err(invalid("the extents of a sparse file overlap or exceed its size"));
         }
         if self.extents.len() == MAX_EXTENTS {
             return Err(too_many_extents());
         }
-        self.extents.push(Extent { offset, length });
+        self.extents.push_back(Extent { offset, length });
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Tars of this writer and of GNU tar, whole and cut short.
 
 use std::fs::{self, File};
+use std::io::Read as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::process::Command;
 
@@ -29,7 +30,7 @@ fn members() -> impl Strategy<Value = Member> {
         |(name, target, uid, tv_sec, size, xattrs)| {
             let modified = Timespec { tv_sec, tv_nsec: 0 };
             let member = Member { uid, modified, xattrs, ..Member::new(EntryType::Regular, name) };
-            if size % 2 == 0 {
+            if size.is_multiple_of(2) {
                 Member { size, ..member }
             } else {
                 Member { kind: EntryType::Symlink, target, ..member }
@@ -101,5 +102,11 @@ fn sparse_files_of_gnu_tar_are_read_in_every_format() {
         assert!(fs::read(&copy).unwrap() == fs::read(folder.path().join(&name)).unwrap(), "{format}");
         assert!(fs::metadata(&copy).unwrap().blocks() * 512 < 1 << 20, "{format}");
         assert_eq!(reader.next_member().unwrap().unwrap().name, b"next", "{format}");
+
+        let mut reader = Reader::new(&tar.stdout[..]);
+        reader.next_member().unwrap();
+        let mut content = Vec::new();
+        reader.read_to_end(&mut content).unwrap();
+        assert!(content == fs::read(&copy).unwrap(), "{format}");
     }
 }
