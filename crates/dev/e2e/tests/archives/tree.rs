@@ -96,7 +96,7 @@ pub(crate) fn grow(top: &Path, seed: u64, traits: Traits) {
 }
 
 /// Returns a value of `security.capability` with these permitted and effective capabilities.
-pub(crate) fn capabilities(bits: u32) -> Vec<u8> {
+fn capabilities(bits: u32) -> Vec<u8> {
     [0x0200_0001, bits, 0, 0, 0].map(u32::to_le_bytes).concat()
 }
 

@@ -1,5 +1,12 @@
 //! One property: a random tree is the same after every path that packs or unpacks it.
 
+#![allow(clippy::unwrap_used, reason = "a helper of tests may panic as a test may")]
+
+#[path = "archives/sample.rs"]
+mod sample;
+#[path = "archives/tree.rs"]
+mod tree;
+
 use std::fs::{self, File};
 
 use skep_e2e::build::{Context, Protocol};

@@ -6,8 +6,6 @@ use rustix::fs::XattrFlags;
 use skep_e2e::build::{Context, Protocol, by_both_protocols};
 use skep_e2e::{Lab, Ran};
 
-use crate::tree::capabilities;
-
 const CAP_NET_BIND_SERVICE: u32 = 1 << 10;
 
 #[test]
@@ -16,7 +14,8 @@ fn a_program_has_its_capabilities_on_every_node_and_after_a_copy_between_stages(
     lab.give_busybox();
     let context = Context::new(&lab, Protocol::Classic);
     context.shell("cp /bin/busybox .");
-    let value = capabilities(CAP_NET_BIND_SERVICE);
+    // Revision 2 with the effective flag, then the permitted capabilities.
+    let value = [0x0200_0001, CAP_NET_BIND_SERVICE, 0, 0, 0].map(u32::to_le_bytes).concat();
     rustix::fs::setxattr(context.path("busybox"), "security.capability", &value, XattrFlags::empty()).unwrap();
     context.shell("tar --xattrs --xattrs-include=security.capability -cf program.tar busybox");
     // `touch` stands for `setcap`: it puts the file with its capability into the step's layer.
