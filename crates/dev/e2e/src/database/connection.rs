@@ -21,7 +21,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Runs a statement in a transaction of its own. Returns the rows, which must have one column, once it is committed.
+    /// Runs a statement in a transaction of its own. Returns the rows, which must have one column, once it is
+    /// committed.
     pub(super) fn run(&mut self, statement: &str) -> Result<Vec<String>> {
         self.exchange(b"Q", &[statement.as_bytes(), b"\0"].concat())
     }

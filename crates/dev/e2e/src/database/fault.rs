@@ -57,8 +57,8 @@ impl Fault {
         matches!(self, Self::PowerFailure | Self::ForcedUpdate | Self::CutDuringUpdate)
     }
 
-    /// Inflicts the fault on the worker `node`, and waits until the swarm has all its nodes again. The lab's first three
-    /// hosts must be managers.
+    /// Inflicts the fault on the worker `node`, and waits until the swarm has all its nodes again. The lab's first
+    /// three hosts must be managers.
     pub fn inflict(self, lab: &Lab, node: usize) {
         let host = format!("node{node}");
         let update = || lab.change(1, &format!("service update --detach --no-resolve-image --force {SERVICE}"));

@@ -27,9 +27,12 @@ pub(super) fn archive() -> Vec<u8> {
         copy_program(root, &installation.join(program).to_string_lossy());
     }
     let shared = Path::new("/usr/share/postgresql").join(installation.file_name().expect("a version"));
-    let copied =
-        Command::new("cp").args(["-a", "--parents"]).arg(shared).arg("/usr/share/zoneinfo/UTC").arg(root).output();
+    let copy = root.join(shared.strip_prefix("/").expect("an absolute path"));
+    std::fs::create_dir_all(&copy).expect("a folder");
+    let copied = Command::new("cp").arg("-aT").arg(&shared).arg(&copy).output();
     Ran::new("cp".into(), copied.expect("cp runs")).ok();
+    // Debian's server reads the system's time zones. Without any it uses GMT.
+    std::fs::create_dir(root.join("usr/share/zoneinfo")).expect("a folder");
 
     let bin = installation.join("bin");
     let script = format!(

@@ -2,11 +2,11 @@
 //! ([`Claim`]). While the old one's node is up, it waits for the report of its end. Once that node is down or removed,
 //! it waits for the failover delay, and with `stop-after` until the old task must have stopped.
 //!
-//! Why `stop-after` rules two out: a host stops such a task `stop_after` after it *sent* the last heartbeat that a leader
-//! answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the node down at `d`, after
-//! `h`: a leader answers no heartbeat of a node that it declared down, and a leader that was voted out answers none
-//! once its lease is over, which is before the next one can be elected and declare any node down. So the old task ends
-//! before `s + stop_after`, and the new one starts after `d + stop_after + margin`, with `s < h < d`. Two clocks
+//! Why `stop-after` rules two out: a host stops such a task `stop_after` after it *sent* the last heartbeat that a
+//! leader answered. Call that instant `s`. The leader received it at `h`, after `s`, and declared the node down at `d`,
+//! after `h`: a leader answers no heartbeat of a node that it declared down, and a leader that was voted out answers
+//! none once its lease is over, which is before the next one can be elected and declare any node down. So the old task
+//! ends before `s + stop_after`, and the new one starts after `d + stop_after + margin`, with `s < h < d`. Two clocks
 //! measure the two durations. They may differ in rate, and a kill takes a moment: that is the margin. What another
 //! leader's clock showed at `d` means nothing here, nor does what this one's showed before it was set. Such a `d`
 //! counts as the moment since when this leader's clock can be trusted.

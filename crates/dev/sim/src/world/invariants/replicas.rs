@@ -8,7 +8,7 @@ use skep_model::NetworkId;
 use skep_model::network::Network;
 use skep_model::node::{Availability, NodeState};
 use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::task::{RestartCondition, TaskState};
+use skep_model::task::{RestartCondition, Task, TaskState};
 use skep_store::View;
 
 use super::{Holds, Invariant, Settled, addresses};
@@ -23,7 +23,7 @@ impl Invariant for Replicas {
         }
         let wanted: BTreeSet<_> = view
             .tasks()
-            .filter(|t| t.is_wanted() && t.status.state == TaskState::Running)
+            .filter(|t| t.is_wanted() && counts_as_running(view, t))
             .filter_map(|t| Some((t.node_id.clone()?, t.id.clone())))
             .collect();
         let there: BTreeSet<_> =
@@ -38,6 +38,12 @@ impl Invariant for Replicas {
         }
         Ok(())
     }
+}
+
+/// A node stays down for good if its host has left the swarm unheard. Tasks that can run nowhere else are left there.
+fn counts_as_running(view: &View, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| view.node(id));
+    task.status.state == TaskState::Running && node.is_none_or(|node| node.status.state != NodeState::Down)
 }
 
 fn hostname(view: &View, node: &skep_model::NodeId) -> String {
@@ -71,10 +77,8 @@ pub(super) fn waiting_for_an_address(view: &View, service: &Service) -> usize {
 
 fn exact(view: &View, service: &Service) -> Holds {
     let name = &service.spec.name;
-    let runs = |t: &&std::sync::Arc<skep_model::task::Task>| {
-        t.status.state == TaskState::Running && t.desired_state == TaskState::Running
-    };
-    let running: Vec<_> = view.tasks_of_service(&service.id).filter(runs).collect();
+    let runs = |t: &Task| counts_as_running(view, t) && t.desired_state == TaskState::Running;
+    let running: Vec<_> = view.tasks_of_service(&service.id).filter(|t| runs(t)).collect();
     let slots: BTreeSet<_> = running.iter().map(|t| (t.slot, t.slot.is_none().then(|| t.node_id.clone()))).collect();
     if slots.len() != running.len() {
         return Err(format!("{name} has two running tasks in one slot"));
