@@ -28,7 +28,7 @@ const FILTER: u16 = 25;
 const FILTER_IP_SOURCE: u32 = 1;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-/// Deletions per `send`. The receive buffer must hold the errors for connections that were gone already.
+/// Deletions per `send`.
 const CHUNK: usize = 128;
 
 /// Fields of a tracked connection by which a caller chooses.
@@ -112,8 +112,13 @@ impl Conntrack {
         self.socket.send(&writer.bytes, 0)?;
         // The kernel answers only refusals. They name connections that have expired meanwhile, which is no failure.
         let mut buffer = vec![0_u8; 1 << 14];
-        while self.socket.recv(&mut &mut buffer[..], libc::MSG_DONTWAIT).is_ok() {}
-        Ok(())
+        loop {
+            match self.socket.recv(&mut &mut buffer[..], libc::MSG_DONTWAIT) {
+                // After an overflow, the refusals that did fit are still queued.
+                Err(error) if error.raw_os_error() != Some(libc::ENOBUFS) => return Ok(()),
+                _ => {}
+            }
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
+use nix::sys::socket::{setsockopt, sockopt};
 use rtnetlink::packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
@@ -12,6 +13,8 @@ use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
 /// Requests per `send`. Their answers fit into the socket's receive buffer with room to spare.
 const BATCH: usize = 64;
+/// Size of the socket's receive buffer, whatever the host's default is. An answer takes about 1 KiB of it.
+const SOCKET_BYTES: usize = BATCH * 4096;
 /// Size of our buffer. The kernel adapts its dumps to it, with messages of up to 32 kB.
 const RECEIVE_BYTES: usize = 64 * 1024;
 
@@ -57,6 +60,7 @@ impl RouteSocket {
         socket.connect(&SocketAddr::new(0, 0))?;
         // Without this option, every acknowledgement contains the whole request.
         socket.set_cap_ack(true)?;
+        let _ = setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BYTES);
         Ok(Self { inner: Mutex::new(Inner { socket, sequence: 0 }) })
     }
 
@@ -155,6 +159,13 @@ impl Inner {
             match self.socket.recv(&mut bytes, 0) {
                 Ok(_) => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => bytes.clear(),
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
+                    // Until the socket is empty, the kernel drops answers without notice: the next request would hang.
+                    while self.socket.recv(&mut bytes, libc::MSG_DONTWAIT).is_ok() {
+                        bytes.clear();
+                    }
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -184,4 +195,27 @@ fn to_result(error: &rtnetlink::packet_core::ErrorMessage) -> io::Result<()> {
 
 fn no_answer() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "no answer from the kernel")
+}
+
+#[cfg(test)]
+mod tests {
+    use rtnetlink::packet_route::link::LinkMessage;
+
+    use super::*;
+
+    #[test]
+    fn a_socket_answers_again_after_it_has_overflowed() {
+        // Only this thread enters the new namespace.
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+        let socket = RouteSocket::open().unwrap();
+        let mut missing = LinkMessage::default();
+        missing.header.index = 1000;
+        let requests = vec![Request::change(RouteNetlinkMessage::DelLink(missing)); BATCH];
+        assert_eq!(socket.send_all(&requests).unwrap().len(), BATCH);
+        setsockopt(&socket.lock().socket, sockopt::RcvBufForce, &4096).unwrap();
+        // A lost answer fails the test instead of blocking it.
+        socket.lock().socket.set_non_blocking(true).unwrap();
+        assert_eq!(socket.send_all(&requests).unwrap_err().raw_os_error(), Some(libc::ENOBUFS));
+        assert_eq!(socket.send(requests[0].clone()).unwrap_err().raw_os_error(), Some(libc::ENODEV));
+    }
 }

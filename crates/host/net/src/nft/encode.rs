@@ -36,7 +36,7 @@ use message::{
 };
 
 /// `NFT_TABLE_F_OWNER | NFT_TABLE_F_PERSIST`.
-const OWNER_PERSIST: u32 = 2 | 4;
+pub(super) const OWNER_PERSIST: u32 = 2 | 4;
 const SET_ANONYMOUS: u32 = 1;
 const SET_CONSTANT: u32 = 2;
 const SET_MAP: u32 = 8;
@@ -86,6 +86,14 @@ pub fn difference(old: Option<&Table>, new: &Table) -> Batch {
 /// Returns the messages that remove an existing table.
 pub fn removal(family: Family, name: &str) -> Batch {
     let mut encoder = Encoder::new(family, name);
+    encoder.remove_table();
+    Batch::of(encoder.writer)
+}
+
+/// Returns the messages that create a table with these flags and remove it again.
+pub(super) fn trial(name: &str, flags: u32) -> Batch {
+    let mut encoder = Encoder::new(Family::Ip, name);
+    encoder.new_table(flags);
     encoder.remove_table();
     Batch::of(encoder.writer)
 }

@@ -6,19 +6,22 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::sync::OnceLock;
 
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
-use super::encode::{Batch, message};
+use super::encode::{Batch, OWNER_PERSIST, message, trial};
 use super::watch::own_port;
 use super::wire::{self, Message, NLM_F_DUMP, PREAMBLE, Writer};
 use super::{Family, Ownership, Table, difference};
 
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-/// The kernel refuses larger batches with `EMSGSIZE`, unless the send buffer grows with them.
-const DEFAULT_SEND_BUFFER: usize = 200_000;
 const RECEIVE_BUFFER: usize = 1 << 17;
+
+/// Whether this kernel has tables with an owner that outlive it (Linux 6.9). Unset until a socket has needed to know.
+static KNOWS_OWNERS: OnceLock<bool> = OnceLock::new();
 
 #[derive(Debug, thiserror::Error)]
 pub enum NftError {
@@ -45,7 +48,10 @@ impl NftError {
 #[derive(Debug)]
 pub struct NftSocket {
     socket: Socket,
+    /// Size of the largest batch that fits. The kernel refuses a larger one with `EMSGSIZE`.
     send_buffer: usize,
+    /// Sequence number of the next message.
+    sequence: u32,
     /// Messages that the kernel has accepted, for tests of idempotence.
     sent: usize,
     /// Create tables without an owner, because the kernel knows none or they are not to be used.
@@ -75,7 +81,9 @@ pub(crate) fn open_in(netns: BorrowedFd<'_>) -> io::Result<Socket> {
 impl NftSocket {
     pub fn open(netns: impl AsFd) -> Result<Self, NftError> {
         let socket = open_in(netns.as_fd()).map_err(NftError::Open)?;
-        Ok(Self { socket, send_buffer: DEFAULT_SEND_BUFFER, sent: 0, unowned: false })
+        // The kernel reports twice the size that was set.
+        let send_buffer = getsockopt(&socket, sockopt::SndBuf).unwrap_or(0) / 2;
+        Ok(Self { socket, send_buffer, sequence: 0, sent: 0, unowned: false })
     }
 
     /// Creates tables with [`Ownership::Ours`] as on a kernel that knows no owners.
@@ -99,9 +107,8 @@ impl NftSocket {
             return Ok(());
         }
         self.make_room(batch.bytes().len());
-        self.socket.send(batch.bytes(), 0).map_err(NftError::Transport)?;
         let mut failure = None;
-        self.receive(|message| {
+        self.request(batch.bytes().to_vec(), |message| {
             if message.kind == NLMSG_ERROR {
                 let code = wire::u32_at(message.body, 0).cast_signed();
                 if code != 0 && failure.is_none() {
@@ -123,15 +130,32 @@ impl NftSocket {
 
     /// Changes a table from `old` to `new`. On a kernel that knows no owners, the table has none.
     pub fn apply(&mut self, old: Option<&Table>, new: &Table) -> Result<usize, NftError> {
+        if new.ownership == Ownership::Ours && !self.unowned {
+            self.unowned = !self.knows_owners()?;
+        }
         let batch = if self.unowned { shared_difference(old, new) } else { difference(old, new) };
-        match self.send(&batch) {
-            Ok(()) => Ok(batch.messages()),
-            Err(error) if !self.unowned && new.ownership == Ownership::Ours && flags_unknown(&error) => {
-                let batch = shared_difference(old, new);
-                self.send(&batch)?;
-                self.unowned = true;
-                Ok(batch.messages())
-            }
+        self.send(&batch).map(|()| batch.messages())
+    }
+
+    /// Asks the kernel only once: a refused transaction is slow, and each of its messages causes an error.
+    fn knows_owners(&mut self) -> Result<bool, NftError> {
+        if let Some(known) = KNOWS_OWNERS.get() {
+            return Ok(*known);
+        }
+        let answer = self.knows_table_flags(OWNER_PERSIST)?;
+        Ok(*KNOWS_OWNERS.get_or_init(|| answer))
+    }
+
+    /// Returns whether the kernel accepts a table with these flags. Leaves nothing in the namespace.
+    pub(super) fn knows_table_flags(&mut self, flags: u32) -> Result<bool, NftError> {
+        // With a fixed name, a container's own table could cause a refusal that would count for all containers.
+        let name = format!("skep-trial-{:016x}", rand::random::<u64>());
+        let sent = self.sent;
+        let outcome = self.send(&trial(&name, flags));
+        self.sent = sent;
+        match outcome {
+            Ok(()) => Ok(true),
+            Err(error) if matches!(error.errno(), Some(libc::EOPNOTSUPP | libc::EINVAL)) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -203,8 +227,7 @@ impl NftSocket {
             writer.text(attribute, name);
         }
         writer.end();
-        self.socket.send(&writer.bytes, 0).map_err(NftError::Transport)?;
-        self.receive(|message| {
+        self.request(writer.bytes, |message| {
             if message.kind == NLMSG_DONE || message.kind == NLMSG_ERROR {
                 return true;
             }
@@ -218,27 +241,36 @@ impl NftSocket {
     fn make_room(&mut self, length: usize) {
         if length > self.send_buffer {
             // If this is refused, the send that follows fails with EMSGSIZE.
-            let _ = nix::sys::socket::setsockopt(&self.socket, nix::sys::socket::sockopt::SndBufForce, &(length * 2));
+            let _ = setsockopt(&self.socket, sockopt::SndBufForce, &(length * 2));
             self.send_buffer = length;
         }
     }
 
-    /// Reads replies until `last` returns true, then whatever else is queued.
-    fn receive(&mut self, mut last: impl FnMut(&Message<'_>) -> bool) -> Result<(), NftError> {
+    /// Sends messages, and passes the replies to `last` until it returns true, then those that are still queued. A reply
+    /// has the sequence number that its message had in `bytes`. Replies to earlier requests are skipped.
+    fn request(&mut self, mut bytes: Vec<u8>, mut last: impl FnMut(&Message<'_>) -> bool) -> Result<(), NftError> {
+        let first = self.sequence;
+        let count = wire::renumber(&mut bytes, first);
+        self.sequence = first.wrapping_add(count);
+        self.socket.send(&bytes, 0).map_err(NftError::Transport)?;
         let mut buffer = vec![0_u8; RECEIVE_BUFFER];
         let mut done = false;
+        let mut overflow = None;
         loop {
-            let flags = if done { libc::MSG_DONTWAIT } else { 0 };
+            let flags = if done || overflow.is_some() { libc::MSG_DONTWAIT } else { 0 };
             match self.socket.recv(&mut &mut buffer[..], flags) {
                 Ok(length) => {
                     for message in wire::messages(&buffer[..length]) {
-                        done |= last(&message);
+                        let sequence = message.sequence.wrapping_sub(first);
+                        done |= sequence < count && last(&Message { sequence, ..message });
                     }
                 }
-                // Nothing more is queued. Or there were more errors than the buffer holds, but the first one is known.
-                Err(_) if done => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(NftError::Transport(error)),
+                // There were more errors than the socket holds. The kernel reports that first, and has kept the earliest.
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => overflow = Some(error),
+                // Nothing more is queued.
+                Err(_) if done => return Ok(()),
+                Err(error) => return Err(NftError::Transport(overflow.unwrap_or(error))),
             }
         }
     }
@@ -258,10 +290,6 @@ pub(super) fn inside(body: &[u8], wanted: u16) -> impl Iterator<Item = (u16, &[u
 fn shared_difference(old: Option<&Table>, new: &Table) -> Batch {
     let shared = |table: &Table| Table { ownership: Ownership::Shared, ..table.clone() };
     difference(old.map(shared).as_ref(), &shared(new))
-}
-
-fn flags_unknown(error: &NftError) -> bool {
-    matches!(error.errno(), Some(libc::EOPNOTSUPP | libc::EINVAL))
 }
 
 /// Describes a message of the batch, for errors.

@@ -271,6 +271,13 @@ fn nobody_else_changes_an_owned_table_until_its_owner_is_gone() {
     let table = Table { ownership: Ownership::Ours, ..example() };
     socket.apply(None, &table).unwrap();
     let mut other = NftSocket::open(&netns).unwrap();
+    if !other.knows_table_flags(encode::OWNER_PERSIST).unwrap() {
+        // Before Linux 6.9 the table has no owner, and the socket notices changes instead.
+        assert!(!socket.has_ownership() && socket.has(&table).unwrap());
+        other.send(&removal(Family::Ip, "example")).unwrap();
+        assert!(!socket.has(&table).unwrap());
+        return;
+    }
     assert_eq!(other.send(&removal(Family::Ip, "example")).unwrap_err().errno(), Some(libc::EPERM));
     drop(socket);
     assert_eq!(other.tables(Family::Ip, "exam").unwrap(), ["example"]);
@@ -279,15 +286,65 @@ fn nobody_else_changes_an_owned_table_until_its_owner_is_gone() {
     assert_eq!(other.tables(Family::Ip, "").unwrap(), ["second"]);
 }
 
-#[test]
-fn a_thousand_services_fit_in_one_batch() {
-    let netns = namespace();
-    let mut socket = NftSocket::open(&netns).unwrap();
+fn thousand_services() -> Table {
     let mut table = Table::new(Family::Ip, "many", Ownership::Ours);
     crate::balance::Balancers::<Ipv4Addr>::prepare(&mut table);
     let ring = (0..3).map(|n| Ipv4Addr::new(10, 1, 0, n)).collect::<Vec<_>>().into();
     let wanted = (0..1000_u32).map(|n| (Ipv4Addr::from(0x0a02_0000 + n), &ring)).collect();
     crate::balance::Balancers::new(0).update(&mut table, &wanted);
+    table
+}
+
+/// A table flag that no kernel knows. It is refused as `owner,persist` is before Linux 6.9.
+const UNKNOWN_FLAG: u32 = 1 << 30;
+
+#[test]
+fn a_refused_table_of_a_thousand_services_reports_the_refusal_and_the_socket_works_on() {
+    let netns = namespace();
+    let mut socket = NftSocket::open(&netns).unwrap();
+    let table = thousand_services();
+    let mut batch = difference(None, &table);
+    // The flags end the first message after the one that begins the batch.
+    let end = wire::PREAMBLE + wire::u32_at(&batch.bytes, wire::PREAMBLE) as usize;
+    assert_eq!(batch.bytes[end - 4..end], encode::OWNER_PERSIST.to_be_bytes());
+    batch.bytes[end - 4..end].copy_from_slice(&UNKNOWN_FLAG.to_be_bytes());
+    for _ in 0..2 {
+        let error = socket.send(&batch).unwrap_err();
+        assert!(error.to_string().contains("refused new table many"), "{error:?}");
+        assert!(matches!(error.errno(), Some(libc::EOPNOTSUPP | libc::EINVAL)), "{error:?}");
+    }
+    socket.without_ownership();
+    socket.apply(None, &table).unwrap();
+    assert!(socket.has(&table).unwrap());
+}
+
+#[test]
+fn a_trial_of_table_flags_tells_whether_the_kernel_knows_them_and_leaves_nothing() {
+    let netns = namespace();
+    let mut socket = NftSocket::open(&netns).unwrap();
+    assert!(socket.knows_table_flags(0).unwrap());
+    assert!(!socket.knows_table_flags(UNKNOWN_FLAG).unwrap());
+    assert_eq!(socket.tables(Family::Ip, "").unwrap(), [""; 0]);
+    assert_eq!(socket.messages_sent(), 0);
+}
+
+#[test]
+fn a_reply_to_an_earlier_request_is_not_taken_for_that_of_a_later_one() {
+    use std::os::fd::AsRawFd;
+    let netns = namespace();
+    let mut socket = NftSocket::open(&netns).unwrap();
+    socket.tables(Family::Ip, "").unwrap();
+    let mut unread = removal(Family::Ip, "missing").bytes;
+    wire::renumber(&mut unread, u32::MAX - 10);
+    nix::sys::socket::send(socket.as_raw_fd(), &unread, nix::sys::socket::MsgFlags::empty()).unwrap();
+    socket.apply(None, &example()).unwrap();
+}
+
+#[test]
+fn a_thousand_services_fit_in_one_batch() {
+    let netns = namespace();
+    let mut socket = NftSocket::open(&netns).unwrap();
+    let table = thousand_services();
     let start = std::time::Instant::now();
     socket.apply(None, &table).unwrap();
     let first = start.elapsed();

@@ -122,6 +122,19 @@ impl Writer {
     }
 }
 
+/// Adds `first` to the sequence numbers of messages that a [`Writer`] made, and returns the number of messages.
+pub(crate) fn renumber(mut bytes: &mut [u8], first: u32) -> u32 {
+    let mut count = 0;
+    while bytes.len() >= HEADER {
+        let sequence = u32_at(bytes, 8).wrapping_add(first);
+        bytes[8..12].copy_from_slice(&sequence.to_ne_bytes());
+        let length = (u32_at(bytes, 0) as usize).next_multiple_of(4).clamp(HEADER, bytes.len());
+        bytes = &mut bytes[length..];
+        count += 1;
+    }
+    count
+}
+
 /// A received message: its type, its sequence number, and everything after the header.
 pub(crate) struct Message<'a> {
     pub(crate) kind: u16,
