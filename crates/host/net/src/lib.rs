@@ -20,6 +20,7 @@ mod error;
 mod firewall;
 mod guard;
 mod host;
+mod local_address;
 mod net;
 mod preflight;
 mod sys;

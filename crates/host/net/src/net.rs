@@ -245,9 +245,17 @@ impl Net {
         report
     }
 
-    /// MTU of the interface that holds this address; `None` if no interface does.
-    pub fn underlay_mtu(&self, address: IpAddr) -> Option<u32> {
-        crate::probe::underlay(&self.host.namespace, address).ok().flatten().map(|(_, mtu)| mtu)
+    /// Sets the swarm's `--listen-addr`. Behind NAT, overlays use it in place of the advertised address.
+    pub fn set_listen_address(&self, address: IpAddr) {
+        let address = if let IpAddr::V4(address) = address { Some(address) } else { None };
+        self.host.dataplane.local_address.set_listen_address(address);
+    }
+
+    /// MTU of the interface that carries the packets of this advertised address; `None` if no interface does.
+    pub fn underlay_mtu(&self, advertised: IpAddr) -> Option<u32> {
+        let IpAddr::V4(advertised) = advertised else { return None };
+        let local = self.host.dataplane.local_address.of(advertised, &[]);
+        crate::probe::underlay(&self.host.namespace, local).ok().flatten().map(|(_, mtu)| mtu)
     }
 
     /// Names of kernel features that this host lacks. Those without a fallback are looked for again each time, as an
@@ -269,7 +277,10 @@ impl Net {
     pub async fn probe(&self, request: ProbeRequest) -> ProbeReport {
         let scratch = self.host.config.exec_root.join(format!("netns/probe-{:016x}", request.token));
         let other = request.tcp.first().map(|(_, address)| *address);
-        let tried = crate::probe::run(self.host.namespace.clone(), scratch, request);
+        let (local_address, hosts) = (self.host.dataplane.local_address.clone(), request.hosts.clone());
+        let advertised = hosts.get(usize::from(request.own)).copied();
+        let own = blocking(move || advertised.map(|advertised| local_address.of(advertised, &hosts))).await;
+        let tried = crate::probe::run(self.host.namespace.clone(), own, scratch, request);
         let (report, amiss) = tokio::join!(tried, self.examine(other));
         ProbeReport { amiss, ..report }
     }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,24 +38,27 @@ const IP_AND_UDP: u16 = 28;
 const HEADER_LENGTH: usize = VXLAN.len() + 4 + 8 + 2 + 2;
 
 /// Name and MTU of the interface that holds this address.
-pub(crate) fn underlay(host: &Namespace, address: IpAddr) -> io::Result<Option<(String, u32)>> {
-    let IpAddr::V4(address) = address else { return Ok(None) };
+pub(crate) fn underlay(host: &Namespace, address: Ipv4Addr) -> io::Result<Option<(String, u32)>> {
     let holder = host.links().addresses()?.into_iter().find(|(_, net)| net.addr() == address);
     let Some((index, _)) = holder else { return Ok(None) };
     Ok(host.links().list()?.into_iter().find(|link| link.index == index).map(|link| (link.name, link.mtu)))
 }
 
-/// Runs the requested checks. Takes about two seconds.
-pub(crate) async fn run(host: Namespace, scratch: std::path::PathBuf, request: ProbeRequest) -> ProbeReport {
+/// Runs the requested checks from the local address `own`. Takes about two seconds.
+pub(crate) async fn run(
+    host: Namespace,
+    own: Option<Ipv4Addr>,
+    scratch: std::path::PathBuf,
+    request: ProbeRequest,
+) -> ProbeReport {
     let begun = Instant::now();
     let connections = connect_all(&request.tcp);
-    let own = request.hosts.get(usize::from(request.own)).copied();
     let asked = request.clone();
     let listened = blocking(move || listen(&asked, begun));
     let asked = request.clone();
     let sent = blocking(move || own.map_or(Ok(()), |own| send(&asked, own, begun)));
     let looked = blocking(move || {
-        let link = own.and_then(|own| underlay(&host, own.into()).ok().flatten());
+        let link = own.and_then(|own| underlay(&host, own).ok().flatten());
         (link, lacks(&scratch))
     });
     let (refused, heard, sent, (link, lacks)) = tokio::join!(connections, listened, sent, looked);
@@ -278,7 +281,7 @@ mod tests {
                     .run(|| {
                         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
                         // Threads for blocking work are started by this thread, and so are in the same namespace.
-                        runtime.block_on(run(namespace, scratch, request))
+                        runtime.block_on(run(namespace, Some(Ipv4Addr::LOCALHOST), scratch, request))
                     })
                     .unwrap()
             })

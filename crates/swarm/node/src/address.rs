@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
+use skep_cluster::transport::LiveTls;
 use skep_cluster::{NodeError, Result};
 
 use crate::config::{DEFAULT_LISTEN_PORT, any_v4};
@@ -37,6 +38,27 @@ fn is_candidate(address: &Address) -> bool {
 /// Returns true if the address belongs to this host, false also if that cannot be determined.
 pub(crate) fn is_own(ip: IpAddr) -> bool {
     host_addresses().is_ok_and(|all| all.iter().any(|address| IpAddr::V4(address.ip) == ip))
+}
+
+/// Returns true if the address is an IPv4 address that no interface of this host has: other hosts then reach it by NAT.
+pub(crate) fn is_translated(advertised: IpAddr) -> bool {
+    advertised.is_ipv4() && !advertised.is_unspecified() && !advertised.is_loopback() && !is_own(advertised)
+}
+
+/// Returns the IPv4 address at which this host reaches its own listener on `listen`, if there is one.
+pub(crate) fn of_listener(listen: IpAddr) -> Option<Ipv4Addr> {
+    match listen {
+        any if any.is_unspecified() => Some(Ipv4Addr::LOCALHOST),
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// Lets a member behind NAT reach its own listener at `listen`, which other hosts know as `advertised`.
+pub(crate) fn reach_locally(tls: &LiveTls, advertised: SocketAddr, listen: SocketAddr) {
+    if is_translated(advertised.ip()) {
+        tls.own_ports.add(advertised, listen);
+    }
 }
 
 /// Returns the interface of the default route, from the kernel's routing table.

@@ -241,6 +241,9 @@ impl Inner {
         {
             tracing::warn!(%error, "cannot make docker_gwbridge");
         }
+        if let Some(host) = &self.host {
+            host.sandboxes.net().set_listen_address(state.listen.ip());
+        }
         let (state_files, certificates) = self.files();
         let member = Member::start(
             self.config.clone(),
@@ -267,6 +270,7 @@ impl Inner {
         tls: &LiveTls,
         certificates: &CertificateFiles,
     ) -> Result<ManagerConfig> {
+        address::reach_locally(tls, state.advertise, state.listen);
         Ok(ManagerConfig {
             node_id: state.node_id.clone(),
             raft_dir: StateFiles::new(&self.config.swarm_dir()).raft_dir(),

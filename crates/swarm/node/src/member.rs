@@ -202,8 +202,13 @@ impl Member {
         self.managers.borrow().iter().map(|manager| manager.addr.clone()).collect()
     }
 
+    /// Addresses at which this host reaches the gossip port of each node. Behind NAT, its own advertised address may not
+    /// lead back to it.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, Ipv4Addr> {
-        addresses(self.assignments.borrow().as_ref())
+        let (node_id, listen) = self.with_state(|state| (state.node_id.clone(), state.listen.ip()));
+        let mut addresses = addresses(self.assignments.borrow().as_ref());
+        addresses.entry(node_id).and_modify(|own| *own = crate::address::of_listener(listen).unwrap_or(*own));
+        addresses
     }
 
     pub(crate) fn knows_manager(&self, id: &NodeId) -> bool {
@@ -471,13 +476,18 @@ impl Member {
             }
         };
         state.raft_id = Some(raft_id);
-        if state.advertise.ip().is_unspecified() {
-            let own = self.assignments.borrow().as_ref().and_then(|o| o.set.nodes.get(&state.node_id).map(|n| n.vtep));
+        let own = self.assignments.borrow().as_ref().and_then(|o| o.set.nodes.get(&state.node_id).map(|n| n.vtep));
+        // A worker without `--advertise-addr` is known by the address that its connections come from.
+        let is_behind_nat = !state.advertise_given && own.is_some_and(|own| crate::address::is_translated(own.into()));
+        if state.advertise.ip().is_unspecified() || is_behind_nat {
             state.advertise = match own {
                 Some(vtep) => (vtep, state.listen.port()).into(),
                 None => crate::address::advertise("", self.config.default_advertise.as_deref(), state.listen)?,
             };
+            // Otherwise the next start would replace an address behind NAT with one that no other host reaches.
+            state.advertise_given |= is_behind_nat;
         }
+        crate::address::reach_locally(&self.tls, state.advertise, state.listen);
         self.state_files.save(&state)?;
         self.with_state(|own| *own = state.clone());
         let listener = crate::manager::listen(state.listen).await?;

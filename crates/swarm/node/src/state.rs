@@ -20,7 +20,7 @@ pub(crate) struct SavedState {
     pub(crate) listen: SocketAddr,
     /// Address of this node's RPC while it is a manager.
     pub(crate) advertise: SocketAddr,
-    /// True if the user gave the address, false if it was detected.
+    /// True if the user gave the address or it is a NAT router's, false if it was detected on an interface.
     pub(crate) advertise_given: bool,
     pub(crate) data_path: Option<IpAddr>,
     /// Raft id while this node is a manager. It gets a new one after a demotion.

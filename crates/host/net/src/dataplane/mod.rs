@@ -21,7 +21,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -41,6 +41,7 @@ use crate::ingress::rules::SourceMode;
 use crate::ingress::task::NodeMacs;
 use crate::ingress::{self, Mesh};
 use crate::link::Namespace;
+use crate::local_address::LocalAddress;
 use crate::nft::NftError;
 use crate::overlay::{self, Endpoint, MemberFilter, Overlay, Underlay};
 use crate::sorted::{differences, entries};
@@ -111,12 +112,16 @@ fn node_macs(ingress: &IngressPlan) -> NodeMacs {
 #[derive(Clone)]
 pub struct Dataplane {
     state: Arc<Mutex<State>>,
+    pub(crate) local_address: LocalAddress,
 }
 
 impl Dataplane {
     pub fn new(config: DataplaneConfig) -> Self {
+        let local_address = LocalAddress::new(config.host.clone());
         let state = State {
             config,
+            local_address: local_address.clone(),
+            underlay: Underlay::default(),
             plan: Arc::default(),
             first_apply: true,
             probed: false,
@@ -128,7 +133,7 @@ impl Dataplane {
             containers: BTreeMap::new(),
             mesh: None,
         };
-        Self { state: Arc::new(Mutex::new(state)) }
+        Self { state: Arc::new(Mutex::new(state)), local_address }
     }
 
     /// Brings the kernel in line with `plan`. Idempotent. The first call after a start adopts what an earlier daemon
@@ -197,6 +202,9 @@ impl Dataplane {
 
 struct State {
     config: DataplaneConfig,
+    local_address: LocalAddress,
+    /// As found when the overlays were last brought in line.
+    underlay: Underlay,
     plan: Arc<HostPlan>,
     /// True until the first plan: what an earlier daemon left has not been adopted or removed yet.
     first_apply: bool,
@@ -268,7 +276,10 @@ impl State {
     }
 
     fn ensure_overlays(&mut self, report: &mut ApplyReport) {
-        let underlay = Underlay { vtep: self.plan.vtep, port: self.plan.vxlan_port };
+        let underlay = self.find_underlay();
+        if self.overlays.is_empty() && !self.plan.overlays.is_empty() {
+            overlay::raise_neighbour_limits(&self.config.host);
+        }
         let guarded = self.update_member_filter(underlay);
         report.note(guarded, || "drop overlay frames from non-members".to_owned());
         self.failed_overlays.clear();
@@ -299,6 +310,18 @@ impl State {
         report.note(carried.map(|()| 0), || "open the tunnel of encrypted networks".to_owned());
     }
 
+    fn find_underlay(&mut self) -> Underlay {
+        let local = self.plan.vtep.map(|advertised| self.local_address.of(advertised, &self.plan.members));
+        if let Some((advertised, local)) = self.plan.vtep.zip(local)
+            && advertised != local
+            && self.underlay.vtep != Some(local)
+        {
+            tracing::info!(%advertised, %local, "no interface has the advertised address: assuming one-to-one NAT");
+        }
+        self.underlay = Underlay { vtep: local, port: self.plan.vxlan_port };
+        self.underlay
+    }
+
     fn update_member_filter(&mut self, underlay: Underlay) -> Result<usize, NftError> {
         let plain = self.plan.overlays.values().filter(|overlay| overlay.keys.is_none());
         let vnis: BTreeSet<u32> = plain.map(|overlay| overlay.vni).collect();
@@ -314,7 +337,6 @@ impl State {
 
     /// Brings the tunnel in line with the encrypted overlays.
     fn update_tunnel(&mut self) -> io::Result<()> {
-        let underlay = Underlay { vtep: self.plan.vtep, port: self.plan.vxlan_port };
         let planned = self.plan.overlays.iter();
         let sealed =
             planned.filter_map(|(id, plan)| Some((plan, plan.keys.as_ref()?, self.overlays.get(id)?.sealed()?)));
@@ -323,13 +345,14 @@ impl State {
             self.tunnel = None;
             return Ok(());
         }
-        let own = underlay.vtep.ok_or_else(|| io::Error::other("this host's address is not known yet"))?;
-        let port = underlay.sealed_port();
+        let addresses = self.plan.vtep.zip(self.underlay.vtep);
+        let (own, local) = addresses.ok_or_else(|| io::Error::other("this host's address is not known yet"))?;
+        let at = SocketAddrV4::new(local, self.underlay.sealed_port());
         let tunnel = match self.tunnel.take() {
-            Some(tunnel) if tunnel.is_at(own, port) => tunnel,
+            Some(tunnel) if tunnel.is_at(own, at) => tunnel,
             before => {
                 drop(before);
-                Tunnel::open(&self.config.host, own, port)?
+                Tunnel::open(&self.config.host, own, at)?
             }
         };
         let tunnel = self.tunnel.insert(tunnel);

@@ -17,6 +17,7 @@
 
 mod endpoint;
 pub(crate) mod members;
+mod neighbour_limits;
 mod proxy;
 mod remote;
 
@@ -36,6 +37,7 @@ use crate::tunnel::Tap;
 
 pub use endpoint::Endpoint;
 pub use members::MemberFilter;
+pub(crate) use neighbour_limits::raise_neighbour_limits;
 
 const BRIDGE: &str = "br0";
 const VXLAN_PREFIX: &str = "vx-";
@@ -46,6 +48,7 @@ const VXLAN_PORT: u16 = 4789;
 /// Addresses of VXLAN packets between the hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Underlay {
+    /// This host's address on its own interface. Behind NAT, other hosts know it by another one.
     pub vtep: Option<Ipv4Addr>,
     /// 0 means the default port.
     pub port: u16,

@@ -74,8 +74,10 @@ struct Shared {
 
 /// Transport of all encrypted networks of this host. Dropping it ends its threads; the TAP interfaces stay.
 pub(crate) struct Tunnel {
+    /// The address by which peers know this host. Keys depend on it.
     own: Ipv4Addr,
-    port: u16,
+    /// The socket's address, which is another one behind NAT.
+    at: SocketAddrV4,
     shared: Arc<Shared>,
     readers: BTreeMap<u32, Worker>,
     _receiver: Worker,
@@ -121,18 +123,19 @@ fn wait(source: impl AsFd, stop: &EventFd) -> bool {
 }
 
 impl Tunnel {
-    /// Binds the port at the host's address on the underlay, and starts to receive.
-    pub(crate) fn open(host: &Namespace, own: Ipv4Addr, port: u16) -> io::Result<Self> {
-        let size = underlay_mtu(host, own)?.min(UNDERLAY_MTU) - UNDERLAY_OVERHEAD;
-        let shared = Arc::new(Shared { socket: Socket::open(host, own, port)?, size, networks: ArcSwap::default() });
+    /// Binds the socket at `at`, and starts to receive. `own` is the host's advertised address.
+    pub(crate) fn open(host: &Namespace, own: Ipv4Addr, at: SocketAddrV4) -> io::Result<Self> {
+        let size = underlay_mtu(host, *at.ip())?.min(UNDERLAY_MTU) - UNDERLAY_OVERHEAD;
+        let socket = Socket::open(host, *at.ip(), at.port())?;
+        let shared = Arc::new(Shared { socket, size, networks: ArcSwap::default() });
         let heard = shared.clone();
         let receiver = Worker::start("sealed-receive", move |stop| heard.receive(stop))?;
-        Ok(Self { own, port, shared, readers: BTreeMap::new(), _receiver: receiver })
+        Ok(Self { own, at, shared, readers: BTreeMap::new(), _receiver: receiver })
     }
 
-    /// Returns whether the tunnel has this address and port.
-    pub(crate) fn is_at(&self, own: Ipv4Addr, port: u16) -> bool {
-        (self.own, self.port) == (own, port)
+    /// Returns whether the tunnel has these addresses.
+    pub(crate) fn is_at(&self, own: Ipv4Addr, at: SocketAddrV4) -> bool {
+        (self.own, self.at) == (own, at)
     }
 
     /// Adds or changes a network. `remote` maps endpoints to their hosts.

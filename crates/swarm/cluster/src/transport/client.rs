@@ -37,14 +37,18 @@ pub struct Connection {
 impl Connection {
     /// Returns a connection for a member. It connects on first use.
     pub fn lazy(address: &str, tls: &LiveTls) -> Result<Self> {
-        let tls = tls.clone();
-        Self::build(address, MANAGER_NAME, move || tls.current().client.clone())
+        Self::of_member(address, MANAGER_NAME, tls)
     }
 
     /// Returns a connection to any member, whose certificate must be that node's. It connects on first use.
     pub fn to_node(node_id: &NodeId, address: &str, tls: &LiveTls) -> Result<Self> {
+        Self::of_member(address, node_id.as_str(), tls)
+    }
+
+    fn of_member(address: &str, name: &str, tls: &LiveTls) -> Result<Self> {
+        let local = tls.own_ports.local(address).map(|local| local.to_string());
         let tls = tls.clone();
-        Self::build(address, node_id.as_str(), move || tls.current().client.clone())
+        Self::build(local.as_deref().unwrap_or(address), name, move || tls.current().client.clone())
     }
 
     /// Returns a connection for a host that knows the swarm's root and has no certificate.

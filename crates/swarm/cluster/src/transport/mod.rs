@@ -7,12 +7,14 @@
 
 mod client;
 mod link;
+mod own_ports;
 mod server;
 pub mod splice;
 mod tls;
 
 pub use client::{Connection, fetch_root};
 pub use link::{PING_DEADLINE, PING_PERIOD};
+pub use own_ports::OwnPorts;
 pub use server::{peer_of, serve};
 pub use tls::{LiveTls, TlsMaterial};
 

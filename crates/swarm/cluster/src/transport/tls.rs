@@ -104,24 +104,28 @@ impl TlsMaterial {
 
 /// The certificate in use. After a renewal, new connections use the new one.
 #[derive(Clone)]
-pub struct LiveTls(Arc<watch::Sender<Arc<TlsMaterial>>>);
+pub struct LiveTls {
+    material: Arc<watch::Sender<Arc<TlsMaterial>>>,
+    /// Here because every connection of a member is made with its certificate.
+    pub own_ports: super::OwnPorts,
+}
 
 impl LiveTls {
     pub fn new(material: TlsMaterial) -> Self {
-        Self(Arc::new(watch::channel(Arc::new(material)).0))
+        Self { material: Arc::new(watch::channel(Arc::new(material)).0), own_ports: super::OwnPorts::default() }
     }
 
     pub fn current(&self) -> Arc<TlsMaterial> {
-        self.0.borrow().clone()
+        self.material.borrow().clone()
     }
 
     pub fn replace(&self, material: TlsMaterial) {
-        self.0.send_replace(Arc::new(material));
+        self.material.send_replace(Arc::new(material));
     }
 
     /// Reports replacements: existing connections still use the old certificate.
     pub fn subscribe(&self) -> watch::Receiver<Arc<TlsMaterial>> {
-        self.0.subscribe()
+        self.material.subscribe()
     }
 }
 
