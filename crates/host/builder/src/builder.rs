@@ -100,6 +100,7 @@ impl Builder {
 async fn keep_trimmed(host: Arc<Host>) {
     loop {
         host.trim_cache().await;
+        host.cache.clone().sync_mounts().await;
         host.build_ended.notified().await;
         tokio::time::sleep(TRIM_DELAY).await;
     }

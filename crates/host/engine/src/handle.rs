@@ -149,14 +149,15 @@ impl Container {
     }
 }
 
-/// Copy of the record from the container's creation, or from the last start of the daemon.
-const RECORD_COPY: &str = "config.kept.json";
+pub(crate) const RECORD: &str = "config.json";
+/// Copy of the record from a user's last request, or from the last start of the daemon.
+pub(crate) const RECORD_COPY: &str = "config.kept.json";
 
 /// Replaces the file by rename, so that a killed daemon leaves the old or the new one. It is not synced, which would
-/// take milliseconds at every start. If the power fails soon afterwards, some file systems (XFS) have an empty file,
-/// and [`load`] uses the copy.
+/// take milliseconds at every change. If the power fails soon afterwards, the file may be empty, and [`load`] uses the
+/// copy.
 pub(crate) fn save(dir: &Path, record: &ContainerRecord) -> Result<()> {
-    let path = dir.join("config.json");
+    let path = dir.join(RECORD);
     let text = serde_json::to_vec(record)
         .map_err(|e| EngineError::Internal(format!("failed to encode the record of the container: {e}")))?;
     skep_os::file::write(&path, &text, Durability::Renamed).map_err(EngineError::file("failed to write", path))
@@ -166,7 +167,7 @@ pub(crate) fn save(dir: &Path, record: &ContainerRecord) -> Result<()> {
 pub(crate) fn keep(dir: &Path) {
     let copy = dir.join(RECORD_COPY);
     let _ = std::fs::remove_file(&copy);
-    if let Err(error) = std::fs::hard_link(dir.join("config.json"), &copy) {
+    if let Err(error) = std::fs::hard_link(dir.join(RECORD), &copy) {
         tracing::warn!(%error, path = %copy.display(), "could not keep a second copy of a container's record");
     }
 }
@@ -185,5 +186,5 @@ pub(crate) fn load(dir: &Path) -> Result<ContainerRecord> {
         }
         Ok(record)
     };
-    read("config.json").or_else(fall_back)
+    read(RECORD).or_else(fall_back)
 }

@@ -100,12 +100,12 @@ fn compress_chunks<T>(output: File, produce: impl FnOnce(SyncSender<Vec<u8>>) ->
     let (copies, chunks) = sync_channel::<Vec<u8>>(CHUNKS_AHEAD);
     std::thread::scope(|scope| {
         let compressing = scope.spawn(move || {
-            let mut encoder = zstd::Encoder::new(output, 1)?;
+            let mut encoder = zstd::Encoder::new(skep_os::sync::EarlyWriteback::new(output), 1)?;
             chunks.iter().try_for_each(|chunk| encoder.write_all(&chunk))?;
-            encoder.finish()
+            encoder.finish()?.flush()
         });
         let result = produce(copies);
-        compressing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|_| result)
+        compressing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| result)
     })
 }
 

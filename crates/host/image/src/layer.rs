@@ -1,7 +1,10 @@
 //! Layers on disk: `layers/<diff id>/{diff,blob,layer.json}`, created in `layers/tmp` and then renamed.
 //!
 //! Verifies layers: a layer's directory exists only if its tar had the digest in the directory's name. Knows nothing
-//! about who uses a layer.
+//! about who uses a layer. [`durability`] keeps that true through a power failure.
+
+mod compare;
+mod durability;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,8 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use skep_os::file::{Durability, write};
+use skep_os::file::{Durability, put_in_place, write};
+use skep_os::sync::start_writeback;
 
+use self::durability::Unsynced;
 use super::ImageError;
 use super::compress::{
     Compression, HashReader, HashWriter, decompress, decompress_archive, read_and_compress, write_and_compress,
@@ -28,6 +33,9 @@ pub(super) struct Layer {
     pub(super) size_bytes: u64,
     pub(super) tar_bytes: u64,
     pub(super) source: Source,
+    /// The boot during which it was unpacked. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    boot: Option<String>,
 }
 
 /// Source from which the layer's exact tar can be restored.
@@ -45,7 +53,10 @@ pub(super) enum Source {
 #[derive(Debug)]
 pub(super) struct Layers {
     root: PathBuf,
+    /// Id of this boot.
+    boot: String,
     known: Mutex<BTreeMap<DiffId, Arc<Layer>>>,
+    unsynced: Unsynced,
 }
 
 /// Data of a new layer: a file in a scratch directory.
@@ -57,9 +68,9 @@ pub(super) struct Incoming<'a> {
 }
 
 impl Layers {
-    pub(super) fn open(root: PathBuf) -> Result<Self, ImageError> {
+    pub(super) fn open(root: PathBuf, boot: String) -> Result<Self, ImageError> {
         fs::create_dir_all(&root).map_err(ImageError::io("create", &root))?;
-        let layers = Self { root, known: Mutex::default() };
+        let layers = Self { root, boot, known: Mutex::default(), unsynced: Unsynced::default() };
         skep_os::file::empty_directory(&layers.scratch_root())
             .map_err(ImageError::io("empty", layers.scratch_root()))?;
         let mut known = BTreeMap::new();
@@ -81,6 +92,7 @@ impl Layers {
             }
         }
         *layers.known() = known;
+        layers.recover();
         Ok(layers)
     }
 
@@ -101,7 +113,9 @@ impl Layers {
     }
 
     pub(super) fn need(&self, diff_id: &DiffId) -> Result<Arc<Layer>, ImageError> {
-        self.get(diff_id).ok_or_else(|| ImageError::Internal(format!("layer {diff_id} is missing")))
+        self.get(diff_id).ok_or_else(|| {
+            ImageError::Internal(format!("layer {diff_id} is missing: pull, load or build its image again"))
+        })
     }
 
     pub(super) fn ids(&self) -> Vec<DiffId> {
@@ -140,10 +154,11 @@ impl Layers {
         let scratch = self.scratch()?;
         let file = File::open(incoming.file).map_err(ImageError::io("open", incoming.file))?;
 
+        let copy = file.try_clone().map_err(ImageError::io("open", incoming.file))?;
         let (compression, tar) = decompress(Watched { inner: file, read: 0, consumed })
             .map_err(|error| ImageError::Layer(error.to_string()))?;
         let keep = incoming.digest.is_none() && compression == Compression::None;
-        let mut layer = if keep { unpack_and_keep(tar, &scratch)? } else { unpack_into(tar, &scratch)? };
+        let mut layer = if keep { unpack_and_keep(tar, &scratch)? } else { unpack_beside(tar, &copy, &scratch)? };
         if let Some(expected) = &incoming.diff_id
             && *expected != layer.diff_id
         {
@@ -191,7 +206,7 @@ impl Layers {
             let mut tar = HashWriter::new(output);
             let size_bytes = pack::upper_dir(&diff, &mut tar)?;
             let (diff_id, tar_bytes) = tar.finish().map_err(ImageError::io("write", &blob))?;
-            Ok::<_, ImageError>(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept })
+            Ok::<_, ImageError>(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept, boot: None })
         });
         let layer = packed.map_err(ImageError::io("write", &blob))??;
         let lease = lease(std::slice::from_ref(&layer.diff_id));
@@ -214,16 +229,18 @@ impl Layers {
         let tar = pack::single_file(name, &file)?;
         let (diff_id, tar_bytes) = HashReader::new(tar).finish().map_err(ImageError::io("read", &file))?;
         let size_bytes = fs::metadata(&file).map_err(ImageError::io("read", &file))?.len();
-        self.place(
-            &scratch,
-            Layer { diff_id, size_bytes, tar_bytes, source: Source::SingleFile { name: name.to_owned() } },
-        )
+        let source = Source::SingleFile { name: name.to_owned() };
+        let layer = self.place(&scratch, Layer { diff_id, size_bytes, tar_bytes, source, boot: None })?;
+        self.mark_single_file(&layer.diff_id).map(|()| layer)
     }
 
+    /// Syncs nothing: most steps of a build never become part of an image.
     fn place(&self, scratch: &Scratch, layer: Layer) -> Result<Arc<Layer>, ImageError> {
+        let layer = Layer { boot: Some(self.boot.clone()), ..layer };
         let description = scratch.join("layer.json");
         let text = serde_json::to_vec(&layer).map_err(|error| ImageError::Internal(error.to_string()))?;
-        write(&description, &text, Durability::Whole).map_err(ImageError::io("write", description))?;
+        let written = fs::write(&description, &text).and_then(|()| File::open(&description));
+        start_writeback(&written.map_err(ImageError::io("write", description))?);
         let mut known = self.known();
         if let Some(there) = known.get(&layer.diff_id) {
             return Ok(there.clone());
@@ -232,6 +249,7 @@ impl Layers {
         fs::rename(scratch.path(), &dir).map_err(ImageError::io("create", dir))?;
         let layer = Arc::new(layer);
         known.insert(layer.diff_id.clone(), layer.clone());
+        self.unsynced.add(&layer.diff_id);
         Ok(layer)
     }
 
@@ -262,11 +280,13 @@ impl Layers {
         let source = Source::Blob { compression: Compression::Gzip, digest: digest.clone(), size_bytes };
         let layer = Layer { source, ..(*layer).clone() };
         let text = serde_json::to_vec(&layer).map_err(|error| ImageError::Internal(error.to_string()))?;
+        let file = File::open(&path).and_then(|file| file.sync_all().map(|()| file));
+        let file = file.map_err(ImageError::io("write", &path))?;
 
         // The old description fits the new file as well, because readers detect the compression by the content.
         let mut known = self.known();
         let target = self.blob_path(diff_id);
-        fs::rename(&path, &target).map_err(ImageError::io("keep", target))?;
+        put_in_place(&file, &path, &target, Durability::Synced).map_err(ImageError::io("keep", target))?;
         let description = self.dir(diff_id).join("layer.json");
         write(&description, &text, Durability::Whole).map_err(ImageError::io("write", description))?;
         known.insert(diff_id.clone(), Arc::new(layer));
@@ -306,7 +326,16 @@ fn unpack_into(tar: impl Read, scratch: &Scratch) -> Result<Layer, ImageError> {
     let size_bytes = unpack::unpack(&mut tar, &diff)?;
     let (diff_id, tar_bytes) =
         tar.finish().map_err(|error| ImageError::Layer(format!("the layer's data is truncated or broken: {error}")))?;
-    Ok(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept })
+    Ok(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept, boot: None })
+}
+
+/// Unpacks a tar while its blob, which is complete, is written to disk.
+fn unpack_beside(tar: impl Read, blob: &File, scratch: &Scratch) -> Result<Layer, ImageError> {
+    std::thread::scope(|scope| {
+        // Without the thread, the later sync does all the writing.
+        let _ = std::thread::Builder::new().spawn_scoped(scope, || start_writeback(blob));
+        unpack_into(tar, scratch)
+    })
 }
 
 /// Unpacks a tar and stores a compressed copy as the blob.

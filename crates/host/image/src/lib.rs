@@ -4,7 +4,7 @@
 //!   registry ──pull──┐                                ┌──push──> registry
 //!   tar ──load/import┼─> layer (verify, unpack) ─┐    ├──save──> tar
 //!   container ─commit┘                           v    │
-//!                            data_root/layers/<diff id>/{diff,blob,layer.json}
+//!                            data_root/layers/<diff id>/{diff,blob,layer.json,synced}
 //!                            data_root/images/{state.json,configs,manifests}
 //! ```
 //!
@@ -17,7 +17,7 @@
 //! registries. This costs disk space, but makes push and save exact.
 //!
 //! Read first: `types` for the values, `state` for the database, `layer` and `unpack` for the files on disk, `store`
-//! for how they are kept consistent.
+//! for how they are kept consistent, `layer::durability` for what a power failure leaves.
 
 mod auth;
 mod cleaner;
@@ -45,6 +45,7 @@ mod xattr;
 mod evict;
 mod filter;
 mod query;
+mod recovery;
 mod remove;
 mod room;
 

@@ -62,6 +62,7 @@ impl ImageStore {
         for image in found {
             let outcome = self.load_one(&members, image, &progress).await;
             if outcome.is_err() {
+                self.drop_incomplete_images().await?;
                 self.collect_garbage().await?;
             }
             ids.push(outcome?);
@@ -101,6 +102,8 @@ impl ImageStore {
             )));
         }
         let lease = self.lease(&diff_ids);
+        // Loading an image again is how users mend it.
+        self.check_layers(diff_ids.clone()).await?;
         // An image may have a layer twice.
         let mut work: BTreeMap<_, _> = diff_ids.into_iter().zip(image.layers.iter().cloned()).collect();
         work.retain(|diff_id, _| self.inner.layers.get(diff_id).is_none());

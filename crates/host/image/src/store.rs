@@ -29,6 +29,8 @@ pub struct ImageStoreConfig {
     pub data_root: PathBuf,
     pub registries: RegistryConfig,
     pub events: EventSink,
+    /// Id of this boot, from [`skep_os::boot`].
+    pub boot: String,
 }
 
 impl fmt::Debug for ImageStoreConfig {
@@ -39,7 +41,12 @@ impl fmt::Debug for ImageStoreConfig {
 
 impl ImageStoreConfig {
     pub fn new(data_root: impl Into<PathBuf>, events: EventSink) -> Self {
-        Self { data_root: data_root.into(), registries: RegistryConfig::default(), events }
+        Self {
+            data_root: data_root.into(),
+            registries: RegistryConfig::default(),
+            events,
+            boot: skep_os::boot::of_kernel(),
+        }
     }
 }
 
@@ -82,7 +89,7 @@ impl ImageStore {
                 fs::create_dir_all(&dir).map_err(ImageError::io("create", dir))?;
             }
             remove_temporaries(&root)?;
-            let layers = Layers::open(config.data_root.join("layers"))?;
+            let layers = Layers::open(config.data_root.join("layers"), config.boot.clone())?;
             let saved = read_saved(&root.join("state.json"))?;
             let images = saved.images.iter().filter_map(|(id, kept)| {
                 let image = read_image(&root, &layers, id, kept);
@@ -107,6 +114,7 @@ impl ImageStore {
                 cleaner: OnceLock::new(),
             };
             let store = Self { inner: Arc::new(inner) };
+            store.drop_incomplete_from(&mut store.state());
             // Layers of containers whose image was removed are in `orphans` until the engine has reported its
             // containers.
             drop(store.unlist_unneeded()?);
@@ -114,6 +122,12 @@ impl ImageStore {
             Ok(store)
         })
         .await
+        .inspect(Self::start_recovery)
+    }
+
+    /// Id of this boot.
+    pub fn boot(&self) -> &str {
+        &self.inner.config.boot
     }
 
     /// Returns the id of an image, given a reference, an id or an id prefix.
@@ -138,7 +152,8 @@ impl ImageStore {
     pub fn hold(&self, container_id: &str, id: &ImageId) -> Result<Vec<PathBuf>> {
         let diff_ids = self.state().hold(container_id, id);
         let diff_ids = diff_ids.ok_or_else(|| ImageError::NoSuchImage(id.to_string()))?;
-        self.layer_dirs(&diff_ids).inspect_err(|_| self.release(container_id))
+        // If a damaged layer was dropped, the others stay held: the container may be running on them.
+        self.layer_dirs(&diff_ids)
     }
 
     /// Called for a removed container. Layers that only it needed are deleted with the next removal or sweep.
@@ -185,7 +200,7 @@ impl ImageStore {
         if !files.is_empty() {
             try_blocking(move || {
                 files.into_iter().try_for_each(|(path, bytes)| {
-                    write(&path, &bytes, Durability::Whole).map_err(ImageError::io("write", path))
+                    write(&path, &bytes, Durability::Synced).map_err(ImageError::io("write", path))
                 })
             })
             .await?;
@@ -215,13 +230,14 @@ impl ImageStore {
         let path = self.inner.root.join("state.json");
         try_blocking(move || {
             let text = serde_json::to_vec_pretty(&saved).map_err(|error| ImageError::Internal(error.to_string()))?;
-            write(&path, &text, Durability::Whole).map_err(ImageError::io("write", path))
+            write(&path, &text, Durability::Synced).map_err(ImageError::io("write", path))
         })
         .await
     }
 
-    /// Adds an image for a config whose layers are all present. The caller holds a lease on them. `manifests` ends
-    /// with its own manifest, if it has one; an index may come before.
+    /// Adds an image for a config whose layers are all present, and returns once it would outlast a power failure. The
+    /// caller holds a lease on the layers. `manifests` ends with its own manifest, if it has one; an index may come
+    /// before.
     pub(super) async fn add_image(&self, raw: Vec<u8>, kept: Kept, manifests: Vec<Vec<u8>>) -> Result<ImageId> {
         let id = Digest::of(&raw);
         let file = parse_config(&raw)?;
@@ -229,8 +245,14 @@ impl ImageStore {
         let kept = Kept { manifest: manifests.last().map(|bytes| Digest::of(bytes)), ..kept };
         let files = std::iter::once((self.config_path(&id), raw))
             .chain(manifests.into_iter().map(|bytes| (self.manifest_path(&Digest::of(&bytes)), bytes)));
+        let unsynced = self.inner.layers.paths_to_sync(&file.rootfs.diff_ids)?;
+        let layers = self.inner.config.data_root.join("layers");
+        try_blocking(move || skep_os::sync::all(&unsynced).map_err(ImageError::io("sync the new layers in", layers)))
+            .await?;
         let image = Image { id: id.clone(), file: Arc::new(file), size_bytes, kept };
-        self.change_with(files.collect(), |state| state.add(image)).await?;
+        // A layer may have been found damaged in the meantime.
+        let add = |state: &mut State| size_of(&self.inner.layers, &image.file).map(|_| state.add(image));
+        self.change_with(files.collect(), add).await??;
         Ok(id)
     }
 
@@ -407,7 +429,8 @@ fn read_image(root: &Path, layers: &Layers, id: &ImageId, kept: &Kept) -> Result
         return Err(ImageError::DigestMismatch { expected: id.to_string(), actual: actual.to_string() });
     }
     let file = parse_config(&raw)?;
-    let size_bytes = size_of(layers, &file)?;
+    // An image that lacks a layer is dropped next.
+    let size_bytes = size_of(layers, &file).unwrap_or(0);
     Ok(Image { id: id.clone(), file: Arc::new(file), size_bytes, kept: kept.clone() })
 }
 

@@ -3,6 +3,7 @@
 mod archives;
 mod certificates;
 mod disk_space;
+mod recovery;
 mod registry;
 mod removal;
 

@@ -32,6 +32,14 @@ where
     spawn_blocking(work).await.map_err(Interrupted)?
 }
 
+/// Runs long `work` on a thread for which the end of the program does not wait. Returns `None` if it panicked or no
+/// thread could be started.
+pub async fn in_background<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, outcome) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || _ = sender.send(work())).ok()?;
+    outcome.await.ok()
+}
+
 /// Runs `work` on a new thread, and blocks until it ends: for work that enters a namespace, after which the thread must
 /// run nothing else.
 pub fn on_own_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> std::io::Result<T> {

@@ -1,4 +1,4 @@
-//! C library calls of the clocks, sockets and the allocator.
+//! C library calls of the clocks, sockets, writeback and the allocator.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
@@ -16,6 +16,16 @@ pub(crate) fn output_queue(socket: BorrowedFd<'_>) -> usize {
     // SAFETY: the descriptor is open, and the kernel writes one `int`.
     let read = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
     if read == 0 { usize::try_from(bytes).unwrap_or(0) } else { 0 }
+}
+
+pub(crate) fn start_writeback(file: BorrowedFd<'_>) {
+    // SAFETY: the descriptor is open, and the call takes no pointer. A length of 0 means "to the end".
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+pub(crate) fn sync_file_system(file: BorrowedFd<'_>) -> std::io::Result<()> {
+    // SAFETY: the descriptor is open, and the call takes no pointer.
+    if unsafe { libc::syncfs(file.as_raw_fd()) } == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }
 
 pub(crate) fn local_offset_secs(secs: libc::time_t) -> i32 {

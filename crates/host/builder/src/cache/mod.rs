@@ -3,13 +3,13 @@
 //! Each entry is a directory `build/<id>` with `entry.json`. A step's entry names a layer, which is pinned in the image
 //! store. Cache mounts, contexts and downloads have their files in `data`.
 
+mod durability;
 mod prune;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -32,8 +32,6 @@ pub(crate) const DOWNLOAD: &str = "source.http";
 const ENTRY: &str = "entry.json";
 /// File with the id of the boot during which the cache was last written.
 const BOOT: &str = "boot";
-/// Time within which the kernel writes data to disk. Builds do not wait for that.
-const WRITEBACK: Duration = Duration::from_secs(60);
 
 /// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,10 +108,6 @@ pub(crate) struct Cache {
     has_marked_boot: OnceLock<()>,
 }
 
-fn boot_id() -> Vec<u8> {
-    fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default()
-}
-
 impl Cache {
     /// Drops entries that cannot be read, and those that a power failure may have cut short. Blocks.
     pub(crate) fn open(root: PathBuf, images: ImageStore) -> Self {
@@ -126,16 +120,11 @@ impl Cache {
             *locked(&slot.entry) =
                 serde_json::from_slice(&fs::read(slot.directory.join(ENTRY)).unwrap_or_default()).ok();
         }
-        let has_rebooted = fs::read(cache.root.join(BOOT)).is_ok_and(|id| id != boot_id());
+        // Earlier releases stored only the first part of the id.
+        let is_this_boot = |id: &[u8]| !id.is_empty() && cache.images.boot().as_bytes().starts_with(id);
+        let has_rebooted = fs::read(cache.root.join(BOOT)).is_ok_and(|id| !is_this_boot(&id));
         let slots: Vec<_> = locked(&cache.slots).values().cloned().collect();
-        let newest = slots.iter().filter_map(|slot| Some(slot.entry()?.last_used)).max().unwrap_or_default();
-        let is_doubtful = |entry: Entry| match entry.kind.as_str() {
-            // Its content is in no key, and package managers check their own files.
-            MOUNT => false,
-            STEP => has_rebooted && newest.since(entry.created) < WRITEBACK,
-            _ => has_rebooted,
-        };
-        slots.iter().filter(|slot| slot.entry().is_none_or(is_doubtful)).for_each(|slot| slot.remove());
+        slots.iter().filter(|slot| !cache.is_whole(slot, has_rebooted)).for_each(|slot| slot.remove());
         if has_rebooted {
             let _ = fs::remove_file(cache.root.join(BOOT));
         }
@@ -175,6 +164,9 @@ impl Cache {
             skep_os::file::empty_directory(&slot.data())?;
             fill()?;
         }
+        if kind == MOUNT {
+            slot.mark_unsynced()?;
+        }
         self.keep(slot, kind, description, None)
     }
 
@@ -198,7 +190,7 @@ impl Cache {
         use std::os::unix::fs::DirBuilderExt;
         if self.has_marked_boot.get().is_none() {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
-            write(&self.root.join(BOOT), &boot_id(), Durability::Synced)?;
+            write(&self.root.join(BOOT), self.images.boot().as_bytes(), Durability::Synced)?;
             let _ = self.has_marked_boot.set(());
         }
         Ok(())

@@ -23,7 +23,7 @@ use crate::config::{EngineConfig, SandboxDriver};
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::event::{EventBus, EventKind};
-use crate::handle::{Container, keep, load};
+use crate::handle::{Container, load};
 use crate::rootfs::overlay::Overlay;
 use crate::supervisor::client::{Connection, Known};
 use crate::supervisor::protocol::Exit;
@@ -64,6 +64,7 @@ impl Engine {
         let sink = object_events(&events);
         let images = ImageStore::open(ImageStoreConfig {
             registries: config.registries.clone(),
+            boot: skep_os::boot::of_host(&config.exec_root),
             ..ImageStoreConfig::new(&config.data_root, Arc::clone(&sink))
         })
         .await?;
@@ -117,10 +118,10 @@ impl Engine {
             let dir = entry.path();
             let record = match load(&dir) {
                 Ok(record) => {
-                    keep(&dir);
+                    super::durable::keep_at_start(&dir, &record);
                     record
                 }
-                Err(error) if dir.join("config.json").exists() => {
+                Err(error) if dir.join("config.json").exists() && super::durable::may_have_data(&dir) => {
                     // The container's data is worth more than a tidy directory.
                     tracing::error!(path = %dir.display(), %error, "could not read the record of a container, its files are kept");
                     continue;
@@ -265,6 +266,10 @@ impl Engine {
             let record = container.record();
             let waiting = record.state.status == Status::Restarting;
             let stopped = record.state.status == Status::Exited;
+            if record.state.status == Status::Created && record.host_config.auto_remove {
+                // As in Docker. After a power failure, this may also be an outdated record of one that ran.
+                self.remove_later(&container);
+            }
             if !waiting && !stopped {
                 continue;
             }

@@ -14,7 +14,7 @@ use super::validate::{check_conflicts, normalize};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
-use crate::handle::{Container, keep, save};
+use crate::handle::{Container, save};
 use crate::volume::VolumeError;
 
 impl Engine {
@@ -72,7 +72,11 @@ impl Engine {
         };
         let saved = {
             let (dir, record) = (dir.clone(), record.clone());
-            try_blocking(move || save(&dir, &record).map(|()| keep(&dir))).await
+            try_blocking(move || {
+                save(&dir, &record)?;
+                super::durable::keep_synced(&dir, &record).map_err(EngineError::file("failed to sync", &dir))
+            })
+            .await
         };
         if let Err(error) = saved {
             self.undo_create(&id, &name, &dir);

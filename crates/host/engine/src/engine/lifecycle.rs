@@ -28,6 +28,7 @@ impl Engine {
         let record = container.record();
         if record.state.status == Status::Restarting {
             self.cancel_restart(&container);
+            container.sync_record().await;
             return Ok(());
         }
         if !record.state.status.is_alive() {
@@ -35,6 +36,7 @@ impl Engine {
         }
         self.stop_locked(&container, &options).await?;
         self.emit(&container.record(), "stop", &[]);
+        container.sync_record().await;
         Ok(())
     }
 
@@ -124,6 +126,12 @@ impl Engine {
             // As in moby, so that a remove right afterwards finds it dead.
             self.wait_dead(&container, Some(KILL_WAIT)).await;
         }
+        // An operation that is under way, such as a stop, syncs at its end.
+        if let Ok(_operation) = container.operation.try_lock()
+            && container.record().manually_stopped
+        {
+            container.sync_record().await;
+        }
         Ok(())
     }
 
@@ -142,6 +150,7 @@ impl Engine {
         });
         self.start_locked(&container).await?;
         self.emit(&container.record(), "restart", &[]);
+        container.sync_record().await;
         Ok(())
     }
 
@@ -203,6 +212,7 @@ impl Engine {
         let old = container.name();
         self.change_name(&container, name)?;
         self.emit(&container.record(), "rename", &[("oldName", format!("/{old}"))]);
+        container.sync_record().await;
         Ok(())
     }
 
@@ -260,6 +270,7 @@ impl Engine {
         }
         container.update(|r| r.host_config = host)?;
         self.emit(&container.record(), "update", &[]);
+        container.sync_record().await;
         Ok(warnings)
     }
 
@@ -318,6 +329,7 @@ impl Engine {
                 sandbox.endpoints.push(info);
             }
         })?;
+        container.sync_record().await;
         Ok(())
     }
 
@@ -347,6 +359,7 @@ impl Engine {
             r.endpoints.retain(|e| !gone.contains(&e.network));
             r.disconnected = r.endpoints.is_empty();
         })?;
+        container.sync_record().await;
         Ok(())
     }
 

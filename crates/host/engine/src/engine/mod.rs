@@ -5,6 +5,7 @@ mod attach;
 mod create;
 mod defaults;
 mod docker_root;
+mod durable;
 mod exec;
 mod files;
 mod forward;

@@ -43,7 +43,7 @@ impl Engine {
         let begun = Instant::now();
         let id = container.id.clone();
         let record = container.update_or_warn(|r| r.state.status = Status::Removing);
-        let dir = container.dir.clone();
+        let (dir, gone) = (container.dir.clone(), Arc::clone(&record));
         let removed = try_blocking(move || {
             keep(&dir);
             crate::rootfs::unmount(&dir.join("merged"));
@@ -53,7 +53,10 @@ impl Engine {
                     path: dir,
                     source: error,
                 }),
-                _ => Ok(()),
+                _ => {
+                    super::durable::sync_removal(&dir, &gone);
+                    Ok(())
+                }
             }
         })
         .await;

@@ -36,7 +36,9 @@ impl Engine {
             r.manually_stopped = false;
             r.restart_count = 0;
         })?;
-        self.start_locked(&container).await
+        self.start_locked(&container).await?;
+        container.sync_record().await;
+        Ok(())
     }
 
     /// The caller holds the container's operation lock.

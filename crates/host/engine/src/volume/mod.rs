@@ -11,15 +11,16 @@
 mod copy;
 mod error;
 mod files;
+mod fill;
 mod local;
 mod store;
 mod types;
 
 pub use error::VolumeError;
 pub use files::{VolumeFile, VolumeFiles};
+pub(crate) use fill::fill;
 pub(crate) use local::propagation;
 pub use store::VolumeStore;
-pub(crate) use store::fill;
 pub use types::{Populate, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

@@ -12,12 +12,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
 use skep_model::Labels;
-use skep_os::file::{Durability, empty_directory, write};
+use skep_os::file::{Durability, empty_directory, sync_directory, write};
 use skep_os::try_blocking;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::types::{Populate, Saved, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
-use super::{Result, VolumeError, copy, local};
+use super::{Result, VolumeError, copy, fill, local};
 use crate::boxed;
 
 const DRIVER: &str = "local";
@@ -191,12 +191,13 @@ impl VolumeStore {
         }
         let text = serde_json::to_vec(saved).map_err(|error| VolumeError::Internal(error.to_string()))?;
         let description = scratch.join(DESCRIPTION);
-        write(&description, &text, Durability::Whole).map_err(VolumeError::io("write", description))?;
+        write(&description, &text, Durability::Synced).map_err(VolumeError::io("write", description))?;
         let path = self.inner.root.join(name);
         fs::rename(&scratch, &path).map_err(|error| {
             let _ = fs::remove_dir_all(&scratch);
             VolumeError::io("create", path)(error)
-        })
+        })?;
+        sync_directory(&self.inner.root).map_err(VolumeError::io("sync", &self.inner.root))
     }
 
     pub fn inspect(&self, name: &str) -> Result<Volume> {
@@ -284,7 +285,8 @@ impl VolumeStore {
         let path = self.inner.root.join(name);
         let scratch = self.inner.root.join(SCRATCH).join(random_name());
         fs::rename(&path, &scratch).map_err(VolumeError::io("remove", &path))?;
-        if let Err(error) = fs::remove_dir_all(&scratch) {
+        // Otherwise a power failure could bring the volume back with a part of its files.
+        if let Err(error) = sync_directory(&self.inner.root).and_then(|()| fs::remove_dir_all(&scratch)) {
             tracing::warn!(volume = name, %error, "could not delete the files of a removed volume, the next start will");
         }
         Ok(())
@@ -449,21 +451,6 @@ fn read_description(directory: &Path) -> Option<Saved> {
         tracing::warn!(?directory, %error, "could not read the labels and options of a volume");
     }
     Some(saved.unwrap_or_default())
-}
-
-/// Copies the image's files into an empty volume. If that fails, empties it again for the next attempt.
-pub(crate) fn fill(populate: &Populate, data: &Path) -> Result<()> {
-    if !copy::is_empty(data).map_err(VolumeError::io("read", data))? {
-        return Ok(());
-    }
-    let copied = copy::populate(populate, data);
-    if copied.is_err() {
-        for entry in fs::read_dir(data).map_err(VolumeError::io("read", data))?.flatten() {
-            let path = entry.path();
-            let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
-        }
-    }
-    copied.map(drop).map_err(VolumeError::io("copy the image's content to", data))
 }
 
 fn check(name: &str, local_options: Option<&BTreeMap<String, String>>) -> Result<()> {

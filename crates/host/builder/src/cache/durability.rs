@@ -1,0 +1,74 @@
+//! The cache and power failures. No build waits for the cache to reach the disk, and none gets a file that did not.
+//!
+//! | entry | after a reboot |
+//! |---|---|
+//! | a step | stays if the image store, which checks its layers, still has the layer |
+//! | a context or a download | is dropped: its source has it |
+//! | a cache mount | stays if the disk was synced after its last use |
+
+use std::fs;
+use std::sync::Arc;
+
+use skep_os::file::{Durability, write};
+use skep_os::{in_background, locked};
+
+use super::{Cache, MOUNT, Slot};
+
+/// Empty file beside the data of a cache mount, from before a step writes to it until that is on disk.
+const UNSYNCED: &str = "unsynced";
+
+impl Slot {
+    fn is_unsynced(&self) -> bool {
+        self.directory.join(UNSYNCED).exists()
+    }
+
+    /// The caller holds the slot's lock. Blocks.
+    pub(super) fn mark_unsynced(&self) -> std::io::Result<()> {
+        if self.is_unsynced() { Ok(()) } else { write(&self.directory.join(UNSYNCED), b"", Durability::Synced) }
+    }
+
+    /// Start of the last use; `None` while a step has the entry.
+    fn last_use_if_idle(&self) -> Option<skep_model::Timestamp> {
+        let _alone = self.lock.try_write().ok()?;
+        self.entry().map(|entry| entry.last_used)
+    }
+}
+
+impl Cache {
+    pub(super) fn is_whole(&self, slot: &Slot, has_rebooted: bool) -> bool {
+        let Some(entry) = slot.entry() else { return false };
+        match &entry.record {
+            Some(record) => self.images.layer_bytes(&record.layer).is_some(),
+            None => !has_rebooted || (entry.kind == MOUNT && !slot.is_unsynced()),
+        }
+    }
+
+    /// Syncs the disk if steps have used cache mounts, so that these outlast a reboot.
+    pub(crate) async fn sync_mounts(self: Arc<Self>) {
+        if let Some(Err(error)) = in_background("cache-sync", move || self.sync_idle_mounts()).await {
+            tracing::warn!(%error, "could not sync the cache mounts of builds; a reboot drops them");
+        }
+    }
+
+    fn sync_idle_mounts(&self) -> std::io::Result<()> {
+        // Slots are not held during the sync, because nothing could remove them.
+        let is_waiting = |slot: &Slot| slot.entry().is_some_and(|entry| entry.kind == MOUNT) && slot.is_unsynced();
+        let waiting: Vec<_> = locked(&self.slots)
+            .iter()
+            .filter(|(_, slot)| is_waiting(slot))
+            .filter_map(|(id, slot)| Some((id.clone(), slot.last_use_if_idle()?)))
+            .collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        skep_os::sync::file_system(&self.root)?;
+        for (id, last_use) in waiting {
+            let slot = self.slot(&id);
+            let Ok(_alone) = slot.lock.try_write() else { continue };
+            if slot.entry().is_some_and(|entry| entry.last_used == last_use) {
+                fs::remove_file(slot.directory.join(UNSYNCED))?;
+            }
+        }
+        Ok(())
+    }
+}
