@@ -1,9 +1,9 @@
 //! Tests of the whole store, as root in a real directory: archives, names, removal, and a real registry.
 
+mod after_power_cuts;
 mod archives;
 mod certificates;
 mod disk_space;
-mod recovery;
 mod registry;
 mod removal;
 

@@ -30,8 +30,10 @@ impl LocalAddress {
         Self { host, known: Arc::default() }
     }
 
+    /// Called when the host enters a swarm. Its network may have changed since the last one.
     pub(crate) fn set_listen_address(&self, address: Option<Ipv4Addr>) {
-        locked(&self.known).listen = address.filter(|address| !address.is_unspecified() && !address.is_loopback());
+        let listen = address.filter(|address| !address.is_unspecified() && !address.is_loopback());
+        *locked(&self.known) = Known { listen, on_interface: None };
     }
 
     /// Returns the advertised address if this host has it. Otherwise returns the listen address, or the source address
@@ -92,5 +94,7 @@ mod tests {
         assert_eq!(local.of(second, &[]), second);
         host.links().delete_address(link, on_link(second)).unwrap();
         assert_eq!(local.of(second, &[]), second, "an address that is gone for a moment is waited for");
+        local.set_listen_address(None);
+        assert_eq!(local.of(second, &[]), first, "in the next swarm it is a router's");
     }
 }

@@ -211,6 +211,8 @@ async fn a_record_emptied_by_a_power_cut_loses_no_container() {
     host.engine.kill(&id, "KILL").await.unwrap();
     vanish(&host.engine.clone()).await;
     let folder = host.folder().join("data/containers").join(&id);
+    // A power cut empties a record that has replaced the synced one.
+    std::fs::remove_file(folder.join("config.json")).unwrap();
     std::fs::write(folder.join("config.json"), "").unwrap();
     host.reopen().await;
     until("it runs again", || host.engine.inspect(&id).is_ok_and(|r| r.state.status == Status::Running)).await;
