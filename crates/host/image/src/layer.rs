@@ -154,11 +154,11 @@ impl Layers {
         let scratch = self.scratch()?;
         let file = File::open(incoming.file).map_err(ImageError::io("open", incoming.file))?;
 
-        let copy = file.try_clone().map_err(ImageError::io("open", incoming.file))?;
         let (compression, tar) = decompress(Watched { inner: file, read: 0, consumed })
             .map_err(|error| ImageError::Layer(error.to_string()))?;
         let keep = incoming.digest.is_none() && compression == Compression::None;
-        let mut layer = if keep { unpack_and_keep(tar, &scratch)? } else { unpack_beside(tar, &copy, &scratch)? };
+        let mut layer =
+            if keep { unpack_and_keep(tar, &scratch)? } else { unpack_beside(tar, incoming.file, &scratch)? };
         if let Some(expected) = &incoming.diff_id
             && *expected != layer.diff_id
         {
@@ -167,7 +167,10 @@ impl Layers {
                 actual: layer.diff_id.to_string(),
             });
         }
-        if !keep {
+        if keep {
+            // The disk empties its own cache while other layers are unpacked, instead of before the answer.
+            sync_blob(&scratch.join("blob"))?;
+        } else {
             let (digest, size_bytes) = match &incoming.digest {
                 Some((digest, size)) => (digest.clone(), *size),
                 None => digest_of(incoming.file)?,
@@ -329,13 +332,18 @@ fn unpack_into(tar: impl Read, scratch: &Scratch) -> Result<Layer, ImageError> {
     Ok(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept, boot: None })
 }
 
-/// Unpacks a tar while its blob, which is complete, is written to disk.
-fn unpack_beside(tar: impl Read, blob: &File, scratch: &Scratch) -> Result<Layer, ImageError> {
+/// Unpacks a tar while its blob, which is complete, is synced.
+fn unpack_beside(tar: impl Read, blob: &Path, scratch: &Scratch) -> Result<Layer, ImageError> {
     std::thread::scope(|scope| {
-        // Without the thread, the later sync does all the writing.
-        let _ = std::thread::Builder::new().spawn_scoped(scope, || start_writeback(blob));
-        unpack_into(tar, scratch)
+        // Without the thread, the sync before the image is added does all the work.
+        let syncing = std::thread::Builder::new().spawn_scoped(scope, || sync_blob(blob));
+        let layer = unpack_into(tar, scratch)?;
+        syncing.ok().and_then(|thread| thread.join().ok()).transpose().map(|_| layer)
     })
+}
+
+fn sync_blob(blob: &Path) -> Result<(), ImageError> {
+    File::open(blob).and_then(|file| file.sync_data()).map_err(ImageError::io("sync", blob))
 }
 
 /// Unpacks a tar and stores a compressed copy as the blob.

@@ -202,8 +202,8 @@ impl Member {
         self.managers.borrow().iter().map(|manager| manager.addr.clone()).collect()
     }
 
-    /// Addresses at which this host reaches the gossip port of each node. Behind NAT, its own advertised address may not
-    /// lead back to it.
+    /// Addresses at which this host reaches the gossip port of each node. Behind NAT, its own advertised address may
+    /// not lead back to it.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, Ipv4Addr> {
         let (node_id, listen) = self.with_state(|state| (state.node_id.clone(), state.listen.ip()));
         let mut addresses = addresses(self.assignments.borrow().as_ref());

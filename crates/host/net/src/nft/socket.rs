@@ -246,8 +246,8 @@ impl NftSocket {
         }
     }
 
-    /// Sends messages, and passes the replies to `last` until it returns true, then those that are still queued. A reply
-    /// has the sequence number that its message had in `bytes`. Replies to earlier requests are skipped.
+    /// Sends messages, and passes the replies to `last` until it returns true, then those that are still queued. A
+    /// reply has the sequence number that its message had in `bytes`. Replies to earlier requests are skipped.
     fn request(&mut self, mut bytes: Vec<u8>, mut last: impl FnMut(&Message<'_>) -> bool) -> Result<(), NftError> {
         let first = self.sequence;
         let count = wire::renumber(&mut bytes, first);
@@ -266,7 +266,7 @@ impl NftSocket {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // There were more errors than the socket holds. The kernel reports that first, and has kept the earliest.
+                // The errors overflowed the socket. The kernel reports that first, and has kept the earliest ones.
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => overflow = Some(error),
                 // Nothing more is queued.
                 Err(_) if done => return Ok(()),

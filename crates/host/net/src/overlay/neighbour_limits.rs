@@ -1,8 +1,8 @@
 //! Limits of the kernel's neighbour (ARP) tables.
 //!
-//! All namespaces of a host share one table for each IP version, with 1,024 learned entries by default. A container needs
-//! an entry for each peer that it talks to, so a few hundred containers fill the table, and packets to further peers are
-//! dropped. The limits here are those that Docker sets for overlays.
+//! All namespaces of a host share one table for each IP version, with 1,024 learned entries by default. A container
+//! needs an entry for each peer that it talks to, so a few hundred containers fill the table, and packets to further
+//! peers are dropped. The limits here are those that Docker sets for overlays.
 
 use std::path::Path;
 
