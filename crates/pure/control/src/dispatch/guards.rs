@@ -92,11 +92,10 @@ fn predecessor(view: &View, service: &Service, task: &Task, key: &SlotKey) -> Pr
         let claim = Claim::of(view, service, old).filter(|claim| !claim.is_shared && old.stop_after().is_none())?;
         let node = old.node_id.as_ref().filter(|_| old.node_id != task.node_id)?;
         let since = match (old.status.state, view.node(node)) {
-            (state, _) if state.is_terminal() && state != TaskState::Orphaned => return None,
-            (_, None) => view.revoked(node).unwrap_or(old.status.at),
+            (TaskState::Orphaned, None) => old.status.at,
+            (state, _) if state.is_terminal() => return None,
             (_, Some(node)) if node.status.state == NodeState::Down => node.status.since,
-            (TaskState::Orphaned, Some(_)) => return None,
-            (_, Some(_)) => return Some(Predecessor::Stopping),
+            (_, _) => return Some(Predecessor::Stopping),
         };
         // A later task of the slot need not wait again. Twice the delay, because two leaders' clocks may differ.
         (task.meta.created_at < since.plus(claim.delay * 2)).then_some(Predecessor::Away(since))

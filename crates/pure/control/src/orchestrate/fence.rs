@@ -64,9 +64,9 @@ fn ends_at(plan: &Plan, task: &Task, claim: impl FnOnce() -> Option<Claim>) -> O
         // Its node was removed, or had been down for long, when this was recorded.
         (TaskState::Orphaned, _) => Some(surely(task.status.at)),
         (_, Some(node)) if node.status.state == NodeState::Down => Some(surely(node.status.since)),
-        (_, None) => Some(view.revoked(task.node_id.as_ref()?).map_or(NEVER, surely)),
-        // The node is up and will report.
-        (_, Some(_)) => Some(NEVER),
+        // The node is up and will report. Or it was just removed, and this leader is about to orphan the task: the time
+        // of the removal is of no use, because it is from the clock of the manager that took the request.
+        (_, _) => Some(NEVER),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_model::node::Availability;
 use skep_model::task::{Placement, TaskState};
 use skep_model::{NodeId, ServiceId, Timestamp};
-use skep_store::Change;
+use skep_store::{Batch, Change};
 
 use super::{World, node_id, replicas};
 
@@ -123,6 +123,17 @@ fn a_single_instance_that_no_longer_fits_its_node_stops_before_it_is_replaced() 
     world.pass(Duration::from_secs(8));
     assert_eq!(world.containers(), 1);
     world.cut_off(node.as_str());
+    never_two(&mut world, &db, &node);
+}
+
+/// Found by the simulator: the request may be seconds old, or come from a manager whose clock is behind.
+#[test]
+fn the_wait_for_a_removed_node_counts_from_when_the_leader_sees_the_removal() {
+    let mut world = World::new(2);
+    let (db, node) = single(&mut world);
+    world.hosts.get_mut(&node).unwrap().up = false;
+    let long_ago = Timestamp(world.now.0 / 2);
+    world.try_apply(Batch::new(long_ago, vec![Change::RemoveNode { node_id: node.clone() }])).unwrap();
     never_two(&mut world, &db, &node);
 }
 
