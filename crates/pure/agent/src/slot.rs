@@ -21,13 +21,19 @@ pub struct Found {
 }
 
 /// Whether `task` must wait for the container of `other`. Tasks that the leader wants side by side do not wait for each
-/// other. A service with storage also waits for a removed one with its name, which had the same volumes.
+/// other. A service with storage also waits for a removed one with its name, which had the same volumes. That may have
+/// had another mode, so all its slots count.
 pub(crate) fn waits_for(task: &Task, other: &TaskMachine) -> bool {
     let earlier = other.task();
-    let is_same_slot = earlier.id != task.id && earlier.slot == task.slot && earlier.service_name == task.service_name;
-    is_same_slot
-        && other.is_on_its_way_out()
-        && (earlier.service_id == task.service_id || written_by(&task.spec.container).next().is_some())
+    let is_predecessor = match earlier.service_id == task.service_id {
+        true => earlier.id != task.id && earlier.slot == task.slot,
+        false => earlier.service_name == task.service_name && has_storage(task),
+    };
+    is_predecessor && other.is_on_its_way_out()
+}
+
+fn has_storage(task: &Task) -> bool {
+    written_by(&task.spec.container).next().is_some()
 }
 
 /// Containers of tasks that have no state machine. The assignments on disk may be older than the containers, so they
@@ -59,10 +65,14 @@ impl Strays {
         self.0.remove(id);
     }
 
-    /// Whether a stray container runs in the task's slot.
+    /// Whether a stray container runs in the task's slot. It may be of a removed service, so with storage all slots of
+    /// the name count.
     pub(crate) fn occupy_slot_of(&self, task: &Task) -> bool {
-        let mut running = self.0.values().map(|stray| &stray.found).filter(|found| found.is_running);
-        running.any(|found| found.task_name.rsplit_once('.').is_some_and(|(slot, _)| slot == task.slot_name()))
+        let is_in_the_way = |found: &Found| {
+            let owner = if has_storage(task) { task.service_name.clone() } else { task.slot_name() };
+            found.task_name.starts_with(&format!("{owner}."))
+        };
+        self.0.values().any(|stray| stray.found.is_running && is_in_the_way(&stray.found))
     }
 
     /// Returns the containers to remove now. Call it only after a manager has sent assignments.

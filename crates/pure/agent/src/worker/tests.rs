@@ -217,7 +217,8 @@ fn tasks_that_an_older_leader_wants_side_by_side_do_not_wait() {
 fn a_service_with_storage_waits_for_the_removed_service_of_its_name() {
     let recreated = |task: Task| Task { service_id: "svc2".parse().unwrap(), ..task };
     let stateless = Task { id: id("new"), ..crate::spec::tests::task() };
-    for (new, expected) in [(task("new"), vec!["old"]), (stateless, vec!["new", "old"])] {
+    let global = Task { slot: None, ..task("new") };
+    for (new, expected) in [(task("new"), vec!["old"]), (global, vec!["old"]), (stateless, vec!["new", "old"])] {
         let mut host = Host::with(task("old"), None);
         host.set.tasks.clear();
         host.add(recreated(new));
