@@ -1,9 +1,11 @@
 //! Comparison of a layer's unpacked files with its tar, and of the tar with the layer's digest.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -12,6 +14,7 @@ use tar::EntryType;
 
 use crate::compress::HashReader;
 use crate::id::DiffId;
+use crate::tarball::Reader;
 
 const BUFFER_BYTES: usize = 128 * 1024;
 
@@ -51,17 +54,17 @@ fn has_files_of(tar: impl Read, diff: &Path) -> io::Result<bool> {
     let root = rustix::fs::open(diff, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     let mut buffers = [vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]];
     let mut wrong = BTreeSet::new();
-    for entry in tar::Archive::new(tar).entries()? {
-        let mut entry = entry?;
-        let path: PathBuf = entry.path()?.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+    let mut reader = Reader::new(tar);
+    while let Some(member) = reader.next_member()? {
+        let name = Path::new(OsStr::from_bytes(&member.name));
+        let path: PathBuf = name.components().filter(|part| matches!(part, Component::Normal(_))).collect();
         let is_whiteout = path.iter().any(|name| name.as_encoded_bytes().starts_with(b".wh."));
-        let kind = entry.header().entry_type();
-        if is_whiteout || path.as_os_str().is_empty() || kind == EntryType::XGlobalHeader {
+        if is_whiteout || path.as_os_str().is_empty() {
             continue;
         }
-        let has_content = (kind.is_file() || kind.is_gnu_sparse()) && entry.size() > 0;
+        let has_content = member.kind == EntryType::Regular && member.size > 0;
         let is_right = match find(&root, &path)? {
-            Some(found) if has_content => has_content_of(&found, entry.size(), &mut entry, &mut buffers)?,
+            Some(found) if has_content => has_content_of(&found, member.size, &mut reader, &mut buffers)?,
             found => found.is_some(),
         };
         // Of several entries with one name, the last counts.
