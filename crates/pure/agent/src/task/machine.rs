@@ -12,6 +12,9 @@ use super::{
     TaskEvent, earlier,
 };
 
+/// Exit code of a container that ended with its host, as the engine reports it.
+const LOST_WITH_HOST: i64 = 255;
+
 /// State of the container, as far as this machine knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -237,6 +240,11 @@ impl TaskMachine {
                 match state {
                     // The task is over, so its container is not started any more.
                     ContainerFacts::Created if self.task.status.state.is_terminal() => self.ended(now, out),
+                    // A power failure has undone the record of its start, and may have cut its files short.
+                    ContainerFacts::Created if self.task.status.state == TaskState::Running => {
+                        self.phase = Phase::Up;
+                        self.exited(&Exit { code: LOST_WITH_HOST, cause: String::new() }, now, out);
+                    }
                     ContainerFacts::Created => self.ready(now, out),
                     ContainerFacts::Running { pid, health, host_ports, addresses } => {
                         out.push(Effect::Wait);

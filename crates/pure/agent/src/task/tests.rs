@@ -227,6 +227,7 @@ fn a_missing_container_is_not_recreated() {
     was(TaskState::Complete).check(observed(Observation::Absent), "").check(TaskEvent::Withdrawn, "remove");
     was(TaskState::Preparing).check(observed(Observation::Absent), "pull");
     was(TaskState::Ready).check(known(ContainerFacts::Created), "starting:starting, start");
+    was(TaskState::Running).check(known(ContainerFacts::Created), "failed:started:task: non-zero exit (255)");
 }
 
 #[test]
