@@ -106,16 +106,21 @@ impl Lab {
         // (host's name, task) of the tasks that must run, and every task that the swarm remembers.
         let (mut wanted, mut known) = (BTreeSet::new(), BTreeSet::new());
         for (service, replicas) in services {
-            let format = "{{.ID}}|{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}";
+            let format = "{{.ID}}|{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}|{{.Error}}";
             let ran = self.docker_words(through, &["service", "ps", "--no-trunc", "--format", format, service]);
             if ran.code != 0 && *replicas > 0 {
                 return vec![ran.stderr];
             }
             let mut slots = Vec::new();
             for line in ran.stdout.lines() {
-                let &[id, name, host, desired, state] = &line.split('|').collect::<Vec<_>>()[..] else { continue };
+                let &[id, name, host, desired, state, error] = &line.splitn(6, '|').collect::<Vec<_>>()[..] else {
+                    continue;
+                };
                 known.insert(id.to_owned());
-                if desired == "Running" {
+                // A global service's task is left alone on a node that is down, and does not count.
+                let is_global = name.rsplit('.').next().is_some_and(|slot| slot.parse::<u64>().is_err());
+                let is_away = is_global && error.contains("its node is down");
+                if desired == "Running" && !is_away {
                     slots.push(name.to_owned());
                     if state.starts_with("Running ") {
                         wanted.insert((host.to_owned(), id.to_owned()));

@@ -67,7 +67,8 @@ fn a_host_starts_no_task_while_the_container_of_its_slot_still_stops() {
     lab.lab(&["partition", "node2"]).ok();
     lab.await_node(1, 2, "Down");
     assert_eq!(lab.docker(1, "service ls --format {{.Replicas}}").ok(), "0/1");
-    assert!(tasks(&lab, "db").contains("its node is down"));
+    let away = tasks(&lab, "db");
+    assert!(away.starts_with("Running Pending") && away.contains("its node is down"), "{away}");
     assert!(skep(&lab, "service explain db").contains("It is left alone"));
     lab.change(1, "service update --detach --no-resolve-image --force db");
     eventually(LATER, "the old task is given up", || tasks(&lab, "db").contains("Shutdown Running"));

@@ -1,12 +1,13 @@
 //! Summarizes the swarm's state in rows.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{NodeRow, Overview, ServiceRow, TaskRow};
 use skep_model::service::{Mode, Service, UpdateState};
-use skep_model::task::{Resources, Task, TaskSpec, TaskState};
+use skep_model::task::{Resources, Task, TaskSpec, TaskState, TaskStatus};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 
@@ -145,29 +146,33 @@ pub fn task_name(view: &View, task: &Task) -> String {
 }
 
 fn task_row(view: &View, task: &Task) -> TaskRow {
-    let state = match (task.is_wanted(), is_away(view, task)) {
-        (false, _) => "stopping",
-        (true, true) => "unknown",
-        (true, false) => task.status.state.as_str(),
-    };
+    let status = shown_status(view, task);
     TaskRow {
         name: task_name(view, task),
         service: task.service_id.to_string(),
         image: image(&task.spec),
         node: task.node_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
-        state: state.to_owned(),
-        error: task_error(view, task).to_owned(),
+        state: if task.is_wanted() { status.state.as_str() } else { "stopping" }.to_owned(),
+        error: status.error.clone(),
     }
 }
 
-/// Whether the task is left alone on a node that is down. Its state is the last one that the node reported.
+/// Whether the task is left alone on a node that is down.
 fn is_away(view: &View, task: &Task) -> bool {
     task.is_live() && node_of(view, task).is_some_and(is_down)
 }
 
-/// The error that lists show for a task.
-pub fn task_error<'a>(view: &View, task: &'a Task) -> &'a str {
-    if is_away(view, task) { "its node is down: this is its last known state" } else { &task.status.error }
+/// The status that lists show for a task. One that is left alone is pending: proxies and monitors read the task list,
+/// and would send requests to its last reported state, `running`, for as long as the node is down.
+pub fn shown_status<'a>(view: &View, task: &'a Task) -> Cow<'a, TaskStatus> {
+    let Some(node) = node_of(view, task).filter(|_| is_away(view, task)) else { return Cow::Borrowed(&task.status) };
+    Cow::Owned(TaskStatus {
+        state: TaskState::Pending,
+        at: node.status.since,
+        message: "waiting for its node".to_owned(),
+        error: "its node is down; the task is left alone there".to_owned(),
+        ..task.status.clone()
+    })
 }
 
 pub fn mode_word(mode: Mode) -> &'static str {

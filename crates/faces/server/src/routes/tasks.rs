@@ -14,7 +14,7 @@ use skep_engine::container::StdStream;
 use skep_model::error::RpcCode;
 use skep_model::task::TaskState;
 use skep_model::{ServiceId, TaskId};
-use skep_monitor::overview::task_error;
+use skep_monitor::overview::shown_status;
 use skep_node::{LogRequest, TaskLog};
 use skep_os::clock::now;
 use skep_store::View;
@@ -102,9 +102,8 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
 }
 
 fn to_docker(view: &View, task: &skep_model::task::Task) -> Task {
-    let mut shown = Task::from_model(task, |id| view.network(id).map(AsRef::as_ref));
-    task_error(view, task).clone_into(&mut shown.status.error);
-    shown
+    let network = |id: &skep_model::NetworkId| view.network(id).map(AsRef::as_ref);
+    Task { status: shown_status(view, task).as_ref().into(), ..Task::from_model(task, network) }
 }
 
 async fn logs(
