@@ -104,5 +104,5 @@ fn the_tasks_of_a_dead_node_do_not_move_to_a_nearly_full_one() {
     let web = world.create("web", |_| {});
     world.settle();
     world.kill("n2");
-    assert_eq!(nodes(&mut world, &web), "");
+    assert_eq!(nodes(&mut world, &web), "n2", "it is left alone");
 }
