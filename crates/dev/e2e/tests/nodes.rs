@@ -131,3 +131,21 @@ fn a_daemon_that_is_stopped_in_order_keeps_its_tasks() {
     eventually(LATER, "the host is back", || state() == "ready");
     assert_eq!(tasks(), before);
 }
+
+#[test]
+fn a_lone_manager_whose_saved_list_of_managers_lacks_itself_runs_tasks() {
+    let lab = Lab::swarm(1, 0);
+    if lab.is_dockerd() {
+        return;
+    }
+    // That is what a stop leaves right after this node was promoted and the other manager demoted.
+    lab.lab(&["kill", "node1"]).ok();
+    let path = lab.data_root(1).join("swarm/state.json");
+    let saved = std::fs::read(&path).expect("the node's state");
+    let mut state: serde_json::Value = serde_json::from_slice(&saved).expect("JSON");
+    state["managers"].as_array_mut().expect("a list").clear();
+    std::fs::write(&path, state.to_string()).expect("the state is written");
+    lab.lab(&["start", "node1"]).ok();
+    eventually(LATER, "it takes a service", || lab.docker(1, "service create -d --name web skep/whoami").code == 0);
+    lab.await_running("web", 1);
+}

@@ -66,6 +66,10 @@ fn addresses(assignments: Option<&Assignments>) -> BTreeMap<NodeId, Ipv4Addr> {
     assignments.into_iter().flat_map(|a| &a.set.nodes).map(|(id, node)| (id.clone(), node.vtep)).collect()
 }
 
+fn as_remote(manager: &Manager) -> RemoteManager {
+    RemoteManager { node_id: manager.node_id().clone(), addr: manager.address().to_string() }
+}
+
 impl Member {
     #[expect(clippy::too_many_arguments, reason = "one call site; a struct would only repeat the fields")]
     pub(crate) fn start(
@@ -237,8 +241,18 @@ impl Member {
     /// Returns true if the other managers list this one at its address. Its own log is no proof: a manager that was
     /// removed while it was cut off never learns of it.
     fn is_announced(&self, manager: &Manager) -> bool {
-        let own = RemoteManager { node_id: manager.node_id().clone(), addr: manager.address().to_string() };
-        manager.votes() && self.managers.borrow().contains(&own)
+        manager.votes() && self.managers.borrow().contains(&as_remote(manager))
+    }
+
+    /// Adds this manager to the list if it leads. The list on disk may be from before its promotion, and no other
+    /// manager may be left to send a newer one.
+    fn list_if_leading(&self, manager: &Manager) {
+        if manager.consensus().leadership().borrow().is_leader && !self.is_announced(manager) {
+            self.managers.send_modify(|known| {
+                known.retain(|other| other.node_id != *manager.node_id());
+                known.push(as_remote(manager));
+            });
+        }
     }
 
     fn set_manager(&self, manager: Option<Arc<Manager>>) {
@@ -365,7 +379,10 @@ impl Member {
                     };
                     // The leader's new list of managers may arrive before the next attempt.
                     match joined {
-                        Ok(true) => ("join consensus", Ok(false)),
+                        Ok(true) => {
+                            self.list_if_leading(&manager);
+                            ("join consensus", Ok(false))
+                        }
                         Ok(false) => ("renew a certificate from before a demotion", self.renew().await.map(|()| false)),
                         Err(error) => ("join consensus", Err(error)),
                     }
