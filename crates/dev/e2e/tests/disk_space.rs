@@ -21,7 +21,7 @@ fn small_lab(arguments: &[&str]) -> Option<Lab> {
     Some(lab)
 }
 
-/// One host in no swarm, and a registry. `flags` are for its daemon.
+/// Starts one host in no swarm, and a registry. `flags` are for its daemon.
 fn small_host(flags: &[&str]) -> Option<(Lab, Registry)> {
     let lab =
         small_lab(&[&["--workers", "0", "--no-swarm", "--", "--insecure-registry", "node1:5000"], flags].concat())?;
@@ -44,7 +44,7 @@ fn pull_and_use(lab: &Lab, image: &str) {
     lab.docker(1, &format!("rm {container}")).ok();
 }
 
-/// One manager, and one worker that knows it.
+/// Starts one manager, and one worker that knows it.
 fn small_swarm() -> Option<Lab> {
     let lab = small_lab(&["--managers", "1", "--workers", "1"])?;
     import(&lab, 1, BASE, 0);

@@ -90,7 +90,7 @@ fn a_host_starts_no_task_while_the_container_of_its_slot_still_stops() {
     await_log(&data, "start end start end start");
 }
 
-/// One manager and two workers. The first worker runs `bound`, which writes to a bind mount, `external`, whose volume
+/// Starts a manager and two workers. The first runs `bound`, which writes to a bind mount, `external`, whose volume
 /// was created by hand on both workers, and `web`, which holds nothing.
 fn shared_storage(folder: &Path) -> Lab {
     let lab = Lab::swarm(1, 2);

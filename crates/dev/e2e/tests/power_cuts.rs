@@ -1,4 +1,4 @@
-//! What a host has answered is on its disk after a power failure, and what it had not finished is absent.
+//! Power failures: the result of an answered request is on disk, and that of an unfinished one is absent.
 
 use std::fs;
 use std::path::{Path, PathBuf};

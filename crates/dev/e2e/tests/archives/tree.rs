@@ -61,7 +61,7 @@ impl Traits {
         times_before_1970: true,
         linked_symlinks: true,
     };
-    /// What the docker CLI and dockerd keep when they pack and unpack files.
+    /// The properties that the docker CLI and dockerd keep when they pack and unpack files.
     pub(crate) const DOCKER: Self =
         Self { user_xattrs: false, acls: false, times_before_1970: false, linked_symlinks: false, ..Self::ALL };
 }

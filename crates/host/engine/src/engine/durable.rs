@@ -1,6 +1,6 @@
 //! Containers and power failures.
 //!
-//! What a user has asked of a container is on disk before the request is answered: that it exists, its name, its
+//! A container's record is on disk before the request that changed it is answered: that it exists, its name, its
 //! settings, and whether it should run. Changes that happen by themselves, such as an exit or a health check, are not
 //! synced. Neither is anything of tasks and `--rm` containers, which do not outlive their host.
 

@@ -203,7 +203,7 @@ impl Dataplane {
 struct State {
     config: DataplaneConfig,
     local_address: LocalAddress,
-    /// As found when the overlays were last brought in line.
+    /// The local address and VXLAN port, as found when the overlays were last brought in line.
     underlay: Underlay,
     plan: Arc<HostPlan>,
     /// True until the first plan: what an earlier daemon left has not been adopted or removed yet.
