@@ -3,26 +3,26 @@
 
 use std::convert::Infallible;
 
-use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, Method, Request, Response, header};
 use axum::response::IntoResponse;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use skep_api::shape::Conversion;
 use skep_api::version::{UNVERSIONED, split_path};
 use skep_model::access::Role;
 use skep_node::audit;
 use skep_telemetry::otlp::Span;
-use tower::ServiceExt;
 
 use crate::auth::{Caller, Credential};
 use crate::error::{ApiError, Result};
-use crate::extract::{header, set_path};
+use crate::extract::{header, limit_body, set_path};
 use crate::listen::Connection;
-use crate::router::router;
+use crate::remote::OnNode;
+use crate::route::{Forward, Need, Route};
 use crate::state::ServerState;
-use crate::{gate, remote};
+use crate::{gate, remote, router};
 
 /// The newest API version as header text.
 const NEWEST_TEXT: &str = "1.55";
@@ -32,7 +32,7 @@ const NEWEST_TEXT: &str = "1.55";
 pub(crate) enum Entrance {
     /// A `--host` of the daemon. Its clients may do everything.
     Owner,
-    /// See [`remote::is_open_to_managers`].
+    /// Connections of managers to this node. See [`Forward`].
     Managers,
     ReadOnly,
     /// The dashboard's port, where every request needs a session or a token.
@@ -41,14 +41,13 @@ pub(crate) enum Entrance {
 
 #[derive(Clone)]
 pub(crate) struct App {
-    router: Router,
     pub(crate) state: ServerState,
     entrance: Entrance,
 }
 
 impl App {
     pub(crate) fn new(state: ServerState) -> Self {
-        Self { router: router(state.clone()), state, entrance: Entrance::Owner }
+        Self { state, entrance: Entrance::Owner }
     }
 
     pub(crate) fn at(&self, entrance: Entrance) -> Self {
@@ -84,37 +83,54 @@ impl App {
 
     async fn enter(&self, mut request: Request<Body>, peer: String) -> Result<Response<Body>> {
         strip_version(&mut request)?;
-        if self.entrance != Entrance::Managers {
-            remote::strip_node(&mut request)?;
-        } else if !remote::is_open_to_managers(request.method(), request.uri().path()) {
-            return Err(ApiError::not_found("page not found"));
-        }
-        let version = request.extensions().get().copied().filter(|_| request.method() == Method::GET);
-        let conversion = version.and_then(|version| skep_api::shape::conversion(request.uri().path(), version));
+        let route = self.find_route(&mut request)?;
+        let is_head = request.method() == Method::HEAD;
+        let conversion = request.extensions().get().copied().and_then(route.shape);
         let response = match self.entrance {
-            Entrance::Owner | Entrance::Managers => self.route(request, peer).await,
-            Entrance::ReadOnly | Entrance::Web => self.route_by_role(request, peer).boxed().await?,
+            Entrance::Web if route.need == Need::Nothing => {
+                route.call(limit_body(route, request)?, self.state.clone()).await
+            }
+            Entrance::Owner | Entrance::Managers => self.serve(route, limit_body(route, request)?, peer).await,
+            Entrance::ReadOnly | Entrance::Web => self.serve_by_role(route, request, peer).boxed().await?,
         };
-        Ok(converted(response, conversion).await)
+        Ok(if is_head { without_body(response) } else { converted(response, conversion).await })
     }
 
-    async fn route_by_role(&self, mut request: Request<Body>, peer: String) -> Result<Response<Body>> {
+    /// Also removes the prefix `/skep/nodes/NODE` from the path.
+    fn find_route(&self, request: &mut Request<Body>) -> Result<&'static Route> {
+        if self.entrance != Entrance::Managers {
+            remote::strip_node(request)?;
+        }
+        let route = router::find(request.method(), request.uri().path());
+        let is_between_nodes = self.entrance == Entrance::Managers || request.extensions().get::<OnNode>().is_some();
+        if is_between_nodes && route.forward == Forward::Never {
+            return Err(router::page_not_found());
+        }
+        Ok(if route.need == Need::Nothing && self.entrance != Entrance::Web { &router::UNKNOWN } else { route })
+    }
+
+    async fn serve_by_role(
+        &self,
+        route: &'static Route,
+        mut request: Request<Body>,
+        peer: String,
+    ) -> Result<Response<Body>> {
         let credential =
             Credential::take(&mut request)?.or((self.entrance == Entrance::ReadOnly).then_some(Credential::Socket));
         let credential = credential
             .ok_or_else(|| ApiError::unauthorized("sign in, or send the header `Authorization: Bearer TOKEN`"))?;
         let caller = Caller::identify(self.state.node(), credential)?;
         let who = format!("{} ({peer})", caller.name);
-        let mut request = audit::by(who.clone(), gate::admit(&self.state, &caller, request)).await?;
+        let request = limit_body(route, request)?;
+        let mut request = audit::by(who.clone(), gate::admit(&self.state, &caller, route, request)).await?;
         request.extensions_mut().insert(caller.clone());
-        let path = request.uri().path().to_owned();
         let is_limited = caller.role != Role::Admin;
-        let redaction = gate::redaction(&path).filter(|_| is_limited && request.method() == Method::GET);
+        let redaction = route.redaction.filter(|_| is_limited && request.method() == Method::GET);
         let mut response = match request.headers().contains_key(header::UPGRADE) {
-            true => self.relay(request, who, &caller).await?,
-            false => self.route(request, who).await,
+            true => self.relay(route, request, who, &caller).await?,
+            false => self.serve(route, request, who).await,
         };
-        if is_limited && path.ends_with("/exec") {
+        if is_limited && route.creates_exec {
             response = remote::remember_exec(response, self.state.exec_owners(), caller.clone()).await?;
         }
         let lapse = caller.lapse(self.state.node().clone());
@@ -123,7 +139,13 @@ impl App {
 
     /// Serves a request that takes over its connection. The handler gets a second connection, so that this one can be
     /// cut when the caller's access ends.
-    async fn relay(&self, request: Request<Body>, who: String, caller: &Caller) -> Result<Response<Body>> {
+    async fn relay(
+        &self,
+        route: &'static Route,
+        request: Request<Body>,
+        who: String,
+        caller: &Caller,
+    ) -> Result<Response<Body>> {
         let app = self.clone();
         let (ours, theirs) = tokio::io::duplex(64 << 10);
         let mut extensions = request.extensions().clone();
@@ -131,7 +153,7 @@ impl App {
         let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
             request.extensions_mut().extend(extensions.clone());
             let (app, who) = (app.clone(), who.clone());
-            async move { Ok::<_, Infallible>(app.route(request.map(Body::new), who).await) }
+            async move { Ok::<_, Infallible>(app.serve(route, request.map(Body::new), who).await) }
         });
         let connection = TokioIo::new(Connection::Manager(theirs));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(connection, service).with_upgrades());
@@ -142,27 +164,36 @@ impl App {
 
     /// A read is cancelled with its connection. A change runs to its end, so that a client that disconnects during a
     /// create or start leaves nothing half done.
-    async fn route(&self, mut request: Request<Body>, who: String) -> Response<Body> {
+    async fn serve(&self, route: &'static Route, mut request: Request<Body>, who: String) -> Response<Body> {
         if self.entrance != Entrance::Managers {
-            match remote::destination(&self.state, &mut request) {
+            match remote::destination(&self.state, route, &mut request) {
                 Ok(None) => {}
-                Ok(Some(node_id)) => return remote::send(&self.state, request, &node_id).await.into_response(),
+                Ok(Some(node_id)) => return remote::send(&self.state, route, request, &node_id).await.into_response(),
                 Err(error) => return error.into_response(),
             }
         }
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-        let call = self.router.clone().oneshot(request);
+        let call = route.call(request, self.state.clone());
         if reads {
-            return call.await.into_response();
+            return call.await;
         }
         match self.state.work().spawn(audit::by(who, call)).await {
-            Ok(Ok(response)) => response,
+            Ok(response) => response,
             Err(error) => {
                 tracing::error!(%error, "a request handler panicked");
                 ApiError::internal("internal error: the request handler panicked, see the daemon's log").into_response()
             }
         }
     }
+}
+
+/// Turns the response to `GET` into that to `HEAD`.
+fn without_body(response: Response<Body>) -> Response<Body> {
+    let (mut parts, body) = response.into_parts();
+    if let Some(length) = body.size_hint().exact() {
+        parts.headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
+    }
+    Response::from_parts(parts, Body::empty())
 }
 
 /// Ends a stream with an error when `lapse` completes.
@@ -181,11 +212,11 @@ fn cut_off(body: Body, lapse: impl Future<Output = ()> + Send + 'static) -> Body
     ))
 }
 
-async fn converted(response: Response<Body>, conversion: Option<fn(&mut serde_json::Value)>) -> Response<Body> {
+async fn converted(response: Response<Body>, conversion: Option<Conversion>) -> Response<Body> {
     const MAX_BYTES: usize = 64 << 20;
     let Some(conversion) = conversion.filter(|_| response.status().is_success()) else { return response };
-    let body = axum::body::to_bytes(response.into_body(), MAX_BYTES).await.unwrap_or_default();
-    match serde_json::from_slice(&body).map(serde_json::Value::Object) {
+    let body = axum::body::to_bytes(response.into_body(), MAX_BYTES).await;
+    match body.and_then(|body| serde_json::from_slice(&body).map_err(axum::Error::new)).map(serde_json::Value::Object) {
         Ok(mut value) => {
             conversion(&mut value);
             axum::Json(value).into_response()

@@ -4,20 +4,40 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequest, FromRequestParts, Request};
-use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use http_body_util::BodyExt;
+use axum::http::{HeaderMap, StatusCode};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
 use skep_api::Filters;
 use skep_api::body::Body as JsonBody;
 use skep_image::RegistryAuth;
 
 use crate::error::{ApiError, Result};
+use crate::route::Route;
 
-/// Size limit of a JSON body. A config has at most 1000 KiB before base64.
-const MAX_JSON_BYTES: usize = 16 * 1024 * 1024;
+/// The values of the placeholders in a route's path: a `String` for one, an array for several.
+pub(crate) struct Path<T>(pub(crate) T);
+
+impl<S: Send + Sync, const N: usize> FromRequestParts<S> for Path<[String; N]> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let arguments = parts.extensions.get::<&Route>().map(|route| route.arguments(parts.uri.path())).transpose()?;
+        let arguments = arguments.and_then(|arguments| arguments.try_into().ok());
+        arguments.map(Self).ok_or_else(|| ApiError::internal(format!("the route's path must have {N} placeholders")))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Path<String> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
+        let Path([argument]) = Path::<[String; 1]>::from_request_parts(parts, state).await?;
+        Ok(Self(argument))
+    }
+}
 
 /// The query string. Malformed pairs are skipped, as in Go.
 #[derive(Debug, Default)]
@@ -97,13 +117,26 @@ impl<S: Send + Sync> FromRequest<S> for RawJson {
     }
 }
 
+/// Applies the route's size limit: at once if the request announces its length, else while the body is read.
+pub(crate) fn limit_body(route: &Route, request: Request) -> Result<Request> {
+    let Some(max_bytes) = route.max_body_bytes.filter(|_| !request.body().is_end_stream()) else { return Ok(request) };
+    if request.body().size_hint().lower() > max_bytes as u64 {
+        return Err(too_large(&format!("the limit of {max_bytes} bytes")));
+    }
+    Ok(request.map(|body| Body::new(Limited::new(body, max_bytes))))
+}
+
+fn too_large(limit: &str) -> ApiError {
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the request's body exceeds {limit} for this route"))
+}
+
+/// Reads a body that has passed [`limit_body`].
 pub(crate) async fn read_body(body: Body) -> Result<bytes::Bytes> {
-    let limited = http_body_util::Limited::new(body, MAX_JSON_BYTES);
-    Ok(limited
-        .collect()
-        .await
-        .map_err(|e| ApiError::invalid(format!("cannot read the request's body: {e}")))?
-        .to_bytes())
+    match body.collect().await.map_err(axum::Error::into_inner) {
+        Ok(collected) => Ok(collected.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => Err(too_large("the size limit")),
+        Err(error) => Err(ApiError::invalid(format!("cannot read the request's body: {error}"))),
+    }
 }
 
 /// Credentials from `X-Registry-Auth`, if there are any. As in moby, a header that cannot be read means none.
@@ -131,11 +164,10 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for OwnJson<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self> {
         let invalid = |error: &dyn std::fmt::Display| ApiError::invalid(format!("invalid request: {error}"));
-        // The limits are tight because signing in needs no credential.
-        const MAX_BYTES: usize = 20 << 10;
+        // The limit is tight because signing in needs no credential.
         const TIMEOUT: Duration = Duration::from_secs(5);
-        let body = tokio::time::timeout(TIMEOUT, axum::body::to_bytes(request.into_body(), MAX_BYTES));
-        let body = body.await.map_err(|late| invalid(&late))?.map_err(|error| invalid(&error))?;
+        let body =
+            tokio::time::timeout(TIMEOUT, read_body(request.into_body())).await.map_err(|late| invalid(&late))??;
         serde_json::from_slice(&body).map(Self).map_err(|error| invalid(&error))
     }
 }
@@ -143,6 +175,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for OwnJson<T> {
 /// Empty if the header is absent or not ASCII.
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Puts `id` in place of the object that the path names.
+pub(crate) fn set_object(route: &Route, request: &mut Request, id: &str) -> Result<()> {
+    let path = route.with_object(request.uri().path(), id)?;
+    set_path(request, &path)
 }
 
 /// Replaces the path, and keeps the query.

@@ -3,8 +3,7 @@
 
 use axum::body::Body;
 use axum::extract::Request;
-use serde_json::{Value, json};
-use skep_access::{Need, Operator, need};
+use skep_access::{Need, Operator};
 use skep_api::body::Body as _;
 use skep_api::container::ExecCreate;
 use skep_api::network::{CreateRequest, CreateSpec};
@@ -16,31 +15,33 @@ use skep_node::NodeError;
 
 use crate::auth::Caller;
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, read_body, registry_auth_text, set_path};
+use crate::extract::{Params, read_body, registry_auth_text, set_object};
 use crate::remote::{self, OnNode};
+use crate::route::Route;
 use crate::state::ServerState;
 
-/// Frequent requests that change nothing worth recording, and hand out no secret.
-const UNAUDITED: [&str; 7] =
-    ["/skep/audit", "/skep/accounts", "/skep/tokens", "/skep/settings", "/skep/services/", "/exec/", "/distribution/"];
-
 /// Returns the request to serve. An operator's has the full id of the object that was checked in place of its name.
-pub(crate) async fn admit(state: &ServerState, caller: &Caller, mut request: Request) -> Result<Request> {
+pub(crate) async fn admit(
+    state: &ServerState,
+    caller: &Caller,
+    route: &Route,
+    mut request: Request,
+) -> Result<Request> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let need = need(method.as_str(), uri.path());
+    let need = route.need;
     let verdict = match (&caller.role, need) {
-        (_, Need::Read) => return Ok(request),
+        (_, Need::Nothing | Need::Read) => Ok(()),
         (Role::Admin, _) | (Role::Operator(_), Need::AnyStack) => Ok(()),
         (_, Need::Admin) => Err(ApiError::forbidden("it needs the role admin")),
         (Role::ReadOnly, _) => Err(ApiError::forbidden("it needs the role operator or admin")),
         (Role::Operator(stacks), _) => {
             let mut body = bytes::Bytes::new();
-            if method == "POST" && !matches!(need, Need::Exec(_)) {
+            if method == "POST" && need != Need::Exec {
                 body = read_body(std::mem::take(request.body_mut())).await?;
                 *request.body_mut() = Body::from(body.clone());
             }
             let operator = Operator { stacks, view: &state.node().view()? };
-            Check { state, operator, request: &mut request, body: &body }.run(need, caller)
+            Check { state, operator, route, request: &mut request, body: &body }.run(caller)
         }
     };
     if let Err(mut error) = verdict {
@@ -51,7 +52,7 @@ pub(crate) async fn admit(state: &ServerState, caller: &Caller, mut request: Req
         }
         return Err(error);
     }
-    if !UNAUDITED.iter().any(|start| uri.path().starts_with(start)) {
+    if route.is_audited {
         state.node().audit().note("request", &describe(state, &request));
     }
     Ok(request)
@@ -75,23 +76,6 @@ fn describe(state: &ServerState, request: &Request) -> String {
     format!("{} {path}{}", request.method(), String::from_iter(details))
 }
 
-/// Removes what only admins may see from a response: join tokens, and settings that can have passwords.
-pub(crate) fn redaction(path: &str) -> Option<fn(&mut Value)> {
-    fn swarm(swarm: &mut Value) {
-        if let Some(tokens) = swarm.get_mut("JoinTokens") {
-            *tokens = json!({ "Worker": "", "Manager": "" });
-        }
-        swarm["Spec"]["Labels"] = json!({});
-        swarm["Spec"]["CAConfig"] = json!({});
-    }
-    match path {
-        "/swarm" => Some(swarm),
-        "/info" => Some(|info| info.pointer_mut("/Swarm/Cluster").into_iter().for_each(swarm)),
-        "/skep/proxy" => Some(|status| status["Settings"] = json!({})),
-        _ => None,
-    }
-}
-
 fn allow(verdict: Result<(), String>) -> Result<()> {
     verdict.map_err(ApiError::forbidden)
 }
@@ -100,56 +84,54 @@ fn allow(verdict: Result<(), String>) -> Result<()> {
 struct Check<'a> {
     state: &'a ServerState,
     operator: Operator<'a>,
+    route: &'a Route,
     request: &'a mut Request,
     body: &'a [u8],
 }
 
 impl Check<'_> {
-    fn run(mut self, need: Need<'_>, caller: &Caller) -> Result<()> {
+    fn run(mut self, caller: &Caller) -> Result<()> {
         let view = self.operator.view;
-        match need {
-            Need::Service(None) => {
+        let object = self.route.object(self.request.uri().path())?;
+        match (self.route.need, object.as_deref()) {
+            (Need::Service, None) => {
                 let spec = self.service_spec()?;
                 allow(self.operator.may_run(&spec).and(self.operator.owns_name(&spec.name)))
             }
-            Need::Service(Some(reference)) => self.service(reference),
-            Need::Secret(None) | Need::Config(None) => self.blob(true),
-            Need::Secret(Some(reference)) => {
+            (Need::Service, Some(reference)) => self.service(reference),
+            (Need::Secret, None) | (Need::Config, None) => self.blob(true),
+            (Need::Secret, Some(reference)) => {
                 let secret = view.find_secret(reference).map_err(NodeError::from)?;
                 allow(self.operator.may_label(&secret.labels))?;
                 self.existing(secret.id.as_str(), &secret.labels).and_then(|()| self.blob(false))
             }
-            Need::Config(Some(reference)) => {
+            (Need::Config, Some(reference)) => {
                 let config = view.find_config(reference).map_err(NodeError::from)?;
                 self.existing(config.id.as_str(), &config.labels).and_then(|()| self.blob(false))
             }
-            Need::Network(None) => match CreateRequest::decode(self.body)?.into_spec()? {
+            (Need::Network, None) => match CreateRequest::decode(self.body)?.into_spec()? {
                 CreateSpec::Swarm(spec) => allow(self.operator.may_create_network(&spec)),
                 CreateSpec::Local(_) => Err(ApiError::forbidden("only an admin may create a network of one host")),
             },
-            Need::Network(Some(reference)) => {
+            (Need::Network, Some(reference)) => {
                 let network = view.find_network(reference).map_err(NodeError::from)?;
                 self.existing(network.id.as_str(), &network.spec.labels)
             }
-            Need::Container(reference) => self.container(reference),
-            Need::Volume(name) => allow(self.operator.owns_name(name)),
-            Need::Exec(id) if remote::recall_exec(self.state.exec_owners(), id).as_ref() == Some(caller) => {
+            (Need::Container, Some(reference)) => self.container(reference),
+            (Need::Volume, Some(name)) => allow(self.operator.owns_name(name)),
+            (Need::Exec, Some(id)) if remote::recall_exec(self.state.exec_owners(), id).as_ref() == Some(caller) => {
                 self.request.extensions_mut().remove::<OnNode>();
                 Ok(())
             }
-            Need::Exec(_) | Need::Read | Need::AnyStack | Need::Admin => {
-                Err(ApiError::forbidden("the caller did not create it"))
-            }
+            (Need::Exec, _) => Err(ApiError::forbidden("the caller did not create it")),
+            _ => Err(ApiError::forbidden("it needs the role admin")),
         }
     }
 
-    /// Checks the object in `/KIND/REFERENCE…`, and puts its id there.
+    /// Checks the object in the path, and puts its id there.
     fn existing(&mut self, id: &str, labels: &Labels) -> Result<()> {
         allow(self.operator.owns(labels))?;
-        let mut segments: Vec<&str> = self.request.uri().path().split('/').collect();
-        segments[2] = id;
-        let path = segments.join("/");
-        set_path(self.request, &path)
+        set_object(self.route, self.request, id)
     }
 
     fn service_spec(&self) -> Result<ServiceSpec> {
@@ -203,10 +185,10 @@ impl Check<'_> {
         let (service, node_id, container) =
             found.ok_or_else(|| ApiError::forbidden("it is not the container of a task"))?;
         allow(self.operator.owns(&service.spec.labels))?;
-        if self.request.uri().path().ends_with("/exec") && ExecCreate::decode(self.body)?.privileged {
+        if self.route.creates_exec && ExecCreate::decode(self.body)?.privileged {
             return Err(ApiError::forbidden("--privileged needs the role admin"));
         }
         self.request.extensions_mut().insert(OnNode(node_id.to_string()));
-        remote::set_container(self.request, &container.container_id)
+        remote::set_container(self.route, self.request, &container.container_id)
     }
 }

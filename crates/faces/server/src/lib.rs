@@ -5,11 +5,11 @@
 //! about containers or services. Its only state is what `monitor` observes.
 //!
 //! ```text
-//!   listen, serve (sockets) --+--> app --> gate (auth, roles) --> remote, or router --> routes/* --> node, engine
-//!   web (dashboard's port) ---+                                                     \-> stream/*
+//!   listen, serve (sockets) --+--> app --> router --> gate (auth, roles) --> remote, or routes/* --> node, engine
+//!   web (dashboard's port) ---+                                                           \-> stream/*
 //! ```
 //!
-//! Read first: [`Server`], then `app` and `router`, then any file of `routes`.
+//! Read first: [`Server`], then `route` and `app`, then any file of `routes`.
 
 mod app;
 mod auth;
@@ -18,11 +18,16 @@ mod error;
 mod extract;
 mod gate;
 mod host;
+#[cfg(test)]
+mod json_schema;
 mod listen;
 mod metrics;
 mod monitor;
 mod observed;
+#[cfg(test)]
+mod reference;
 mod remote;
+mod route;
 mod router;
 mod routes;
 mod serve;

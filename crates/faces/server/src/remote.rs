@@ -1,15 +1,14 @@
 //! Forwards requests about containers of tasks on other nodes, and those below `/skep/nodes/NODE`. The node answers as
 //! if it had been asked directly.
 //!
-//! Decides which requests go to another node, and which requests a node accepts from a manager. The routes on that node
-//! decide what they mean.
+//! A route's [`Forward`] says which requests go to another node, and which requests a node accepts from a manager.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Method, Request, Response, StatusCode};
+use axum::http::{HeaderMap, Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, select};
 use hyper_util::rt::TokioIo;
@@ -19,47 +18,9 @@ use skep_model::NodeId;
 use skep_os::locked;
 
 use crate::error::{ApiError, Result};
-use crate::extract::set_path;
+use crate::extract::{set_object, set_path};
+use crate::route::{Forward, Route};
 use crate::state::ServerState;
-
-/// Requests that work on containers of other nodes: to inspect, to talk to, and to stop them.
-const VERBS: [&str; 13] = [
-    "archive", "attach", "changes", "exec", "export", "json", "kill", "logs", "resize", "stats", "stop", "top", "wait",
-];
-
-/// Part of a path that may name a container on another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target<'p> {
-    Container { reference: &'p str, verb: &'p str },
-    Exec { id: &'p str },
-}
-
-impl<'p> Target<'p> {
-    fn of(path: &'p str) -> Option<Self> {
-        let words: Vec<&str> = path.trim_matches('/').split('/').collect();
-        match words[..] {
-            ["containers", reference, verb] if VERBS.contains(&verb) => Some(Self::Container { reference, verb }),
-            ["skep", "containers", reference, verb @ "forward"] => Some(Self::Container { reference, verb }),
-            ["exec", id, "start" | "resize" | "json"] | ["skep", "exec", id, "terminal"] => Some(Self::Exec { id }),
-            _ => None,
-        }
-    }
-}
-
-/// Path at which `skep network doctor` makes hosts run their checks.
-pub(crate) const PROBE: &str = "/skep/network/probe";
-
-/// Whether a manager may send this request.
-pub(crate) fn is_open_to_managers(method: &Method, path: &str) -> bool {
-    let segments: Vec<&str> = path.split('/').skip(1).collect();
-    match (method.as_str(), &segments[..]) {
-        ("GET", ["containers" | "images", "json"] | ["volumes" | "metrics"] | ["system", "df"])
-        | ("GET", ["skep", "audit"] | ["skep", "metrics", "sample" | "history"])
-        | ("POST", ["images" | "volumes" | "build", "prune"])
-        | ("GET" | "PUT", ["skep", "volumes", _, "files" | "file"]) => true,
-        _ => Target::of(path).is_some() || path == PROBE,
-    }
-}
 
 /// An HTTP connection to a node's API.
 pub(crate) type NodeApi = hyper::client::conn::http1::SendRequest<Body>;
@@ -118,43 +79,43 @@ pub(crate) fn strip_node(request: &mut Request<Body>) -> Result<()> {
     let uri = request.uri().clone();
     let prefixed = uri.path().strip_prefix("/skep/nodes/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
     let Some((node, path)) = prefixed else { return Ok(()) };
-    if !is_open_to_managers(request.method(), path) {
-        return Err(ApiError::not_found("page not found"));
-    }
     request.extensions_mut().insert(OnNode(node.to_owned()));
     set_path(request, path)
 }
 
 /// Returns the node that must answer, unless it is this one. A container there gets its full id in the path.
-pub(crate) fn destination(state: &ServerState, request: &mut Request<Body>) -> Result<Option<NodeId>> {
+pub(crate) fn destination(state: &ServerState, route: &Route, request: &mut Request<Body>) -> Result<Option<NodeId>> {
     let unless_own = |node_id: NodeId| (state.node().info().node_id.as_ref() != Some(&node_id)).then_some(node_id);
     if let Some(OnNode(reference)) = request.extensions().get() {
         return Ok(unless_own(state.node().node_inspect(reference)?.id));
     }
-    match Target::of(request.uri().path()) {
-        None => Ok(None),
-        Some(Target::Container { reference, .. }) if state.engine().inspect(reference).is_ok() => Ok(None),
-        // `docker inspect TASK` first asks for a container. It must not find one, so that it goes on to the task.
-        Some(Target::Container { reference, verb }) => {
-            let Some(found) = state.node().remote_container(reference, verb != "json")? else { return Ok(None) };
-            set_container(request, &found.container_id).map(|()| unless_own(found.node_id))
+    let Some(object) = route.object(request.uri().path())? else { return Ok(None) };
+    match route.forward {
+        Forward::Never | Forward::ToNamedNode => Ok(None),
+        Forward::ToContainer | Forward::ToContainerNotTask if state.engine().inspect(&object).is_ok() => Ok(None),
+        Forward::ToContainer | Forward::ToContainerNotTask => {
+            let also_tasks = route.forward == Forward::ToContainer;
+            let Some(found) = state.node().remote_container(&object, also_tasks)? else { return Ok(None) };
+            set_container(route, request, &found.container_id).map(|()| unless_own(found.node_id))
         }
-        Some(Target::Exec { id }) => Ok(recall_exec(state.execs(), id)),
+        Forward::ToExec => Ok(recall_exec(state.execs(), &object)),
     }
 }
 
-/// Replaces the reference in `…/containers/REFERENCE/VERB`. A node has reported the id, so it is checked.
-pub(crate) fn set_container(request: &mut Request<Body>, id: &str) -> Result<()> {
-    let uri = request.uri().clone();
-    match uri.path().trim_end_matches('/').rsplitn(3, '/').collect::<Vec<_>>()[..] {
-        [verb, _, start] if id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
-            set_path(request, &format!("{start}/{id}/{verb}"))
-        }
-        _ => Err(ApiError::not_found(format!("No such container: {id}"))),
+/// Puts a container's id in the path. A node has reported the id, so it is checked.
+pub(crate) fn set_container(route: &Route, request: &mut Request<Body>, id: &str) -> Result<()> {
+    if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(ApiError::not_found(format!("No such container: {id}")));
     }
+    set_object(route, request, id)
 }
 
-pub(crate) async fn send(state: &ServerState, mut request: Request<Body>, node_id: &NodeId) -> Result<Response<Body>> {
+pub(crate) async fn send(
+    state: &ServerState,
+    route: &Route,
+    mut request: Request<Body>,
+    node_id: &NodeId,
+) -> Result<Response<Body>> {
     let sender = connect(state, node_id).await?;
     let version = request.extensions().get::<ApiVersion>().copied();
     // The node may run the first release, which refuses newer versions.
@@ -164,7 +125,7 @@ pub(crate) async fn send(state: &ServerState, mut request: Request<Body>, node_i
     let response = relay(state, sender, request, Box::pin(std::future::pending())).await;
     let mut response = response.map_err(|error| connection_lost(node_id, &error))?;
     *response.headers_mut() = trusted(response.headers());
-    if path.ends_with("/exec") { remember_exec(response, state.execs(), node_id.clone()).await } else { Ok(response) }
+    if route.creates_exec { remember_exec(response, state.execs(), node_id.clone()).await } else { Ok(response) }
 }
 
 /// A worker must not steer an admin's browser, as it could with a redirect or a cookie.
@@ -243,23 +204,6 @@ mod tests {
     use axum::response::IntoResponse;
 
     use super::*;
-
-    #[test]
-    fn managers_cannot_create_containers_or_steer_the_node() {
-        assert_eq!(Target::of("/containers/web.1/logs"), Some(Target::Container { reference: "web.1", verb: "logs" }));
-        assert_eq!(Target::of("/exec/abc/start"), Some(Target::Exec { id: "abc" }));
-        for path in [
-            "/containers/json",
-            "/containers/create",
-            "/containers/a/start",
-            "/containers/a/update",
-            "/images/json",
-            "/swarm/leave",
-            "/skep/network/doctor",
-        ] {
-            assert!(!is_open_to_managers(&Method::POST, path), "{path}");
-        }
-    }
 
     #[test]
     fn a_node_cannot_redirect_the_client() {

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -14,12 +13,10 @@ use skep_dashboard::{Asset, CONTENT_POLICY};
 use skep_proxy::{Dashboard, DashboardBody};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use tower::ServiceExt;
 
 use crate::app::{App, Entrance};
 use crate::error::ApiError;
 use crate::extract::header;
-use crate::routes;
 
 /// Answers of the API have users' files and come from any node, so browsers must never run or keep them.
 const API_HEADERS: [(&str, &str); 2] =
@@ -33,15 +30,13 @@ const COMMON_HEADERS: [(&str, &str); 3] = [
 #[derive(Clone)]
 pub(crate) struct Web {
     app: App,
-    sign_in: Router,
     /// The proxy calls from threads of its own.
     runtime: Handle,
 }
 
 impl Web {
     pub(crate) fn new(app: &App) -> Self {
-        let sign_in = routes::sessions::public_routes().with_state(app.state.clone());
-        Self { app: app.at(Entrance::Web), sign_in, runtime: Handle::current() }
+        Self { app: app.at(Entrance::Web), runtime: Handle::current() }
     }
 
     async fn serve(self, mut request: Request, client: SocketAddr) -> Response {
@@ -70,11 +65,9 @@ impl Web {
                 false => (headers, bytes).into_response(),
             };
         }
-        let is_sign_in = path.starts_with("/skep/sign-in");
         request.extensions_mut().insert(client.ip());
         let response = match header(request.headers(), "sec-fetch-site") {
             "cross-site" | "same-site" => ApiError::forbidden("requests from other sites are refused").into_response(),
-            _ if is_sign_in => self.sign_in.oneshot(request).await.into_response(),
             _ => self.app.answer(request, client.ip().to_string()).await,
         };
         (API_HEADERS, response).into_response()

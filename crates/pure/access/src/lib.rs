@@ -1,6 +1,6 @@
 //! Decides what a role may do. Must not know HTTP types, passwords or sessions.
 //!
-//! Read first: [`need`], the table of routes; then [`Operator`], for the routes that depend on a stack.
+//! Read first: [`Need`], which each route names; then [`Operator`], for the routes that depend on a stack.
 
 #![forbid(unsafe_code)]
 
@@ -8,4 +8,4 @@ mod operator;
 mod routes;
 
 pub use operator::Operator;
-pub use routes::{Need, need};
+pub use routes::Need;

@@ -1,54 +1,21 @@
-//! The role that each route of the API needs. A route that is not named here needs an admin.
+//! The roles that a route of the API can need. Each route names one where `server` describes it.
 
-/// All variants but the first two are open to the operators of the object's stack, and to admins.
+/// The variants from `Service` on are open to admins, and to the operators of the stack that the route's object belongs
+/// to. A route whose path names no object creates one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need<'a> {
+pub enum Need {
+    /// No credential. Such a route exists only on the dashboard's port.
+    Nothing,
     Read,
     Admin,
+    /// An admin, or an operator of any stack.
     AnyStack,
-    /// Without a reference the object is new.
-    Service(Option<&'a str>),
-    Secret(Option<&'a str>),
-    Config(Option<&'a str>),
-    Network(Option<&'a str>),
-    Container(&'a str),
-    Volume(&'a str),
+    Service,
+    Secret,
+    Config,
+    Network,
+    Container,
+    Volume,
     /// Only for the caller who created it.
-    Exec(&'a str),
-}
-
-/// `path` has no version, node or query.
-#[rustfmt::skip]
-pub fn need<'a>(method: &str, path: &'a str) -> Need<'a> {
-    let segments: Vec<&str> = path.split('/').skip(1).collect();
-    match (if method == "HEAD" { "GET" } else { method }, &segments[..]) {
-        ("GET", ["_ping" | "version" | "info" | "events" | "swarm" | "metrics" | "plugins"] | ["system", "df"])
-        | ("GET", ["nodes" | "services" | "tasks" | "networks" | "volumes" | "secrets" | "configs"])
-        | ("GET", ["nodes" | "services" | "tasks" | "networks" | "volumes" | "secrets" | "configs", _])
-        | ("GET", ["services" | "tasks", _, "logs"])
-        | ("GET", ["containers", "json"] | ["containers", _, "json" | "logs" | "stats" | "top"])
-        | ("GET", ["images" | "plugins", .., "json"] | ["images", _, .., "history"])
-        | ("GET", ["skep", "watch" | "logs" | "usage" | "alerts" | "proxy" | "dashboard" | "session"])
-        | ("GET", ["skep", "metrics", "targets"] | ["skep", "services", _, "explain" | "image"])
-        | ("POST", ["skep", "session", "end" | "password"]) => Need::Read,
-
-        ("GET", ["distribution", _, .., "json"]) | ("POST", ["auth"] | ["skep", "services", "check"]) => Need::AnyStack,
-        ("POST", ["services", "create"]) => Need::Service(None),
-        ("POST", ["services", id, "update"]) | ("DELETE", ["services", id]) => Need::Service(Some(id)),
-        ("POST", ["secrets", "create"]) => Need::Secret(None),
-        ("POST", ["secrets", id, "update"]) | ("DELETE", ["secrets", id]) => Need::Secret(Some(id)),
-        ("POST", ["configs", "create"]) => Need::Config(None),
-        ("POST", ["configs", id, "update"]) | ("DELETE", ["configs", id]) => Need::Config(Some(id)),
-        ("POST", ["networks", "create"]) => Need::Network(None),
-        ("DELETE", ["networks", id]) => Need::Network(Some(id)),
-        ("POST", ["containers", id, "exec" | "stop" | "kill"] | ["skep", "containers", id, "forward"]) => {
-            Need::Container(id)
-        }
-        ("POST", ["exec", id, "start" | "resize"])
-        | ("GET", ["exec", id, "json"] | ["skep", "exec", id, "terminal"]) => Need::Exec(id),
-        ("GET", ["skep", "volumes", name, "files" | "file"])
-        | ("PUT", ["skep", "volumes", name, "file"]) => Need::Volume(name),
-
-        _ => Need::Admin,
-    }
+    Exec,
 }

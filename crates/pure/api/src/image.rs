@@ -140,3 +140,13 @@ impl ErrorLine {
         Self { detail: [("message".to_owned(), message.to_owned())].into(), error: message.to_owned() }
     }
 }
+
+/// The image that a service's tag stands for now.
+#[derive(Clone, Debug, Serialize, serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NewestImage {
+    /// Name, tag and digest.
+    pub image: String,
+    /// The service runs another digest. Null if the service is not pinned to one, so that nobody knows.
+    pub newer: Option<bool>,
+}

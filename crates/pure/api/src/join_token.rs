@@ -8,7 +8,7 @@ use crate::GoTime;
 use crate::node::role_word;
 
 /// Body of `POST /skep/join-tokens`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CreateRequest {
     /// `worker` or `manager`.
@@ -21,7 +21,7 @@ pub struct CreateRequest {
 }
 
 /// Response to `POST /skep/join-tokens`: the only time the token is shown.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Created {
     #[serde(rename = "ID")]
@@ -29,7 +29,7 @@ pub struct Created {
     pub token: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct JoinToken {
     #[serde(rename = "ID")]

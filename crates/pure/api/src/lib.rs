@@ -1,4 +1,5 @@
-//! The Docker Engine API as types: request and response bodies, and their conversion from and to `model`.
+//! The Docker Engine API and skep's own routes as types: request and response bodies, and their conversion from and to
+//! `model`.
 //!
 //! Decides how a value looks in JSON (names, omitted fields, `null` against `[]`, times, durations), exactly as moby
 //! does, and which parts of a request can be carried out: a field that is not supported is refused
@@ -16,6 +17,7 @@ pub mod version;
 
 pub mod network;
 pub mod node;
+pub mod redact;
 pub mod secret;
 pub mod service;
 pub mod shape;
@@ -27,8 +29,13 @@ pub mod container;
 pub mod event;
 pub mod image;
 pub mod info;
-pub mod join_token;
 pub mod volume;
+
+pub mod account;
+pub mod join_token;
+pub mod monitoring;
+pub mod session;
+pub mod settings;
 
 pub use error::{ConvertError, ErrorResponse};
 pub use filters::Filters;

@@ -8,16 +8,24 @@ use crate::version::ApiVersion;
 /// First version of Docker 29, which dropped deprecated members.
 pub const TRIMMED: ApiVersion = ApiVersion::new(1, 52);
 
-/// Returns the conversion for the response to `GET path`, if it needs one.
-pub fn conversion(path: &str, version: ApiVersion) -> Option<fn(&mut Value)> {
-    let inspects = |prefix| path.strip_prefix(prefix).is_some_and(|rest: &str| rest.ends_with("/json"));
+/// Changes a response in place.
+pub type Conversion = fn(&mut Value);
+
+/// Returns the conversion of an inspected container.
+pub fn container(version: ApiVersion) -> Option<Conversion> {
     match version.minor {
-        52.. if inspects("/containers/") => Some(trim_container),
-        52.. if inspects("/images/") => Some(trim_image),
-        ..45 if inspects("/containers/") => Some(add_short_id_to_aliases),
-        // Docker has it before 1.45 only, and docker-compose 1 fails without it.
-        _ if inspects("/images/") => Some(|image| image["ContainerConfig"] = json!({})),
+        52.. => Some(trim_container),
+        ..45 => Some(add_short_id_to_aliases),
         _ => None,
+    }
+}
+
+/// Returns the conversion of an inspected image.
+pub fn image(version: ApiVersion) -> Option<Conversion> {
+    match version.minor {
+        52.. => Some(trim_image),
+        // Docker has it before 1.45 only, and docker-compose 1 fails without it.
+        _ => Some(|image| image["ContainerConfig"] = json!({})),
     }
 }
 

@@ -62,3 +62,15 @@ pub struct PruneReport {
     pub volumes_deleted: Option<Vec<String>>,
     pub space_reclaimed: u64,
 }
+
+/// An entry of a directory in a volume.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VolumeFile {
+    pub name: String,
+    /// `directory`, `file`, `link` or `special`.
+    pub r#type: String,
+    pub size: u64,
+    /// RFC 3339.
+    pub modified_at: String,
+}

@@ -6,7 +6,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use reqwest::Url;
-use serde_json::{Value, json};
+use serde_json::Value;
+use skep_api::session::OidcStart;
 use skep_model::Timestamp;
 use skep_model::access::Role;
 use skep_model::settings::{self, Settings};
@@ -41,7 +42,7 @@ impl Provider {
     }
 
     /// Returns the URL that the browser must open, and what the page must keep until it is back at `redirect`.
-    pub(crate) fn begin(&self, redirect: &str) -> Result<Value, Error> {
+    pub(crate) fn begin(&self, redirect: &str) -> Result<OidcStart, Error> {
         let mut url = self.endpoint("authorization_endpoint")?;
         let (state, verifier) = (token::random(), token::random());
         let nonce = token::digest(&verifier);
@@ -55,7 +56,7 @@ impl Provider {
             ("code_challenge", &BASE64.encode(hex::decode(&nonce)?)),
             ("code_challenge_method", "S256"),
         ]);
-        Ok(json!({ "URL": url.as_str(), "State": state, "Verifier": verifier }))
+        Ok(OidcStart { url: url.into(), state, verifier })
     }
 
     /// Returns the user's name and role.
@@ -128,6 +129,8 @@ fn user(claims: &Value, settings: &Settings) -> Result<(String, Role), Error> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{delete, get, post};
-use axum::{Json, Router};
-use serde::Deserialize;
-use serde_json::{Value, json};
-use skep_model::access::{Account, Role, Token, check_name};
+use serde_json::Value;
+use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
+use skep_model::access::{Account, Token, check_name};
 use skep_model::record::Record;
 use skep_os::clock::now;
 use skep_store::View;
@@ -16,16 +15,42 @@ use skep_store::View;
 use crate::auth::session::SigningKey;
 use crate::auth::{password, token};
 use crate::error::{ApiError, Result};
-use crate::extract::{OwnJson, Params};
+use crate::extract::{OwnJson, Params, Path};
+use crate::route::{FORM_BYTES, Forward, Need, Route, delete, doc, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/skep/accounts", get(list_accounts).post(create_account))
-        .route("/skep/accounts/{name}", post(update_account).delete(remove::<Account>))
-        .route("/skep/tokens", get(list_tokens).post(create_token))
-        .route("/skep/tokens/{name}", delete(remove::<Token>))
-        .route("/skep/audit", get(audit))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/accounts", Need::Admin, list_accounts)
+            .unaudited()
+            .manual(doc("Lists the accounts.").returns::<Vec<api::Account>>()),
+        post("/skep/accounts", Need::Admin, create_account)
+            .unaudited()
+            .body(FORM_BYTES)
+            .manual(doc("Creates an account.").takes::<NewAccount>().status(201)),
+        post("/skep/accounts/{name}", Need::Admin, update_account)
+            .unaudited()
+            .body(FORM_BYTES)
+            .manual(doc("Changes an account's role or password.").takes::<AccountUpdate>()),
+        delete("/skep/accounts/{name}", Need::Admin, remove::<Account>)
+            .unaudited()
+            .manual(doc("Removes an account, and ends its sessions.").status(204)),
+        get("/skep/tokens", Need::Admin, list_tokens)
+            .unaudited()
+            .manual(doc("Lists the tokens.").returns::<Vec<api::Token>>()),
+        post("/skep/tokens", Need::Admin, create_token)
+            .unaudited()
+            .body(FORM_BYTES)
+            .manual(doc("Creates a token.").takes::<NewToken>().status(201).returns::<CreatedToken>()),
+        delete("/skep/tokens/{name}", Need::Admin, remove::<Token>)
+            .unaudited()
+            .manual(doc("Removes a token, and ends its streams.").status(204)),
+        get("/skep/audit", Need::Admin, audit).unaudited().forward(Forward::ToNamedNode).manual(
+            doc("Returns the last lines of this manager's audit log, the newest first.")
+                .query("tail", "Number of lines: 1,000 by default, at most 10,000.")
+                .returns::<Vec<api::AuditLine>>(),
+        ),
+    ]
 }
 
 fn existing<T: Record>(view: &View, name: &str) -> Result<T> {
@@ -39,18 +64,13 @@ fn check_new<T: Record>(view: &View, name: &str) -> Result<()> {
     }
 }
 
-async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Value>> {
-    let row =
-        |(name, it): (&str, Account)| json!({ "Name": name, "Role": it.role, "CreatedAt": it.created_at.to_string() });
+async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api::Account>>> {
+    let row = |(name, account): (&str, Account)| api::Account {
+        name: name.to_owned(),
+        role: account.role,
+        created_at: account.created_at.to_string(),
+    };
     Ok(Json(state.node().view()?.records().map(row).collect()))
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct NewAccount {
-    name: String,
-    role: Role,
-    password: String,
 }
 
 async fn create_account(State(state): State<ServerState>, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
@@ -63,13 +83,6 @@ async fn create_account(State(state): State<ServerState>, OwnJson(new): OwnJson<
     node.write_record(&view, &new.name, Some(&account)).await?;
     node.audit().note("account.create", &format!("{} ({})", new.name, account.role));
     Ok(StatusCode::CREATED)
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct AccountUpdate {
-    role: Option<Role>,
-    password: Option<String>,
 }
 
 async fn update_account(
@@ -97,35 +110,27 @@ async fn remove<T: Record>(State(state): State<ServerState>, Path(name): Path<St
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Value>> {
-    let row = |(name, it): (&str, Token)| {
-        let expires = it.expires_at.map(|at| at.to_string()).unwrap_or_default();
-        json!({ "Name": name, "Role": it.role, "CreatedAt": it.created_at.to_string(), "ExpiresAt": expires })
+async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::Token>>> {
+    let row = |(name, token): (&str, Token)| api::Token {
+        name: name.to_owned(),
+        role: token.role,
+        created_at: token.created_at.to_string(),
+        expires_at: token.expires_at.map_or_else(String::new, |at| at.to_string()),
     };
     Ok(Json(state.node().view()?.records().map(row).collect()))
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct NewToken {
-    name: String,
-    role: Role,
-    /// Zero for a token that never expires.
-    #[serde(rename = "TTLSeconds", default)]
-    ttl: u64,
 }
 
 async fn create_token(
     State(state): State<ServerState>,
     OwnJson(new): OwnJson<NewToken>,
-) -> Result<(StatusCode, Json<Value>)> {
+) -> Result<(StatusCode, Json<CreatedToken>)> {
     let (view, text) = (state.node().view()?, token::generate(&new.name));
     check_new::<Token>(&view, &new.name)?;
-    let expires_at = (new.ttl > 0).then(|| now().plus(Duration::from_secs(new.ttl)));
+    let expires_at = (new.ttl_seconds > 0).then(|| now().plus(Duration::from_secs(new.ttl_seconds)));
     let token = Token { role: new.role, digest: token::digest(&text), created_at: now(), expires_at };
     state.node().write_record(&view, &new.name, Some(&token)).await?;
     state.node().audit().note("token.create", &format!("{} ({})", new.name, token.role));
-    Ok((StatusCode::CREATED, Json(json!({ "Token": text }))))
+    Ok((StatusCode::CREATED, Json(CreatedToken { token: text })))
 }
 
 /// The last lines of this manager's log.

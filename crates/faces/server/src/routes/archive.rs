@@ -1,11 +1,10 @@
 //! `docker cp`, `export`, `diff`: access to a container's files from outside.
 
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use skep_api::container::{FileChange, FileStat};
@@ -13,17 +12,21 @@ use skep_engine::ExtractOptions;
 
 use super::image_transfer::body_stream;
 use crate::error::{ApiError, Result};
-use crate::extract::Params;
+use crate::extract::{Params, Path};
+use crate::route::{Forward, Need, Route, get, head, put};
 use crate::state::ServerState;
 
 /// Header with the [`FileStat`] of the copied file.
 const STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/containers/{id}/archive", get(archive).head(stat).put(extract))
-        .route("/containers/{id}/export", get(export))
-        .route("/containers/{id}/changes", get(changes))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/containers/{id}/archive", Need::Admin, archive).forward(Forward::ToContainer),
+        head("/containers/{id}/archive", Need::Admin, stat).forward(Forward::ToContainer),
+        put("/containers/{id}/archive", Need::Admin, extract).forward(Forward::ToContainer).upload(),
+        get("/containers/{id}/export", Need::Admin, export).forward(Forward::ToContainer),
+        get("/containers/{id}/changes", Need::Admin, changes).forward(Forward::ToContainer),
+    ]
 }
 
 fn path(query: &Params) -> Result<&str> {

@@ -3,30 +3,46 @@
 
 use std::convert::Infallible;
 
+use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use http_body_util::{BodyExt, Limited};
 use skep_api::go_json;
 use skep_node::{BackupKey, RestoreRequest};
 
 use crate::error::{ApiError, Result};
-use crate::extract::Params;
+use crate::extract::{Params, read_body};
+use crate::route::{Need, Route, doc, get, post};
 use crate::state::ServerState;
 
 /// Key that encrypts the backup, as base64url of JSON. Like the credentials in `X-Registry-Auth` it must not be in the
 /// request line.
 const KEY_HEADER: &str = "x-skep-key";
+const KEY_MEANING: &str = r#"Key of the backup, as base64url of `{"Passphrase": …}` or `{"UnlockKey": …}`."#;
 /// Size limit of a backup. A larger snapshot would not reach another manager, either.
 const MAX_BACKUP_BYTES: usize = 1 << 30;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/skep/backup", get(backup)).route("/skep/restore", post(restore))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/backup", Need::Admin, backup).manual(
+            doc("Returns a backup of the swarm's state.")
+                .header("X-Skep-Key", KEY_MEANING)
+                .returns_bytes("application/octet-stream"),
+        ),
+        post("/skep/restore", Need::Admin, restore).body(MAX_BACKUP_BYTES).manual(
+            doc("Makes this host the only manager of the swarm in a backup, and returns its node id.")
+                .header("X-Skep-Key", KEY_MEANING)
+                .query("listenAddr", "The same as in `docker swarm init`.")
+                .query("advertiseAddr", "The same as in `docker swarm init`.")
+                .query("dataPathAddr", "The same as in `docker swarm init`.")
+                .query("force", "With `1`, replaces a swarm whose only manager is this host.")
+                .takes_bytes()
+                .returns::<String>(),
+        ),
+    ]
 }
 
 fn key_of(headers: &HeaderMap) -> Result<BackupKey> {
@@ -52,7 +68,6 @@ async fn restore(State(state): State<ServerState>, query: Params, request: Reque
         force: query.flag("force"),
         key: key_of(&parts.headers)?,
     };
-    let file = Limited::new(body, MAX_BACKUP_BYTES).collect().await;
-    let file = file.map_err(|error| ApiError::invalid(format!("cannot read the backup: {error}")))?.to_bytes();
+    let file = read_body(body).await?;
     Ok(Json(state.node().swarm_restore(wanted, file.into()).await?.to_string()))
 }

@@ -1,9 +1,8 @@
 //! Builds and the build cache. The builder gets the request's body, or the whole connection.
 
+use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
-use axum::{Json, Router};
 use futures_util::StreamExt;
 use http::{StatusCode, header};
 use hyper::upgrade::Upgraded;
@@ -14,16 +13,18 @@ use skep_os::clock::now;
 use super::image_transfer::body_stream;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
+use crate::route::{Forward, Need, Route, post};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/build", post(build))
-        .route("/build/cancel", post(cancel))
-        .route("/build/prune", post(prune))
-        .route("/grpc", post(grpc))
-        .route("/session", post(session))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        post("/build", Need::Admin, build).upload(),
+        post("/build/cancel", Need::Admin, cancel),
+        post("/build/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
+        post("/grpc", Need::Admin, grpc),
+        post("/session", Need::Admin, session),
+    ]
 }
 
 fn header_text(request: &Request, name: &str) -> String {

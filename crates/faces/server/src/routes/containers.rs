@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{delete, get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use regex::Regex;
 use skep_api::Filters;
 use skep_api::container::{CreateBody, CreateResponse, Inspect, PruneReport, Summary, UpdateBody};
@@ -19,19 +18,23 @@ use skep_os::clock::now;
 
 use crate::convert;
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, RawJson};
+use crate::extract::{Params, Path, RawJson};
+use crate::route::{Forward, Need, Route, delete, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/containers/json", get(list))
-        .route("/containers/create", post(create))
-        .route("/containers/prune", post(prune))
-        .route("/containers/{id}/json", get(inspect))
-        .route("/containers/{id}/rename", post(rename))
-        .route("/containers/{id}/update", post(update))
-        .route("/containers/{id}", delete(remove))
-        .route("/containers/{id}/{alias}", delete(remove_link))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/containers/json", Need::Read, list).forward(Forward::ToNamedNode),
+        post("/containers/create", Need::Admin, create),
+        post("/containers/prune", Need::Admin, prune),
+        get("/containers/{id}/json", Need::Read, inspect)
+            .forward(Forward::ToContainerNotTask)
+            .shape(skep_api::shape::container),
+        post("/containers/{id}/rename", Need::Admin, rename),
+        post("/containers/{id}/update", Need::Admin, update),
+        delete("/containers/{id}", Need::Admin, remove),
+        delete("/containers/{id}/{alias}", Need::Admin, remove_link),
+    ]
 }
 
 async fn create(
@@ -134,7 +137,7 @@ async fn remove(State(state): State<ServerState>, Path(id): Path<String>, query:
 /// The name of a link has a slash: `web/database`.
 async fn remove_link(
     state: State<ServerState>,
-    Path((id, alias)): Path<(String, String)>,
+    Path([id, alias]): Path<[String; 2]>,
     query: Params,
 ) -> Result<StatusCode> {
     remove(state, Path(format!("{id}/{alias}")), query).await

@@ -1,22 +1,33 @@
 //! `skep network doctor`: all hosts test their connections to each other at the same time, and the results are
 //! combined. Docker has no such command.
 
+use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use futures_util::future::join_all;
 use skep_model::doctor::{Diagnosis, Finding, ProbeReport, ProbeRequest};
 use skep_os::clock::now;
 
 use crate::error::{ApiError, Result};
 use crate::host;
-use crate::remote::{self, PROBE};
+use crate::remote;
+use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/skep/network/doctor", get(doctor)).route(PROBE, post(probe))
+/// Path at which hosts run their checks.
+const PROBE: &str = "/skep/network/probe";
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/network/doctor", Need::Admin, doctor)
+            .manual(doc("Tests the connections between all hosts.").returns::<Diagnosis>()),
+        post(PROBE, Need::Admin, probe).forward(Forward::ToNamedNode).manual(
+            doc("Runs this host's part of the doctor's tests. Managers call it.")
+                .takes::<ProbeRequest>()
+                .returns::<ProbeReport>(),
+        ),
+    ]
 }
 
 /// Runs this host's checks, at a manager's request.

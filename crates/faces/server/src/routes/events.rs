@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use axum::response::Response;
-use axum::routing::get;
-use axum::{Extension, Router};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use skep_api::event::Message;
@@ -22,11 +21,12 @@ use tokio_stream::wrappers::BroadcastStream;
 
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
+use crate::route::{Need, Route, get};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/events", get(events))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![get("/events", Need::Read, events)]
 }
 
 fn local(event: EngineEvent) -> Message {

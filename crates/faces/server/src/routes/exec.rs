@@ -1,10 +1,9 @@
 //! Exec: additional processes in a running container.
 
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use skep_api::ApiVersion;
 use skep_api::body::Body as _;
 use skep_api::container::{ExecCreate, ExecInspect, ExecProcess, ExecStart};
@@ -13,18 +12,20 @@ use skep_engine::container::{Attached, ExecConfig, OutputChunk, StdStream};
 
 use crate::convert::container::words;
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params, read_body};
+use crate::extract::{GoJson, Params, Path, read_body};
+use crate::route::{Forward, Need, Route, get, post};
 use crate::state::ServerState;
 use crate::stream::detach::DetachKeys;
 use crate::stream::hijack::Hijack;
 use crate::stream::stdcopy::Framing;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/containers/{id}/exec", post(create))
-        .route("/exec/{id}/start", post(start))
-        .route("/exec/{id}/resize", post(resize))
-        .route("/exec/{id}/json", get(inspect))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        post("/containers/{id}/exec", Need::Container, create).forward(Forward::ToContainer).creates_exec(),
+        post("/exec/{id}/start", Need::Exec, start).forward(Forward::ToExec).unaudited(),
+        post("/exec/{id}/resize", Need::Exec, resize).forward(Forward::ToExec).unaudited(),
+        get("/exec/{id}/json", Need::Exec, inspect).forward(Forward::ToExec).unaudited(),
+    ]
 }
 
 async fn create(

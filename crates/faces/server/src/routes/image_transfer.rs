@@ -4,12 +4,11 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 
+use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use skep_api::image::ErrorLine;
@@ -20,20 +19,24 @@ use skep_model::reference::is_digest;
 use tokio::sync::mpsc;
 
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, RawJson, registry_auth};
+use crate::extract::{Params, Path, RawJson, registry_auth};
+use crate::route::{Need, Route, get, post};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
 /// Progress lines that are buffered for a slow client.
 const PROGRESS_BACKLOG: usize = 64;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/images/create", post(create))
-        .route("/images/load", post(load))
-        .route("/images/get", get(save_many))
-        .route("/commit", post(commit))
-        .route("/auth", post(auth))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        post("/images/create", Need::Admin, create).upload(),
+        post("/images/load", Need::Admin, load).upload(),
+        get("/images/get", Need::Admin, save_many),
+        get("/images/{*name}/get", Need::Admin, save_one),
+        post("/images/{*name}/push", Need::Admin, push),
+        post("/commit", Need::Admin, commit),
+        post("/auth", Need::AnyStack, auth),
+    ]
 }
 
 type Transfer = Pin<Box<dyn Future<Output = Result<(), ImageError>> + Send>>;
@@ -104,7 +107,7 @@ pub(super) fn body_stream(body: Body) -> ByteStream {
 }
 
 /// Joins `repo` and `tag` of a request into a reference. The tag may be a digest.
-pub(super) fn join_reference(repo: &str, tag: &str) -> String {
+fn join_reference(repo: &str, tag: &str) -> String {
     match tag {
         "" => repo.to_owned(),
         digest if is_digest(digest) => format!("{repo}@{digest}"),
@@ -150,13 +153,19 @@ async fn import(state: &ServerState, query: &Params, request: Request) -> Result
     Ok(streamed("application/json", futures_util::stream::iter([line(&done)]), state.stop()))
 }
 
-pub(crate) async fn push(state: &ServerState, name: &str, query: &Params, headers: &HeaderMap) -> Result<Response> {
-    let auth = registry_auth(headers);
-    let reference = join_reference(name, query.text("tag"));
+async fn push(
+    State(state): State<ServerState>,
+    Path(name): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+) -> Result<Response> {
+    let auth = registry_auth(&headers);
+    let reference = join_reference(&name, query.text("tag"));
+    super::images::check_platform(&state, &reference, &query)?;
     let images = state.images().clone();
     let (sender, lines) = channel();
     let transfer = async move { images.push(&reference, auth, sender).await };
-    progress(state, Box::pin(transfer), lines).await
+    progress(&state, Box::pin(transfer), lines).await
 }
 
 /// The status is always 200, and errors are in the body, as in moby. Without `quiet=0` the response comes when the load
@@ -183,12 +192,17 @@ async fn load(State(state): State<ServerState>, query: Params, request: Request)
     Ok(streamed("application/json", futures_util::stream::iter(body), state.stop()))
 }
 
-pub(crate) async fn save(state: &ServerState, names: &[String]) -> Result<Response> {
+async fn save(state: &ServerState, names: &[String]) -> Result<Response> {
     let stream = state.images().save(names).await?;
     Response::builder()
         .header(header::CONTENT_TYPE, "application/x-tar")
         .body(Body::from_stream(stream))
         .map_err(|e| ApiError::internal(e.to_string()))
+}
+
+async fn save_one(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
+    super::images::check_platform(&state, &name, &query)?;
+    save(&state, &[name]).await
 }
 
 async fn save_many(State(state): State<ServerState>, query: Params) -> Result<Response> {

@@ -1,29 +1,31 @@
 //! Images as objects: list, inspect, history, tag, remove, prune; and inspection at a registry.
-//!
-//! A reference may contain slashes, so the handlers split the path after `/images/`, not the router.
 
-use axum::extract::{Path, Request, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use skep_api::image::{PruneReport, Summary};
 use skep_api::{ApiVersion, ConvertError, Filters};
 use skep_engine::container::ListOptions;
 use skep_image::{ContainerUse, Filters as ImageFilters, ImageId, RemoveOptions};
 
-use super::image_transfer;
 use crate::convert;
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, registry_auth};
+use crate::extract::{Params, Path, registry_auth};
+use crate::route::{Forward, Need, Route, delete, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/images/json", get(list))
-        .route("/images/prune", post(prune))
-        .route("/images/{*rest}", get(read).post(act).delete(remove))
-        .route("/distribution/{*rest}", get(distribution))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/images/json", Need::Read, list).forward(Forward::ToNamedNode),
+        post("/images/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
+        get("/images/{*name}/json", Need::Read, inspect).shape(skep_api::shape::image),
+        get("/images/{*name}/history", Need::Read, history),
+        get("/images/{*name}/attestations", Need::Admin, attestations),
+        post("/images/{*name}/tag", Need::Admin, tag),
+        delete("/images/{*name}", Need::Admin, remove),
+        get("/distribution/{*name}/json", Need::AnyStack, distribution).unaudited(),
+    ]
 }
 
 /// Converts the filters to the engine's type.
@@ -87,58 +89,45 @@ pub(super) fn platforms(query: &Params) -> Result<Vec<skep_image::Platform>> {
     query.all("platform").iter().filter(|text| !text.is_empty()).map(parse).collect()
 }
 
-/// `GET /images/{name}/json|history|get`.
-async fn read(
+async fn inspect(
     State(state): State<ServerState>,
     Extension(version): Extension<ApiVersion>,
-    Path(rest): Path<String>,
+    Path(name): Path<String>,
     query: Params,
 ) -> Result<Response> {
-    if let Some((name, _)) = rest.rsplit_once('/') {
-        check_platform(&state, name, &query)?;
-    }
-    // Only an image's own manifest is stored, without the attestations beside it.
-    if let Some(name) = rest.strip_suffix("/attestations").filter(|_| version.minor >= 55) {
-        state.images().resolve(name)?;
-        return Ok(Json([(); 0]).into_response());
-    }
-    if let Some(name) = rest.strip_suffix("/json") {
-        return Ok(Json(convert::image::inspect(&state.images().inspect(name)?, version)).into_response());
-    }
-    if let Some(name) = rest.strip_suffix("/history") {
-        let items = state.images().history(name)?;
-        return Ok(Json(items.iter().map(convert::image::history).collect::<Vec<_>>()).into_response());
-    }
-    if let Some(name) = rest.strip_suffix("/get") {
-        return image_transfer::save(&state, &[name.to_owned()]).await;
-    }
-    Err(ApiError::not_found("page not found"))
+    check_platform(&state, &name, &query)?;
+    Ok(Json(convert::image::inspect(&state.images().inspect(&name)?, version)).into_response())
 }
 
-/// `POST /images/{name}/tag|push`.
-async fn act(
+async fn history(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
+    check_platform(&state, &name, &query)?;
+    let items = state.images().history(&name)?;
+    Ok(Json(items.iter().map(convert::image::history).collect::<Vec<_>>()).into_response())
+}
+
+/// Only an image's own manifest is stored, without the attestations beside it.
+async fn attestations(
     State(state): State<ServerState>,
-    Path(rest): Path<String>,
+    Extension(version): Extension<ApiVersion>,
+    Path(name): Path<String>,
     query: Params,
-    request: Request,
-) -> Result<Response> {
-    if let Some(name) = rest.strip_suffix("/tag") {
-        let repo = query.text("repo");
-        if repo.is_empty() {
-            return Err(ApiError::invalid("invalid reference format"));
-        }
-        let target = match query.text("tag") {
-            "" => repo.to_owned(),
-            tag => format!("{repo}:{tag}"),
-        };
-        state.images().tag(name, &target).await?;
-        return Ok(StatusCode::CREATED.into_response());
+) -> Result<Json<[(); 0]>> {
+    if version.minor < 55 {
+        return Err(ApiError::not_found("page not found"));
     }
-    if let Some(name) = rest.strip_suffix("/push") {
-        check_platform(&state, &image_transfer::join_reference(name, query.text("tag")), &query)?;
-        return image_transfer::push(&state, name, &query, request.headers()).await;
-    }
-    Err(ApiError::not_found("page not found"))
+    check_platform(&state, &name, &query)?;
+    state.images().resolve(&name)?;
+    Ok(Json([]))
+}
+
+async fn tag(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<StatusCode> {
+    let target = match (query.text("repo"), query.text("tag")) {
+        ("", _) => return Err(ApiError::invalid("invalid reference format")),
+        (repo, "") => repo.to_owned(),
+        (repo, tag) => format!("{repo}:{tag}"),
+    };
+    state.images().tag(&name, &target).await?;
+    Ok(StatusCode::CREATED)
 }
 
 /// Returns the containers that use an image, for the rules of removal.
@@ -168,10 +157,9 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<P
 
 async fn distribution(
     State(state): State<ServerState>,
-    Path(rest): Path<String>,
+    Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let Some(name) = rest.strip_suffix("/json") else { return Err(ApiError::not_found("page not found")) };
     let reference: skep_model::reference::Reference =
         name.parse().map_err(|e: skep_model::reference::InvalidReference| ConvertError::Invalid(e.to_string()))?;
     let found = state.node().resolve_image(&reference, registry_auth(&headers)).await?;

@@ -2,19 +2,29 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{delete, get};
-use axum::{Json, Router};
 use skep_api::join_token::{CreateRequest, Created, JoinToken};
 use skep_os::clock::now;
 
 use crate::error::Result;
-use crate::extract::GoJson;
+use crate::extract::{GoJson, Path};
+use crate::route::{Need, Route, delete, doc, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/skep/join-tokens", get(list).post(create)).route("/skep/join-tokens/{id}", delete(remove))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/join-tokens", Need::Admin, list)
+            .manual(doc("Lists the limited join tokens.").returns::<Vec<JoinToken>>()),
+        post("/skep/join-tokens", Need::Admin, create).manual(
+            doc("Creates a join token that expires, or works a number of times.")
+                .takes::<CreateRequest>()
+                .status(201)
+                .returns::<Created>(),
+        ),
+        delete("/skep/join-tokens/{id}", Need::Admin, remove).manual(doc("Removes a limited join token.").status(204)),
+    ]
 }
 
 async fn list(State(state): State<ServerState>) -> Result<Json<Vec<JoinToken>>> {

@@ -1,31 +1,32 @@
 //! Commands to a container: start, stop, kill, restart, pause, resize, and wait for its exit.
 
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use futures_util::StreamExt;
 use skep_api::container::{TopResponse, WaitError, WaitResponse};
 use skep_engine::container::{StopOptions, WaitCondition};
 
 use crate::error::{ApiError, Result};
-use crate::extract::Params;
+use crate::extract::{Params, Path};
+use crate::route::{Forward, Need, Route, get, post};
 use crate::state::ServerState;
 use crate::stream::lines::line;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/containers/{id}/start", post(start))
-        .route("/containers/{id}/stop", post(stop))
-        .route("/containers/{id}/kill", post(kill))
-        .route("/containers/{id}/restart", post(restart))
-        .route("/containers/{id}/pause", post(pause))
-        .route("/containers/{id}/unpause", post(unpause))
-        .route("/containers/{id}/resize", post(resize))
-        .route("/containers/{id}/wait", post(wait))
-        .route("/containers/{id}/top", get(top))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        post("/containers/{id}/start", Need::Admin, start),
+        post("/containers/{id}/stop", Need::Container, stop).forward(Forward::ToContainer),
+        post("/containers/{id}/kill", Need::Container, kill).forward(Forward::ToContainer),
+        post("/containers/{id}/restart", Need::Admin, restart),
+        post("/containers/{id}/pause", Need::Admin, pause),
+        post("/containers/{id}/unpause", Need::Admin, unpause),
+        post("/containers/{id}/resize", Need::Admin, resize).forward(Forward::ToContainer),
+        post("/containers/{id}/wait", Need::Admin, wait).forward(Forward::ToContainer),
+        get("/containers/{id}/top", Need::Read, top).forward(Forward::ToContainer),
+    ]
 }
 
 const DONE: Result<StatusCode> = Ok(StatusCode::NO_CONTENT);

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 use std::future::ready;
 
-use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
 use futures_util::{StreamExt, stream};
 use skep_api::time::parse_moment;
 use skep_model::STACK_LABEL;
@@ -18,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::error::Result;
 use crate::extract::Params;
+use crate::route::{Need, Route, doc, get};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 use crate::stream::logs::fixed;
@@ -25,8 +24,20 @@ use crate::stream::logs::fixed;
 /// Without `follow`, the response has the newest lines up to this number, sorted by time.
 const MAX_LINES: usize = 1000;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/skep/logs", get(search))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/logs", Need::Read, search).manual(
+            doc("Returns the merged logs of a task, a service, a stack or all services.")
+                .query("task", "A task's id.")
+                .query("service", "A service's name or id.")
+                .query("stack", "A stack's name.")
+                .query("search", "Text that a line must contain, in any case.")
+                .query("since", "Earliest time, as in `docker logs`.")
+                .query("tail", "Number of last lines to read of each task.")
+                .query("follow", "With `1`, the response goes on. Otherwise it has at most the newest 1,000 lines.")
+                .streams::<LogLine>("application/x-ndjson"),
+        ),
+    ]
 }
 
 async fn search(State(state): State<ServerState>, query: Params) -> Result<Response> {

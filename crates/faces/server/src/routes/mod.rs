@@ -1,5 +1,5 @@
-//! Routes, one file per resource. A handler reads the request, makes one call and writes the response. Decisions are
-//! made elsewhere.
+//! Routes, one file per resource. Its `routes()` describes each [`Route`](crate::route::Route). A handler reads the
+//! request, makes one call and writes the response. Decisions are made elsewhere.
 
 pub(crate) mod accounts;
 pub(crate) mod archive;

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use skep_api::monitoring::{Alert, Delivery, ScrapeLabels, ScrapeTarget};
 use skep_model::error::sentence;
 use skep_model::overview::Overview;
+use skep_model::usage::Sample;
 use skep_monitor::{Chart, series_of};
 use skep_os::locked;
 use skep_telemetry::notify::{Channel, Message};
@@ -23,6 +23,7 @@ use crate::extract::{Params, header};
 use crate::metrics;
 use crate::monitor::sampler;
 use crate::observed::seconds;
+use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
 use crate::stream::lines::streamed;
 
@@ -31,17 +32,36 @@ const MIN_PAUSE: Duration = Duration::from_millis(40);
 /// Longest pause. By a longer one, clients know that the connection is dead.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/skep/watch", get(watch))
-        .route("/skep/usage", get(usage))
-        .route("/skep/alerts", get(alerts))
-        .route("/skep/alerts/test", post(test_alert))
-        .route("/metrics", get(|State(state)| metrics::page(state, true)))
-        .route("/skep/metrics/targets", get(targets))
-        // Managers ask for these two.
-        .route("/skep/metrics/sample", get(async |State(state)| Json(sampler::sample(state).await)))
-        .route("/skep/metrics/history", get(history))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/watch", Need::Read, watch).manual(
+            doc("Sends the overview of the swarm, then the rows that change, at least every 10 s.")
+                .streams::<Overview>("text/event-stream"),
+        ),
+        get("/skep/usage", Need::Read, usage).manual(
+            doc("Returns the usage of one node, service or task in the last hour.")
+                .query("node", "A node's hostname or id.")
+                .query("service", "A service's name or id.")
+                .query("task", "A task's id.")
+                .query("day", "With `1`, the last day.")
+                .returns::<skep_api::monitoring::Chart>(),
+        ),
+        get("/skep/alerts", Need::Read, alerts).manual(doc("Lists the present alerts.").returns::<Vec<Alert>>()),
+        post("/skep/alerts/test", Need::Admin, test_alert)
+            .manual(doc("Sends a test alert on every channel.").returns::<Vec<Delivery>>()),
+        get("/metrics", Need::Read, |State(state)| metrics::page(state, true))
+            .forward(Forward::ToNamedNode)
+            .manual(doc("Returns this host's metrics for Prometheus.").returns_bytes("text/plain")),
+        get("/skep/metrics/targets", Need::Read, targets)
+            .manual(doc("Lists all nodes for Prometheus' service discovery.").returns::<Vec<ScrapeTarget>>()),
+        get("/skep/metrics/sample", Need::Admin, sample)
+            .forward(Forward::ToNamedNode)
+            .manual(doc("Returns the counters of this host and its containers. Managers call it.").returns::<Sample>()),
+        get("/skep/metrics/history", Need::Admin, history).forward(Forward::ToNamedNode).manual(
+            doc("Returns this manager's history of usage, in an internal format. Managers call it.")
+                .returns_bytes("application/octet-stream"),
+        ),
+    ]
 }
 
 /// Server-sent events, each an [`Overview`].
@@ -85,34 +105,40 @@ async fn usage(State(state): State<ServerState>, query: Params) -> Result<Json<C
     Ok(Json(locked(&state.observed().metrics).history.chart(&series, query.flag("day"), seconds())))
 }
 
+async fn sample(State(state): State<ServerState>) -> Json<Sample> {
+    Json(sampler::sample(state).await)
+}
+
 async fn history(State(state): State<ServerState>) -> Vec<u8> {
     locked(&state.observed().metrics).history.to_bytes()
 }
 
 /// Prometheus' HTTP service discovery: every node, through this manager.
-async fn targets(State(state): State<ServerState>, headers: HeaderMap) -> Result<Json<Value>> {
-    let targets = state.node().node_list()?.into_iter().map(|node| {
-        let path = format!("/skep/nodes/{}/metrics", node.id);
-        let labels = json!({ "__metrics_path__": path, "instance": node.description.hostname });
-        json!({ "targets": [header(&headers, "host")], "labels": labels })
+async fn targets(State(state): State<ServerState>, headers: HeaderMap) -> Result<Json<Vec<ScrapeTarget>>> {
+    let targets = state.node().node_list()?.into_iter().map(|node| ScrapeTarget {
+        targets: vec![header(&headers, "host").to_owned()],
+        labels: ScrapeLabels {
+            metrics_path: format!("/skep/nodes/{}/metrics", node.id),
+            instance: node.description.hostname,
+        },
     });
     Ok(Json(targets.collect()))
 }
 
-async fn alerts(State(state): State<ServerState>) -> Result<Json<Value>> {
+async fn alerts(State(state): State<ServerState>) -> Result<Json<Vec<Alert>>> {
     state.node().view()?;
-    Ok(Json(state.observed().alerts.borrow().iter().map(|(key, text)| json!({ "ID": key, "Message": text })).collect()))
+    let present = state.observed().alerts.borrow();
+    Ok(Json(present.iter().map(|(id, message)| Alert { id: id.clone(), message: message.clone() }).collect()))
 }
 
-/// Returns each channel with its error, which is empty if the message was sent.
-async fn test_alert(State(state): State<ServerState>) -> Result<Json<Vec<Value>>> {
+async fn test_alert(State(state): State<ServerState>) -> Result<Json<Vec<Delivery>>> {
     let settings = state.node().view()?.settings();
     let firing = [("test/alert".to_owned(), "This is a test alert.".to_owned())];
     let message = Message { sender: skep_node::hostname(), firing: firing.into(), resolved: [].into() };
     let mut results = Vec::new();
     for channel in Channel::configured(&settings) {
         let error = channel.send(&settings, &message).await.err().map(|error| sentence(&*error));
-        results.push(json!({ "Channel": channel.setting().key, "Error": error.unwrap_or_default() }));
+        results.push(Delivery { channel: channel.setting().key.to_owned(), error: error.unwrap_or_default() });
     }
     if results.is_empty() {
         return Err(ApiError::invalid("there is no channel: set alerts.webhook, alerts.ntfy or alerts.smtp"));

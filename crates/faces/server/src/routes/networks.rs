@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use skep_api::network::{
     ConnectRequest, CreateRequest, CreateResponse, CreateSpec, DisconnectRequest, EndpointResource, NetworkResource,
     PeerInfo, PruneReport, ServiceInfo, ServiceTask, mac_text,
@@ -21,18 +20,21 @@ use skep_node::NodeError;
 use skep_os::clock::now;
 
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params};
+use crate::extract::{GoJson, Params, Path};
+use crate::route::{Need, Route, delete, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/networks", get(list))
-        .route("/networks/", get(list))
-        .route("/networks/create", post(create))
-        .route("/networks/prune", post(prune))
-        .route("/networks/{id}", get(inspect).delete(remove))
-        .route("/networks/{id}/connect", post(connect))
-        .route("/networks/{id}/disconnect", post(disconnect))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/networks", Need::Read, list),
+        get("/networks/", Need::Read, list),
+        post("/networks/create", Need::Network, create),
+        post("/networks/prune", Need::Admin, prune),
+        get("/networks/{id}", Need::Read, inspect),
+        delete("/networks/{id}", Need::Network, remove),
+        post("/networks/{id}/connect", Need::Admin, connect),
+        post("/networks/{id}/disconnect", Need::Admin, disconnect),
+    ]
 }
 
 /// A network found by name or id.

@@ -1,21 +1,23 @@
 //! Nodes of the swarm.
 
-use axum::extract::{Path, State};
+use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use skep_api::node::{Node, NodeSpec, role_word};
 
 use super::swarm::object_version;
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params};
+use crate::extract::{GoJson, Params, Path};
+use crate::route::{Need, Route, delete, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/nodes", get(list))
-        .route("/nodes/{id}", get(inspect).delete(remove))
-        .route("/nodes/{id}/update", post(update))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/nodes", Need::Read, list),
+        get("/nodes/{id}", Need::Read, inspect),
+        delete("/nodes/{id}", Need::Admin, remove),
+        post("/nodes/{id}/update", Need::Admin, update),
+    ]
 }
 
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Node>>> {

@@ -1,9 +1,8 @@
 //! Secrets and configs.
 
-use axum::extract::{Path, State};
+use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use skep_api::Filters;
 use skep_api::secret::{Blob, BlobSpec, Parts};
 use skep_model::Labels;
@@ -11,19 +10,23 @@ use skep_model::error::RpcCode;
 
 use super::swarm::object_version;
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params};
+use crate::extract::{GoJson, Params, Path};
+use crate::route::{Need, Route, delete, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/secrets", get(list_secrets))
-        .route("/secrets/create", post(create_secret))
-        .route("/secrets/{id}", get(inspect_secret).delete(remove_secret))
-        .route("/secrets/{id}/update", post(update_secret))
-        .route("/configs", get(list_configs))
-        .route("/configs/create", post(create_config))
-        .route("/configs/{id}", get(inspect_config).delete(remove_config))
-        .route("/configs/{id}/update", post(update_config))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/secrets", Need::Read, list_secrets),
+        post("/secrets/create", Need::Secret, create_secret),
+        get("/secrets/{id}", Need::Read, inspect_secret),
+        delete("/secrets/{id}", Need::Secret, remove_secret),
+        post("/secrets/{id}/update", Need::Secret, update_secret),
+        get("/configs", Need::Read, list_configs),
+        post("/configs/create", Need::Config, create_config),
+        get("/configs/{id}", Need::Read, inspect_config),
+        delete("/configs/{id}", Need::Config, remove_config),
+        post("/configs/{id}/update", Need::Config, update_config),
+    ]
 }
 
 fn passes(filters: &Filters, id: &str, name: &str, labels: &Labels) -> bool {

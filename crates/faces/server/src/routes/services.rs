@@ -1,11 +1,11 @@
 //! Services.
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use skep_api::ApiVersion;
+use skep_api::image::NewestImage;
 use skep_api::service::{Service, ServiceCreateResponse, ServiceSpec, ServiceStatus, ServiceUpdateResponse, VirtualIp};
 use skep_image::RegistryAuth;
 use skep_model::explain::Explanation;
@@ -22,20 +22,28 @@ use super::networks;
 use super::swarm::object_version;
 use super::tasks::{LogsOf, task_logs_response};
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params, registry_auth_text};
+use crate::extract::{GoJson, Params, Path, registry_auth_text};
+use crate::route::{Need, Route, delete, doc, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/services", get(list))
-        .route("/services/create", post(create))
-        .route("/services/{id}", get(inspect).delete(remove))
-        .route("/services/{id}/update", post(update))
-        .route("/services/{id}/logs", get(logs))
-        // Docker has no such routes.
-        .route("/skep/services/{id}/explain", get(explain))
-        .route("/skep/services/check", post(check))
-        .route("/skep/services/{id}/image", get(newest_image))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/services", Need::Read, list),
+        post("/services/create", Need::Service, create),
+        get("/services/{id}", Need::Read, inspect),
+        delete("/services/{id}", Need::Service, remove),
+        post("/services/{id}/update", Need::Service, update),
+        get("/services/{id}/logs", Need::Read, logs),
+        get("/skep/services/{id}/explain", Need::Read, explain)
+            .manual(doc("Explains why a service is not as its spec asks.").returns::<Explanation>()),
+        post("/skep/services/check", Need::AnyStack, check).unaudited().manual(
+            doc("Validates a service's spec, and returns it as it would be stored.")
+                .takes::<ServiceSpec>()
+                .returns::<ServiceSpec>(),
+        ),
+        get("/skep/services/{id}/image", Need::Read, newest_image)
+            .manual(doc("Looks up the image that a service's tag stands for now.").returns::<NewestImage>()),
+    ]
 }
 
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Service>>> {
@@ -112,8 +120,7 @@ fn credentials(spec: &model::ServiceSpec) -> Option<RegistryAuth> {
     RegistryAuth::from_header(&text).ok().flatten().filter(|auth| !auth.is_empty())
 }
 
-/// Asks what the service's tag stands for now. `Newer` is null if the service is not pinned, so that nobody knows.
-async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<serde_json::Value>> {
+async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<NewestImage>> {
     let spec = state.node().service_inspect(&id)?.spec;
     let current =
         spec.task.container.image.parse::<Reference>().map_err(|error| ApiError::invalid(error.to_string()))?;
@@ -123,7 +130,7 @@ async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) 
     let mut newest = Reference { digest: None, tag: current.tag_or_latest().map(str::to_owned), ..current };
     newest.digest = state.node().resolve_image(&newest, credentials(&spec)).await?.digest.map(|it| it.to_string());
     let newer = current.digest.as_ref().zip(newest.digest.as_ref()).map(|(old, new)| old != new);
-    Ok(Json(serde_json::json!({ "Image": newest.familiar(), "Newer": newer })))
+    Ok(Json(NewestImage { image: newest.familiar(), newer }))
 }
 
 /// Pins the image for clients that don't. Returns moby's warning if the registry does not answer.

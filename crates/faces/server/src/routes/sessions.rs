@@ -5,11 +5,9 @@ use std::net::IpAddr;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use futures_util::TryFutureExt;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use skep_api::session::{Authorization, Identity, OidcStart, PasswordChange, SignIn, SignInMethods, SignedIn};
 use skep_model::access::{Account, Role};
 use skep_model::error::sentence;
 use skep_model::settings::OIDC_ISSUER;
@@ -22,24 +20,34 @@ use crate::auth::session::{Ended, Session};
 use crate::auth::{Caller, password};
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, header};
+use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
 use crate::state::ServerState;
 
-/// The only routes that need no credential. They exist on the dashboard's port alone.
-pub(crate) fn public_routes() -> Router<ServerState> {
-    Router::new()
-        .route("/skep/sign-in", get(methods).post(sign_in))
-        .route("/skep/sign-in/oidc", get(begin_oidc).post(finish_oidc))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/sign-in", Need::Nothing, methods)
+            .body(FORM_BYTES)
+            .manual(doc("Returns the ways to sign in.").returns::<SignInMethods>()),
+        post("/skep/sign-in", Need::Nothing, sign_in)
+            .body(FORM_BYTES)
+            .manual(doc("Begins a session with a password.").takes::<SignIn>().returns::<SignedIn>()),
+        get("/skep/sign-in/oidc", Need::Nothing, begin_oidc)
+            .body(FORM_BYTES)
+            .manual(doc("Starts a single sign-on.").returns::<OidcStart>()),
+        post("/skep/sign-in/oidc", Need::Nothing, finish_oidc)
+            .body(FORM_BYTES)
+            .manual(doc("Begins a session with the provider's code.").takes::<Authorization>().returns::<SignedIn>()),
+        get("/skep/session", Need::Read, inspect)
+            .manual(doc("Returns the caller's name and role.").returns::<Identity>()),
+        post("/skep/session/end", Need::Read, end).manual(doc("Ends the caller's session.")),
+        post("/skep/session/password", Need::Read, change_password).body(FORM_BYTES).manual(
+            doc("Changes the caller's password, and ends all sessions of the account.").takes::<PasswordChange>(),
+        ),
+    ]
 }
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/skep/session", get(inspect))
-        .route("/skep/session/end", post(end))
-        .route("/skep/session/password", post(change_password))
-}
-
-async fn methods(State(state): State<ServerState>) -> Result<Json<Value>> {
-    Ok(Json(json!({ "OIDC": !state.node().view()?.settings().text(OIDC_ISSUER).is_empty() })))
+async fn methods(State(state): State<ServerState>) -> Result<Json<SignInMethods>> {
+    Ok(Json(SignInMethods { oidc: !state.node().view()?.settings().text(OIDC_ISSUER).is_empty() }))
 }
 
 /// `view` is the one in which the user was checked.
@@ -54,7 +62,7 @@ async fn begin(
     let (cookie, csrf) = Session::begin(view, user, oidc_role, now())
         .ok_or_else(|| ApiError::internal("there is no key for sessions; creating an account makes one"))?;
     audit::by(who, async { state.node().audit().note("session.begin", user) }).await;
-    Ok(([("set-cookie", cookie)], Json(json!({ "CSRF": csrf }))).into_response())
+    Ok(([("set-cookie", cookie)], Json(SignedIn { csrf })).into_response())
 }
 
 async fn check_password(view: &View, name: &str, password: String, client: IpAddr) -> Result<Account> {
@@ -62,13 +70,6 @@ async fn check_password(view: &View, name: &str, password: String, client: IpAdd
         password::verify(view.record(name), password).await.ok_or_else(|| ApiError::forbidden("wrong name or password"))
     };
     password::throttled(client, attempt).await
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct SignIn {
-    name: String,
-    password: String,
 }
 
 async fn sign_in(
@@ -94,17 +95,10 @@ async fn begin_oidc(
     State(state): State<ServerState>,
     Extension(client): Extension<IpAddr>,
     headers: HeaderMap,
-) -> Result<Json<Value>> {
+) -> Result<Json<OidcStart>> {
     let settings = state.node().view()?.settings();
     let attempt = async { Provider::discover(settings).await?.begin(&redirect(&headers)) };
     password::throttled(client, attempt.map_err(oidc_failed)).await.map(Json)
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Authorization {
-    code: String,
-    verifier: String,
 }
 
 async fn finish_oidc(
@@ -121,9 +115,11 @@ async fn finish_oidc(
     begin(&state, &view, &user, Some(role), client).await
 }
 
-async fn inspect(caller: Option<Extension<Caller>>) -> Json<Value> {
-    let (name, role) = caller.map_or(("owner".to_owned(), Role::Admin), |Extension(it)| (it.name, it.role));
-    Json(json!({ "Name": name, "Role": role }))
+async fn inspect(caller: Option<Extension<Caller>>) -> Json<Identity> {
+    Json(match caller {
+        Some(Extension(Caller { name, role, .. })) => Identity { name, role },
+        None => Identity { name: "owner".to_owned(), role: Role::Admin },
+    })
 }
 
 fn session(caller: Option<Extension<Caller>>) -> Result<Session> {
@@ -138,13 +134,6 @@ async fn end(State(state): State<ServerState>, caller: Option<Extension<Caller>>
         let _ = node.write_record::<Ended>(&view, id, None).await;
     }
     Ok(())
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct PasswordChange {
-    current: String,
-    new: String,
 }
 
 /// Ends all sessions of the account.

@@ -1,34 +1,42 @@
 //! `skep settings …` and `skep dashboard`.
 
-use std::collections::BTreeMap;
-
+use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::get;
-use axum::{Json, Router};
-use serde_json::{Value, json};
+use skep_api::settings::{Changes, Dashboard, Setting};
 use skep_model::settings;
 
 use crate::error::{ApiError, Result};
 use crate::extract::OwnJson;
+use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/skep/settings", get(list).post(update)).route("/skep/dashboard", get(dashboard))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/settings", Need::Admin, list)
+            .unaudited()
+            .manual(doc("Lists the swarm's settings.").returns::<Vec<Setting>>()),
+        post("/skep/settings", Need::Admin, update)
+            .unaudited()
+            .body(FORM_BYTES)
+            .manual(doc("Changes settings, by key. Null restores a default.").takes::<Changes>()),
+        get("/skep/dashboard", Need::Read, dashboard)
+            .manual(doc("Returns the dashboard's URL.").returns::<Dashboard>()),
+    ]
 }
 
-async fn list(State(state): State<ServerState>) -> Result<Json<Value>> {
+async fn list(State(state): State<ServerState>) -> Result<Json<Vec<Setting>>> {
     let values = state.node().view()?.settings();
-    let rows =
-        settings::ALL.iter().map(|it| json!({ "Key": it.key, "Value": values.shown(it), "Description": it.help }));
+    let rows = settings::ALL.iter().map(|setting| Setting {
+        key: setting.key.to_owned(),
+        value: values.shown(setting).to_string(),
+        description: setting.help.to_owned(),
+    });
     Ok(Json(rows.collect()))
 }
 
 /// Null restores a default.
-async fn update(
-    State(state): State<ServerState>,
-    OwnJson(changes): OwnJson<BTreeMap<String, Option<String>>>,
-) -> Result<()> {
+async fn update(State(state): State<ServerState>, OwnJson(changes): OwnJson<Changes>) -> Result<()> {
     let view = state.node().view()?;
     let mut settings = view.settings();
     changes.iter().try_for_each(|(key, value)| settings.set(key, value.clone()))?;
@@ -37,7 +45,7 @@ async fn update(
     Ok(())
 }
 
-async fn dashboard(State(state): State<ServerState>) -> Result<Json<Value>> {
+async fn dashboard(State(state): State<ServerState>) -> Result<Json<Dashboard>> {
     let off = |reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the dashboard is off: {reason}"));
-    Ok(Json(json!({ "URL": state.node().dashboard_url().await.map_err(off)? })))
+    Ok(Json(Dashboard { url: state.node().dashboard_url().await.map_err(off)? }))
 }

@@ -1,9 +1,8 @@
 //! Streams of one container: logs, attach, stats.
 
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use futures_util::StreamExt;
 use skep_api::ApiVersion;
 use skep_api::time::parse_moment;
@@ -13,7 +12,8 @@ use skep_os::clock::now;
 
 use crate::convert;
 use crate::error::{ApiError, Result};
-use crate::extract::Params;
+use crate::extract::{Params, Path};
+use crate::route::{Forward, Need, Route, get, post};
 use crate::state::ServerState;
 use crate::stream::detach::DetachKeys;
 use crate::stream::hijack::Hijack;
@@ -21,11 +21,12 @@ use crate::stream::lines::{line, streamed};
 use crate::stream::logs::LogStyle;
 use crate::stream::stdcopy::{self, Framing};
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/containers/{id}/logs", get(logs))
-        .route("/containers/{id}/attach", post(attach))
-        .route("/containers/{id}/stats", get(stats))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/containers/{id}/logs", Need::Read, logs).forward(Forward::ToContainer),
+        post("/containers/{id}/attach", Need::Admin, attach).forward(Forward::ToContainer),
+        get("/containers/{id}/stats", Need::Read, stats).forward(Forward::ToContainer),
+    ]
 }
 
 /// `tail`: number of lines. `all`, an empty value and a negative number mean all lines.

@@ -1,9 +1,8 @@
 //! The swarm: init, join, leave, inspect, update.
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use ipnet::Ipv4Net;
 use skep_api::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec, UnlockKey};
 use skep_model::cluster::ClusterSpec;
@@ -12,17 +11,19 @@ use skep_node::{RootRequest, RotateTokens};
 
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params};
+use crate::route::{Need, Route, get, post};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/swarm", get(inspect))
-        .route("/swarm/init", post(init))
-        .route("/swarm/join", post(join))
-        .route("/swarm/leave", post(leave))
-        .route("/swarm/update", post(update))
-        .route("/swarm/unlockkey", get(unlock_key))
-        .route("/swarm/unlock", post(unlock))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/swarm", Need::Read, inspect).redact(skep_api::redact::swarm),
+        post("/swarm/init", Need::Admin, init),
+        post("/swarm/join", Need::Admin, join),
+        post("/swarm/leave", Need::Admin, leave),
+        post("/swarm/update", Need::Admin, update),
+        get("/swarm/unlockkey", Need::Admin, unlock_key),
+        post("/swarm/unlock", Need::Admin, unlock),
+    ]
 }
 
 /// Returns the node's id as a bare JSON string.

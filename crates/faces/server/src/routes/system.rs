@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use serde_json::json;
 use skep_api::ApiVersion;
 use skep_api::info::{
@@ -22,16 +21,18 @@ use skep_os::clock::now;
 
 use crate::error::Result;
 use crate::host;
+use crate::route::{Forward, Need, Route, get};
 use crate::state::ServerState;
 
 mod limits;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/_ping", get(ping).head(ping))
-        .route("/version", get(version))
-        .route("/info", get(info))
-        .route("/system/df", get(disk_usage))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/_ping", Need::Read, ping),
+        get("/version", Need::Read, version),
+        get("/info", Need::Read, info).redact(skep_api::redact::info),
+        get("/system/df", Need::Read, disk_usage).forward(Forward::ToNamedNode),
+    ]
 }
 
 async fn ping(State(state): State<ServerState>) -> Response {

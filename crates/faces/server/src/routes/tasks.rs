@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json};
 use futures_util::StreamExt;
 use skep_api::task::{Task, desired_state};
 use skep_api::time::parse_moment;
@@ -21,14 +20,19 @@ use skep_store::View;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::error::{ApiError, Result};
-use crate::extract::Params;
+use crate::extract::{Params, Path};
+use crate::route::{Need, Route, get};
 use crate::state::ServerState;
 use crate::stream::lines::streamed;
 use crate::stream::logs::LogStyle;
 use crate::stream::stdcopy::{self, Framing};
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/tasks", get(list)).route("/tasks/{id}", get(inspect)).route("/tasks/{id}/logs", get(logs))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/tasks", Need::Read, list),
+        get("/tasks/{id}", Need::Read, inspect),
+        get("/tasks/{id}/logs", Need::Read, logs),
+    ]
 }
 
 /// Filters of a task list, with names resolved once.

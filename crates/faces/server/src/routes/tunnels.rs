@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use axum::Router;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::{SinkExt, StreamExt};
@@ -20,7 +18,8 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, header};
+use crate::extract::{Params, Path, header};
+use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
 
 /// RFC 6455, section 1.3.
@@ -28,8 +27,17 @@ const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Keeps proxies from closing a quiet terminal.
 const PING_PERIOD: Duration = Duration::from_secs(25);
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new().route("/skep/exec/{id}/terminal", get(terminal)).route("/skep/containers/{id}/forward", post(forward))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/exec/{id}/terminal", Need::Exec, terminal)
+            .forward(Forward::ToExec)
+            .manual(doc("Starts an exec, with a WebSocket as its input and output.").status(101)),
+        post("/skep/containers/{id}/forward", Need::Container, forward).forward(Forward::ToContainer).manual(
+            doc("With `Upgrade: tcp`, connects to a port of a container.")
+                .query("port", "The container's TCP port.")
+                .status(101),
+        ),
+    ]
 }
 
 /// Returns the connection that follows the response, and the response.

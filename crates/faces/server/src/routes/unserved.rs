@@ -1,21 +1,22 @@
 //! Routes of Docker's API that skep does not support. Each says so, so that it does not look like a mistyped path.
 
-use axum::extract::Path;
-use axum::routing::{any, get};
-use axum::{Json, Router};
+use axum::Json;
 
 use crate::error::{ApiError, Result};
-use crate::state::ServerState;
+use crate::extract::Path;
+use crate::route::{Need, Route, any, get};
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/images/search", get(|| refuse("searching Docker Hub (docker search)")))
-        .route("/plugins", get(no_plugins))
-        .route("/plugins/privileges", get(no_plugins))
-        .route("/plugins/{*rest}", get(no_plugin).fallback(|| refuse("managing plugins (docker plugin)")))
-        .route("/containers/{id}/attach/ws", get(|| refuse("attaching over a WebSocket")))
-        .route("/containers/{id}/checkpoints", any(|| refuse("checkpoints")))
-        .route("/containers/{id}/checkpoints/{*rest}", any(|| refuse("checkpoints")))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/images/search", Need::Admin, || refuse("searching Docker Hub (docker search)")),
+        get("/plugins", Need::Read, no_plugins),
+        get("/plugins/privileges", Need::Admin, no_plugins),
+        get("/plugins/{*name}/json", Need::Read, no_plugin),
+        any("/plugins/{*rest}", Need::Admin, || refuse("managing plugins (docker plugin)")),
+        get("/containers/{id}/attach/ws", Need::Admin, || refuse("attaching over a WebSocket")),
+        any("/containers/{id}/checkpoints", Need::Admin, || refuse("checkpoints")),
+        any("/containers/{id}/checkpoints/{*rest}", Need::Admin, || refuse("checkpoints")),
+    ]
 }
 
 async fn refuse(what: &'static str) -> Result<()> {
@@ -28,7 +29,6 @@ async fn no_plugins() -> Json<[(); 0]> {
 }
 
 /// `docker inspect NAME` also tries a plugin of that name.
-async fn no_plugin(Path(rest): Path<String>) -> ApiError {
-    let name = rest.strip_suffix("/json").unwrap_or(&rest);
+async fn no_plugin(Path(name): Path<String>) -> ApiError {
     ApiError::not_found(format!("plugin {name:?} not found"))
 }

@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
 use futures_util::StreamExt;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use skep_engine::volume::{VolumeFile, VolumeFiles};
@@ -15,13 +14,27 @@ use tokio_util::io::ReaderStream;
 
 use super::image_transfer::body_stream;
 use crate::error::Result;
-use crate::extract::{Params, header};
+use crate::extract::{Params, Path, header};
+use crate::route::{Forward, Need, Route, doc, get, put};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/skep/volumes/{name}/files", get(list))
-        .route("/skep/volumes/{name}/file", get(download).put(upload))
+const PATH_MEANING: &str = "Path below the volume's root.";
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/volumes/{name}/files", Need::Volume, list).forward(Forward::ToNamedNode).manual(
+            doc("Lists a directory of a volume.")
+                .query("path", PATH_MEANING)
+                .returns::<Vec<skep_api::volume::VolumeFile>>(),
+        ),
+        get("/skep/volumes/{name}/file", Need::Volume, download).forward(Forward::ToNamedNode).manual(
+            doc("Reads a file of a volume.").query("path", PATH_MEANING).returns_bytes("application/octet-stream"),
+        ),
+        put("/skep/volumes/{name}/file", Need::Volume, upload)
+            .forward(Forward::ToNamedNode)
+            .upload()
+            .manual(doc("Creates or replaces a file of a volume.").query("path", PATH_MEANING).takes_bytes()),
+    ]
 }
 
 fn path(query: &Params) -> PathBuf {

@@ -1,9 +1,8 @@
 //! Volumes of this host.
 
-use axum::extract::{Path, State};
+use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use skep_api::ApiVersion;
 use skep_api::volume::{CreateRequest, ListResponse, PruneReport, UsageData, Volume};
 use skep_engine::volume::VolumeSpec;
@@ -11,15 +10,19 @@ use skep_engine::volume::VolumeSpec;
 use super::images::engine_filters;
 use crate::convert;
 use crate::error::{ApiError, Result};
-use crate::extract::{GoJson, Params};
+use crate::extract::{GoJson, Params, Path};
+use crate::route::{Forward, Need, Route, delete, get, post, put};
 use crate::state::ServerState;
 
-pub(crate) fn routes() -> Router<ServerState> {
-    Router::new()
-        .route("/volumes", get(list))
-        .route("/volumes/create", post(create))
-        .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).delete(remove).put(update))
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/volumes", Need::Read, list).forward(Forward::ToNamedNode),
+        post("/volumes/create", Need::Admin, create),
+        post("/volumes/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
+        get("/volumes/{name}", Need::Read, inspect),
+        delete("/volumes/{name}", Need::Admin, remove),
+        put("/volumes/{name}", Need::Admin, update),
+    ]
 }
 
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<ListResponse>> {

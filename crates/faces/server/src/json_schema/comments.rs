@@ -1,0 +1,30 @@
+//! Reads the doc comments of a struct from its source file, which rustfmt has laid out.
+
+use std::fs;
+
+pub(super) struct Comments {
+    pub(super) of_type: String,
+    /// One for each field, in their order. A field without a comment has an empty one.
+    pub(super) of_fields: Vec<String>,
+}
+
+/// `path` is the full name of a struct in a pure crate, such as `skep_api::account::Token`.
+pub(super) fn of(path: &str) -> Comments {
+    let (module, name) = path.rsplit_once("::").unwrap();
+    let (krate, module) = module.strip_prefix("skep_").unwrap().split_once("::").unwrap();
+    let stem = format!("{}/../../pure/{krate}/src/{}", env!("CARGO_MANIFEST_DIR"), module.replace("::", "/"));
+    let source = fs::read_to_string(format!("{stem}.rs")).or_else(|_| fs::read_to_string(format!("{stem}/mod.rs")));
+    let source = source.unwrap_or_else(|error| panic!("cannot read the source of {path}: {error}"));
+    let (before, after) = source.split_once(&format!("pub struct {name} {{")).expect(path);
+    let head = before.rsplit("\n\n").next().unwrap_or(before);
+    let body = if after.starts_with('}') { "" } else { after.split("\n}").next().unwrap_or(after) };
+    // The comments of a field end where its `pub` begins.
+    let mut of_fields = Vec::from_iter(body.split("\n    pub ").map(text));
+    of_fields.pop();
+    Comments { of_type: text(head), of_fields }
+}
+
+fn text(source: &str) -> String {
+    let lines = source.lines().filter_map(|line| line.trim().strip_prefix("/// "));
+    Vec::from_iter(lines).join(" ").replace("[`", "`").replace("`]", "`")
+}

@@ -1,0 +1,177 @@
+//! The description of a route: all that the server must know about it besides what its handler does.
+//!
+//! A route is made by [`get`], [`post`] and so on, which require its role. The methods of [`Route`] change the
+//! defaults: it is audited unless everybody may use it, is served by this host, and takes a body of [`JSON_BYTES`].
+
+pub(crate) mod manual;
+mod pattern;
+
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use http::Method;
+use percent_encoding::percent_decode_str;
+pub(crate) use skep_access::Need;
+use skep_api::ApiVersion;
+use skep_api::shape::Conversion;
+
+use self::manual::Manual;
+pub(crate) use self::manual::doc;
+use crate::error::{ApiError, Result};
+use crate::state::ServerState;
+
+/// Default size limit of a body. A config has at most 1000 KiB before base64.
+pub(crate) const JSON_BYTES: usize = 16 << 20;
+/// Size limit of a body with a few names and passwords. It is tight because signing in needs no credential.
+pub(crate) const FORM_BYTES: usize = 20 << 10;
+
+/// The other node, if any, to which a manager sends a request. A node accepts from a manager all routes but `Never`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Forward {
+    Never,
+    /// The node in the prefix `/skep/nodes/NODE`. The variants below also accept that prefix.
+    ToNamedNode,
+    /// The node of the container in the path, which may also be named by its task's id.
+    ToContainer,
+    /// The same, but a task's id names nothing: `docker inspect TASK` first asks for a container, and must not find
+    /// one, so that it goes on to the task.
+    ToContainerNotTask,
+    /// The node on which the exec in the path was created.
+    ToExec,
+}
+
+type BoxedHandler = Box<dyn Fn(Request, ServerState) -> BoxFuture<'static, Response> + Send + Sync>;
+
+pub(crate) struct Route {
+    /// `None` is every method.
+    pub(crate) method: Option<Method>,
+    /// A [`pattern`]. Its first placeholder is the object that `need` and `forward` are about.
+    pub(crate) path: &'static str,
+    pub(crate) need: Need,
+    /// Whether a request with a token or session gets a line in the audit log, beside the lines of its changes.
+    pub(crate) is_audited: bool,
+    pub(crate) forward: Forward,
+    /// The response names a new exec, whose node and owner must be remembered.
+    pub(crate) creates_exec: bool,
+    /// Removes from the response what only admins may see.
+    pub(crate) redaction: Option<Conversion>,
+    /// Converts the response for the client's API version.
+    pub(crate) shape: fn(ApiVersion) -> Option<Conversion>,
+    /// `None` for an upload that the handler passes on as it arrives.
+    pub(crate) max_body_bytes: Option<usize>,
+    /// Routes that Docker lacks must have one.
+    #[cfg(test)]
+    pub(crate) manual: Option<Manual>,
+    handler: BoxedHandler,
+}
+
+macro_rules! constructors {
+    ($($name:ident: $method:expr,)*) => {$(
+        pub(crate) fn $name<T: 'static>(path: &'static str, need: Need, handler: impl Handler<T, ServerState>) -> Route {
+            let handler = move |request, state| -> BoxFuture<'static, Response> {
+                Box::pin(handler.clone().call(request, state))
+            };
+            Route::new($method, path, need, Box::new(handler))
+        }
+    )*};
+}
+
+constructors! {
+    get: Some(Method::GET),
+    head: Some(Method::HEAD),
+    post: Some(Method::POST),
+    put: Some(Method::PUT),
+    delete: Some(Method::DELETE),
+    any: None,
+}
+
+impl Route {
+    fn new(method: Option<Method>, path: &'static str, need: Need, handler: BoxedHandler) -> Self {
+        Self {
+            method,
+            path,
+            need,
+            is_audited: !matches!(need, Need::Nothing | Need::Read),
+            forward: Forward::Never,
+            creates_exec: false,
+            redaction: None,
+            shape: |_| None,
+            max_body_bytes: Some(JSON_BYTES),
+            #[cfg(test)]
+            manual: None,
+            handler,
+        }
+    }
+
+    /// For frequent requests that change nothing and hand out no secret, and for those that write a line of their own.
+    pub(crate) fn unaudited(self) -> Self {
+        Self { is_audited: false, ..self }
+    }
+
+    pub(crate) fn forward(self, forward: Forward) -> Self {
+        Self { forward, ..self }
+    }
+
+    pub(crate) fn creates_exec(self) -> Self {
+        Self { creates_exec: true, ..self }
+    }
+
+    pub(crate) fn redact(self, redaction: Conversion) -> Self {
+        Self { redaction: Some(redaction), ..self }
+    }
+
+    pub(crate) fn shape(self, shape: fn(ApiVersion) -> Option<Conversion>) -> Self {
+        Self { shape, ..self }
+    }
+
+    pub(crate) fn body(self, max_bytes: usize) -> Self {
+        Self { max_body_bytes: Some(max_bytes), ..self }
+    }
+
+    /// The body has no size limit. The handler must never hold it in memory.
+    pub(crate) fn upload(self) -> Self {
+        Self { max_body_bytes: None, ..self }
+    }
+
+    #[cfg_attr(not(test), expect(unused_variables))]
+    pub(crate) fn manual(self, manual: Manual) -> Self {
+        Self {
+            #[cfg(test)]
+            manual: Some(manual),
+            ..self
+        }
+    }
+
+    /// Returns how well the route fits a request, if it does. The greatest wins. A route for `GET` also serves `HEAD`.
+    pub(crate) fn fit(&self, method: &Method, path: &str) -> Option<(usize, bool)> {
+        let is_exact = self.method.as_ref() == Some(method);
+        let is_served = is_exact || self.method.as_ref().is_none_or(|own| own == Method::GET && method == Method::HEAD);
+        (is_served && pattern::captures(self.path, path).is_some()).then(|| (pattern::precision(self.path), is_exact))
+    }
+
+    /// Returns the decoded values of the path's placeholders.
+    pub(crate) fn arguments(&self, path: &str) -> Result<Vec<String>> {
+        let decode = |text| match percent_decode_str(text).decode_utf8() {
+            Ok(decoded) => Ok(decoded.into_owned()),
+            Err(_) => Err(ApiError::invalid("malformed request path: a name in it is not UTF-8")),
+        };
+        pattern::captures(self.path, path).into_iter().flatten().map(decode).collect()
+    }
+
+    /// Returns the name or id of the object that a request is about. A request that creates one has none.
+    pub(crate) fn object(&self, path: &str) -> Result<Option<String>> {
+        Ok(self.arguments(path)?.into_iter().next())
+    }
+
+    /// Returns `path` with `id` in place of its object.
+    pub(crate) fn with_object(&self, path: &str, id: &str) -> Result<String> {
+        pattern::with_first(self.path, path, id)
+            .ok_or_else(|| ApiError::internal(format!("the route {} names no object", self.path)))
+    }
+
+    pub(crate) fn call(&'static self, mut request: Request, state: ServerState) -> BoxFuture<'static, Response> {
+        request.extensions_mut().insert(self);
+        (self.handler)(request, state)
+    }
+}

@@ -1,0 +1,23 @@
+//! `/skep/settings`, `/skep/dashboard` and `/skep/proxy/update`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Setting {
+    pub key: String,
+    /// The value or its default. Passwords are masked.
+    pub value: String,
+    pub description: String,
+}
+
+/// New values by key, for the swarm's settings or the proxy's. `None` restores a default.
+pub type Changes = BTreeMap<String, Option<String>>;
+
+#[derive(Serialize, Deserialize)]
+pub struct Dashboard {
+    #[serde(rename = "URL")]
+    pub url: String,
+}
