@@ -40,7 +40,7 @@ fn labels_control_balancing_and_the_visible_client_address() {
     }
     for (label, text) in [
         ("skep.mesh.source=nat", "label skep.mesh.source=nat: must be client or snat"),
-        ("skep.mesh.police=local", "unknown label skep.mesh.police: a service can have"),
+        ("skep.mesh.police=local", "unknown label skep.mesh.police: the nearest known one is skep.mesh.policy"),
     ] {
         lab.docker(1, &format!("service create --detach --label {label} skep/whoami")).fails(text);
     }

@@ -16,6 +16,9 @@ pub struct Explanation {
     /// Dangers to the service's data in a later outage or update. They do not count against `as_asked`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub risks: Vec<Finding>,
+    /// Container labels with skep's prefix, which have no effect. They do not count against `as_asked`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ pub mod explain;
 pub mod generic;
 pub mod id;
 pub mod kernel;
+pub mod labels;
 pub mod names;
 pub mod path;
 pub mod reference;

@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use crate::Labels;
 use crate::cluster::ClusterSpec;
 use crate::constraint::Constraint;
 use crate::container::HealthConfig;
 pub use crate::error::Invalid;
 use crate::error::invalid;
+use crate::labels::{self, Object};
 pub use crate::names::name;
 use crate::node::BUILDER_LABEL;
 use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
@@ -15,7 +17,6 @@ pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::storage::{FAILOVER_DELAY_LABEL, failover_delay};
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
 use crate::traffic;
-use crate::{Labels, proxy};
 
 /// Names of secrets and configs: 1 to 64 of `[a-zA-Z0-9-_.]`, beginning and ending with a letter or digit.
 pub fn blob_name(text: &str) -> Result<(), Invalid> {
@@ -85,39 +86,9 @@ pub fn update_deadline(labels: &Labels) -> Result<Option<Duration>, Invalid> {
     }
 }
 
-/// Our own service labels. Others with our prefix are refused, so that a misspelt label does not silently do nothing.
-const SERVICE_LABELS: [&str; 17] = [
-    STOP_AFTER_LABEL,
-    FAILOVER_DELAY_LABEL,
-    UPDATE_DEADLINE_LABEL,
-    traffic::SOURCE_LABEL,
-    traffic::POLICY_LABEL,
-    traffic::PROXY_PROTOCOL_LABEL,
-    traffic::AFFINITY_LABEL,
-    traffic::ALLOW_FROM_LABEL,
-    proxy::HTTP_LABEL,
-    "skep.http.port",
-    "skep.http.middlewares",
-    proxy::EAST_WEST_LABEL,
-    "skep.east-west.allow",
-    "skep.east-west.middlewares",
-    "skep.east-west.retries",
-    "skep.east-west.split",
-    "skep.east-west.timeout",
-];
-
-/// Refuses labels that begin with `skep.` and are not in `known`.
-fn known_labels(kind: &str, labels: &Labels, known: &[&str]) -> Result<(), Invalid> {
-    let ours = labels.keys().filter(|label| label.starts_with("skep."));
-    match ours.map(String::as_str).find(|label| !known.contains(label)) {
-        Some(label) => invalid(format!("unknown label {label}: a {kind} can have {}", known.join(", "))),
-        None => Ok(()),
-    }
-}
-
 /// Checks a node's labels.
 pub fn node_labels(labels: &Labels) -> Result<(), Invalid> {
-    known_labels("node", labels, &[traffic::WEIGHT_LABEL, BUILDER_LABEL])?;
+    labels::check(Object::Node, labels)?;
     if let Some(value) = labels.get(BUILDER_LABEL).filter(|value| value.parse::<bool>().is_err()) {
         return invalid(format!("label {BUILDER_LABEL}={value}: must be true or false"));
     }
@@ -226,7 +197,7 @@ pub fn constraints(spec: &ServiceSpec) -> Result<(), Invalid> {
 /// Checks everything in a service spec that needs no store.
 pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     name(&spec.name)?;
-    known_labels("service", &spec.labels, &SERVICE_LABELS)?;
+    labels::check(Object::Service, &spec.labels)?;
     traffic::check_service(&spec.labels)?;
     stop_after(&spec.labels)?;
     if failover_delay(&spec.labels)?.is_some() && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
@@ -317,12 +288,7 @@ mod tests {
     fn a_misspelt_skep_label_is_refused() {
         refused(
             |s| _ = s.labels.insert("skep.network.allow-form".into(), "web".into()),
-            "unknown label skep.network.allow-form: a service can have skep.stop-after, skep.failover-delay, \
-             skep.update-deadline, \
-             skep.mesh.source, skep.mesh.policy, skep.mesh.proxy-protocol, skep.balance.affinity, \
-             skep.network.allow-from, skep.http, skep.http.port, skep.http.middlewares, skep.east-west, \
-             skep.east-west.allow, skep.east-west.middlewares, skep.east-west.retries, skep.east-west.split, \
-             skep.east-west.timeout",
+            "unknown label skep.network.allow-form: the nearest known one is skep.network.allow-from",
         );
         refused(
             |s| _ = s.labels.insert("skep.mesh.policy".into(), "global".into()),
@@ -331,7 +297,7 @@ mod tests {
         let labels = Labels::from([("skep.weight".to_owned(), "2".to_owned())]);
         assert_eq!(
             node_labels(&labels).unwrap_err().0,
-            "unknown label skep.weight: a node can have skep.balance.weight, skep.builder"
+            "unknown label skep.weight: the nearest known one is skep.balance.weight"
         );
     }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use skep_model::Timestamp;
 use skep_model::explain::{Explanation, Finding, Topic};
+use skep_model::labels::{self, Object};
 use skep_model::node::{Node, NodeState};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
@@ -56,7 +57,8 @@ pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanat
         findings.push(finding(Topic::Starting, "The leader has not processed it yet.", ""));
     }
     let as_asked = complete && findings.is_empty();
-    Explanation { service: service.spec.name.clone(), summary, as_asked, findings, risks: about.risks() }
+    let warnings = labels::warnings(Object::Container, &service.spec.task.container.labels);
+    Explanation { service: service.spec.name.clone(), summary, as_asked, findings, risks: about.risks(), warnings }
 }
 
 fn finding(about: Topic, says: impl Into<String>, advice: impl Into<String>) -> Finding {

@@ -1,0 +1,306 @@
+//! The table of all labels that begin with `skep.`, and the messages about those that are not in it.
+//!
+//! A service or node with an unknown label is refused, because a misspelt `skep.network.allow-from` would leave a
+//! service open. skep reads no label of a container, so there it only warns. `docs/reference/labels.md` is made from
+//! the table.
+
+use crate::Labels;
+use crate::error::{Invalid, invalid};
+
+/// Beginning of every label that belongs to skep.
+pub const PREFIX: &str = "skep.";
+/// Limit of warnings about one object's labels.
+const MAX_WARNINGS: usize = 10;
+
+/// Kind of object that a label is on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Object {
+    Service,
+    Node,
+    Secret,
+    Container,
+    /// A node's engine. Its labels are in `docker node inspect`, and constraints can use them.
+    Engine,
+    Image,
+    Swarm,
+}
+
+impl Object {
+    /// The object's name with its article, for sentences.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Service => "a service",
+            Self::Node => "a node",
+            Self::Secret => "a secret",
+            Self::Container => "a container",
+            Self::Engine => "a node's engine",
+            Self::Image => "an image",
+            Self::Swarm => "the swarm",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Label {
+    /// The key. A final `*` stands for any text.
+    pub key: &'static str,
+    pub on: Object,
+    /// False for a label that skep writes itself.
+    pub set_by_user: bool,
+    /// Accepted values, in Markdown.
+    pub value: &'static str,
+    /// Effect of the label, in Markdown. Links are relative to `docs/reference`.
+    pub meaning: &'static str,
+}
+
+impl Label {
+    fn matches(&self, key: &str) -> bool {
+        match self.key.strip_suffix('*') {
+            Some(beginning) => key.starts_with(beginning),
+            None => key == self.key,
+        }
+    }
+}
+
+const fn by_user(key: &'static str, on: Object, value: &'static str, meaning: &'static str) -> Label {
+    Label { key, on, set_by_user: true, value, meaning }
+}
+
+const fn by_skep(key: &'static str, on: Object, value: &'static str, meaning: &'static str) -> Label {
+    Label { key, on, set_by_user: false, value, meaning }
+}
+
+pub const ALL: &[Label] = &[
+    by_user(
+        "skep.http",
+        Object::Service,
+        "`[http:// or https://]host[/prefix]`, separated by commas",
+        "Names under which [the proxy](../howto/https-and-routing.md) serves the service. Certificates come from the \
+         resolver `default`",
+    ),
+    by_user(
+        "skep.http.port",
+        Object::Service,
+        "a port; default: the lowest task port that is published, or 80",
+        "Port of the tasks to which the proxy sends requests",
+    ),
+    by_user("skep.http.middlewares", Object::Service, "names of middlewares", "Middlewares of the `skep.http` routes"),
+    by_user("skep.east-west", Object::Service, "a port", "Port on which other services call this one by mutual TLS"),
+    by_user(
+        "skep.east-west.allow",
+        Object::Service,
+        "a rule, which may use ``Caller(`name`)``; default: every service on a shared network",
+        "Calls that are allowed. Within a stack the short name is enough. `skep.network.allow-from` applies as well",
+    ),
+    by_user(
+        "skep.east-west.middlewares",
+        Object::Service,
+        "names of middlewares",
+        "Middlewares of calls, which run on the task's host. Their client is the calling proxy; count by the header \
+         `X-Skep-Caller`",
+    ),
+    by_user(
+        "skep.east-west.retries",
+        Object::Service,
+        "a number; default: 2",
+        "Repeats of an idempotent call that got no answer",
+    ),
+    by_user(
+        "skep.east-west.split",
+        Object::Service,
+        "`service:weight,…`",
+        "Services that share the calls. Each needs `skep.east-west`, and has its own `allow`",
+    ),
+    by_user("skep.east-west.timeout", Object::Service, "a duration; default: none", "Time limit for a response's head"),
+    by_user(
+        "skep.mesh.source",
+        Object::Service,
+        "`client` (default), `snat`",
+        "Address that tasks see of clients of published ports: the client's own, or that of the host it connected to \
+         (`10.0.0.x`), as with Docker",
+    ),
+    by_user(
+        "skep.mesh.policy",
+        Object::Service,
+        "`cluster` (default), `local`",
+        "With `local`, a host's published ports lead only to tasks of that host. A host without one refuses at once",
+    ),
+    by_user(
+        "skep.mesh.proxy-protocol",
+        Object::Service,
+        "`none` (default), `v2`",
+        "Connections to published TCP ports begin with a PROXY protocol header",
+    ),
+    by_user(
+        "skep.balance.affinity",
+        Object::Service,
+        "`none` (default), `client`",
+        "All connections from one address go to the same task, by published ports of any host and by the service's name",
+    ),
+    by_user(
+        "skep.network.allow-from",
+        Object::Service,
+        "`*` (default), `none`, or services such as `web,api`",
+        "Services whose tasks [may connect](../howto/steering-connections.md) to this one's. Published ports stay open \
+         to everybody",
+    ),
+    by_user(
+        "skep.failover-delay",
+        Object::Service,
+        "`0s`, or 10 s to 24 h",
+        "Time for which a task's node must be down [before the task is \
+         replaced](../life-of-a-task.md#when-a-host-is-away). Not for global services",
+    ),
+    by_user(
+        "skep.stop-after",
+        Object::Service,
+        "3 s to 24 h",
+        "Time after which a host that no manager answers stops the task. Its replacement waits for that, so the task \
+         never runs twice",
+    ),
+    by_user(
+        "skep.update-deadline",
+        Object::Service,
+        "1 s to 168 h; default: `10m`",
+        "Time after which an update's new task that does not run counts as failed",
+    ),
+    by_user(
+        "skep.balance.weight",
+        Object::Node,
+        "`1` (default) to `10`",
+        "Number of connections that a task of this node gets for each one on a node without the label",
+    ),
+    by_user(
+        "skep.builder",
+        Object::Node,
+        "`true`, `false`",
+        "Trust in the node's [image names and build steps](../howto/images-without-a-registry.md)",
+    ),
+    by_user(
+        "skep.proxy",
+        Object::Secret,
+        "`certificate`, `default-certificate`, `file`",
+        "Gives the secret to [the proxy](../howto/https-and-routing.md): a key with its chain, the same for unknown \
+         names too, or a file that an option names",
+    ),
+    by_skep("skep.disk", Object::Engine, "`nearly-full`", "The node [gets no new tasks](../howto/disk-space.md)"),
+    by_skep("skep.kernel.*", Object::Engine, "`missing`", "The node's kernel lacks this feature"),
+    by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
+    by_skep(
+        "skep.proxy.subject",
+        Object::Secret,
+        "a name",
+        "Name that a hidden secret of the proxy is for, in state format 1",
+    ),
+    by_skep(
+        "skep.proxy.detail",
+        Object::Secret,
+        "text",
+        "Issuer or number of failed orders on a hidden secret of the proxy, in state format 1",
+    ),
+    by_skep("skep.proxy.*", Object::Swarm, "the setting's value", "A setting of the proxy, in state format 1"),
+];
+
+/// Refuses a label with skep's prefix that means nothing on this kind of object.
+pub fn check(object: Object, labels: &Labels) -> Result<(), Invalid> {
+    match warnings(object, labels).into_iter().next() {
+        Some(problem) => invalid(problem),
+        None => Ok(()),
+    }
+}
+
+/// Returns a sentence for each label with skep's prefix that means nothing on this kind of object.
+pub fn warnings(object: Object, labels: &Labels) -> Vec<String> {
+    let ours = labels.keys().filter(|key| key.starts_with(PREFIX));
+    ours.filter_map(|key| problem(object, key)).take(MAX_WARNINGS).collect()
+}
+
+fn problem(object: Object, key: &str) -> Option<String> {
+    // Containers inherit the labels of their image, and tools that create one anew send those back.
+    let fits = |label: &Label| label.on == object || (label.on, object) == (Object::Image, Object::Container);
+    if ALL.iter().any(|label| label.matches(key) && fits(label)) {
+        return None;
+    }
+    let nearest = nearest(key)?;
+    let place = match (nearest.on, object) {
+        (Object::Service, Object::Container) => "a service (in a stack file: below deploy.labels)",
+        _ => nearest.on.noun(),
+    };
+    Some(if nearest.key == key {
+        format!("label {key} has no effect on {}: it belongs on {place}", object.noun())
+    } else if nearest.on == object {
+        format!("unknown label {key}: the nearest known one is {}", nearest.key)
+    } else {
+        format!("unknown label {key}: the nearest known one is {}, which belongs on {place}", nearest.key)
+    })
+}
+
+/// Finds the label of users that is most like `key`. Counting common pairs of letters also finds a key of which a
+/// whole part was left out, and the edit distance decides where that says nothing.
+fn nearest(key: &str) -> Option<&'static Label> {
+    /// Keys come from requests, and comparing takes time in proportion to their length.
+    const COMPARED_CHARACTERS: usize = 64;
+    let name: String = key.trim_start_matches(PREFIX).chars().take(COMPARED_CHARACTERS).collect();
+    let name = name.to_lowercase();
+    let likeness = |label: &Label| {
+        let known = label.key.trim_start_matches(PREFIX);
+        strsim::sorensen_dice(&name, known) + strsim::normalized_damerau_levenshtein(&name, known)
+    };
+    let candidates = ALL.iter().filter(|label| label.set_by_user).map(|label| (likeness(label), label));
+    candidates.max_by(|(left, _), (right, _)| left.total_cmp(right)).map(|(_, label)| label)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn labelled(keys: &[&str]) -> Labels {
+        keys.iter().map(|key| ((*key).to_owned(), String::new())).collect()
+    }
+
+    #[test]
+    fn a_misspelt_label_is_named_with_the_nearest_known_one() {
+        for (written, meant) in [
+            ("skep.network.allow-form", "skep.network.allow-from"),
+            ("skep.allow-from", "skep.network.allow-from"),
+            ("skep.htpp", "skep.http"),
+            ("skep.https", "skep.http"),
+            ("skep.HTTP.Port", "skep.http.port"),
+            ("skep.stop_after", "skep.stop-after"),
+            ("skep.eastwest.timeout", "skep.east-west.timeout"),
+            ("skep.affinity", "skep.balance.affinity"),
+        ] {
+            let expected = format!("unknown label {written}: the nearest known one is {meant}");
+            assert_eq!(warnings(Object::Service, &labelled(&[written])), [expected]);
+        }
+    }
+
+    #[test]
+    fn a_label_on_the_wrong_object_is_named_with_its_place() {
+        assert_eq!(
+            warnings(Object::Container, &labelled(&["skep.http", "skep.weight"])),
+            [
+                "label skep.http has no effect on a container: it belongs on a service (in a stack file: below \
+                 deploy.labels)",
+                "unknown label skep.weight: the nearest known one is skep.balance.weight, which belongs on a node",
+            ]
+        );
+        let refusal = check(Object::Service, &labelled(&["skep.builder"])).unwrap_err();
+        assert_eq!(refusal.0, "label skep.builder has no effect on a service: it belongs on a node");
+    }
+
+    #[test]
+    fn known_labels_and_those_of_others_pass() {
+        for label in ALL {
+            let key = label.key.replace('*', "anything");
+            assert!(check(label.on, &labelled(&[&key, "skeptic", "com.example.skep.a"])).is_ok(), "{key}");
+        }
+        assert!(check(Object::Container, &labelled(&["skep.builtin"])).is_ok());
+    }
+
+    #[test]
+    fn a_flood_of_unknown_labels_gets_a_few_warnings() {
+        let flood: Labels = (0..1000).map(|number| (format!("skep.{number}"), String::new())).collect();
+        assert_eq!(warnings(Object::Container, &flood).len(), MAX_WARNINGS);
+    }
+}
