@@ -3,6 +3,11 @@
 
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
+# stage NAME: begins a part of the work. .ci/run sets SKEP_STAGES, and prints at its end how long each part took.
+stage() {
+    say "$*"
+    [ -z "${SKEP_STAGES:-}" ] || echo "$(date +%s) $*" >>"$SKEP_STAGES"
+}
 
 # Build output stays outside the clone, so that a second clone builds quickly and the tree stays clean.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/skep/target}
@@ -46,9 +51,33 @@ setup_web() {
     npm ci --prefix $SKEP_WEB --ignore-scripts --no-audit --no-fund
 }
 
+# The tests of upgrades run the released programs, which are looked for in SKEP_RELEASED_DIR. Missing ones are unpacked
+# from ../shared/released. SKEP_RELEASED_MISSING names those that are in neither place; in CI that is an error.
+setup_released() {
+    export SKEP_RELEASED_DIR=${SKEP_RELEASED_DIR:-$HOME/.cache/skep/released}
+    SKEP_RELEASED_MISSING=
+    local name program archive
+    for name in skep-a661f51 skep-f09d92d; do
+        program=$SKEP_RELEASED_DIR/$name archive=../shared/released/$name.xz
+        if [ ! -x "$program" ] && [ -e "$archive" ]; then
+            command -v xz >/dev/null || setup xz-utils
+            say "unpacking $name into $SKEP_RELEASED_DIR"
+            mkdir -p "$SKEP_RELEASED_DIR"
+            xz --decompress --stdout "$archive" >"$program.$$" || { rm "$program.$$"; die "cannot unpack $archive"; }
+            chmod +x "$program.$$"
+            mv "$program.$$" "$program"
+        fi
+        [ -x "$program" ] || SKEP_RELEASED_MISSING+=" $name"
+    done
+    if [ -n "$SKEP_RELEASED_MISSING" ] && [ "${CI:-}" = true ]; then
+        die "CI tests upgrades from the released programs, but lacks$SKEP_RELEASED_MISSING: put each into" \
+            "$SKEP_RELEASED_DIR, or as NAME.xz into ../shared/released"
+    fi
+}
+
 build() {
-    say "building skep (release, static) into $CARGO_TARGET_DIR"
-    [ -x "$SKEP_BIN" ] || say "the first build compiles every dependency: 15 to 20 minutes on two cores, less on more"
+    stage "building skep (release, static) into $CARGO_TARGET_DIR"
+    [ -x "$SKEP_BIN" ] || say "the first build compiles every dependency: up to 10 minutes on two cores, less on more"
     cargo build --release --locked --package skep
     say "$(stat -c %s "$SKEP_BIN" | awk '{printf "skep is %.1f MiB", $1/1048576}'), $(file -b "$SKEP_BIN" 2>/dev/null | grep -o 'static[a-z-]*' | head -1)"
 }
