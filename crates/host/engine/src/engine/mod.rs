@@ -21,6 +21,7 @@ mod restart;
 mod run;
 mod security;
 mod shutdown;
+mod signal;
 mod socket_mounts;
 mod start;
 mod validate;

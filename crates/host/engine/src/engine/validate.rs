@@ -39,7 +39,7 @@ impl Engine {
             super::health::validate(health)?;
         }
         if !config.stop_signal.is_empty() {
-            super::lifecycle::parse_signal(&config.stop_signal)?;
+            super::signal::parse_signal(&config.stop_signal)?;
         }
         if host.network_mode == "host" && !host.port_bindings.is_empty() {
             warnings.push("Published ports are discarded when using host network mode".to_owned());

@@ -6,8 +6,8 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::time::parse_go_duration;
 
-use super::options::parse_bool;
-use super::remote::{ACK_BYTES, Address, Delivery};
+use super::parse_bool;
+use super::server::{ACK_BYTES, Address, Delivery};
 use crate::container::{ContainerRecord, StdStream};
 
 pub(super) const OPTIONS: [&str; 11] = [

@@ -9,7 +9,7 @@ use flate2::write::{GzEncoder, ZlibEncoder};
 use serde_json::{Value, json};
 use skep_model::Timestamp;
 
-use super::remote::{Address, Delivery};
+use super::server::{Address, Delivery};
 use super::tag;
 use crate::container::{ContainerRecord, StdStream};
 

@@ -12,6 +12,7 @@ mod journald;
 mod options;
 mod reader;
 mod remote;
+mod server;
 mod spool;
 mod syslog;
 mod tag;
@@ -20,7 +21,8 @@ mod writer;
 pub(crate) use default_rotation::limit_by_default;
 pub(crate) use options::{check, readable, settings};
 pub(crate) use reader::LogReader;
-pub(crate) use remote::{Remote, error_text};
+pub(crate) use remote::Remote;
+pub(crate) use server::error_text;
 pub(crate) use spool::Spool;
 pub(crate) use writer::LogWriter;
 
@@ -57,6 +59,11 @@ pub(crate) struct Rotation {
     pub(crate) max_files: usize,
     /// Compress full files with gzip.
     pub(crate) compress: bool,
+}
+
+/// Parses the value of a boolean option. The error has Docker's text.
+fn parse_bool(text: &str) -> Result<bool, String> {
+    skep_model::text::parse_go_bool(text).ok_or_else(|| format!("strconv.ParseBool: parsing {text:?}: invalid syntax"))
 }
 
 #[cfg(test)]

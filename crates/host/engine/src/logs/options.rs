@@ -12,9 +12,10 @@ use skep_model::size::parse_size;
 use super::fluentd::{self, Fluentd};
 use super::gelf::{self, Gelf};
 use super::journald::Journald;
-use super::remote::{Address, Delivery, Format, Target};
+use super::remote::{Format, Target};
+use super::server::{Address, Delivery};
 use super::syslog::{self, Syslog};
-use super::{Rotation, tag};
+use super::{Rotation, parse_bool, tag};
 use crate::container::ContainerRecord;
 use crate::error::{EngineError, Result};
 
@@ -294,14 +295,6 @@ fn attributes(
 
 fn parse_int(text: &str) -> std::result::Result<i64, String> {
     text.parse().map_err(|_| format!("strconv.Atoi: parsing {text:?}: invalid syntax"))
-}
-
-pub(super) fn parse_bool(text: &str) -> std::result::Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {text:?}: invalid syntax")),
-    }
 }
 
 #[cfg(test)]

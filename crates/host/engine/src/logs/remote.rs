@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use super::fluentd::Fluentd;
 use super::gelf::Gelf;
 use super::journald::{self, Journald};
+use super::server::{ACK_BYTES, Address, Delivery, error_text};
 use super::syslog::Syslog;
 use crate::container::StdStream;
 
@@ -33,42 +34,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const SYSLOG_SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Address {
-    /// The host's own syslog.
-    Syslog,
-    Journal,
-    /// `host:port`.
-    Tcp(String),
-    Udp(String),
-    Unix(PathBuf),
-    Unixgram(PathBuf),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Syslog(Syslog),
     Journald(Journald),
     Gelf(Gelf),
     Fluentd(Fluentd),
-}
-
-/// Length of the id with which both a message and its acknowledgement end.
-pub(super) const ACK_BYTES: usize = 24;
-
-/// Handling of a server that is slow or away. By default, a line is tried on one new connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Delivery {
-    /// The container starts without a connection.
-    pub(crate) lazy: bool,
-    /// Further attempts for each line, and the pause before each.
-    pub(super) retries: u32,
-    pub(super) pause: Duration,
-    /// Time limit of one attempt.
-    pub(super) timeout: Option<Duration>,
-    /// Age at which a connection is replaced, so that the server's name is resolved again.
-    pub(super) redial: Option<Duration>,
-    /// The server acknowledges each message.
-    pub(super) acknowledged: bool,
 }
 
 /// Address and format of a remote log.
@@ -361,14 +331,6 @@ fn check_connected(stream: impl AsFd) -> std::io::Result<()> {
         Ok((0, _)) => Err(std::io::ErrorKind::BrokenPipe.into()),
         Err(error) if error != rustix::io::Errno::AGAIN => Err(error.into()),
         _ => Ok(()),
-    }
-}
-
-/// The kernel's error in Go's words.
-pub(crate) fn error_text(error: &std::io::Error) -> String {
-    match error.raw_os_error() {
-        Some(number) => nix::errno::Errno::from_raw(number).desc().to_lowercase(),
-        None => error.to_string(),
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use skep_model::Timestamp;
 
-use super::remote::Address;
+use super::server::Address;
 use crate::container::StdStream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub(super) fn address(text: &str) -> Result<Address, String> {
     let (scheme, rest) = text.split_once("://").ok_or_else(form)?;
     let path = || match std::fs::metadata(rest) {
         Ok(_) => Ok(PathBuf::from(rest)),
-        Err(error) => Err(format!("stat {rest}: {}", super::remote::error_text(&error))),
+        Err(error) => Err(format!("stat {rest}: {}", super::server::error_text(&error))),
     };
     match scheme {
         "unix" => path().map(Address::Unix),

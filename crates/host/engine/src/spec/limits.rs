@@ -4,12 +4,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use skep_model::container::{HostConfig, Ulimit};
 
+use super::cpu::{DEFAULT_CPU_PERIOD, cpu_quota, quota_of};
 use super::devices::Device;
 use super::support::{Limit, discard};
 use super::{HostFeatures, unified};
 use crate::error::{EngineError, Result};
-
-const DEFAULT_CPU_PERIOD: i64 = 100_000;
 
 pub(super) fn resources(host: &HostConfig, features: &HostFeatures, devices: &[Device]) -> Value {
     let mut resources = Map::new();
@@ -69,21 +68,6 @@ fn legacy(resources: &mut Map<String, Value>, host: &HostConfig, features: &Host
 /// By default, a container may use as much swap as memory, as in moby.
 fn memory_and_swap(host: &HostConfig) -> i64 {
     if host.memory_swap == 0 { host.memory.saturating_mul(2) } else { host.memory_swap }
-}
-
-fn quota_of(nano_cpus: i64) -> i64 {
-    nano_cpus.saturating_mul(DEFAULT_CPU_PERIOD) / 1_000_000_000
-}
-
-/// CPU time per period and the length of the period, in microseconds. A negative time means no limit.
-pub(super) fn cpu_quota(host: &HostConfig) -> Option<(i64, i64)> {
-    let period = if host.cpu_period > 0 { host.cpu_period } else { DEFAULT_CPU_PERIOD };
-    match host {
-        HostConfig { nano_cpus: 1.., .. } => Some((quota_of(host.nano_cpus), DEFAULT_CPU_PERIOD)),
-        HostConfig { cpu_quota: 0, cpu_period: 0, .. } => None,
-        HostConfig { cpu_quota: 0, .. } => Some((-1, period)),
-        _ => Some((host.cpu_quota, period)),
-    }
 }
 
 fn put(map: &mut Map<String, Value>, key: &str, value: i64) {

@@ -6,6 +6,7 @@
 
 pub(crate) mod capabilities;
 pub(crate) mod cdi;
+mod cpu;
 pub(crate) mod device_program;
 pub(crate) mod devices;
 pub(crate) mod limits;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_model::container::HostConfig;
 
 use super::HostFeatures;
-use super::limits::cpu_quota;
+use super::cpu::cpu_quota;
 use super::support::Limit;
 
 const MAX: &str = "max";

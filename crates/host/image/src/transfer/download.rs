@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 
-use super::pull::PROGRESS_INTERVAL;
+use super::PROGRESS_INTERVAL;
 use crate::id::Digest;
 use crate::progress::{Progress, ProgressSender};
 use crate::registry::manifest::Descriptor;

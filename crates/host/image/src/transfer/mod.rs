@@ -7,7 +7,12 @@ mod push;
 mod receive;
 mod share;
 
+use std::time::Duration;
+
 use crate::{ImageStore, RegistryConfig, Result};
+
+/// Interval between progress messages of a transfer.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ImageStore {
     /// Replaces the configuration. Current pulls and pushes continue with the old one.

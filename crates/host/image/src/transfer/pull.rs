@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -15,6 +15,7 @@ use skep_os::clock::now;
 use skep_os::try_blocking;
 use tokio::sync::OnceCell;
 
+use super::PROGRESS_INTERVAL;
 use super::download::download;
 use crate::auth::RegistryAuth;
 use crate::boxed;
@@ -30,8 +31,6 @@ use crate::store::{Lease, parse_config, parse_reference};
 use crate::types::{Platform, PullOptions};
 use crate::{ImageError, ImageStore, Result};
 
-/// Interval between progress messages of a transfer.
-pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Few layers unpack to more than this many times their compressed size.
 const LIKELY_MAX_EXPANSION: u64 = 20;
 

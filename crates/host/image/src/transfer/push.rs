@@ -14,7 +14,7 @@ use skep_os::clock::now;
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;
 
-use super::pull::PROGRESS_INTERVAL;
+use super::PROGRESS_INTERVAL;
 use crate::boxed;
 use crate::bundle::Bundle;
 use crate::compress::Compression;

@@ -5,51 +5,13 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use rtnetlink::packet_route::link::{IpVlanFlags, IpVlanMode, MacVlanMode};
 use skep_model::NetworkId;
-use skep_model::sandbox::LocalNetworkSpec;
 
+use super::Stored;
 use super::driver::{self, Port};
-use super::{Stored, option};
+use super::parent::{generated_parent, ipvlan_mode, macvlan_mode};
 use crate::error::{Context, NetError, Result};
 use crate::link::{Namespace, Veth, VethEnd};
-
-pub(super) fn mode(spec: &LocalNetworkSpec) -> Result<MacVlanMode> {
-    match spec.options.get(option::MACVLAN_MODE).map_or("", String::as_str) {
-        "" | "bridge" => Ok(MacVlanMode::Bridge),
-        "private" => Ok(MacVlanMode::Private),
-        "vepa" => Ok(MacVlanMode::Vepa),
-        "passthru" => Ok(MacVlanMode::Passthrough),
-        other => Err(NetError::Driver(format!(
-            "requested macvlan mode '{other}' is not valid, 'bridge' mode is the macvlan driver default"
-        ))),
-    }
-}
-
-pub(super) fn ipvlan_mode(spec: &LocalNetworkSpec) -> Result<(IpVlanMode, IpVlanFlags)> {
-    let invalid = |what: &str, value: &str, default: &str| {
-        Err(NetError::Driver(format!(
-            "requested ipvlan {what} '{value}' is not valid, '{default}' is the ipvlan driver default"
-        )))
-    };
-    let mode = match spec.options.get(option::IPVLAN_MODE).map_or("", String::as_str) {
-        "" | "l2" => IpVlanMode::L2,
-        "l3" => IpVlanMode::L3,
-        "l3s" => IpVlanMode::L3S,
-        other => return invalid("mode", other, "l2"),
-    };
-    match spec.options.get(option::IPVLAN_FLAG).map_or("", String::as_str) {
-        "" | "bridge" => Ok((mode, IpVlanFlags::empty())),
-        "private" => Ok((mode, IpVlanFlags::Private)),
-        "vepa" => Ok((mode, IpVlanFlags::Vepa)),
-        other => invalid("flag", other, "bridge"),
-    }
-}
-
-/// Name of the parent that skep creates for a network without one. No other interface of the host has it.
-pub(super) fn generated_parent(id: &NetworkId) -> String {
-    format!("dm-{}", id.short())
-}
 
 /// Makes sure that the parent interface exists; returns true if it was created.
 pub(crate) fn ensure_parent(host: &Namespace, stored: &Stored) -> Result<bool> {
@@ -117,7 +79,7 @@ pub(crate) fn connect(host: &Namespace, stored: &Stored, inside: &Namespace, por
             )
         })?;
     } else {
-        let mode = mode(&stored.network.spec).map_err(io::Error::other)?;
+        let mode = macvlan_mode(&stored.network.spec).map_err(io::Error::other)?;
         host.links().add_macvlan(&interim, parent.index, mode, port.mac, inside.fd().as_fd())?;
     }
     let links = inside.links();

@@ -8,6 +8,7 @@ pub(crate) mod driver;
 pub(crate) mod macvlan;
 mod networks;
 mod options;
+mod parent;
 pub(crate) mod plugin;
 mod pool;
 pub(crate) mod rules;
@@ -40,3 +41,8 @@ pub(crate) mod option {
 
 /// Prefix of interface names in containers, unless the network has another one.
 pub(crate) const INTERFACE_PREFIX: &str = "eth";
+
+/// Whether a network's driver is a plugin. The driver is empty in the records of the first release.
+fn is_plugin(driver: &str) -> bool {
+    !matches!(driver, "" | "bridge" | "macvlan" | "ipvlan" | "overlay" | "host" | "null")
+}

@@ -15,7 +15,7 @@ use skep_os::file::Durability;
 use super::INTERFACE_PREFIX;
 use super::rules::Bridge;
 use super::rules6::Bridge6;
-use super::{DEFAULT_NETWORK, ReachableSubnet, macvlan, option, options, pool};
+use super::{DEFAULT_NETWORK, ReachableSubnet, is_plugin, option, options, parent, pool};
 use crate::config::AddressPool;
 use crate::error::{NetError, Result};
 
@@ -50,7 +50,7 @@ impl Stored {
     }
 
     pub(crate) fn is_of_plugin(&self) -> bool {
-        super::plugin::is_plugin(&self.network.spec.driver)
+        is_plugin(&self.network.spec.driver)
     }
 
     /// True for ipvlan in layer 3, where the interface itself is the default route.
@@ -254,7 +254,7 @@ impl Networks {
         let gateway6 = if spec.ipv6 { Some(self.gateway6(&spec, &id)?) } else { None };
         let (subnet, gateway) = (!spec.without_ipv4).then(|| self.ipv4(&spec, reachable)).transpose()?.unzip();
         let link = match spec.options.get(option::LINK_NAME) {
-            _ if super::plugin::is_plugin(&spec.driver) => String::new(),
+            _ if is_plugin(&spec.driver) => String::new(),
             _ if spec.driver != "bridge" => self.parent(&spec, &id)?,
             Some(name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
                 return Err(NetError::Invalid(format!("invalid bridge name {name:?}")));
@@ -291,10 +291,10 @@ impl Networks {
 
     /// Parent interface of a macvlan or ipvlan network.
     fn parent(&self, spec: &LocalNetworkSpec, id: &NetworkId) -> Result<String> {
-        macvlan::mode(spec)?;
-        macvlan::ipvlan_mode(spec)?;
+        parent::macvlan_mode(spec)?;
+        parent::ipvlan_mode(spec)?;
         let parent = match spec.options.get(option::PARENT).map(String::as_str) {
-            None | Some("") => macvlan::generated_parent(id),
+            None | Some("") => parent::generated_parent(id),
             Some("lo") => {
                 let text = "loopback interface is not a valid macvlan parent link";
                 return Err(NetError::Driver(text.to_owned()));
@@ -305,7 +305,7 @@ impl Networks {
             None => Ok(parent),
             Some(other) => Err(NetError::Driver(format!(
                 "network {} is already using parent interface {parent}",
-                macvlan::generated_parent(&other.network.id)
+                parent::generated_parent(&other.network.id)
             ))),
         }
     }

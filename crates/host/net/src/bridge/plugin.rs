@@ -12,13 +12,9 @@ use skep_client::plugin::{Interface, Plugin, PluginError};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork};
 
 use super::driver::{self, Port};
+use super::is_plugin;
 use crate::error::{Context, NetError, Result};
 use crate::link::{Namespace, Route};
-
-/// The driver is empty in the records of the first release.
-pub(crate) fn is_plugin(driver: &str) -> bool {
-    !matches!(driver, "" | "bridge" | "macvlan" | "ipvlan" | "overlay" | "host" | "null")
-}
 
 fn call(driver: &str, method: &str, arguments: &Value) -> Result<Value> {
     let answer = async { Plugin::find(driver, Interface::NetworkDriver).await?.call(method, arguments).await };

@@ -5,19 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use skep_model::plan::HostPlan;
+use skep_model::network::mac_of;
+use skep_model::plan::{HostPlan, IngressPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use super::ipv6::Ipv6Rules;
-use crate::balance::{Balancers, Changed, Forget, UDP};
-use crate::conntrack::Conntrack;
+use super::tracked::forget_connections;
+use super::{Connection, TABLE_PREFIX};
+use crate::balance::{Balancers, Changed};
 use crate::guard::Policy;
 use crate::ingress::rules::SourceMode;
 use crate::ingress::task::{self, NodeMacs};
 use crate::link::Namespace;
-use crate::nft::{Address, Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
+use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
 
-pub(super) const TABLE_PREFIX: &str = "skep-lb-";
 const EGRESS_PREFIX: &str = "skep-mesh-";
 
 /// A container that is on at least one overlay.
@@ -38,12 +39,6 @@ pub(super) struct Container {
     mesh: Option<Mesh>,
     /// Source address of answers to the mesh's datagrams. `None` until the container has a default route.
     default_address: Option<Ipv4Addr>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Connection {
-    pub(super) address: Ipv4Addr,
-    pub(super) ifname: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,7 +190,7 @@ impl Container {
         let connection = self.connections.get(network)?;
         let overlay = plan.overlays.get(network)?;
         let (gateway, subnet) = (overlay.gateway?, overlay.subnet?);
-        let (nodes, by_routes) = (super::node_macs(ingress), mode == SourceMode::PreserveByRoutes);
+        let (nodes, by_routes) = (node_macs(ingress), mode == SourceMode::PreserveByRoutes);
         Some(Mesh { ifname: connection.ifname.clone(), gateway, subnet, nodes, by_routes })
     }
 
@@ -301,20 +296,12 @@ impl Container {
     }
 }
 
-pub(super) fn forget_connections<A: Address>(namespace: &Namespace, forget: &Forget<A>) -> Option<String> {
-    let Forget { all, datagrams, untranslated } = forget;
-    let backends: BTreeSet<A> = all.iter().chain(datagrams).chain(untranslated).copied().collect();
-    if backends.is_empty() {
-        return None;
+/// MACs of all hosts on the ingress network, including this one's.
+fn node_macs(ingress: &IngressPlan) -> NodeMacs {
+    let mut macs = ingress.node_macs.clone();
+    if let Some(address) = ingress.address {
+        macs.entry(ingress.mesh_index).or_insert(mac_of(address.addr()));
     }
-    let forgotten = Conntrack::open(namespace.fd()).and_then(|conntrack| {
-        conntrack.forget(&backends, |connection| {
-            let backend = connection.reply_source;
-            if connection.original_destination == backend {
-                return untranslated.contains(&backend);
-            }
-            all.contains(&backend) || (connection.protocol == UDP && datagrams.contains(&backend))
-        })
-    });
-    forgotten.err().map(|error| format!("failed to forget connections of removed backends: {error}"))
+    macs
 }
+

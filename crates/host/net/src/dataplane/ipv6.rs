@@ -8,7 +8,8 @@ use skep_model::NetworkId;
 use skep_model::network::DualStack;
 use skep_model::plan::{HostPlan, OverlayPlan, Ring};
 
-use super::container::{Connection, TABLE_PREFIX, forget_connections};
+use super::tracked::forget_connections;
+use super::{Connection, TABLE_PREFIX};
 use crate::balance::{Balancers, Changed};
 use crate::guard::Policy;
 use crate::link::Namespace;
@@ -82,7 +83,7 @@ impl Ipv6Rules {
         Ok(changes)
     }
 
-    /// The IPv6 part of [`Container::forget_connections`](super::container::Container::forget_connections). `gone` has
+    /// The IPv6 part of `Container::forget_connections`. `gone` has
     /// the endpoints' IPv4 addresses.
     pub(super) fn forget_connections(
         &mut self,

@@ -3,8 +3,7 @@
 //! Each part forgets what is missing in the kernel, and then everything is applied as for a new plan. Nothing is
 //! created here that `apply` does not create. Must not know what a plan is for.
 
-use super::container::Connection;
-use super::{ApplyReport, State};
+use super::{ApplyReport, Connection, State};
 use crate::overlay::Endpoint;
 
 impl State {

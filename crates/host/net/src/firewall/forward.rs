@@ -13,10 +13,11 @@
 //!
 //! The rules have only expressions that iptables itself writes: it refuses to list a table with any other.
 
-use crate::nft::edit::{Edit, Place, batch};
-use crate::nft::expr::{Compare, Expr, MetaKey, Reg};
+use crate::nft::Place;
+use crate::nft::edit::{Edit, batch};
+use crate::nft::expr::{Compare, Expr, MetaKey};
 use crate::nft::read::{ChainInfo, ExprInfo, RuleInfo};
-use crate::nft::{Chain, ChainType, Family, Hook, HookPoint, NftError, NftSocket, Rule, Verdict};
+use crate::nft::{Reg, Chain, ChainType, Family, Hook, HookPoint, NftError, NftSocket, Rule, Verdict};
 
 const TABLE: &str = "filter";
 const FORWARD: &str = "FORWARD";

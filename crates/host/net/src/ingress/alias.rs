@@ -21,8 +21,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use crate::link::Namespace;
-use crate::nft::expr::{Checksum, Compare, Expr, MetaKey, PayloadBase, Reg, SetRef};
-use crate::nft::{
+use crate::nft::expr::{Checksum, Compare, Expr, MetaKey, PayloadBase, SetRef};
+use crate::nft::{Reg, 
     Bytes, Chain, DataType, Element, Family, Hook, NftError, NftSocket, Ownership, Rule, Set, Table, Verdict,
     difference,
 };

@@ -34,8 +34,8 @@ use ipnet::Ipv4Net;
 use skep_model::network::mac_of;
 
 use crate::link::{Entry, Namespace, Route};
-use crate::nft::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, Reg, SetRef};
-use crate::nft::{
+use crate::nft::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, SetRef};
+use crate::nft::{Reg, 
     Bytes, Chain, ChainType, DataType, Element, Family, Hook, HookPoint, NftSocket, Ownership, Rule, Set, Table,
     removal,
 };

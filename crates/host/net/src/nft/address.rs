@@ -3,8 +3,7 @@
 use std::fmt::{Debug, Display};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::{Bytes, DataType, Expr, Family, Reg};
-use crate::nft::expr::PayloadBase;
+use super::{Bytes, DataType, Family, Reg};
 
 /// An address of either IP version.
 pub trait Address: Copy + Ord + Debug + Display + 'static {
@@ -24,17 +23,6 @@ pub trait Address: Copy + Ord + Debug + Display + 'static {
     fn bytes(self) -> Bytes;
     /// Returns `None` if the number of bytes is wrong.
     fn from_bytes(bytes: &[u8]) -> Option<Self>;
-
-    /// `ip saddr`
-    fn load_source() -> Expr {
-        Expr::Payload { base: PayloadBase::Network, offset: Self::SOURCE, length: Self::LENGTH, to: Reg(0) }
-    }
-
-    /// `ip daddr`
-    fn load_destination() -> Expr {
-        let offset = Self::SOURCE + Self::LENGTH;
-        Expr::Payload { base: PayloadBase::Network, offset, length: Self::LENGTH, to: Reg(0) }
-    }
 }
 
 impl Address for Ipv4Addr {

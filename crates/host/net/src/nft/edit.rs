@@ -3,7 +3,7 @@
 use super::encode::{Batch, Encoder, message};
 use super::expr::Rule;
 use super::wire::{NLM_F_CREATE, NLM_F_EXCL};
-use super::{Chain, Family};
+use super::{Chain, Family, Place};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edit {
@@ -25,15 +25,6 @@ pub enum Edit {
     /// Removes a chain that has no rules and that no rule jumps to.
     RemoveChain(String),
     RemoveTable,
-}
-
-/// Position of a new rule in its chain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    First,
-    Last,
-    /// After the rule with this handle.
-    After(u64),
 }
 
 /// Encodes the edits, in their order, as one transaction.

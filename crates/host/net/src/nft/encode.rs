@@ -6,11 +6,10 @@
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::edit::Place;
 use super::expr::{Expr, RejectWith, Rule, SetRef, Verdict};
 use super::wire::{NLM_F_APPEND, NLM_F_CREATE, Writer};
 use super::{
-    Bytes, Chain, ChainType, DataType, Element, Family, HookPoint, Numbered, Ownership, Set, Table, user_data,
+    Bytes, Chain, ChainType, DataType, Element, Family, HookPoint, Numbered, Ownership, Place, Set, Table, user_data,
 };
 
 /// `NFT_MSG_*`.

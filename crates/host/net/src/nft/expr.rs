@@ -3,11 +3,7 @@
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
-use super::{Address, Bytes, DataType, Element, Set};
-
-/// One of the sixteen 4-byte registers. A longer value also takes the following ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reg(pub u8);
+use super::{Address, Bytes, DataType, Element, Reg, Set};
 
 /// Decision about a packet, or the chain that it goes to next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -341,7 +337,7 @@ impl Rule {
     /// `ip daddr @<set>`
     pub fn destination_in<A: Address>(self, set: &str) -> Self {
         self.with([
-            A::load_destination(),
+            destination_address::<A>(),
             Expr::Lookup { set: SetRef::Named(set.to_owned()), from: R, to: None, vmap: false },
         ])
     }
@@ -349,7 +345,7 @@ impl Rule {
     /// `add @<set> { ip daddr . meta l4proto }`
     pub fn add_destination_and_protocol<A: Address>(self, set: &str) -> Self {
         self.with([
-            A::load_destination(),
+            destination_address::<A>(),
             Expr::Meta { key: MetaKey::L4Proto, to: A::NEXT },
             Expr::Add { set: set.to_owned(), from: R },
         ])
@@ -358,7 +354,7 @@ impl Rule {
     /// `ip saddr @<set>`
     pub fn source_in<A: Address>(self, set: &str) -> Self {
         self.with([
-            A::load_source(),
+            source_address::<A>(),
             Expr::Lookup { set: SetRef::Named(set.to_owned()), from: R, to: None, vmap: false },
         ])
     }
@@ -377,7 +373,7 @@ impl Rule {
     /// `ip daddr vmap @<map>`
     pub fn destination_vmap<A: Address>(self, map: &str) -> Self {
         self.with([
-            A::load_destination(),
+            destination_address::<A>(),
             Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: None, vmap: true },
         ])
     }
@@ -433,7 +429,7 @@ impl Rule {
             Choice::RoundRobin => self.with([Expr::NumgenInc { numbers, to: R }]),
             Choice::Source => {
                 let hash = Expr::Hash { from: R, length: A::LENGTH, numbers, seed: SEED, to: R };
-                self.with([A::load_source(), hash])
+                self.with([source_address::<A>(), hash])
             }
         };
         rule.with([Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: Some(R), vmap: false }])
@@ -477,6 +473,16 @@ fn saddr() -> Expr {
 
 fn daddr() -> Expr {
     Expr::Payload { base: PayloadBase::Network, offset: 16, length: 4, to: R }
+}
+
+/// `ip saddr`
+fn source_address<A: Address>() -> Expr {
+    Expr::Payload { base: PayloadBase::Network, offset: A::SOURCE, length: A::LENGTH, to: R }
+}
+
+/// `ip daddr`
+fn destination_address<A: Address>() -> Expr {
+    Expr::Payload { base: PayloadBase::Network, offset: A::SOURCE + A::LENGTH, length: A::LENGTH, to: R }
 }
 
 fn dport() -> Expr {

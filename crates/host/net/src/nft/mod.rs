@@ -30,9 +30,22 @@ use smallvec::SmallVec;
 
 pub use address::Address;
 pub use encode::{Batch, difference, removal};
-pub use expr::{Expr, Reg, Rule, Verdict};
+pub use expr::{Expr, Rule, Verdict};
 pub(crate) use replace::{fresh_name, remove_others};
 pub use socket::{NftError, NftSocket};
+
+/// One of the sixteen 4-byte registers. A longer value also takes the following ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reg(pub u8);
+
+/// Position of a new rule in its chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    First,
+    Last,
+    /// After the rule with this handle.
+    After(u64),
+}
 
 /// Packets that a table sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

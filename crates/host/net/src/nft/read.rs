@@ -3,10 +3,10 @@
 //! Only the expressions that [`Expr`] has are decoded. Of all others, only the name is kept.
 
 use super::encode::message;
-use super::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, Reg, RejectWith, SetRef, Verdict};
+use super::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, RejectWith, SetRef, Verdict};
 use super::socket::{NftError, NftSocket, inside};
 use super::wire::{self, u32_at};
-use super::{Family, HookPoint};
+use super::{Reg, Family, HookPoint};
 
 /// A chain of any table.
 #[derive(Clone, Debug, PartialEq, Eq)]

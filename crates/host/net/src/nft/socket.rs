@@ -12,7 +12,6 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::encode::{Batch, OWNER_PERSIST, message, trial};
-use super::watch::own_port;
 use super::wire::{self, Message, NLM_F_DUMP, PREAMBLE, Writer};
 use super::{Family, Ownership, Table, difference};
 
@@ -56,6 +55,15 @@ pub struct NftSocket {
     sent: usize,
     /// Create tables without an owner, because the kernel knows none or they are not to be used.
     unowned: bool,
+}
+
+/// Port numbers that the kernel gives to no socket by itself: it uses process ids, or numbers above 2^31.
+pub(super) const OWN_PORTS: u32 = 0x736b_0000;
+pub(super) const OWN_PORTS_MASK: u32 = 0xffff_0000;
+
+/// Returns a random port number for one of our sockets. It may be taken.
+fn own_port() -> u32 {
+    OWN_PORTS | u32::from(rand::random::<u16>())
 }
 
 /// Opens a netfilter socket in `netns`, on a thread of its own, so that no other work ever runs in that namespace.

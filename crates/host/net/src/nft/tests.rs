@@ -7,7 +7,8 @@ use std::process::Command;
 use skep_model::plan::{Backend, MeshPort, Ring};
 use skep_model::service::Protocol;
 
-use super::expr::{Choice, CtKey, Expr, FibOf, MetaKey, PayloadBase, Reg, RejectWith, SetRef};
+use super::Reg;
+use super::expr::{Choice, CtKey, Expr, FibOf, MetaKey, PayloadBase, RejectWith, SetRef};
 use super::*;
 use crate::ingress::alias::{self, Way};
 use crate::ingress::rules::{MeshRules, SourceMode};

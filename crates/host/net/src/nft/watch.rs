@@ -1,8 +1,8 @@
 //! Notifications about changes to a namespace's rules by other programs.
 //!
 //! The kernel reports every change to all listeners, with the port number of the netlink socket that made it. All our
-//! sockets have numbers of one range ([`own_port`]), whose reports a filter in the kernel drops. So only other programs
-//! wake this daemon, never its own reaction to them.
+//! sockets have numbers of one range ([`OWN_PORTS`]), whose reports a filter in the kernel drops. So only other
+//! programs wake this daemon, never its own reaction to them.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -10,18 +10,10 @@ use std::os::fd::AsFd;
 use netlink_sys::Socket;
 use tokio::io::unix::AsyncFd;
 
-use super::socket::open_in;
+use super::socket::{OWN_PORTS, OWN_PORTS_MASK, open_in};
 
 /// `NFNLGRP_NFTABLES`.
 const GROUP: u32 = 7;
-/// Port numbers that the kernel gives to no socket by itself: it uses process ids, or numbers above 2^31.
-const OWN_PORTS: u32 = 0x736b_0000;
-const OWN_PORTS_MASK: u32 = 0xffff_0000;
-
-/// Returns a random port number for one of our sockets. It may be taken.
-pub(super) fn own_port() -> u32 {
-    OWN_PORTS | u32::from(rand::random::<u16>())
-}
 
 /// Changes by other programs, except those of set elements alone.
 pub(crate) struct Watch(AsyncFd<Socket>);

@@ -1,0 +1,145 @@
+//! The order in which a plan is applied, and its steps for balancers, the mesh and tracked connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use skep_model::error::sentence;
+use skep_model::kernel::KernelFeature;
+use skep_model::plan::HostPlan;
+use skep_model::{ContainerId, NetworkId};
+
+use super::{ApplyReport, State, tracked};
+use crate::balance::Changed;
+use crate::ingress::rules::SourceMode;
+use crate::ingress::{self, Mesh};
+use crate::sorted::{differences, entries};
+
+impl State {
+    pub(super) fn apply(&mut self, plan: Arc<HostPlan>) -> ApplyReport {
+        let mut report = ApplyReport::default();
+        let before = std::mem::replace(&mut self.plan, plan);
+        if std::mem::take(&mut self.first_apply) {
+            self.remove_stale(&mut report);
+        }
+        self.ensure_overlays(&mut report);
+        self.finish(&before, report)
+    }
+
+    /// Applies everything except the overlays themselves.
+    pub(super) fn finish(&mut self, before: &HostPlan, mut report: ApplyReport) -> ApplyReport {
+        let gone = self.removed_endpoints(before);
+        self.probe();
+        let changed = self.update_containers(&mut report);
+        let datagrams = self.update_mesh(&mut report);
+        self.prune_overlays(&mut report);
+        self.forget_connections(&changed, datagrams, &gone, &mut report);
+        for failure in report.failures.iter().filter(|failure| !self.failures.contains(failure)) {
+            tracing::warn!(%failure, "could not apply a part of the network plan");
+        }
+        self.failures.clone_from(&report.failures);
+        report
+    }
+
+    /// Before the mesh is first used, falls back to a source mode that this kernel supports.
+    fn probe(&mut self) {
+        let network = self.plan.ingress.as_ref().and_then(|ingress| ingress.network_id.as_ref());
+        let Some(overlay) = network.and_then(|id| self.overlays.get(id)).filter(|_| !self.probed) else { return };
+        self.probed = true;
+        if self.config.source_mode == SourceMode::Masquerade {
+            return;
+        }
+        let has_hook = !self.config.kernel_without.contains(KernelFeature::NetfilterEgress);
+        let (namespace, bridge) = overlay.bridge();
+        let probe = |hook| ingress::task::probe(namespace, bridge, hook);
+        self.config.source_mode = match probe(false) {
+            Ok(()) if has_hook && probe(true).is_ok() => SourceMode::Preserve,
+            Ok(()) => SourceMode::PreserveByRoutes,
+            Err(error) => {
+                let reason = sentence(error.as_ref());
+                tracing::warn!(reason, "this kernel cannot preserve client addresses on published ports");
+                SourceMode::Masquerade
+            }
+        };
+    }
+
+    /// Endpoints of the previous plan that no longer exist, by network.
+    fn removed_endpoints(&self, before: &HostPlan) -> BTreeMap<NetworkId, BTreeSet<Ipv4Addr>> {
+        let mut gone = BTreeMap::new();
+        for (id, old) in &before.overlays {
+            let new = self.plan.overlays.get(id);
+            let (nowhere, nobody) = (BTreeMap::new(), BTreeMap::new());
+            let (remote, rings) = new.map_or((&nowhere, &nobody), |new| (&new.remote, &new.balancers));
+            let mut dead: BTreeSet<_> =
+                differences(entries(&old.remote), entries(remote)).into_iter().map(|(address, ..)| address).collect();
+            let changed =
+                differences(entries(&old.balancers), entries(rings)).into_iter().filter_map(|(_, ring, _)| ring);
+            dead.extend(changed.flat_map(|ring| ring.backends.iter().copied()));
+            let local = self.containers.values().filter_map(|c| c.connections.get(id)).map(|c| c.address);
+            dead.retain(|address| !remote.contains_key(address));
+            local.for_each(|address| _ = dead.remove(&address));
+            dead.retain(|address| !rings.values().any(|ring| ring.backends.contains(address)));
+            if !dead.is_empty() {
+                gone.insert(id.clone(), dead);
+            }
+        }
+        gone
+    }
+
+    fn update_containers(&mut self, report: &mut ApplyReport) -> BTreeMap<ContainerId, Changed<Ipv4Addr>> {
+        let mut changed = BTreeMap::new();
+        for (id, container) in &mut self.containers {
+            let outcome = container.update(&self.plan, self.config.source_mode);
+            report.add((outcome.changes, outcome.failures));
+            report.misdirected |= outcome.misdirected;
+            changed.insert(id.clone(), outcome.balancers);
+        }
+        changed
+    }
+
+    /// Comes after all rules are in force: searching through connections is slow compared with writing rules.
+    fn forget_connections(
+        &mut self,
+        changed: &BTreeMap<ContainerId, Changed<Ipv4Addr>>,
+        datagrams: BTreeSet<Ipv4Addr>,
+        gone: &BTreeMap<NetworkId, BTreeSet<Ipv4Addr>>,
+        report: &mut ApplyReport,
+    ) {
+        for (id, container) in &mut self.containers {
+            let dead = container.connections.keys().filter_map(|id| gone.get(id)).flatten().copied().collect();
+            let nothing = Changed::default();
+            let changed = changed.get(id).unwrap_or(&nothing);
+            report.failures.extend(container.forget_connections(changed, &dead));
+        }
+        let dead = self.mesh.as_ref().and_then(|(id, _)| gone.get(id)).cloned().unwrap_or_default();
+        self.mesh.iter().for_each(|(_, mesh)| mesh.cut(&dead));
+        let forget = ingress::forget(&dead, &datagrams);
+        report.failures.extend(tracked::forget_connections(&self.config.host, &forget));
+    }
+
+    /// Returns the backends that get no more datagrams.
+    fn update_mesh(&mut self, report: &mut ApplyReport) -> BTreeSet<Ipv4Addr> {
+        let wanted = self.plan.ingress.as_ref().and_then(|ingress| ingress.network_id.clone());
+        if let Some((id, mesh)) = self.mesh.take_if(|(id, _)| wanted.as_ref() != Some(id)) {
+            report.note(mesh.remove(self.overlays.get(&id)), || "remove the mesh".to_owned());
+        }
+        let (Some(plan), Some(id)) = (&self.plan.ingress, wanted) else { return BTreeSet::new() };
+        let Some(overlay) = self.overlays.get(&id) else {
+            report.failures.push("the mesh is unavailable: its ingress network does not exist".to_owned());
+            return BTreeSet::new();
+        };
+        let host = &self.config.host;
+        if self.mesh.is_none() {
+            match Mesh::open(host, &self.config.tag) {
+                Ok(mesh) => self.mesh = Some((id.clone(), mesh)),
+                Err(error) => report.failures.push(sentence(&error)),
+            }
+        }
+        let Some((_, mesh)) = &mut self.mesh else { return BTreeSet::new() };
+        let update = mesh.update(host, overlay, plan, self.config.source_mode);
+        report.add((update.changes, update.failures));
+        report.misdirected |= update.misdirected;
+        update.dropped
+    }
+
+}

@@ -1,0 +1,123 @@
+//! Connects containers to overlays, and disconnects them.
+
+use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::net::Ipv4Addr;
+
+use skep_model::error::sentence;
+use skep_model::kernel::KernelFeature;
+use skep_model::network::mac_of;
+use skep_model::{ContainerId, NetworkId};
+
+use super::container::Container;
+use super::{Attached, Attachment, Connection, DataplaneError, State, tracked};
+use crate::balance::Changed;
+use crate::ingress;
+use crate::overlay::Endpoint;
+
+impl State {
+    pub(super) fn connect(&mut self, attachment: &Attachment) -> Result<Attached, DataplaneError> {
+        let id = &attachment.network_id;
+        let Some(plan) = self.plan.overlays.get(id) else { return Err(DataplaneError::NoSuchNetwork(id.clone())) };
+        let key = attachment.container_id.short();
+        // A connected container keeps its connection, since the network may work again soon.
+        let there =
+            self.overlays.get(id).filter(|overlay| !self.failed_overlays.contains_key(id) || overlay.holds(key));
+        let Some(overlay) = there else {
+            let reason = self.failed_overlays.get(id).cloned().unwrap_or_default();
+            return Err(DataplaneError::NotCreated { name: plan.name.clone(), reason });
+        };
+        let kernel = |action: &str, source: io::Error| DataplaneError::Kernel {
+            action: format!("{action} network {}", plan.name),
+            source,
+        };
+        overlay
+            .attach(&Endpoint {
+                key,
+                namespace: &attachment.namespace,
+                ifname: &attachment.ifname,
+                address: attachment.address,
+            })
+            .map_err(|error| kernel("connect the container to", error))?;
+        let attached = Attached {
+            network_name: plan.name.clone(),
+            address: overlay.with_prefix(attachment.address),
+            address6: overlay.ipv6_address(attachment.address),
+            mac: mac_of(attachment.address),
+        };
+        let container = match self.containers.entry(attachment.container_id.clone()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let owns = !self.config.kernel_without.contains(KernelFeature::NftablesOwner);
+                let opened = Container::open(&attachment.container_id, attachment.namespace.clone(), owns);
+                entry.insert(opened.map_err(|error| kernel("balance the services of", io::Error::other(error)))?)
+            }
+        };
+        let connection = Connection { address: attachment.address, ifname: attachment.ifname.clone() };
+        container.connections.insert(id.clone(), connection);
+        let outcome = container.update(&self.plan, self.config.source_mode);
+        match outcome.failures.into_iter().next() {
+            None => Ok(attached),
+            Some(failure) => Err(kernel("balance the services of", io::Error::other(failure))),
+        }
+    }
+
+    pub(super) fn routed(&mut self, container_id: &ContainerId) {
+        let Some(container) = self.containers.get_mut(container_id) else { return };
+        container.forget_default_address();
+        for failure in container.update(&self.plan, self.config.source_mode).failures {
+            tracing::warn!(%failure, "could not update a container's return route into the mesh");
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, container_id: &ContainerId, network_id: &NetworkId) -> Result<(), DataplaneError> {
+        let Some(container) = self.containers.get_mut(container_id) else { return Ok(()) };
+        let Some(connection) = container.connections.remove(network_id) else { return Ok(()) };
+        let outcome = container.update(&self.plan, self.config.source_mode);
+        let result = self.detach(container_id, network_id, connection.address);
+        if let Some(failure) = outcome.failures.into_iter().next() {
+            let action = format!("remove the balancers of network {network_id}");
+            return Err(DataplaneError::Kernel { action, source: io::Error::other(failure) });
+        }
+        result.map_err(|source| DataplaneError::Kernel {
+            action: format!("disconnect from network {network_id}"),
+            source,
+        })
+    }
+
+    fn detach(&mut self, container_id: &ContainerId, network_id: &NetworkId, address: Ipv4Addr) -> io::Result<()> {
+        let Some(overlay) = self.overlays.get(network_id) else { return Ok(()) };
+        overlay.detach(container_id.short())?;
+        if self.plan.overlays.get(network_id).is_some_and(|plan| plan.remote.contains_key(&address)) {
+            return Ok(());
+        }
+        // If the balancers still have this endpoint, its clients' connections are forgotten once they drop it;
+        // otherwise here.
+        let dead = BTreeSet::from([address]);
+        let clients = self.containers.values_mut().filter(|container| container.connections.contains_key(network_id));
+        let mut failures: Vec<_> =
+            clients.filter_map(|container| container.forget_connections(&Changed::default(), &dead)).collect();
+        if self.mesh.as_ref().is_some_and(|(id, _)| id == network_id) {
+            self.mesh.iter().for_each(|(_, mesh)| mesh.cut(&dead));
+            let forget = ingress::forget(&dead, &BTreeSet::new());
+            failures.extend(tracked::forget_connections(&self.config.host, &forget));
+        }
+        for failure in failures {
+            tracing::warn!(%failure, "could not reset connections to a removed container; its clients may hang");
+        }
+        Ok(())
+    }
+
+    pub(super) fn forget(&mut self, container_id: &ContainerId) {
+        let Some(mut container) = self.containers.remove(container_id) else { return };
+        if let Err(error) = container.clear() {
+            tracing::debug!(error = sentence(&error), "failed to clear the rules of a container");
+        }
+        for (network_id, connection) in std::mem::take(&mut container.connections) {
+            if let Err(error) = self.detach(container_id, &network_id, connection.address) {
+                tracing::warn!(%error, network.id = %network_id, "failed to disconnect a removed container");
+            }
+        }
+    }
+}
