@@ -4,11 +4,12 @@
 //! events and is told their number; nothing ever waits for a listener.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
+use skep_os::locked;
 use tokio::sync::broadcast;
 
 /// Number of past events kept for `since` (moby's `eventsLimit` is 256, but swarms have more events).
@@ -72,7 +73,7 @@ impl EventBus {
     }
 
     pub fn publish(&self, event: EngineEvent) {
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = locked(&self.ring);
         if ring.len() == RING {
             ring.pop_front();
         }
@@ -89,7 +90,7 @@ impl EventBus {
 
     /// Returns the past events from `since` on (none if `None`), and the channel for new ones.
     pub fn subscribe(&self, since: Option<Timestamp>) -> (Vec<EngineEvent>, broadcast::Receiver<EngineEvent>) {
-        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = locked(&self.ring);
         let past = since.map(|since| ring.iter().filter(|e| e.time >= since).cloned().collect()).unwrap_or_default();
         (past, self.sender.subscribe())
     }

@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use serde::{Deserialize, Serialize};
 use skep_model::container::{ContainerConfig, Empty, StringOrList};
 use skep_model::reference::Reference;
 use skep_os::file::{Durability, write};
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 
 use super::config::{History, ImageFile, RootFs};
 use super::id::{DiffId, ImageId};
@@ -46,13 +45,13 @@ impl ImageStore {
         let reference = parse_reference(name)?;
         let exe = fs::canonicalize(exe).map_err(ImageError::io("find", exe))?;
         let builtin = Builtin { name: tag_key(&reference), exe: exe.clone() };
-        *self.inner.builtin.lock().unwrap_or_else(PoisonError::into_inner) = Some(builtin);
+        *locked(&self.inner.builtin) = Some(builtin);
         self.make_builtin(&reference, exe).await
     }
 
     /// Returns whether a reference names the built-in image.
     pub(super) fn is_builtin(&self, reference: &Reference) -> bool {
-        let builtin = self.inner.builtin.lock().unwrap_or_else(PoisonError::into_inner);
+        let builtin = locked(&self.inner.builtin);
         reference.digest.is_none() && builtin.as_ref().is_some_and(|builtin| builtin.name == tag_key(reference))
     }
 
@@ -63,7 +62,7 @@ impl ImageStore {
             return Ok((id, false));
         }
         let exe = {
-            let builtin = self.inner.builtin.lock().unwrap_or_else(PoisonError::into_inner);
+            let builtin = locked(&self.inner.builtin);
             builtin.as_ref().map(|builtin| builtin.exe.clone())
         };
         let exe = exe.ok_or_else(|| ImageError::NoSuchImage(reference.familiar()))?;

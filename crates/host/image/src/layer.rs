@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
 use skep_os::file::{Durability, put_in_place, write};
+use skep_os::locked;
 use skep_os::sync::start_writeback;
 
 use self::durability::Unsynced;
@@ -105,7 +106,7 @@ impl Layers {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<DiffId, Arc<Layer>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.known)
     }
 
     pub(super) fn get(&self, diff_id: &DiffId) -> Option<Arc<Layer>> {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::{fmt, fs};
 
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use skep_os::file::{Durability, write};
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::cleaner::Cleaner;
@@ -182,7 +182,7 @@ impl ImageStore {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.inner.state)
     }
 
     pub(super) fn config(&self) -> &ImageStoreConfig {

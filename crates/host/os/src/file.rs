@@ -5,7 +5,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use crate::blocking::locked;
 
 /// What is left of a new file if the host loses power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +90,7 @@ struct DraftName(PathBuf);
 
 impl DraftName {
     fn beside(path: &Path) -> Self {
-        let mut drafts = DRAFTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drafts = locked(&DRAFTS);
         let mut number = 0;
         loop {
             let mut name = path.file_name().unwrap_or_default().to_owned();
@@ -104,7 +106,7 @@ impl DraftName {
 
 impl Drop for DraftName {
     fn drop(&mut self) {
-        DRAFTS.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+        locked(&DRAFTS).remove(&self.0);
     }
 }
 

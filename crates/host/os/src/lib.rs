@@ -15,4 +15,6 @@ pub mod sync;
 mod blocking;
 mod sys;
 
-pub use blocking::{Interrupted, blocking, in_background, locked, on_own_thread, try_blocking};
+pub use blocking::{
+    Interrupted, blocking, in_background, locked, on_own_thread, read_locked, try_blocking, write_locked,
+};

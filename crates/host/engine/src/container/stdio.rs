@@ -1,7 +1,7 @@
 //! Stdio of containers: output is read from their pipes or terminals, and goes to the log and to attached clients.
 
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -10,6 +10,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
+
+use skep_os::locked;
 
 use super::{OutputChunk, StdStream};
 use crate::boxed;
@@ -99,7 +101,7 @@ impl Hub {
     }
 
     fn clients(&self) -> std::sync::MutexGuard<'_, Clients> {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.attached)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

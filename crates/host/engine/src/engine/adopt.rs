@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use skep_image::{EventSink, ImageStore, ImageStoreConfig, ObjectKind};
 use skep_model::ContainerId;
-use skep_os::{locked, try_blocking};
+use skep_os::{locked, try_blocking, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -306,8 +306,7 @@ impl Engine {
         loop {
             match Connection::open(&self.inner.config).await {
                 Ok((connection, known, reader)) => {
-                    *self.inner.connection.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
-                        Some(connection.clone());
+                    *write_locked(&self.inner.connection) = Some(connection.clone());
                     self.resume_all(&connection, known).await;
                     return Some(reader);
                 }

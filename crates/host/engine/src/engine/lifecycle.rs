@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::sandbox::{EndpointInfo, EndpointRequest};
-use skep_os::try_blocking;
+use skep_os::{try_blocking, write_locked};
 
 use super::Engine;
 use super::signal::parse_signal;
@@ -370,7 +370,7 @@ impl Engine {
         self.inner.closing.cancel();
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
-        let connection = self.inner.connection.write().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        let connection = write_locked(&self.inner.connection).take();
         self.containers().iter().for_each(|container| container.retry_save());
         let idle = !self.containers().iter().any(|c| c.record().state.status.is_alive());
         if let (Some(connection), true) = (connection, idle) {

@@ -35,7 +35,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use skep_image::{ImageId, ImageStore};
 use skep_model::ContainerId;
 use skep_model::kernel::KernelFeature;
-use skep_os::{locked, try_blocking};
+use skep_os::{locked, read_locked, try_blocking, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -166,11 +166,11 @@ impl Engine {
     // ---- used by the other files of this module ----
 
     fn registry(&self) -> std::sync::RwLockReadGuard<'_, Registry> {
-        self.inner.registry.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+        read_locked(&self.inner.registry)
     }
 
     fn registry_mut(&self) -> std::sync::RwLockWriteGuard<'_, Registry> {
-        self.inner.registry.write().unwrap_or_else(std::sync::PoisonError::into_inner)
+        write_locked(&self.inner.registry)
     }
 
     fn containers(&self) -> Vec<Arc<Container>> {
@@ -250,10 +250,7 @@ impl Engine {
     }
 
     fn connection(&self) -> Result<Connection> {
-        self.inner
-            .connection
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        read_locked(&self.inner.connection)
             .clone()
             .ok_or_else(|| EngineError::Unavailable("the container supervisor is not connected".to_owned()))
     }

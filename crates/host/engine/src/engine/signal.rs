@@ -29,7 +29,6 @@ pub(super) fn parse_signal(text: &str) -> Result<i32> {
     format!("SIG{name}").parse::<nix::sys::signal::Signal>().map(|s| s as i32).map_err(|_| invalid())
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

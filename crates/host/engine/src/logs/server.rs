@@ -41,4 +41,3 @@ pub(crate) fn error_text(error: &std::io::Error) -> String {
         None => error.to_string(),
     }
 }
-

@@ -8,11 +8,12 @@ mod custom;
 mod profile;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use libseccomp::error::SeccompError;
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall};
 use skep_os::file::Durability;
+use skep_os::locked;
 
 use sha2::{Digest as _, Sha256};
 
@@ -53,7 +54,7 @@ impl Filters {
 
     fn made(&self, name: String, program: impl FnOnce() -> Result<Vec<u8>>) -> Result<PathBuf> {
         let path = self.directory.join(&name);
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = locked(&self.made);
         if !made.contains(&name) {
             write(&self.directory, &path, &program()?).map_err(EngineError::file("failed to write", &path))?;
             made.insert(name);

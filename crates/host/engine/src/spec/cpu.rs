@@ -20,4 +20,3 @@ pub(super) fn cpu_quota(host: &HostConfig) -> Option<(i64, i64)> {
         _ => Some((host.cpu_quota, period)),
     }
 }
-

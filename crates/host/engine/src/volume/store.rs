@@ -7,13 +7,13 @@ use std::fmt;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
 use skep_model::Labels;
 use skep_os::file::{Durability, empty_directory, sync_directory, write};
-use skep_os::try_blocking;
+use skep_os::{locked, try_blocking};
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::types::{Populate, Saved, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
@@ -91,7 +91,7 @@ impl VolumeStore {
     }
 
     fn volumes(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.inner.volumes.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.inner.volumes)
     }
 
     fn data_dir(&self, name: &str) -> PathBuf {

@@ -14,12 +14,14 @@ mod tls;
 pub(crate) mod words;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, RwLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
 pub use self::config::RegistryConfig;
+use skep_os::{locked, read_locked, write_locked};
+
 use self::endpoint::{Endpoint, Insecure};
 pub use self::proxy::Proxies;
 use self::tls::{HostCertificates, Roots};
@@ -44,16 +46,16 @@ impl Registries {
     }
 
     pub(super) fn configure(&self, config: RegistryConfig) -> Result<()> {
-        *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Settings::new(config)?);
+        *write_locked(&self.settings) = Arc::new(Settings::new(config)?);
         Ok(())
     }
 
     pub(super) fn settings(&self) -> Arc<Settings> {
-        Arc::clone(&self.settings.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&read_locked(&self.settings))
     }
 
     pub(super) fn lock(&self, key: &str) -> Arc<AsyncMutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = locked(&self.locks);
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(key).and_then(Weak::upgrade) {
             return lock;

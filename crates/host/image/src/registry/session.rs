@@ -1,12 +1,13 @@
 //! Connection to one registry during an operation: finds the base URL that works, stores the credentials, and repeats
 //! requests after temporary failures.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE, RETRY_AFTER};
 use reqwest::{Body, Method, Response, Url};
 use skep_model::reference::Reference;
+use skep_os::locked;
 
 use super::auth::{Challenge, fetch_token};
 use super::endpoint::Endpoint;
@@ -192,7 +193,7 @@ impl Session {
     }
 
     fn header(&self) -> Option<HeaderValue> {
-        self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.authorization).clone()
     }
 
     /// Gets the authorization that a challenge requires. `scope` is the scope of a later challenge, if it is not the
@@ -223,7 +224,7 @@ impl Session {
         let mut value = HeaderValue::try_from(text)
             .map_err(|_| ImageError::Registry("the registry's token cannot be sent in a header".to_owned()))?;
         value.set_sensitive(true);
-        *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        *locked(&self.authorization) = Some(value);
         Ok(())
     }
 

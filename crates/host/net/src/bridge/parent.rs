@@ -44,4 +44,3 @@ pub(super) fn ipvlan_mode(spec: &LocalNetworkSpec) -> Result<(IpVlanMode, IpVlan
 pub(super) fn generated_parent(id: &NetworkId) -> String {
     format!("dm-{}", id.short())
 }
-

@@ -141,5 +141,4 @@ impl State {
         report.misdirected |= update.misdirected;
         update.dropped
     }
-
 }

@@ -71,7 +71,11 @@ impl State {
         }
     }
 
-    pub(super) fn disconnect(&mut self, container_id: &ContainerId, network_id: &NetworkId) -> Result<(), DataplaneError> {
+    pub(super) fn disconnect(
+        &mut self,
+        container_id: &ContainerId,
+        network_id: &NetworkId,
+    ) -> Result<(), DataplaneError> {
         let Some(container) = self.containers.get_mut(container_id) else { return Ok(()) };
         let Some(connection) = container.connections.remove(network_id) else { return Ok(()) };
         let outcome = container.update(&self.plan, self.config.source_mode);

@@ -304,4 +304,3 @@ fn node_macs(ingress: &IngressPlan) -> NodeMacs {
     }
     macs
 }
-

@@ -28,14 +28,14 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::error::sentence;
 use skep_model::kernel::DisabledFeatures;
 use skep_model::plan::HostPlan;
 use skep_model::{ContainerId, NetworkId};
-use skep_os::blocking;
+use skep_os::{blocking, locked};
 
 use self::container::Container;
 use crate::boxed;
@@ -188,7 +188,7 @@ impl Dataplane {
         blocking(move || {
             // After a panic during a change, the state may lack something that is in the kernel, but has nothing that
             // is not.
-            work(&mut state.lock().unwrap_or_else(PoisonError::into_inner))
+            work(&mut locked(&state))
         })
         .await
     }

@@ -17,7 +17,7 @@ use crate::nft::Place;
 use crate::nft::edit::{Edit, batch};
 use crate::nft::expr::{Compare, Expr, MetaKey};
 use crate::nft::read::{ChainInfo, ExprInfo, RuleInfo};
-use crate::nft::{Reg, Chain, ChainType, Family, Hook, HookPoint, NftError, NftSocket, Rule, Verdict};
+use crate::nft::{Chain, ChainType, Family, Hook, HookPoint, NftError, NftSocket, Reg, Rule, Verdict};
 
 const TABLE: &str = "filter";
 const FORWARD: &str = "FORWARD";

@@ -7,8 +7,8 @@
 
 use std::net::Ipv4Addr;
 
-use crate::nft::Verdict;
 use crate::nft::Reg;
+use crate::nft::Verdict;
 use crate::nft::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, SetRef};
 use crate::nft::read::{ElementInfo, ExprInfo, RuleInfo};
 

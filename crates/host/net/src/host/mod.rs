@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use ipnet::Ipv4Net;
 use skep_model::dns::Zone;
@@ -15,7 +15,7 @@ use skep_model::doctor::Finding;
 use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{EndpointRequest, LocalNetwork, LocalNetworkSpec};
 use skep_model::{ContainerId, NetworkId};
-use skep_os::blocking;
+use skep_os::{blocking, locked};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -232,13 +232,13 @@ impl Host {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 
     /// Takes the container's lock, so that its changes run one after the other.
     pub(crate) async fn lock_container(&self, container: &ContainerId) -> tokio::sync::OwnedMutexGuard<()> {
         let lock = {
-            let mut container_locks = self.container_locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut container_locks = locked(&self.container_locks);
             container_locks.retain(|id, lock| id == container || Arc::strong_count(lock) > 1);
             Arc::clone(container_locks.entry(container.clone()).or_default())
         };
@@ -354,8 +354,7 @@ impl Host {
 
     /// Sets the names that containers of other hosts have on the swarm's node-local networks.
     pub(crate) fn set_swarm_zones(&self, zones: &BTreeMap<NetworkId, Zone>) {
-        let before =
-            std::mem::replace(&mut *self.swarm_zones.lock().unwrap_or_else(PoisonError::into_inner), zones.clone());
+        let before = std::mem::replace(&mut *locked(&self.swarm_zones), zones.clone());
         let changed = before.keys().chain(zones.keys()).filter(|id| before.get(*id) != zones.get(*id));
         changed.collect::<BTreeSet<_>>().into_iter().for_each(|id| self.refresh_zone(id));
     }
@@ -429,7 +428,7 @@ impl Host {
     /// Rebuilds the names on a bridge network from its endpoints.
     pub(crate) fn refresh_zone(&self, network: &NetworkId) {
         let zone = self.state().networks.get(network).map(zone_of);
-        let swarm = self.swarm_zones.lock().unwrap_or_else(PoisonError::into_inner);
+        let swarm = locked(&self.swarm_zones);
         match zone {
             Some(mut zone) => {
                 if let Some(names) = swarm.get(network) {

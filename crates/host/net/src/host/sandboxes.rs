@@ -6,13 +6,13 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, NetworkMode, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
-use skep_os::blocking;
+use skep_os::{blocking, locked};
 
 use crate::bridge::{DEFAULT_NETWORK, Stored, plugin, rules};
 use crate::conntrack::Conntrack;
@@ -316,7 +316,7 @@ impl Host {
 
     /// Stores a changed sandbox.
     fn store_record(&self, record: Record) -> Result<()> {
-        if let Some(running) = self.resolvers.lock().unwrap_or_else(PoisonError::into_inner).get(record.container()) {
+        if let Some(running) = locked(&self.resolvers).get(record.container()) {
             running.names.set_reach(Reach::from(&record));
         }
         let saved = record.save(&self.records_path());
@@ -326,7 +326,7 @@ impl Host {
 
     /// Starts a resolver if the container needs one. If it has one, updates the resolver's networks.
     async fn start_resolver(&self, record: &Record, namespace: &Namespace) -> Result<()> {
-        if let Some(running) = self.resolvers.lock().unwrap_or_else(PoisonError::into_inner).get(record.container()) {
+        if let Some(running) = locked(&self.resolvers).get(record.container()) {
             running.names.set_reach(Reach::from(record));
             return Ok(());
         }
@@ -345,7 +345,7 @@ impl Host {
         });
         let resolver = Resolver::start(sockets, names.clone(), self.forwarder.clone()).context(failed)?;
         let running = RunningResolver { resolver, names };
-        self.resolvers.lock().unwrap_or_else(PoisonError::into_inner).insert(record.container().clone(), running);
+        locked(&self.resolvers).insert(record.container().clone(), running);
         Ok(())
     }
 
@@ -353,7 +353,7 @@ impl Host {
     /// rules. Returns the number of repaired containers.
     pub(crate) fn restore_dns_redirects(&self) -> Result<usize> {
         let all: Vec<_> = {
-            let running = self.resolvers.lock().unwrap_or_else(PoisonError::into_inner);
+            let running = locked(&self.resolvers);
             running.iter().map(|(container, running)| (container.clone(), running.resolver.ports())).collect()
         };
         let mut changes = 0;
@@ -367,7 +367,7 @@ impl Host {
     }
 
     async fn stop_resolver(&self, container: &ContainerId) {
-        let running = self.resolvers.lock().unwrap_or_else(PoisonError::into_inner).remove(container);
+        let running = locked(&self.resolvers).remove(container);
         if let Some(running) = running {
             running.resolver.stop().await;
         }
@@ -375,7 +375,7 @@ impl Host {
 
     /// Stops all resolvers and releases all ports. Containers stay.
     pub(crate) async fn close(&self) {
-        let all = std::mem::take(&mut *self.resolvers.lock().unwrap_or_else(PoisonError::into_inner));
+        let all = std::mem::take(&mut *locked(&self.resolvers));
         for running in all.into_values() {
             running.resolver.stop().await;
         }

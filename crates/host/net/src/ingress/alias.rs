@@ -22,8 +22,8 @@ use ipnet::Ipv4Net;
 
 use crate::link::Namespace;
 use crate::nft::expr::{Checksum, Compare, Expr, MetaKey, PayloadBase, SetRef};
-use crate::nft::{Reg, 
-    Bytes, Chain, DataType, Element, Family, Hook, NftError, NftSocket, Ownership, Rule, Set, Table, Verdict,
+use crate::nft::{
+    Bytes, Chain, DataType, Element, Family, Hook, NftError, NftSocket, Ownership, Reg, Rule, Set, Table, Verdict,
     difference,
 };
 

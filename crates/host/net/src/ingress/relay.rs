@@ -18,12 +18,13 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::net::{Shutdown, sockopt};
 use skep_model::plan::{Backend, MeshPort};
 use skep_model::proxy_protocol::header;
+use skep_os::locked;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -140,7 +141,7 @@ impl Relays {
 
     /// Resets connections to dead backends.
     pub(super) fn cut(&self, dead: &BTreeSet<Ipv4Addr>) {
-        let open = self.connections.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = locked(&self.connections.open);
         open.values().filter(|(backend, _)| dead.contains(backend)).for_each(|(_, cut)| cut.cancel());
     }
 }
@@ -261,7 +262,7 @@ impl Entry {
     fn new(connections: &Arc<Connections>, backend: Ipv4Addr) -> Self {
         let number = connections.next.fetch_add(1, Ordering::Relaxed);
         let cut = connections.end.child_token();
-        let mut open = connections.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = locked(&connections.open);
         open.insert(number, (backend, cut.clone()));
         drop(open);
         Self { number, cut, connections: Arc::clone(connections) }
@@ -270,7 +271,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.connections.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+        locked(&self.connections.open).remove(&self.number);
     }
 }
 

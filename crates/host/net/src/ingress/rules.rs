@@ -25,7 +25,9 @@ use super::{Ports, alias};
 use crate::balance::rings::{Destination, Rings, elements};
 use crate::balance::{REJECTED, rejected};
 use crate::nft::expr::{Choice, Compare, Expr, FibOf, MetaKey};
-use crate::nft::{Reg, Address, Bytes, Chain, ChainType, DataType, Element, Hook, HookPoint, Rule, Set, Table, Verdict};
+use crate::nft::{
+    Address, Bytes, Chain, ChainType, DataType, Element, Hook, HookPoint, Reg, Rule, Set, Table, Verdict,
+};
 
 const PORTS: &str = "ports";
 /// Endpoints of the ingress network that get connections.

@@ -35,8 +35,8 @@ use skep_model::network::mac_of;
 
 use crate::link::{Entry, Namespace, Route};
 use crate::nft::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, SetRef};
-use crate::nft::{Reg, 
-    Bytes, Chain, ChainType, DataType, Element, Family, Hook, HookPoint, NftSocket, Ownership, Rule, Set, Table,
+use crate::nft::{
+    Bytes, Chain, ChainType, DataType, Element, Family, Hook, HookPoint, NftSocket, Ownership, Reg, Rule, Set, Table,
     removal,
 };
 use crate::sorted::{differences, entries};

@@ -2,7 +2,7 @@
 //! `send`, so async calls would gain nothing and cost a task switch.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use rtnetlink::packet_core::{
@@ -10,6 +10,8 @@ use rtnetlink::packet_core::{
 };
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
+
+use skep_os::locked;
 
 /// Requests per `send`. Their answers fit into the socket's receive buffer with room to spare.
 const BATCH: usize = 64;
@@ -92,7 +94,7 @@ impl RouteSocket {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
         // After a panic between sending and receiving, the old answers are skipped by their sequence numbers.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.inner)
     }
 }
 

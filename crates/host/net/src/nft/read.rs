@@ -6,7 +6,7 @@ use super::encode::message;
 use super::expr::{Compare, CtKey, Expr, MetaKey, PayloadBase, RejectWith, SetRef, Verdict};
 use super::socket::{NftError, NftSocket, inside};
 use super::wire::{self, u32_at};
-use super::{Reg, Family, HookPoint};
+use super::{Family, HookPoint, Reg};
 
 /// A chain of any table.
 #[derive(Clone, Debug, PartialEq, Eq)]

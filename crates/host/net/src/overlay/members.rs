@@ -27,9 +27,9 @@ use std::net::Ipv4Addr;
 use super::Underlay;
 use crate::link::Namespace;
 use crate::nft::expr::{Compare, Expr, FibOf, PayloadBase, SetRef};
-use crate::nft::{Reg, 
-    Address, Bytes, Chain, ChainType, DataType, Element, Family, Hook, HookPoint, NftError, NftSocket, Ownership, Rule,
-    Set, Table, Verdict, fresh_name, remove_others,
+use crate::nft::{
+    Address, Bytes, Chain, ChainType, DataType, Element, Family, Hook, HookPoint, NftError, NftSocket, Ownership, Reg,
+    Rule, Set, Table, Verdict, fresh_name, remove_others,
 };
 
 /// Comes before connection tracking.

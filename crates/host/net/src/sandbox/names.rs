@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use skep_model::NetworkId;
 use skep_model::dns::{Answer, Question, Zone};
 use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{SandboxRequest, parse_link};
+use skep_os::{locked, read_locked, write_locked};
 
 use super::files::{ResolvConf, upstream_servers};
 use super::record::Record;
@@ -27,15 +28,15 @@ pub(crate) struct Zones {
 
 impl Zones {
     pub(crate) fn set(&self, network: NetworkId, zone: Zone) {
-        self.by_network.write().unwrap_or_else(PoisonError::into_inner).insert(network, Arc::new(zone));
+        write_locked(&self.by_network).insert(network, Arc::new(zone));
     }
 
     pub(crate) fn forget(&self, network: &NetworkId) {
-        self.by_network.write().unwrap_or_else(PoisonError::into_inner).remove(network);
+        write_locked(&self.by_network).remove(network);
     }
 
     fn of(&self, networks: &[NetworkId]) -> Vec<Arc<Zone>> {
-        let by_network = self.by_network.read().unwrap_or_else(PoisonError::into_inner);
+        let by_network = read_locked(&self.by_network);
         networks.iter().filter_map(|network| by_network.get(network)).map(Arc::clone).collect()
     }
 }
@@ -108,7 +109,7 @@ impl HostResolv {
     }
 
     fn read(&self) -> Read {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = locked(&self.read);
         if let Some(read) = read.as_ref().filter(|read| read.when.elapsed() < RESOLV_CONF_AGE) {
             return read.clone();
         }
@@ -151,13 +152,13 @@ pub(crate) struct ContainerNames {
 
 impl ContainerNames {
     pub(crate) fn set_reach(&self, reach: Reach) {
-        *self.reach.write().unwrap_or_else(PoisonError::into_inner) = reach;
+        *write_locked(&self.reach) = reach;
     }
 }
 
 impl Names for ContainerNames {
     fn answer(&self, question: &Question) -> Answer {
-        let reach = self.reach.read().unwrap_or_else(PoisonError::into_inner);
+        let reach = read_locked(&self.reach);
         let zones = self.zones.of(&reach.networks);
         let linked = match question {
             Question::A(alias) => reach.links.get(alias).cloned().map(Question::A),
