@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use skep_model::Timestamp;
+use skep_model::text::parse_go_bool;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
@@ -34,8 +35,9 @@ impl proto::Location {
         self.attributes.get(attribute).map_or("", String::as_str)
     }
 
+    /// Reads a boolean attribute. Every value but a spelling of false, such as that of a bare `push`, means true.
     pub(crate) fn switch(&self, attribute: &str) -> Option<bool> {
-        self.attributes.get(attribute).map(|value| !matches!(value.to_lowercase().as_str(), "false" | "f" | "0"))
+        self.attributes.get(attribute).map(|value| parse_go_bool(&value.to_lowercase()) != Some(false))
     }
 }
 

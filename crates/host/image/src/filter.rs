@@ -1,5 +1,6 @@
 //! Filters of the API (`{"label": ["a=b"]}`) and their shell patterns.
 
+use skep_model::time::parse_go_duration;
 use skep_model::{Labels, Timestamp};
 
 use super::Filters;
@@ -64,31 +65,7 @@ pub fn parse_instant(text: &str, now: Timestamp) -> Option<Timestamp> {
     {
         return Some(instant);
     }
-    Some(Timestamp(now.0.saturating_sub(parse_duration(text)?)))
-}
-
-/// Same as Go's `time.ParseDuration`, for `24h`, `1h30m` and `90s`, in nanoseconds.
-pub(crate) fn parse_duration(text: &str) -> Option<i64> {
-    let mut rest = text;
-    let mut total = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        let unit_end = rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |at| digits + at);
-        total += number
-            * match &rest[digits..unit_end] {
-                "ns" => 1.0,
-                "us" | "µs" => 1e3,
-                "ms" => 1e6,
-                "s" => 1e9,
-                "m" => 60e9,
-                "h" => 3600e9,
-                _ => return None,
-            };
-        rest = &rest[unit_end..];
-    }
-    #[expect(clippy::cast_possible_truncation, reason = "a duration a person typed")]
-    (!text.is_empty()).then_some(total as i64)
+    Some(Timestamp(now.0.saturating_sub(parse_go_duration(text)?)))
 }
 
 /// Same as Go's `path.Match`: `*` and `?` do not match a slash; `[a-z]` and `[^a-z]` are classes; `\` escapes.

@@ -102,10 +102,9 @@ impl Instruction {
 }
 
 pub(crate) fn boolean(name: &str, value: &str) -> Result<bool> {
-    match value.to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" => Ok(true),
-        "false" | "f" | "0" => Ok(false),
-        _ => fail(format!("expecting boolean value for flag {name}, not: {value}")),
+    match skep_model::text::parse_go_bool(&value.to_ascii_lowercase()) {
+        Some(flag) => Ok(flag),
+        None => fail(format!("expecting boolean value for flag {name}, not: {value}")),
     }
 }
 

@@ -1,4 +1,13 @@
-//! Makes users' text safe to show.
+//! Users' text: makes it safe to show, and reads booleans in it.
+
+/// Parses a boolean as Go's `strconv.ParseBool` does, which Docker uses for flags, options and filters.
+pub fn parse_go_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+        _ => None,
+    }
+}
 
 /// Returns one line that cannot steer a terminal or reorder its neighbours. Colours and cursor movements are dropped,
 /// and other control characters become spaces.
@@ -20,6 +29,13 @@ pub fn plain(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn booleans_are_spelled_as_in_go() {
+        assert_eq!(["1", "t", "True", "TRUE"].map(parse_go_bool), [Some(true); 4]);
+        assert_eq!(["0", "F", "false", "False"].map(parse_go_bool), [Some(false); 4]);
+        assert_eq!(["", "yes", "tRUE", " true"].map(parse_go_bool), [None; 4]);
+    }
 
     #[test]
     fn escape_codes_lose_their_effect() {

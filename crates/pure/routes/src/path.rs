@@ -4,15 +4,20 @@
 use std::borrow::Cow;
 
 use http::Uri;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode, percent_encode_byte, utf8_percent_encode};
 
 /// Characters whose escaped form has another meaning than the plain one (RFC 3986, section 2.2).
 const RESERVED: &[u8] = b":/?#[]@!$&'()*+,;=%";
+
+/// Characters that a path cannot have unescaped. `%` is not among them, because it begins the escapes that stay.
+const NOT_IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
 
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-/// Returns `None` for a broken escape. Bytes that are not UTF-8 stay escaped.
+/// Decodes the escapes of the bytes that `is_wanted` accepts; `percent_decode` would decode all. Bytes that are not
+/// UTF-8 stay escaped. Returns `None` for a broken escape.
 fn unescape(path: &str, is_wanted: fn(u8) -> bool) -> Option<Cow<'_, str>> {
     let Some((first, rest)) = path.split_once('%') else { return Some(path.into()) };
     let mut bytes = first.as_bytes().to_vec();
@@ -20,14 +25,14 @@ fn unescape(path: &str, is_wanted: fn(u8) -> bool) -> Option<Cow<'_, str>> {
         let (digits, rest) = piece.split_at_checked(2).filter(|_| !piece.starts_with('+'))?;
         match u8::from_str_radix(digits, 16).ok()? {
             byte if is_wanted(byte) => bytes.push(byte),
-            byte => bytes.extend(format!("%{byte:02X}").bytes()),
+            byte => bytes.extend(percent_encode_byte(byte).bytes()),
         }
         bytes.extend(rest.bytes());
     }
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         text += chunk.valid();
-        text.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+        text.extend(percent_encode(chunk.invalid(), CONTROLS));
     }
     Some(text.into())
 }
@@ -65,13 +70,7 @@ pub fn decode(path: &str) -> Cow<'_, str> {
 /// Returns the target of a request with another path and the same query.
 pub fn replace(uri: &Uri, path: &str) -> Option<Uri> {
     let mut target = String::from(if path.starts_with('/') { "" } else { "/" });
-    for byte in path.bytes() {
-        if is_unreserved(byte) || (RESERVED.contains(&byte) && !b"?#".contains(&byte)) {
-            target.push(byte.into());
-        } else {
-            target += &format!("%{byte:02X}");
-        }
-    }
+    target.extend(utf8_percent_encode(path, NOT_IN_PATH));
     target.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
     target.try_into().ok()
 }
@@ -81,5 +80,27 @@ pub fn split_host(host: &str) -> (&str, Option<&str>) {
     match host.rsplit_once(':') {
         Some((name, port)) if !port.ends_with(']') => (name, Some(port)),
         _ => (host, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_path_is_escaped_except_for_what_a_path_may_have() {
+        let old = Uri::from_static("/old?q=1");
+        for byte in 0..128_u8 {
+            let may_stay = is_unreserved(byte) || (RESERVED.contains(&byte) && !b"?#".contains(&byte));
+            let expected = if may_stay { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+            let new = replace(&old, &format!("a{}", char::from(byte))).unwrap();
+            assert_eq!(new.to_string(), format!("/a{expected}?q=1"));
+        }
+        assert_eq!(replace(&old, "/ü").unwrap(), "/%C3%BC?q=1");
+    }
+
+    #[test]
+    fn reserved_characters_and_broken_text_stay_escaped() {
+        assert_eq!(decode("/a%20b%2f%c3%bc%ff"), "/a b%2Fü%FF");
     }
 }

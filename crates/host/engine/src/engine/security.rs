@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use skep_model::text::parse_go_bool;
 use skep_model::container::HostConfig;
 
 use super::Engine;
@@ -41,13 +42,7 @@ impl<'a> Options<'a> {
             let invalid = || EngineError::Invalid(format!("invalid --security-opt 1: {option:?}"));
             let (key, value) = option.split_once(['=', ':']).ok_or_else(invalid)?;
             match (key, value) {
-                ("no-new-privileges", "true" | "1" | "t" | "T" | "True" | "TRUE") => {
-                    read.no_new_privileges = Some(true);
-                }
-                ("no-new-privileges", "false" | "0" | "f" | "F" | "False" | "FALSE") => {
-                    read.no_new_privileges = Some(false);
-                }
-                ("no-new-privileges", _) => return Err(invalid()),
+                ("no-new-privileges", flag) => read.no_new_privileges = Some(parse_go_bool(flag).ok_or_else(invalid)?),
                 ("seccomp", "unconfined") => read.seccomp = Some(Seccomp::Unconfined),
                 ("seccomp", "builtin" | "default") => read.seccomp = Some(Seccomp::Builtin),
                 ("seccomp", profile) => read.seccomp = Some(Seccomp::Profile(profile)),

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
+use skep_model::text::parse_go_bool;
 use skep_model::network::{GWBRIDGE_NETWORK_NAME, IPV6_MTU, first_host6, unique_local_subnet};
 use skep_model::sandbox::{EndpointInfo, LocalNetwork, LocalNetworkSpec};
 use skep_model::{ContainerId, NetworkId, Timestamp};
@@ -105,7 +106,7 @@ impl Stored {
 
     /// Value of a boolean option, in any of Go's spellings; true if the option is missing.
     fn flag(&self, name: &str) -> bool {
-        self.network.spec.options.get(name).and_then(|value| options::parse_flag(value)).unwrap_or(true)
+        self.network.spec.options.get(name).and_then(|value| parse_go_bool(value)).unwrap_or(true)
     }
 
     /// True if the bridge gets no IPv4 address, because another machine or program is the gateway.

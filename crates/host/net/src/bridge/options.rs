@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use skep_model::text::parse_go_bool;
+
 use super::option;
 use crate::error::{NetError, Result};
 
@@ -15,7 +17,7 @@ pub(super) fn check(options: &BTreeMap<String, String>) -> Result<()> {
     };
     for (key, value) in options {
         match key.as_str() {
-            flag if FLAGS.contains(&flag) && parse_flag(value).is_none() => {
+            flag if FLAGS.contains(&flag) && parse_go_bool(value).is_none() => {
                 return refused(key, value, &format!("strconv.ParseBool: parsing {value:?}: invalid syntax"));
             }
             option::MTU if value.parse::<i64>().is_err() => {
@@ -34,15 +36,6 @@ pub(super) fn check(options: &BTreeMap<String, String>) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Go's `strconv.ParseBool`.
-pub(super) fn parse_flag(value: &str) -> Option<bool> {
-    match value {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
