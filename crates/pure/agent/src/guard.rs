@@ -72,6 +72,8 @@ impl Guards {
     pub(crate) fn retreat(&self, machine: &TaskMachine) -> Option<Retreat> {
         let guard = self.of(machine).filter(|guard| guard.stops_when_alone && machine.may_run())?;
         let grace = machine.task().stop_grace_period().min(guard.delay / 3);
-        Some(Retreat { after: guard.delay * 5 / 6 - grace, grace })
+        let retreat = Retreat { after: guard.delay * 5 / 6 - grace, grace };
+        debug_assert!(retreat.after + retreat.grace <= guard.delay, "the task may outlast the failover delay");
+        Some(retreat)
     }
 }

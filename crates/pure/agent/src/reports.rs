@@ -41,6 +41,7 @@ impl Reports {
         while reports.len() < MAX_REPORTS
             && let Some(task_id) = self.unsent.pop_first()
         {
+            debug_assert!(self.statuses.contains_key(&task_id), "task {task_id} is to be reported but has no status");
             if let Some(status) = self.statuses.get(&task_id) {
                 reports.push(TaskReport { task_id, status: status.clone() });
             }

@@ -91,7 +91,8 @@ impl Worker {
         let mut effects = Vec::new();
         machine.begin(&mut effects);
         self.strays.adopt(&task.id);
-        self.machines.insert(task.id.clone(), machine);
+        let replaced = self.machines.insert(task.id.clone(), machine);
+        debug_assert!(replaced.is_none(), "task {} has two state machines", task.id);
         out.extend(effects.into_iter().map(|effect| (task.id.clone(), effect)));
     }
 
@@ -124,6 +125,7 @@ impl Worker {
         for (id, event) in evictions {
             self.step(&id, event, now, out);
         }
+        debug_assert!(self.guarded().all(|machine| self.eviction(machine, now).is_none()), "a task does not give way");
         let cleared = self.machines.iter().filter(|(_, machine)| self.may_start(machine, now));
         for id in cleared.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.step(&id, TaskEvent::Cleared, now, out);

@@ -12,7 +12,7 @@ pub(super) struct Candidate<'a, T> {
     pub(super) backend: T,
     /// At least 1.
     pub(super) weight: u8,
-    /// Makes its scores differ from those of other backends.
+    /// Identity of the backend in rendezvous hashing.
     pub(super) key: &'a str,
 }
 
@@ -32,6 +32,7 @@ pub(super) fn ring<T: Clone>(candidates: &[Candidate<'_, T>], by_client: bool, p
             round
         }
     };
+    debug_assert_eq!(backends.is_empty(), candidates.is_empty(), "a service with backends gets no connections");
     Ring { backends, by_client }
 }
 

@@ -127,6 +127,30 @@ impl TaskMachine {
     }
 
     pub fn handle(&mut self, event: TaskEvent, now: Timestamp, out: &mut Vec<Effect>) {
+        let state_before = self.task.status.state;
+        let earlier_effects = out.len();
+        self.react(event, now, out);
+        debug_assert!(self.task.status.state >= state_before, "a task's status fell from {state_before:?}: {self:?}");
+        self.assert_consistent(&out[earlier_effects..]);
+    }
+
+    /// Checks what must hold after every event, in tests and in the simulator. `effects` are those of the event.
+    fn assert_consistent(&self, effects: &[Effect]) {
+        match self.phase {
+            Phase::Ready | Phase::Up => debug_assert!(!self.must_stop(), "an unwanted task is left alone: {self:?}"),
+            Phase::Leaving | Phase::Stopping => {
+                debug_assert!(self.wake_at.is_some(), "a stop has no deadline: {self:?}")
+            }
+            Phase::Ended | Phase::Removing | Phase::Gone => {
+                debug_assert!(self.task.status.state.is_terminal(), "a task's end is not reported: {self:?}");
+            }
+            Phase::Observing | Phase::Pulling | Phase::Creating | Phase::Starting => {}
+        }
+        debug_assert!(!(effects.contains(&Effect::Start) && self.must_stop()), "an unwanted task starts: {self:?}");
+        debug_assert!(!(effects.contains(&Effect::Remove) && self.may_run()), "a running task is removed: {self:?}");
+    }
+
+    fn react(&mut self, event: TaskEvent, now: Timestamp, out: &mut Vec<Effect>) {
         match event {
             TaskEvent::Assigned(task) => self.reassigned(*task, now, out),
             TaskEvent::Withdrawn => {
