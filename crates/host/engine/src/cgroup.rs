@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use skep_model::kernel::{DisabledFeatures, KernelFeature};
+use skep_os::file::text_or_empty;
 
 use crate::spec::HostFeatures;
 use crate::spec::support::Limit;
@@ -28,7 +29,7 @@ const CONTROLLERS: &[&str] = &[
 
 /// Reads the host's cgroup features once, at start, and creates the parent of all containers' groups.
 pub(crate) fn detect(parent: &str, without: &DisabledFeatures) -> HostFeatures {
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = text_or_empty("/proc/self/mountinfo");
     let v2 = Path::new(ROOT).join("cgroup.controllers").exists();
     let mut features = HostFeatures {
         cgroup_v2: v2,
@@ -447,9 +448,17 @@ mod tests {
 
     #[test]
     fn the_root_cgroup_is_never_killed() {
-        let mount = PathBuf::from("/nowhere");
-        let root = Cgroup { v2: true, killable: true, directories: vec![mount.clone()], mounts: vec![mount] };
-        root.kill_all();
+        // A plain folder stands for the hierarchy. It lists no processes, so only the write to `cgroup.kill` shows.
+        let mount = tempfile::tempdir().unwrap();
+        let is_killed = |directory: PathBuf| {
+            std::fs::create_dir_all(&directory).unwrap();
+            let mounts = vec![mount.path().to_owned()];
+            Cgroup { v2: true, killable: true, directories: vec![directory.clone()], mounts }.kill_all();
+            directory.join("cgroup.kill").exists()
+        };
+        assert!(is_killed(mount.path().join("container")));
+        assert!(!is_killed(mount.path().to_owned()));
+        assert!(!is_killed(mount.path().join("")));
     }
 
     #[test]

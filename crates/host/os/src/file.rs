@@ -1,4 +1,5 @@
-//! Files that are replaced as a whole: a reader finds the old contents or the new ones, never a part.
+//! Files that are replaced as a whole: a reader finds the old contents or the new ones, never a part. Also reads the
+//! host's own text files.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -18,6 +19,21 @@ pub enum Durability {
     Whole,
     /// The new contents, from the moment the call returns.
     Synced,
+}
+
+/// Reads a file of the host, such as `/etc/hosts` or the table of mounts, without which the caller can go on. A missing
+/// file counts as empty, and any other failure is logged. Bytes that are not UTF-8 are replaced, so that a comment or a
+/// path in another encoding does not hide the other lines.
+pub fn text_or_empty(path: impl AsRef<Path>) -> String {
+    let path = path.as_ref();
+    match fs::read(path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "cannot read a file of the host; taking it for empty");
+            String::new()
+        }
+    }
 }
 
 /// Replaces the file at `path`. Its directory must exist.
@@ -117,6 +133,15 @@ mod tests {
     use super::*;
 
     const ALL: [Durability; 3] = [Durability::Renamed, Durability::Whole, Durability::Synced];
+
+    #[test]
+    fn a_line_in_another_encoding_does_not_hide_the_rest_of_a_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("resolv.conf");
+        assert_eq!(text_or_empty(&path), "");
+        fs::write(&path, b"# B\xfcro\nnameserver 192.0.2.1\n").unwrap();
+        assert_eq!(text_or_empty(&path).lines().last(), Some("nameserver 192.0.2.1"));
+    }
 
     fn names(directory: &Path) -> Vec<String> {
         let mut names: Vec<_> =

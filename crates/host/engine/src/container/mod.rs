@@ -1,5 +1,7 @@
 //! Container records: the state stored on disk and the view that the API returns.
 
+mod network;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::sandbox::{EndpointRequest, Sandbox};
 use skep_model::{ContainerId, Timestamp};
+
+pub(crate) use self::network::NetworkChoice;
 
 /// Parameters of `docker create`.
 #[derive(Clone, Debug, Default)]
@@ -218,8 +222,10 @@ impl ContainerRecord {
 
     /// Network that the container has by its mode, without an entry in `endpoints`.
     pub(crate) fn network_of_mode(&self) -> Option<&str> {
-        let mode = self.host_config.network_mode.as_str();
-        let name = if mode == "default" { "bridge" } else { mode };
+        let name = match NetworkChoice::of(&self.host_config) {
+            NetworkChoice::DefaultBridge => "bridge",
+            _ => &self.host_config.network_mode,
+        };
         (self.endpoints.is_empty() && !self.disconnected).then_some(name)
     }
 

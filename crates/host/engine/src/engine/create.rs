@@ -38,7 +38,8 @@ impl Engine {
         warnings.extend(warning);
         self.resolve_links(&mut host_config)?;
         let asks_for_address = endpoints.iter().any(|e| e.address.is_some() || e.address6.is_some());
-        if asks_for_address && is_without_network(&host_config.network_mode) {
+        let network = NetworkChoice::of(&host_config);
+        if asks_for_address && (network.shares_namespace() || network == NetworkChoice::None) {
             let text = "user specified IP address is supported on user defined networks only";
             return Err(EngineError::Invalid(text.to_owned()));
         }
@@ -172,12 +173,8 @@ impl Engine {
 }
 
 /// Returns whether the container gets no network of its own.
-fn is_without_network(mode: &str) -> bool {
-    matches!(mode, "host" | "none") || mode.starts_with("container:")
-}
-
 fn default_hostname(host: &HostConfig, id: &ContainerId) -> String {
-    if host.network_mode == "host" || host.uts_mode == "host" {
+    if NetworkChoice::of(host) == NetworkChoice::Host || host.uts_mode == "host" {
         return nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned()).unwrap_or_default();
     }
     id.short().to_owned()

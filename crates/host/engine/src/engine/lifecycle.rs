@@ -302,10 +302,7 @@ impl Engine {
         let container = self.find(key)?;
         let _operation = container.operation.lock().await;
         let record = container.record();
-        if record.host_config.network_mode == "host"
-            || record.network_of_mode() == Some("none")
-            || record.host_config.network_mode.starts_with("container:")
-        {
+        if NetworkChoice::of(&record.host_config).shares_namespace() || record.network_of_mode() == Some("none") {
             let mode = &record.host_config.network_mode;
             return Err(EngineError::Forbidden(format!(
                 "container sharing network namespace with another container or host cannot be connected to any other network (network mode {mode})"

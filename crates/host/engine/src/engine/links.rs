@@ -8,7 +8,7 @@ use skep_model::container::HostConfig;
 use skep_model::sandbox::{Sandbox, parse_link};
 
 use super::Engine;
-use crate::container::ContainerRecord;
+use crate::container::{ContainerRecord, NetworkChoice};
 use crate::error::{EngineError, Result};
 
 /// A running container, under the name that another one gave it.
@@ -27,9 +27,9 @@ impl Engine {
         if host.links.is_empty() {
             return Ok(());
         }
-        let refused = match host.network_mode.as_str() {
-            "host" => Some("host type networking"),
-            mode if mode.starts_with("container:") => Some("container type network"),
+        let refused = match NetworkChoice::of(host) {
+            NetworkChoice::Host => Some("host type networking"),
+            NetworkChoice::Container(_) => Some("container type network"),
             _ => None,
         };
         if let Some(mode) = refused {
@@ -110,7 +110,14 @@ impl Engine {
             if !is_linked || !record.state.status.is_alive() {
                 continue;
             }
-            for linked in self.linked(&record).unwrap_or_default().iter().filter(|l| l.record.id == started.id) {
+            let links = match self.linked(&record) {
+                Ok(links) => links,
+                Err(error) => {
+                    tracing::warn!(container.id = %record.id, %error, "could not write a linked container's new address to the hosts file");
+                    continue;
+                }
+            };
+            for linked in links.iter().filter(|linked| linked.record.id == started.id) {
                 // Written in place, because the file is mounted in the container.
                 let update = std::fs::read_to_string(&record.hosts_path)
                     .and_then(|text| std::fs::write(&record.hosts_path, linked.update_hosts(&text)));
@@ -181,7 +188,7 @@ impl Linked {
 }
 
 fn on_default_bridge(host: &HostConfig) -> bool {
-    matches!(host.network_mode.as_str(), "" | "default" | "bridge")
+    NetworkChoice::of(host) == NetworkChoice::DefaultBridge
 }
 
 fn bridge_address(sandbox: &Sandbox) -> Option<Ipv4Addr> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use skep_os::clock;
+use skep_os::file::text_or_empty;
 use skep_os::try_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -63,7 +64,7 @@ impl Engine {
             .map(|record| {
                 let mut sample = sample(&self.cgroup(&record), record.state.pid);
                 // The host's traffic is not the container's.
-                sample.networks.retain(|_, _| record.host_config.network_mode != "host");
+                sample.networks.retain(|_, _| NetworkChoice::of(&record.host_config) != NetworkChoice::Host);
                 (record, sample)
             })
             .collect()
@@ -235,7 +236,7 @@ fn network(line: &str) -> Option<(String, NetworkStats)> {
 }
 
 fn top(pids: &[i32], long: bool) -> Top {
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let users = text_or_empty("/etc/passwd");
     let boot = boot_time();
     let titles: &[&str] = if long {
         &["USER", "PID", "%CPU", "%MEM", "VSZ", "RSS", "TTY", "STAT", "START", "TIME", "COMMAND"]

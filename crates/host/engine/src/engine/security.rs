@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use skep_model::text::parse_go_bool;
 use skep_model::container::HostConfig;
+use skep_model::text::parse_go_bool;
 
 use super::Engine;
 use crate::config::SeccompDefault;

@@ -96,8 +96,8 @@ fn names(record: &ContainerRecord) -> Vec<String> {
 /// Containers that this one needs, by any of their names.
 fn dependencies(record: &ContainerRecord) -> Vec<String> {
     let host = &record.host_config;
-    let joined = [&host.network_mode, &host.pid_mode, &host.ipc_mode].into_iter();
-    let joined = joined.filter_map(|mode| mode.strip_prefix("container:").map(str::to_owned));
+    let namespaces = [&host.pid_mode, &host.ipc_mode].into_iter().filter_map(|mode| mode.strip_prefix("container:"));
+    let joined = NetworkChoice::of(host).joined_container().into_iter().chain(namespaces).map(str::to_owned);
     let label = |name: &str| record.config.labels.get(name).map_or("", String::as_str);
     let services =
         label(COMPOSE_DEPENDS_ON).split(',').filter_map(|need| need.split(':').next()).filter(|s| !s.is_empty());

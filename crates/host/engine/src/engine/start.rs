@@ -231,22 +231,20 @@ impl Engine {
     pub(super) fn sandbox_request(&self, record: &ContainerRecord) -> Result<SandboxRequest> {
         let host = &record.host_config;
         let mut endpoints = record.endpoints.clone();
-        let mode = match host.network_mode.as_str() {
+        let mode = match NetworkChoice::of(host) {
             _ if record.config.network_disabled == Some(true) => {
                 endpoints.clear();
                 NetworkMode::None
             }
-            "none" if endpoints.is_empty() => NetworkMode::None,
-            "host" => NetworkMode::Host,
-            other => match other.strip_prefix("container:") {
-                Some(key) => NetworkMode::Container(self.joined(key)?.id.clone()),
-                None => {
-                    if let Some(name) = record.network_of_mode() {
-                        endpoints.push(EndpointRequest { network: name.to_owned(), ..EndpointRequest::default() });
-                    }
-                    NetworkMode::Private
+            NetworkChoice::None if endpoints.is_empty() => NetworkMode::None,
+            NetworkChoice::Host => NetworkMode::Host,
+            NetworkChoice::Container(key) => NetworkMode::Container(self.joined(key)?.id.clone()),
+            NetworkChoice::None | NetworkChoice::DefaultBridge | NetworkChoice::Named(_) => {
+                if let Some(name) = record.network_of_mode() {
+                    endpoints.push(EndpointRequest { network: name.to_owned(), ..EndpointRequest::default() });
                 }
-            },
+                NetworkMode::Private
+            }
         };
         Ok(SandboxRequest {
             container_id: record.id.clone(),
@@ -278,30 +276,28 @@ impl Engine {
 
     fn namespaces(&self, record: &ContainerRecord, sandbox: &Sandbox) -> Result<Namespaces> {
         let host = &record.host_config;
-        let of = |mode: &str, kind: &str| -> Result<Namespace> {
-            Ok(match mode {
-                "host" => Namespace::Host,
-                other => match other.strip_prefix("container:") {
-                    Some(key) => {
-                        Namespace::Path(format!("/proc/{}/ns/{kind}", self.joined(key)?.record().state.pid).into())
-                    }
-                    None => Namespace::Private,
-                },
-            })
+        let of_container = |key: &str, kind: &str| -> Result<Namespace> {
+            let pid = self.joined(key)?.record().state.pid;
+            Ok(Namespace::Path(format!("/proc/{pid}/ns/{kind}").into()))
         };
-        let network = match (&sandbox.netns, host.network_mode.as_str()) {
+        let of_mode = |mode: &str, kind: &str| match mode.strip_prefix("container:") {
+            Some(key) => of_container(key, kind),
+            None if mode == "host" => Ok(Namespace::Host),
+            None => Ok(Namespace::Private),
+        };
+        let choice = NetworkChoice::of(host);
+        let network = match (&sandbox.netns, choice) {
             (Some(path), _) => Namespace::Path(path.clone()),
-            (None, "host") => Namespace::Host,
-            (None, mode) => of(mode, "net")?,
+            (None, NetworkChoice::Host) => Namespace::Host,
+            (None, NetworkChoice::Container(key)) => of_container(key, "net")?,
+            (None, _) => Namespace::Private,
         };
+        let uts_mode = if choice == NetworkChoice::Host && host.uts_mode.is_empty() { "host" } else { &host.uts_mode };
         Ok(Namespaces {
             network,
-            pid: of(&host.pid_mode, "pid")?,
-            ipc: of(&host.ipc_mode, "ipc")?,
-            uts: of(
-                if host.network_mode == "host" && host.uts_mode.is_empty() { "host" } else { &host.uts_mode },
-                "uts",
-            )?,
+            pid: of_mode(&host.pid_mode, "pid")?,
+            ipc: of_mode(&host.ipc_mode, "ipc")?,
+            uts: of_mode(uts_mode, "uts")?,
         })
     }
 }

@@ -4,6 +4,7 @@ use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::path::clean;
 
 use super::{Engine, docker_root};
+use crate::container::NetworkChoice;
 use crate::error::{EngineError, Result};
 
 impl Engine {
@@ -41,7 +42,7 @@ impl Engine {
         if !config.stop_signal.is_empty() {
             super::signal::parse_signal(&config.stop_signal)?;
         }
-        if host.network_mode == "host" && !host.port_bindings.is_empty() {
+        if NetworkChoice::of(host) == NetworkChoice::Host && !host.port_bindings.is_empty() {
             warnings.push("Published ports are discarded when using host network mode".to_owned());
         }
         let binds = host.binds.iter().filter_map(|bind| bind.split(':').next());
@@ -112,7 +113,7 @@ pub(super) fn check_conflicts(config: &ContainerConfig, host: &HostConfig) -> Re
     let publishes = host.publish_all_ports || !host.port_bindings.is_empty();
     let conflicts = [
         (
-            publishes && host.network_mode.starts_with("container:"),
+            publishes && NetworkChoice::of(host).joined_container().is_some(),
             "conflicting options: port publishing and the container type network mode",
         ),
         (host.uts_mode == "host" && !config.hostname.is_empty(), "conflicting options: hostname and the UTS mode"),

@@ -13,6 +13,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::MountFlags;
 use skep_image::is_incomplete;
 use skep_model::kernel::{DisabledFeatures, KernelFeature};
+use skep_os::file::text_or_empty;
 
 use crate::container::GraphDirs;
 use crate::error::{EngineError, Result};
@@ -62,7 +63,7 @@ impl Overlay {
                 Ok(overlay)
             }
             Err(error) => {
-                let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+                let mounts = text_or_empty("/proc/self/mountinfo");
                 Err(EngineError::Unavailable(refusal(data_root, file_system(&mounts, data_root), &error)))
             }
         }

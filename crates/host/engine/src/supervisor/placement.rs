@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use skep_os::file::text_or_empty;
+
 /// Name of the group, below the parent of the containers' groups.
 const NAME: &str = "supervisor";
 
@@ -22,8 +24,8 @@ struct Group {
 /// Moves the supervisor, and the processes that it has started in the same group, below `parent`. This includes a
 /// supervisor that an earlier daemon has started.
 pub(crate) fn leave_daemon_cgroup(supervisor: i32, parent: &str) {
-    let groups = std::fs::read_to_string(format!("/proc/{supervisor}/cgroup")).unwrap_or_default();
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let groups = text_or_empty(format!("/proc/{supervisor}/cgroup"));
+    let mounts = text_or_empty("/proc/self/mountinfo");
     for group in groups_to_leave(&groups, &mounts, parent) {
         let target = group.mount.join(parent.trim_start_matches('/')).join(NAME);
         match move_all(supervisor, &group.mount.join(&group.path), &target) {
@@ -40,7 +42,7 @@ pub(crate) fn leave_daemon_cgroup(supervisor: i32, parent: &str) {
 
 /// Removes the supervisor's groups after it has ended.
 pub(crate) fn remove(parent: &str) {
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = text_or_empty("/proc/self/mountinfo");
     for (mount, _, _) in hierarchies(&mounts) {
         let group = mount.join(parent.trim_start_matches('/'));
         // The last process may have ended, but still be in the group.

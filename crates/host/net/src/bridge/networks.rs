@@ -7,9 +7,9 @@ use std::path::Path;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
-use skep_model::text::parse_go_bool;
 use skep_model::network::{GWBRIDGE_NETWORK_NAME, IPV6_MTU, first_host6, unique_local_subnet};
 use skep_model::sandbox::{EndpointInfo, LocalNetwork, LocalNetworkSpec};
+use skep_model::text::parse_go_bool;
 use skep_model::{ContainerId, NetworkId, Timestamp};
 use skep_os::file::Durability;
 

@@ -103,7 +103,10 @@ impl HostFirewall {
 
     /// Interfaces that firewalld must know; none if it does not run.
     pub(crate) fn for_firewalld(&mut self) -> Vec<String> {
-        let tables = self.socket.tables(Family::Inet, FIREWALLD_TABLE).unwrap_or_default();
+        let tables = self.socket.tables(Family::Inet, FIREWALLD_TABLE).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot find out whether firewalld runs; it may drop containers' packets");
+            Vec::new()
+        });
         if tables.iter().any(|table| table == FIREWALLD_TABLE) { self.links.clone() } else { Vec::new() }
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, NetworkMode, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
+use skep_os::file::text_or_empty;
 use skep_os::{blocking, locked};
 
 use crate::bridge::{DEFAULT_NETWORK, Stored, plugin, rules};
@@ -395,9 +396,9 @@ impl Host {
         let path = self.netns_path(record.container());
         match &request.mode {
             NetworkMode::Host => {
-                let mut hosts_file = std::fs::read_to_string(&self.config.hosts).unwrap_or_default();
+                let mut hosts_file = text_or_empty(&self.config.hosts);
                 hosts_file += &files::extra_hosts(request, &self.host_gateways());
-                let resolv_conf = std::fs::read_to_string(&self.config.resolv_conf).unwrap_or_default();
+                let resolv_conf = text_or_empty(&self.config.resolv_conf);
                 let resolv_conf = files::hosts_resolv_conf(resolv_conf, self.resolv.overrides(), request);
                 Ok(Sandbox { hosts_file, resolv_conf, ..Sandbox::default() })
             }

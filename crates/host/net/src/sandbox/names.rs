@@ -10,6 +10,7 @@ use skep_model::NetworkId;
 use skep_model::dns::{Answer, Question, Zone};
 use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{SandboxRequest, parse_link};
+use skep_os::file::text_or_empty;
 use skep_os::{locked, read_locked, write_locked};
 
 use super::files::{ResolvConf, upstream_servers};
@@ -113,7 +114,7 @@ impl HostResolv {
         if let Some(read) = read.as_ref().filter(|read| read.when.elapsed() < RESOLV_CONF_AGE) {
             return read.clone();
         }
-        let parse = |path: &Path| ResolvConf::parse(&std::fs::read_to_string(path).unwrap_or_default());
+        let parse = |path: &Path| ResolvConf::parse(&text_or_empty(path));
         let host = parse(&self.path);
         let direct = if host.uses_systemd_resolved() { parse(&self.resolved) } else { host.clone() };
         let ResolvConf { servers, search, options } = &self.overrides;
