@@ -88,14 +88,13 @@ impl Page {
     fn proxy(&mut self, state: &ServerState) {
         const LABELS: [&str; 5] = ["entrypoint", "router", "service", "code", "method"];
         let all = state.node().proxy_counts();
+        let statuses: Vec<String> = all.iter().map(|row| row.status.to_string()).collect();
         for (kind, dropped) in [("entrypoint", &LABELS[1..3]), ("router", &LABELS[..1]), ("service", &LABELS[..2])] {
             let mut sums: BTreeMap<Vec<(&str, &str)>, Counts> = BTreeMap::new();
-            for (values, counts) in &all {
-                let labels = LABELS
-                    .into_iter()
-                    .zip(values.iter().map(String::as_str))
-                    .filter(|(name, _)| !dropped.contains(name));
-                sums.entry(labels.chain([("protocol", "http")]).collect()).or_default().add(counts);
+            for (row, status) in all.iter().zip(&statuses) {
+                let values = [row.entry_point.as_str(), &row.router, &row.service, status, row.method];
+                let labels = LABELS.into_iter().zip(values).filter(|(name, _)| !dropped.contains(name));
+                sums.entry(labels.chain([("protocol", "http")]).collect()).or_default().add(&row.counts);
             }
             let [requests, bytes, duration] = ["requests_total", "responses_bytes_total", "request_duration_seconds"]
                 .map(|name| format!("traefik_{kind}_{name}"));

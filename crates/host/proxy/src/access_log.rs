@@ -16,6 +16,7 @@ use skep_routes::{header, path};
 
 const QUEUE_LINES: usize = 4096;
 
+/// The queue of the thread that writes the log.
 pub(crate) type Log = SyncSender<Box<Line>>;
 
 pub(crate) struct Line {
@@ -45,9 +46,13 @@ pub(crate) fn start(settings: AccessLog) -> io::Result<Log> {
 }
 
 fn write(settings: &AccessLog, lines: &Receiver<Box<Line>>) {
-    let (format, mut numbers, mut has_failed) = (if settings.is_json { Line::json } else { Line::common }, 1.., false);
-    // A failure shows at the first line.
-    let _ = settings.path.as_deref().and_then(|path| Path::new(path).parent()).map(std::fs::create_dir_all);
+    let format = if settings.is_json { Line::json } else { Line::common };
+    let mut numbers = 1..;
+    let mut has_failed = false;
+    if let Some(folder) = settings.path.as_deref().and_then(|path| Path::new(path).parent()) {
+        // If this fails, so does the first write, which is logged.
+        let _ = std::fs::create_dir_all(folder);
+    }
     while let Ok(first) = lines.recv() {
         let batch = std::iter::once(first).chain(lines.try_iter().take(QUEUE_LINES));
         let text: String = batch.zip(&mut numbers).map(|(line, number)| format(&line, number) + "\n").collect();
@@ -61,7 +66,8 @@ fn write(settings: &AccessLog, lines: &Receiver<Box<Line>>) {
                 .and_then(|mut file| file.write_all(text.as_bytes())),
             None => io::stdout().write_all(text.as_bytes()),
         };
-        if let (false, Err(error)) = (std::mem::replace(&mut has_failed, written.is_err()), written) {
+        let is_repeated = std::mem::replace(&mut has_failed, written.is_err());
+        if !is_repeated && let Err(error) = written {
             tracing::warn!(path = settings.path, %error, "cannot write the access log");
         }
     }
@@ -73,13 +79,16 @@ fn or_dash(text: &str) -> &str {
 
 impl Line {
     fn common(&self, number: u64) -> String {
-        let (request, Outcome { user, status, bytes, .. }) = (&self.request, &self.outcome);
-        let (client, user, time) =
-            (self.client.ip(), or_dash(user).escape_debug(), self.began_at.strftime("%d/%b/%Y:%H:%M:%S +0000"));
+        let Self { request, outcome, .. } = self;
+        let Outcome { status, bytes, .. } = outcome;
+        let client = self.client.ip();
+        let user = or_dash(&outcome.user).escape_debug();
+        let time = self.began_at.strftime("%d/%b/%Y:%H:%M:%S +0000");
         let first = format!("{} {} {:?}", request.method, request.uri, request.version);
         let [referer, agent] = [REFERER, USER_AGENT].map(|name| or_dash(header::text(&request.headers, name)));
-        let (router, backend, millis) =
-            (or_dash(&self.outcome.router), or_dash(&self.outcome.backend_url), self.outcome.duration.as_millis());
+        let router = or_dash(&outcome.router);
+        let backend = or_dash(&outcome.backend_url);
+        let millis = outcome.duration.as_millis();
         format!(
             "{client} - {user} [{time}] {first:?} {status} {bytes} {referer:?} {agent:?} {number} {router:?} {backend:?} {millis}ms"
         )
@@ -89,9 +98,11 @@ impl Line {
         let Self { request, client, outcome, .. } = self;
         let address = header::text(&request.headers, HOST);
         let (host, port) = path::split_host(address);
+        let first_forwarded = header::items(&request.headers, header::FORWARDED_FOR).next();
+        let trace_id = header::text(&request.headers, "traceparent").split('-').nth(1).unwrap_or_default();
         let line = serde_json::json!({
             "ClientAddr": client.to_string(),
-            "ClientHost": header::items(&request.headers, header::FORWARDED_FOR).next().map_or_else(|| client.ip().to_string(), str::to_owned),
+            "ClientHost": first_forwarded.map_or_else(|| client.ip().to_string(), str::to_owned),
             "ClientPort": client.port().to_string(),
             "ClientUsername": or_dash(&outcome.user),
             "DownstreamContentSize": outcome.bytes,
@@ -112,7 +123,7 @@ impl Line {
             "ServiceName": outcome.service,
             "ServiceURL": outcome.backend_url,
             "StartUTC": self.began_at.to_string(),
-            "TraceId": header::text(&request.headers, "traceparent").split('-').nth(1).unwrap_or_default(),
+            "TraceId": trace_id,
             "entryPointName": outcome.entry_point,
             "level": "info",
             "msg": "",

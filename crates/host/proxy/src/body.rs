@@ -28,7 +28,7 @@ impl Default for Body {
 }
 
 impl Body {
-    /// A client's body, which fails after a pause of `patience`.
+    /// Wraps the body of a client's request, so that reading fails if the client sends nothing for `patience`.
     pub(crate) fn of_client(body: Incoming, patience: Duration) -> Self {
         if hyper::body::Body::is_end_stream(&body) {
             return Self::default();
@@ -44,7 +44,8 @@ impl Body {
         if let Self::Whole(bytes) = self { Some(Self::Whole(bytes.clone())) } else { None }
     }
 
-    /// Returns the same body: [`Self::Whole`] if it is no longer than `limit` and has no trailers.
+    /// Reads up to `limit` bytes into memory. Returns [`Self::Whole`] if that was all and there are no trailers, and
+    /// otherwise a stream that still has the whole body.
     pub(crate) async fn read_ahead(mut self, limit: u64) -> io::Result<Self> {
         let mut start = BytesMut::new();
         while let Some(frame) = self.frame().await.transpose()? {
@@ -95,7 +96,7 @@ pub(crate) fn answer(status: StatusCode, text: impl Into<Bytes>) -> Response {
     response
 }
 
-/// A response whose text is Go's name of its status.
+/// Returns a response whose body is the name of its status, spelled as Go and therefore Traefik spell it.
 pub(crate) fn status(status: StatusCode) -> Response {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => answer(status, "Request Entity Too Large"),
@@ -103,7 +104,7 @@ pub(crate) fn status(status: StatusCode) -> Response {
     }
 }
 
-/// A response as Go's `http.Error` makes it.
+/// Returns a plain-text error with the headers that Go's `http.Error` sets.
 pub(crate) fn error(status: StatusCode, text: &'static str) -> Response {
     let mut response = answer(status, text);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));

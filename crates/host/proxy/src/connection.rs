@@ -1,4 +1,4 @@
-//! One connection from a client: finds out what it speaks, and serves it. Every port takes HTTP with and without TLS.
+//! Serves one connection from a client, after detecting its protocol. Every port takes HTTP with and without TLS.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -14,7 +14,7 @@ use skep_model::proxy_protocol::{self, Parsed};
 use skep_routes::config::{EntryPoint, Traffic};
 use skep_routes::dashboard::names_host;
 use skep_routes::rule::Subject;
-use skep_routes::settings::{DEFAULT, Side};
+use skep_routes::settings::{DEFAULT, Listen, Side};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
@@ -22,25 +22,27 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::{StartHandshake, TlsStream};
 use tokio_util::sync::CancellationToken;
 
+use crate::error::ConnectionError;
 use crate::exchange::{Client, Session, parse_callee};
 use crate::table::{self, LiveTable, Table};
 use crate::tls::pem;
 use crate::tls::server::{ACME_PROTOCOL, for_challenge};
 use crate::upstream::balancer::Balancer;
-use crate::{Error, request, tcp};
+use crate::{request, tcp};
 
 /// Time limit for the handshake, and again for the head of the first request.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time in which an idle client can still send a request after it was asked to leave.
+/// Time that an idle connection stays open after its graceful shutdown has begun, for a request that is on its way.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first byte of a TLS handshake.
 const TLS_RECORD: u8 = 0x16;
 const MAX_HELLO_BYTES: usize = 64 << 10;
 
+/// A connection whose protocol is known, and whose handshake is done.
 enum Opened {
     Http(TcpStream),
     Https(Box<TlsStream<TcpStream>>),
-    /// With the bytes that were read to route it.
+    /// A connection to relay, with the bytes that were read from it for routing.
     Tcp(TcpStream, Vec<u8>, Arc<Balancer>),
     Tls(Box<TlsStream<TcpStream>>, Arc<Balancer>),
 }
@@ -51,15 +53,17 @@ pub(crate) async fn serve(
     entry_point: String,
     slot: OwnedSemaphorePermit,
     closing: CancellationToken,
-) -> Result<(), Error> {
+) -> Result<(), ConnectionError> {
     let table = live.load_full();
-    let entry = table.plan.config.entry_points.get(&entry_point).ok_or("the entry point was removed")?;
-    let [address, destination] =
-        [stream.peer_addr()?, stream.local_addr()?].map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
+    let entry = table.plan.config.entry_points.get(&entry_point).ok_or(ConnectionError::EntryPointRemoved)?;
+    let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+    let address = canonical(stream.peer_addr()?);
+    let destination = canonical(stream.local_addr()?);
     let caller = match (entry.listen.side, address) {
         (Side::Tasks, SocketAddr::V4(task)) => {
             let identity = |table: &Table| {
-                table.plan.endpoints.callers.get(task.ip()).filter(|it| table.tls.callers.contains_key(*it)).cloned()
+                let domain = table.plan.endpoints.callers.get(task.ip())?;
+                table.tls.callers.contains_key(domain).then(|| domain.clone())
             };
             table::soon(&live, identity).await
         }
@@ -80,17 +84,22 @@ pub(crate) async fn serve(
         _slot: slot,
     };
     let opened = timeout(OPENING_TIMEOUT, Box::pin(open(stream, &mut client, &table, entry))).await??;
-    let limits = (entry.listen.max_header_bytes, entry.listen.idle_timeout);
+    let Listen { max_header_bytes, idle_timeout, .. } = entry.listen;
     drop(table);
     match opened {
-        Opened::Http(stream) => Box::pin(http(stream, Arc::new(client), limits)).await,
-        Opened::Https(stream) => Box::pin(http(stream, Arc::new(client), limits)).await,
+        Opened::Http(stream) => Box::pin(http(stream, Arc::new(client), max_header_bytes, idle_timeout)).await,
+        Opened::Https(stream) => Box::pin(http(stream, Arc::new(client), max_header_bytes, idle_timeout)).await,
         Opened::Tcp(stream, start, balancer) => Box::pin(tcp::relay(stream, &start, &balancer, &client)).await,
         Opened::Tls(stream, balancer) => Box::pin(tcp::relay(stream, &[], &balancer, &client)).await,
     }
 }
 
-async fn open(mut stream: TcpStream, client: &mut Client, table: &Table, entry: &EntryPoint) -> Result<Opened, Error> {
+async fn open(
+    mut stream: TcpStream,
+    client: &mut Client,
+    table: &Table,
+    entry: &EntryPoint,
+) -> Result<Opened, ConnectionError> {
     if entry.listen.trusted_proxies.iter().any(|network| network.contains(&client.address.ip()))
         && let Some(addresses) = read_proxy_header(&mut stream).await?
     {
@@ -111,11 +120,11 @@ async fn open(mut stream: TcpStream, client: &mut Client, table: &Table, entry: 
 }
 
 /// Takes a PROXY header from the stream, if it starts with one.
-async fn read_proxy_header(stream: &mut TcpStream) -> Result<Option<(SocketAddr, SocketAddr)>, Error> {
+async fn read_proxy_header(stream: &mut TcpStream) -> Result<Option<(SocketAddr, SocketAddr)>, ConnectionError> {
     let mut start = [0; proxy_protocol::DECISIVE_BYTES];
     loop {
         let length = stream.peek(&mut start).await?;
-        match proxy_protocol::parse(&start[..length]).ok_or("the PROXY header is invalid")? {
+        match proxy_protocol::parse(&start[..length]).ok_or(ConnectionError::InvalidProxyHeader)? {
             Parsed::Header { length, addresses } => {
                 return Ok(stream.read_exact(&mut vec![0; length]).await.map(|_| addresses)?);
             }
@@ -126,13 +135,14 @@ async fn read_proxy_header(stream: &mut TcpStream) -> Result<Option<(SocketAddr,
     }
 }
 
-/// Returns the client's hello, parsed and as it was sent.
-async fn read_hello(stream: &mut TcpStream) -> Result<(Accepted, Vec<u8>), Error> {
-    let (mut acceptor, mut bytes) = (Acceptor::default(), Vec::with_capacity(2048));
+/// Reads the TLS ClientHello. Returns it parsed, and also its bytes, which a passthrough router must forward.
+async fn read_hello(stream: &mut TcpStream) -> Result<(Accepted, Vec<u8>), ConnectionError> {
+    let mut acceptor = Acceptor::default();
+    let mut bytes = Vec::with_capacity(2048);
     loop {
         let mut fed = bytes.len();
         if fed > MAX_HELLO_BYTES || stream.read_buf(&mut bytes).await? == 0 {
-            return Err("the TLS hello is incomplete".into());
+            return Err(ConnectionError::IncompleteHello);
         }
         while fed < bytes.len() {
             fed += acceptor.read_tls(&mut &bytes[fed..])?.max(1);
@@ -155,11 +165,12 @@ async fn open_tls(
     client: &mut Client,
     table: &Table,
     entry: &EntryPoint,
-) -> Result<Opened, Error> {
-    let (config, (accepted, bytes)) = (&*table.plan.config, read_hello(&mut stream).await?);
+) -> Result<Opened, ConnectionError> {
+    let config = &*table.plan.config;
+    let (accepted, bytes) = read_hello(&mut stream).await?;
     let hello = accepted.client_hello();
-    let (server_name, alpn) =
-        (hello.server_name().unwrap_or_default().to_owned(), Vec::from_iter(hello.alpn().into_iter().flatten()));
+    let server_name = hello.server_name().unwrap_or_default().to_owned();
+    let alpn = Vec::from_iter(hello.alpn().into_iter().flatten());
     let is_dashboard = config.is_dashboard(&client.entry_point, &server_name, &table.plan.hostname);
     let subject = Subject { alpn: &alpn, ..Subject::new(&server_name, client.address.ip()) };
     let position = config.route_tls(entry, &subject).filter(|_| !is_dashboard);
@@ -167,7 +178,7 @@ async fn open_tls(
         && let Some(bundle) = table::challenge(&client.live, &server_name).await
     {
         StartHandshake::from_parts(accepted, stream).into_stream(for_challenge(&bundle)?).await?.shutdown().await?;
-        return Err("the client was an ACME server".into());
+        return Err(ConnectionError::ChallengeAnswered);
     }
     let router = position.map(|position| &config.routers[position]);
     let relay = position
@@ -184,7 +195,7 @@ async fn open_tls(
         Side::Peers => (check_callee(table, entry, &server_name).await.and(table.tls.peers.as_ref()), None),
         Side::Tasks => (None, None),
     };
-    let mut server = server.ok_or("there is no TLS configuration for the connection")?.clone();
+    let mut server = server.ok_or(ConnectionError::NoTlsConfiguration)?.clone();
     if is_dashboard && let Some(own) = host_certificate(table, client, &server_name) {
         Arc::make_mut(&mut server).cert_resolver = own;
     }
@@ -204,29 +215,34 @@ async fn open_tls(
     })
 }
 
-/// The dashboard's certificate for a client that asks for the host itself, unless the user has chosen one.
+/// Returns a certificate for a dashboard client that asks for this host's own name or address. Returns `None` if the
+/// user has supplied a default certificate, or the name gets one from a resolver.
 fn host_certificate(Table { plan, .. }: &Table, client: &Client, name: &str) -> Option<Arc<dyn ResolvesServerCert>> {
     let is_chosen = plan.secrets.iter().any(|secret| secret.purpose() == Some(Purpose::DefaultCertificate))
         || plan.config.certificates.contains_key(name);
     if is_chosen || !names_host(name, &plan.hostname) {
         return None;
     }
-    plan.dashboard.certificate(&if name.is_empty() { client.destination.ip().to_string() } else { name.to_owned() })
+    let subject = if name.is_empty() { client.destination.ip().to_string() } else { name.to_owned() };
+    plan.dashboard.certificate(&subject)
 }
 
-/// East-west: fails unless the task listens. Before the handshake, the calling proxy can still send any request
-/// elsewhere.
+/// Returns `None` unless the task that an east-west call names is listening. This is checked before the handshake,
+/// because until then the calling proxy has sent nothing and can take any request to another task.
 async fn check_callee(table: &Table, entry: &EntryPoint, server_name: &str) -> Option<()> {
-    let (config, (address, domain)) = (&table.plan.config, parse_callee(server_name)?);
-    let service = config.routers[config.route_tls(entry, &Subject::new(domain, address.into()))?].service?;
+    let config = &table.plan.config;
+    let (address, domain) = parse_callee(server_name)?;
+    let router = config.route_tls(entry, &Subject::new(domain, address.into()))?;
+    let service = config.routers[router].service?;
     table.balancers[service].task(address)?.is_listening().await.then_some(())
 }
 
 async fn http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     client: Arc<Client>,
-    (max_header_bytes, idle_timeout): (usize, Duration),
-) -> Result<(), Error> {
+    max_header_bytes: usize,
+    idle_timeout: Duration,
+) -> Result<(), ConnectionError> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().title_case_headers(true).max_buf_size(max_header_bytes);
     builder.http2().max_header_list_size(max_header_bytes as u32);
@@ -236,25 +252,29 @@ async fn http(
     // In a task of its own, the timer and the token are not polled for every request.
     let watch =
         client.closing.clone().run_until_cancelled_owned(idleness(client.clone(), OPENING_TIMEOUT, idle_timeout));
+    let failed = |error| ConnectionError::Io(std::io::Error::other(error));
     tokio::select! {
         biased;
-        ended = &mut connection => return ended,
+        ended = &mut connection => return ended.map_err(failed),
         _ = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(watch)) => connection.as_mut().graceful_shutdown(),
     }
     tokio::select! {
-        ended = connection => ended,
+        ended = connection => ended.map_err(failed),
         () = idleness(client.clone(), CLOSING_TIMEOUT, CLOSING_TIMEOUT) => Ok(()),
     }
 }
 
-/// Returns when the connection has had no request for a whole period. An incomplete head is no request.
+/// Returns when the connection has been idle for a whole period. A client that has sent only a part of a request's head
+/// counts as idle.
 async fn idleness(client: Arc<Client>, first_period: Duration, later_periods: Duration) {
-    let (mut period, mut ended) = (first_period.min(later_periods), 0);
+    let mut period = first_period.min(later_periods);
+    let mut ended = 0;
     loop {
         sleep(period).await;
         if client.requests_begun.load(Relaxed) == ended {
             return;
         }
-        (period, ended) = (later_periods, client.requests_ended.load(Relaxed));
+        period = later_periods;
+        ended = client.requests_ended.load(Relaxed);
     }
 }

@@ -20,8 +20,9 @@ use skep_os::locked;
 use crate::body::{self, Body, Request, Response};
 use crate::tls::{authority, pem};
 
-/// Certificates last 30 days.
+/// Time after which a certificate is made again. It is valid for 30 days.
 const RENEWAL: Duration = Duration::from_hours(20 * 24);
+/// Limit of the cached certificates, since clients choose the names.
 const MAX_NAMES: usize = 64;
 
 pub type DashboardBody = UnsyncBoxBody<Bytes, io::Error>;
@@ -33,15 +34,16 @@ pub trait Dashboard: Send + Sync {
         client: SocketAddr,
     ) -> BoxFuture<'static, http::Response<DashboardBody>>;
 
-    /// The bundle of the local authority. Only managers have it.
+    /// Returns the key and certificate of the swarm's local authority as PEM, or `None` on a worker.
     fn authority(&self) -> Option<String>;
 }
 
-/// The server starts after the proxy, and then puts itself here.
+/// The proxy's link to the dashboard's server. It is empty at first, because that server starts after the proxy.
 #[derive(Default)]
 pub struct DashboardSlot {
     pub server: OnceLock<Box<dyn Dashboard>>,
-    /// By name, authority, and the number of the period of renewal.
+    /// Cache of certificates. Its key has the name, the authority and the renewal period, so a change of any of them
+    /// leads to a new certificate.
     certificates: Mutex<HashMap<String, Arc<dyn ResolvesServerCert>>>,
 }
 
@@ -61,16 +63,19 @@ impl DashboardSlot {
         Response::from_parts(head, body)
     }
 
-    /// The key never leaves this process.
+    /// Returns a certificate for `name` from the local authority. Its private key stays in this process's memory.
     pub(crate) fn certificate(&self, name: &str) -> Option<Arc<dyn ResolvesServerCert>> {
         let signer = self.server.get()?.authority()?;
         let period = skep_os::clock::now().0 as u128 / RENEWAL.as_nanos();
-        let (key, mut made) = (format!("{name} {} {period}", pem::public_part(&signer)), locked(&self.certificates));
+        let key = format!("{name} {} {period}", pem::public_part(&signer));
+        let mut made = locked(&self.certificates);
         if made.len() > MAX_NAMES {
             made.clear();
         }
         if !made.contains_key(&key) {
-            let certified = pem::key(&authority::issue(&signer, name).ok()?).ok()?;
+            let issued = authority::issue(&signer, name).and_then(|bundle| pem::key(&bundle));
+            let log = |error: &_| tracing::warn!(name, %error, "cannot issue a certificate for the dashboard");
+            let certified = issued.inspect_err(log).ok()?;
             made.insert(key.clone(), Arc::new(SingleCertAndKey::from(certified)));
         }
         made.get(&key).cloned()

@@ -1,4 +1,5 @@
-//! What the proxy knows about a connection and about one request on it, and how it tells the application.
+//! The state of a client's connection and of one request on it, and the headers that describe the client to the
+//! application.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::table::{LiveTable, Table};
 use crate::upstream::backend::Backend;
 
-/// East-west: the name of the calling service.
+/// Header of an east-west request that has the name of the calling service.
 const CALLER: &str = "x-skep-caller";
 
 /// Headers that only a proxy may set.
@@ -45,27 +46,28 @@ pub(crate) struct Client {
     pub(crate) entry_point: String,
     pub(crate) side: Side,
     pub(crate) address: SocketAddr,
-    /// The IP address, ready for headers.
+    /// The IP address of `address` as a header value, which is formatted once for all requests.
     pub(crate) ip: HeaderValue,
     /// The address that the client connected to.
     pub(crate) destination: SocketAddr,
     pub(crate) tls: Option<Session>,
-    /// East-west: the domain of the calling service.
+    /// Identity of the calling service, such as `api.skep`; empty unless the connection is east-west.
     pub(crate) caller: String,
     pub(crate) requests_begun: AtomicU64,
     pub(crate) requests_ended: AtomicU64,
-    /// Ends an HTTP connection after its current requests.
+    /// Cancelling this closes an HTTP connection once its current requests are answered.
     pub(crate) closing: CancellationToken,
     pub(crate) _slot: OwnedSemaphorePermit,
 }
 
+/// The result of a TLS handshake with a client.
 pub(crate) struct Session {
     pub(crate) server_name: String,
     pub(crate) options: Option<TlsOptions>,
     pub(crate) client_chain: Vec<CertificateDer<'static>>,
 }
 
-/// Reads a server name such as `10-0-1-5.api.skep`.
+/// Splits an east-west server name such as `10-0-1-5.api.skep` into the task's address and its service's domain.
 pub(crate) fn parse_callee(server_name: &str) -> Option<(Ipv4Addr, &str)> {
     let (task, domain) = server_name.split_once('.')?;
     Some((task.replace('-', ".").parse().ok()?, domain))
@@ -76,12 +78,13 @@ impl Client {
         self.caller.split('.').next().unwrap_or_default()
     }
 
-    /// East-west: the task that another proxy chose, and the domain of its service.
+    /// For a connection from another proxy, returns the task that it chose and the domain of that task's service.
     pub(crate) fn callee(&self) -> Option<(Ipv4Addr, &str)> {
         parse_callee(&self.tls.as_ref().filter(|_| self.side == Side::Peers)?.server_name)
     }
 
-    /// Adds the client to `X-Forwarded-For`. This comes last, because middlewares count the addresses before it.
+    /// Appends the client to `X-Forwarded-For`. Call it after the middlewares: their option `depth` counts only the
+    /// addresses that the request arrived with.
     pub(crate) fn append_address(&self, headers: &mut HeaderMap) {
         if self.side == Side::Public && headers.append(FORWARDED_FOR, self.ip.clone()) {
             let joined = header::items(headers, FORWARDED_FOR).collect::<Vec<_>>().join(", ");
@@ -95,13 +98,13 @@ pub(crate) struct Exchange<'a> {
     pub(crate) table: &'a Arc<Table>,
     pub(crate) client: &'a Arc<Client>,
     pub(crate) retry: Option<Retry>,
-    /// Attempts that failed.
+    /// Number of attempts that failed.
     pub(crate) failures: u32,
     pub(crate) backend: Option<Arc<Backend>>,
-    /// The backend was chosen and did not answer.
+    /// True if the request reached a balancer and no backend has answered it.
     pub(crate) is_unanswered: bool,
     pub(crate) user: String,
-    /// Places in in-flight limits.
+    /// Slots that the request holds in `inflightreq` limits. Dropping them frees them.
     pub(crate) slots: Vec<Arc<()>>,
 }
 
@@ -119,7 +122,7 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Tells the application where the request came from.
+    /// Sets the headers from which the application learns where the request came from, and removes forged ones.
     pub(crate) fn describe(&self, headers: &mut HeaderMap, listen: &Listen) {
         match self.client.side {
             Side::Public => self.describe_client(headers, listen),
@@ -140,7 +143,8 @@ impl<'a> Exchange<'a> {
     }
 
     fn describe_client(&self, headers: &mut HeaderMap, listen: &Listen) {
-        let (ip, is_tls) = (self.client.address.ip(), self.client.tls.is_some());
+        let ip = self.client.address.ip();
+        let is_tls = self.client.tls.is_some();
         let is_trusted = listen.trusted_forwarders.iter().any(|network| network.contains(&ip));
         let forged = if is_trusted { &[CALLER][..] } else { &PROXY_HEADERS };
         header::remove_if(headers, |name| {
@@ -148,22 +152,21 @@ impl<'a> Exchange<'a> {
         });
 
         let is_websocket = header::text(headers, UPGRADE).eq_ignore_ascii_case("websocket");
-        let scheme = [["http", "https"], ["ws", "wss"]][usize::from(is_websocket)][usize::from(is_tls)];
+        let http_scheme = if is_tls { "https" } else { "http" };
+        let websocket_scheme = if is_tls { "wss" } else { "ws" };
+        let scheme = if is_websocket { websocket_scheme } else { http_scheme };
         let host = headers.get(HOST).cloned().unwrap_or(HeaderValue::from_static(""));
         let text = host.to_str().unwrap_or_default();
         headers.reserve(6);
-        let told = headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static(scheme));
-        let usual_port =
-            HeaderValue::from_static(if is_tls || told == "https" || told == "wss" { "443" } else { "80" });
-        headers
-            .entry(FORWARDED_PORT)
-            .or_insert(split_host(text).1.and_then(|port| port.parse().ok()).unwrap_or(usual_port));
+        let protocol = headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static(scheme));
+        let is_secure = is_tls || protocol == "https" || protocol == "wss";
+        let usual_port = HeaderValue::from_static(if is_secure { "443" } else { "80" });
+        let stated_port = split_host(text).1.and_then(|port| port.parse().ok());
+        headers.entry(FORWARDED_PORT).or_insert(stated_port.unwrap_or(usual_port));
         headers.entry(REAL_IP).or_insert_with(|| self.client.ip.clone());
         if self.table.plan.config.settings.forwarded {
             let node = if ip.is_ipv6() { format!("\"[{ip}]\"") } else { ip.to_string() };
-            if let Ok(element) =
-                format!("for={node};host=\"{text}\";proto={}", if is_tls { "https" } else { "http" }).parse()
-            {
+            if let Ok(element) = format!("for={node};host=\"{text}\";proto={http_scheme}").parse() {
                 headers.append(FORWARDED, element);
             }
         }

@@ -1,4 +1,5 @@
-//! Heads of messages between two hops. Inside the proxy, every request has the form of HTTP/1.1: a path and `Host`.
+//! Converts the heads of requests between the client's protocol and the backend's, and removes hop-by-hop headers.
+//! Inside the proxy, every request has the form of HTTP/1.1: a path and `Host`.
 
 use std::borrow::Cow;
 
@@ -33,14 +34,15 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
         headers.remove(CONTENT_LENGTH);
     }
     let listed = header::items(headers, CONNECTION)
-        .filter(|name| !["keep-alive", "close", "host"].iter().any(|it| it.eq_ignore_ascii_case(name)));
+        .filter(|name| !["keep-alive", "close", "host"].iter().any(|kept| kept.eq_ignore_ascii_case(name)));
     for name in listed.map(str::to_owned).collect::<Vec<_>>() {
         headers.remove(name);
     }
     header::remove_if(headers, is_hop_by_hop);
 }
 
-/// Brings a client's request into the proxy's form. Returns `None` if two parsers could disagree about it.
+/// Brings a client's request into the proxy's form. Returns `None` for an ambiguous request, which a backend might read
+/// differently from the proxy.
 pub(crate) fn normalize(head: &mut Parts) -> Option<()> {
     let headers = &mut head.headers;
     if head.method == Method::CONNECT || headers.get_all(HOST).iter().count() > 1 {
@@ -92,7 +94,7 @@ fn start_next_hop(headers: &mut HeaderMap) -> Option<()> {
     Some(())
 }
 
-/// Gives a request the form of the protocol that a backend speaks, also if it had the form for another backend.
+/// Converts a request to HTTP/1.1 or HTTP/2 for a backend. A retry may call it again for another backend.
 pub(crate) fn convert(request: &mut Request, is_http2: bool, scheme: Scheme) {
     let uri = request.uri();
     if let Some((host, target)) = uri.authority().and_then(|host| Some((host.clone(), uri.path_and_query()?.clone()))) {

@@ -1,4 +1,4 @@
-//! The HTTP and TLS proxy of one host, and the means to get its certificates.
+//! The HTTP and TLS proxy of one host, and the code that orders and issues its certificates.
 //!
 //! ```text
 //! listener --> connection --> request --> middleware --> forward --> upstream
@@ -14,6 +14,7 @@ mod access_log;
 mod body;
 mod connection;
 mod dashboard;
+mod error;
 mod exchange;
 mod forward;
 mod head;
@@ -31,10 +32,9 @@ mod workers;
 use async_recursion::async_recursion as boxed;
 
 pub use dashboard::{Dashboard, DashboardBody, DashboardSlot};
-pub use metrics::{BUCKETS, Counts};
+pub use error::Error;
+pub use metrics::{BUCKETS, Counts, RouterCounts};
 pub use proxy::Proxy;
 pub use table::Plan;
 pub use tls::{acme, authority, pem};
 pub use upstream::Sockets;
-
-pub type Error = Box<dyn std::error::Error + Send + Sync>;

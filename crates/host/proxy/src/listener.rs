@@ -1,4 +1,5 @@
-//! Listens on one address whenever nobody else wants it, and hands the connections to the threads in turn.
+//! Listens on one address, and hands the connections to the threads in turn. Gives the port up to a container that
+//! publishes it, and takes it again when it is free.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,14 +23,14 @@ use crate::table::LiveTable;
 use crate::upstream::{Sockets, backend};
 
 const RETRY: Duration = Duration::from_secs(3);
-/// A client that reads nothing of a response for this long is dropped, in milliseconds.
-const SEND_TIMEOUT: u32 = 300_000;
+/// Time after which a client that reads nothing of a response is disconnected.
+const SEND_TIMEOUT_MILLIS: u32 = 300_000;
 
-/// What all listeners share.
+/// State that all listeners share.
 pub(crate) struct Shared {
     pub(crate) live: LiveTable,
     pub(crate) sockets: Arc<dyn Sockets>,
-    /// One for each connection that may be open.
+    /// Limit of open client connections: each holds one permit.
     pub(crate) slots: Arc<Semaphore>,
     pub(crate) connections: TaskTracker,
 }
@@ -44,7 +45,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// If the address is free, it takes connections when this returns.
+    /// Starts a listener. If the address is free, clients can connect as soon as this returns.
     pub(crate) fn start(
         entry_point: String,
         address: SocketAddr,
@@ -79,7 +80,7 @@ impl Listener {
         // Connections inherit the options.
         let socket = self.bind().and_then(|socket| {
             backend::tune(&socket)?;
-            net::sockopt::set_tcp_user_timeout(&socket, SEND_TIMEOUT)?;
+            net::sockopt::set_tcp_user_timeout(&socket, SEND_TIMEOUT_MILLIS)?;
             Ok(net::listen(&socket, 4096).map(|()| socket)?)
         });
         match &socket {
@@ -91,10 +92,8 @@ impl Listener {
 
     async fn run(self: Arc<Self>, threads: Vec<Handle>) {
         loop {
-            let socket = locked(&self.socket)
-                .clone()
-                .ok()
-                .and_then(|it| TcpListener::from_std(it.try_clone().ok()?.into()).ok());
+            let bound = locked(&self.socket).clone().ok();
+            let socket = bound.and_then(|bound| TcpListener::from_std(bound.try_clone().ok()?.into()).ok());
             if let Some(socket) = socket {
                 self.accept(&socket, &threads).await;
                 tracing::warn!(address = %self.address, "the proxy gave its port to a container");
@@ -123,8 +122,9 @@ impl Listener {
                 }
             };
             let Ok(slot) = self.shared.slots.clone().acquire_owned().await else { return };
-            let (live, entry_point, closing) =
-                (self.shared.live.clone(), self.entry_point.clone(), self.closing.child_token());
+            let live = self.shared.live.clone();
+            let entry_point = self.entry_point.clone();
+            let closing = self.closing.child_token();
             let serve = async move {
                 let served = connection::serve(TcpStream::from_std(stream)?, live, entry_point, slot, closing).await;
                 served.inspect_err(|error| tracing::debug!(%error, "a connection to the proxy ended"))

@@ -7,12 +7,24 @@ use http::Method;
 /// Upper bounds of the histogram of durations, in seconds. They are Traefik's.
 pub const BUCKETS: [f64; 4] = [0.1, 0.3, 1.2, 5.0];
 
-/// Requests with one method and status.
+/// Totals of the requests that one router answered with one status, for one method.
+#[derive(Clone, Debug)]
+pub struct RouterCounts {
+    pub entry_point: String,
+    pub router: String,
+    /// Empty for a router that a problem in its labels has disabled.
+    pub service: String,
+    pub status: u16,
+    pub method: &'static str,
+    pub counts: Counts,
+}
+
+/// Number, duration and size of some requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     pub requests: u64,
     pub seconds: f64,
-    /// Cumulative, by [`BUCKETS`].
+    /// For each bound of [`BUCKETS`], the number of requests that took at most that long.
     pub buckets: [u64; 4],
     pub response_bytes: u64,
 }
@@ -31,7 +43,7 @@ impl Counts {
     }
 }
 
-/// Clients must not be able to make up label values.
+/// Returns the method as a metric's label. Unusual methods share one value, so that clients cannot create new series.
 pub(crate) fn method_label(method: &Method) -> &'static str {
     ["GET", "POST", "HEAD", "PUT", "PATCH", "DELETE", "OPTIONS"]
         .into_iter()

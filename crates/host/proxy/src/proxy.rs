@@ -1,4 +1,4 @@
-//! The proxy as its owner sees it: it takes plans, and has no thread or port until one asks for it.
+//! The proxy's public interface. It applies plans, and starts no thread and opens no port until a plan needs one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 use skep_os::locked;
-use skep_routes::settings::Side;
+use skep_routes::settings::{Listen, Side};
 use tokio::sync::Semaphore;
 
 use crate::boxed;
 use crate::listener::{Listener, Shared};
-use crate::metrics::Counts;
+use crate::metrics::RouterCounts;
 use crate::table::{LiveTable, Plan};
 use crate::upstream::Sockets;
 use crate::workers::Workers;
 
-/// Connections to backends are closed after one to two idle periods.
+/// Interval of the sweep that closes connections to backends which were unused since the last sweep.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
-/// Time for current requests when the daemon stops.
+/// Time in which current requests may finish when the daemon stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONNECTIONS: u64 = 65_536;
 
@@ -32,7 +32,7 @@ pub struct Proxy {
 #[derive(Default)]
 struct Running {
     workers: Option<Workers>,
-    /// By entry point and address.
+    /// Listeners by entry point and address.
     listeners: BTreeMap<(String, SocketAddr), Arc<Listener>>,
 }
 
@@ -49,9 +49,11 @@ impl Proxy {
         Self { shared: Arc::new(shared), running: Mutex::default() }
     }
 
-    /// When this returns, every new request follows the plan. Blocks.
+    /// Puts a plan in force: when this returns, every new request follows it. Blocks.
     pub fn apply(&self, plan: Plan) -> io::Result<()> {
-        let (wanted, live, running) = (addresses(&plan), &self.shared.live, &mut *locked(&self.running));
+        let wanted = addresses(&plan);
+        let live = &self.shared.live;
+        let running = &mut *locked(&self.running);
         running.listeners.extract_if(.., |key, _| !wanted.contains_key(key)).for_each(|(_, listener)| listener.close());
         let workers = match &mut running.workers {
             Some(workers) => workers,
@@ -71,21 +73,26 @@ impl Proxy {
         Ok(())
     }
 
-    /// The addresses of the plan, each with the reason if the proxy does not listen there.
+    /// Returns the addresses that the plan asks for. One on which the proxy cannot listen comes with the error.
     pub fn listeners(&self) -> Vec<(SocketAddr, Option<io::ErrorKind>)> {
         locked(&self.running).listeners.iter().map(|((_, address), listener)| (*address, listener.failure())).collect()
     }
 
-    /// Counts of requests, by entry point, router, service, status and method.
-    pub fn counts(&self) -> Vec<([String; 5], Counts)> {
-        let (table, mut all) = (self.shared.live.load(), Vec::new());
+    /// Returns the totals of requests since each router was created.
+    pub fn counts(&self) -> Vec<RouterCounts> {
+        let table = self.shared.live.load();
+        let mut all = Vec::new();
         for (router, state) in table.plan.config.routers.iter().zip(&table.routers) {
             let service = router.service.map_or("", |service| &table.plan.config.services[service].name);
-            for ((status, method), counts) in &*locked(&state.counts) {
-                all.push((
-                    [&router.entry_point, &router.name, service, &status.to_string(), method].map(str::to_owned),
-                    *counts,
-                ));
+            for (&(status, method), &counts) in &*locked(&state.counts) {
+                all.push(RouterCounts {
+                    entry_point: router.entry_point.clone(),
+                    router: router.name.clone(),
+                    service: service.to_owned(),
+                    status,
+                    method,
+                    counts,
+                });
             }
         }
         all
@@ -105,12 +112,13 @@ impl Proxy {
 fn addresses(plan: &Plan) -> BTreeMap<(String, SocketAddr), Side> {
     let mut wanted = BTreeMap::new();
     for (name, entry) in &plan.config.entry_points {
-        let (address, side) = (entry.listen.address, entry.listen.side);
+        let Listen { address, side, .. } = entry.listen;
+        let is_dashboard = name == skep_routes::dashboard::ENTRY_POINT;
+        let is_port_for_routers = plan.ports.contains(&address.port());
         let addresses = match side {
             // The dashboard's entry point listens only where no other does.
-            Side::Public if plan.ports.contains(&address.port()) == (name == skep_routes::dashboard::ENTRY_POINT) => {
-                continue;
-            }
+            Side::Public if is_dashboard && is_port_for_routers => continue,
+            Side::Public if !is_dashboard && !is_port_for_routers => continue,
             Side::Public | Side::Tasks => vec![address],
             Side::Peers => plan.endpoints.own.iter().map(|own| (*own, address.port()).into()).collect(),
         };

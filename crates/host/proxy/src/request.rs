@@ -24,21 +24,23 @@ use crate::access_log::{Line, Log, Outcome};
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::{Client, Exchange};
 use crate::metrics::{Counts, method_label};
-use crate::table::{self, RouterState};
+use crate::table::{self, Plan, RouterState};
 use crate::tls::acme::CHALLENGE_PATH;
 use crate::{forward, head, middleware};
 
 /// nginx's status for a client that left before the response.
 const CLIENT_CLOSED: u16 = 499;
 
-/// An error closes the connection.
+/// Answers one request. An error closes the connection without a response.
 pub(crate) async fn serve(
     client: Arc<Client>,
     request: http::Request<Incoming>,
 ) -> io::Result<http::Response<Recorded>> {
-    let (table, (mut head, body)) = (client.live.load_full(), request.into_parts());
-    let (config, mut record, mut exchange) =
-        (&*table.plan.config, Recorded::begin(&client, &head), Exchange::new(&table, &client));
+    let table = client.live.load_full();
+    let config = &*table.plan.config;
+    let (mut head, body) = request.into_parts();
+    let mut record = Recorded::begin(&client, &head);
+    let mut exchange = Exchange::new(&table, &client);
     let entry = config.entry_points.get(&client.entry_point).ok_or(io::ErrorKind::ConnectionAborted)?;
     let is_valid = head::normalize(&mut head).is_some();
     exchange.describe(&mut head.headers, &entry.listen);
@@ -94,7 +96,7 @@ fn host(head: &Parts) -> &str {
 }
 
 fn is_for_dashboard(Exchange { table, client, .. }: &Exchange<'_>, head: &Parts) -> bool {
-    let (config, hostname) = (&table.plan.config, &table.plan.hostname);
+    let Plan { config, hostname, .. } = &table.plan;
     client.tls.is_some() && config.is_dashboard(&client.entry_point, &host(head).to_ascii_lowercase(), hostname)
 }
 
@@ -116,15 +118,16 @@ fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head
         caller: client.calling_service(),
         ..Subject::new(&host, client.address.ip())
     };
-    table.plan.config.route(entry, if client.tls.is_some() { Traffic::Https } else { Traffic::Http }, &subject)
+    let traffic = if client.tls.is_some() { Traffic::Https } else { Traffic::Http };
+    table.plan.config.route(entry, traffic, &subject)
 }
 
 /// Returns the router and its service, or the status of the refusal.
 fn admit(Exchange { table, client, .. }: &Exchange<'_>, router: Option<usize>) -> Result<(usize, usize), StatusCode> {
     let config = &table.plan.config;
     let found = router.and_then(|router| Some((router, config.routers[router].service?)));
-    let (router, service) =
-        found.ok_or(if client.side == Side::Public { StatusCode::NOT_FOUND } else { StatusCode::FORBIDDEN })?;
+    let refusal = if client.side == Side::Public { StatusCode::NOT_FOUND } else { StatusCode::FORBIDDEN };
+    let (router, service) = found.ok_or(refusal)?;
     // A handshake for one name must not open a router that asks more of its clients.
     match client.tls.as_ref().and_then(|tls| tls.options.as_ref()) {
         Some(used) if config.settings.tls_options.get(&config.routers[router].tls_options) != Some(used) => {
@@ -145,7 +148,7 @@ pub(crate) struct Recorded {
     status: u16,
     bytes: u64,
     line: Option<(Log, Box<Line>)>,
-    /// See [`Exchange::slots`].
+    /// The request's slots in `inflightreq` limits, which it holds until the response has been sent.
     slots: Vec<Arc<()>>,
 }
 
@@ -187,8 +190,8 @@ impl Recorded {
         self.status = response.status().as_u16();
         self.slots.append(&mut exchange.slots);
         let Some((_, line)) = &mut self.line else { return };
-        line.outcome.user =
-            if exchange.user.is_empty() { self.client.calling_service() } else { &exchange.user }.to_owned();
+        let user = if exchange.user.is_empty() { self.client.calling_service() } else { &exchange.user };
+        line.outcome.user = user.to_owned();
         line.outcome.retries = exchange.failures.saturating_sub(exchange.is_unanswered.into());
         if let Some(backend) = &exchange.backend {
             let scheme = if matches!(backend.server.scheme, Scheme::Https | Scheme::ToPeer) { "https" } else { "http" };
@@ -200,7 +203,8 @@ impl Recorded {
 impl Drop for Recorded {
     fn drop(&mut self) {
         self.client.requests_ended.fetch_add(1, Relaxed);
-        let (status, bytes, duration) = (self.status, self.bytes, self.began.elapsed());
+        let Self { status, bytes, .. } = *self;
+        let duration = self.began.elapsed();
         if let Some(router) = &self.router {
             locked(&router.counts).entry((status, self.method)).or_default().add(&Counts::one(duration, bytes));
         }

@@ -22,12 +22,13 @@ use crate::tls::server::Tls;
 use crate::upstream::Sockets;
 use crate::upstream::balancer::Balancer;
 
+/// Everything that one host's proxy is told to do.
 #[derive(Default)]
 pub struct Plan {
     pub config: Arc<Config>,
     pub endpoints: Endpoints,
     pub secrets: Vec<Secret>,
-    /// Ports of the host to listen on, out of those of the entry points.
+    /// Ports of the host that the proxy may open. A public entry point on any other port does not listen.
     pub ports: BTreeSet<u16>,
     pub hostname: String,
     pub dashboard: Arc<DashboardSlot>,
@@ -38,8 +39,9 @@ pub(crate) type LiveTable = Arc<ArcSwap<Table>>;
 #[derive(Default)]
 pub(crate) struct Table {
     pub(crate) plan: Plan,
-    /// In the order of the configuration, as are `balancers`.
+    /// State of each router, at its position in the configuration.
     pub(crate) routers: Vec<Arc<RouterState>>,
+    /// State of each service, at its position in the configuration.
     pub(crate) balancers: Vec<Arc<Balancer>>,
     pub(crate) tls: Arc<Tls>,
     pub(crate) log: Option<Log>,
@@ -48,9 +50,9 @@ pub(crate) struct Table {
 
 #[derive(Default)]
 pub(crate) struct RouterState {
-    /// By status and method.
+    /// Totals of requests by status and method.
     pub(crate) counts: Mutex<BTreeMap<(u16, &'static str), Counts>>,
-    /// By position in the router's list.
+    /// State of each middleware, by its position in the router's list.
     pub(crate) middlewares: Mutex<HashMap<usize, MiddlewareState>>,
 }
 
@@ -59,28 +61,23 @@ pub(crate) struct MiddlewareState {
     pub(crate) hasher: RandomState,
     pub(crate) buckets: Buckets,
     pub(crate) circuit: Circuit,
-    /// Each request of a source holds a clone.
+    /// Requests in flight, by source. Each holds a clone of the `Arc`, so its reference count is their number plus one.
     pub(crate) in_flight: HashMap<u64, Arc<()>>,
 }
 
 impl Table {
-    /// Routers and services keep their state as long as they keep their names.
+    /// Returns the table for a new plan. Routers and services keep their state as long as they keep their names.
     pub(crate) fn next(&self, plan: Plan, sockets: &Arc<dyn Sockets>) -> Self {
         let (old, new) = (&*self.plan.config, &*plan.config);
-        let mut states: HashMap<_, _> =
-            old.routers.iter().map(|it| (&it.name, &it.entry_point)).zip(&self.routers).collect();
-        let routers = new
-            .routers
-            .iter()
-            .map(|it| states.remove(&(&it.name, &it.entry_point)).cloned().unwrap_or_default())
-            .collect();
+        let old_keys = old.routers.iter().map(|router| (&router.name, &router.entry_point));
+        let mut states: HashMap<_, _> = old_keys.zip(&self.routers).collect();
+        let kept_states = new.routers.iter().map(|router| states.remove(&(&router.name, &router.entry_point)));
+        let routers = kept_states.map(|kept| kept.cloned().unwrap_or_default()).collect();
 
         let mut unused: HashMap<_, Vec<_>> = HashMap::new();
-        old.services
-            .iter()
-            .zip(&self.balancers)
-            .rev()
-            .for_each(|(service, balancer)| unused.entry(&service.name).or_default().push(balancer));
+        for (service, balancer) in old.services.iter().zip(&self.balancers).rev() {
+            unused.entry(&service.name).or_default().push(balancer);
+        }
         let balancers = new.services.iter().map(|service| {
             let balancer = unused.get_mut(&service.name).and_then(Vec::pop).cloned().unwrap_or_default();
             let servers = if let ServiceKind::Balancer(own) = &service.kind { &own.servers[..] } else { &[] };
@@ -94,12 +91,15 @@ impl Table {
         let tls =
             if keeps_tls { self.tls.clone() } else { Arc::new(Tls::new(&plan.secrets, &new.settings.tls_options)) };
         let kept_log = self.log.clone().filter(|_| new.settings.access_log == old.settings.access_log);
-        let log = kept_log.or_else(|| access_log::start(new.settings.access_log.clone()?).ok());
+        let log = kept_log.or_else(|| {
+            let started = access_log::start(new.settings.access_log.clone()?);
+            started.inspect_err(|error| tracing::warn!(%error, "cannot start the access log")).ok()
+        });
         Self { hostname: plan.hostname.parse().ok(), plan, routers, balancers, tls, log }
     }
 }
 
-/// Waits up to two seconds for something that the leader may have sent already.
+/// Looks something up in the newest table for up to two seconds, since the plan that has it may still be on its way.
 pub(crate) async fn soon(live: &LiveTable, find: impl Fn(&Table) -> Option<String>) -> Option<String> {
     for _ in 0..100 {
         if let found @ Some(_) = find(&live.load()) {
@@ -110,7 +110,7 @@ pub(crate) async fn soon(live: &LiveTable, find: impl Fn(&Table) -> Option<Strin
     None
 }
 
-/// Returns the answer to an ACME challenge. The authority may ask before it has reached this host.
+/// Returns the answer to an ACME challenge. Waits for it, because the ACME server may ask before it has arrived here.
 pub(crate) async fn challenge(live: &LiveTable, subject: &str) -> Option<String> {
     soon(live, |table| table.tls.challenges.get(subject).cloned()).await
 }

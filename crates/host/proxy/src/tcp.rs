@@ -8,43 +8,49 @@ use skep_routes::middleware::Middleware;
 use skep_routes::service::ServiceKind;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
+use crate::error::ConnectionError;
 use crate::exchange::Client;
+use crate::forward;
 use crate::table::Table;
 use crate::upstream::balancer::Balancer;
-use crate::{Error, forward};
+
+/// Copy buffer per direction.
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// Returns the balancer for a connection, unless the router refuses it.
-pub(crate) fn admit(table: &Table, router: usize, client: &Client) -> Result<Arc<Balancer>, Error> {
+pub(crate) fn admit(table: &Table, router: usize, client: &Client) -> Result<Arc<Balancer>, ConnectionError> {
     let router = &table.plan.config.routers[router];
     let allows = |middleware: &Arc<Middleware>| {
         let Middleware::AllowList { networks, client: source, .. } = &**middleware else { return false };
-        source.of(&HeaderMap::new(), client.address.ip()).is_some_and(|ip| networks.iter().any(|it| it.contains(&ip)))
+        let address = source.of(&HeaderMap::new(), client.address.ip());
+        address.is_some_and(|address| networks.iter().any(|network| network.contains(&address)))
     };
-    let mut service =
-        router.service.filter(|_| router.middlewares.iter().all(allows)).ok_or("the router refuses the client")?;
+    let is_allowed = router.middlewares.iter().all(allows);
+    let mut service = router.service.filter(|_| is_allowed).ok_or(ConnectionError::ClientRefused)?;
     while let ServiceKind::Weighted(shares, _) = &table.plan.config.services[service].kind {
-        service = forward::choose(table, service, shares, None).ok_or("all weights are zero")?;
+        service = forward::choose(table, service, shares, None).ok_or(ConnectionError::NoWeight)?;
     }
     Ok(table.balancers[service].clone())
 }
 
-/// `start` is what the proxy has read from the client already.
+/// Connects to a backend and copies bytes both ways. `start` has the bytes that were read from the client already.
 pub(crate) async fn relay(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     start: &[u8],
     balancer: &Balancer,
     client: &Client,
-) -> Result<(), Error> {
+) -> Result<(), ConnectionError> {
     let mut failing_since = None;
     let (mut upstream, version) = loop {
         if let Some(backend) = balancer.next(None) {
-            match backend.while_alive(Box::pin(backend.dial(backend.server.port)), || balancer.has_backend_up()).await {
+            let dial = Box::pin(backend.dial(backend.server.port));
+            match backend.while_alive(dial, || balancer.has_backend_up()).await {
                 Some(Ok(upstream)) => break (upstream, backend.server.transport.proxy_protocol),
                 _ => backend.mark_down(),
             }
         }
         if !forward::wait_for_backend(balancer, &mut failing_since).await {
-            return Err("no backend takes the connection".into());
+            return Err(ConnectionError::NoBackend);
         }
     };
     let header = match version {
@@ -53,5 +59,6 @@ pub(crate) async fn relay(
         None => Vec::new(),
     };
     upstream.write_all(&[&header, start].concat()).await?;
-    Ok(tokio::io::copy_bidirectional_with_sizes(&mut stream, &mut upstream, 32 << 10, 32 << 10).await.map(drop)?)
+    tokio::io::copy_bidirectional_with_sizes(&mut stream, &mut upstream, BUFFER_BYTES, BUFFER_BYTES).await?;
+    Ok(())
 }

@@ -1,5 +1,6 @@
-//! The proxy's threads. A request stays on the thread of its connection, and so do its connections to backends: handing
-//! it over would cost more than serving it. They are not the daemon's, so that load delays no heartbeat.
+//! The proxy's threads. A request and its connections to backends stay on the thread of the client's connection,
+//! because passing it to another thread would cost more than serving it. The threads are separate from the daemon's
+//! runtime, so that load on the proxy delays no heartbeat.
 
 use std::cell::Cell;
 use std::io;
@@ -18,7 +19,7 @@ thread_local! {
     pub(crate) static CURRENT: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The threads and their connections end with this value.
+/// The running threads. Dropping this ends them and closes their connections.
 pub(crate) struct Workers {
     pub(crate) handles: Vec<Handle>,
     _stop: DropGuard,
@@ -29,7 +30,8 @@ impl Workers {
         let stop = CancellationToken::new();
         let mut workers = Self { handles: Vec::new(), _stop: stop.clone().drop_guard() };
         for number in 0..*COUNT {
-            let (runtime, stop) = (Builder::new_current_thread().enable_all().build()?, stop.clone());
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let stop = stop.clone();
             workers.handles.push(runtime.handle().clone());
             std::thread::Builder::new().name("proxy".into()).spawn(move || {
                 CURRENT.set(number);
@@ -40,8 +42,8 @@ impl Workers {
     }
 }
 
-/// A sleep for code that starts and cancels many of the same length. tokio makes a system call for each timer that is
-/// its earliest, so this keeps an earlier one running.
+/// Sleeps like `tokio::time::sleep`, but is cheaper for code that starts and cancels many sleeps of the same length.
+/// tokio makes a system call whenever a new timer is its earliest, so this keeps an earlier timer running.
 pub(crate) fn cheap_sleep(length: Duration) -> Sleep {
     thread_local! {
         static EARLIEST: Cell<Option<Instant>> = const { Cell::new(None) };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use skep_model::usage::Usage;
+use skep_os::file::text_or_empty;
 
 /// The columns of `/proc/stat`.
 pub const CPU_MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
@@ -11,26 +12,27 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const SECTOR_BYTES: f64 = 512.0;
 
 pub struct Counters {
-    /// Seconds since 1970.
+    /// Time of the boot, in seconds since 1970.
     pub boot_time: f64,
     /// Seconds in each of [`CPU_MODES`], by the number of the CPU.
     pub cpus: BTreeMap<String, Vec<f64>>,
     /// The lines of `/proc/meminfo`, in bytes.
     pub memory: BTreeMap<String, f64>,
-    /// Over 1, 5 and 15 minutes.
+    /// Load averages over 1, 5 and 15 minutes.
     pub load: Vec<f64>,
-    /// Bytes read, bytes written, reads and writes. Partitions and layered devices would count twice, and are left out.
+    /// For each disk: bytes read, bytes written, number of reads, number of writes. Partitions and layered devices are
+    /// left out, because they would count the same traffic again.
     pub disks: BTreeMap<String, [f64; 4]>,
-    /// Bytes received and sent by the network cards or, on a host without any, the interfaces `eth*`.
+    /// For each network card: bytes received, bytes sent. On a host without cards, the interfaces `eth*` count.
     pub interfaces: BTreeMap<String, [f64; 2]>,
 }
 
-/// Bytes of a file system.
+/// Size and free space of a file system, in bytes.
 #[derive(Default)]
 pub struct Space {
     pub size: u64,
     pub free: u64,
-    /// Free for others than root.
+    /// Free space that users other than root may fill.
     pub available: u64,
 }
 
@@ -38,7 +40,7 @@ impl Space {
     pub fn of(path: &Path) -> Self {
         let Ok(facts) = rustix::fs::statvfs(path) else { return Self::default() };
         let [size, free, available] =
-            [facts.f_blocks, facts.f_bfree, facts.f_bavail].map(|it| it.saturating_mul(facts.f_frsize));
+            [facts.f_blocks, facts.f_bfree, facts.f_bavail].map(|blocks| blocks.saturating_mul(facts.f_frsize));
         Self { size, free, available }
     }
 
@@ -47,7 +49,7 @@ impl Space {
     }
 }
 
-/// Parses lines that have a name after `skipped` words, and then numbers.
+/// Parses a table whose lines have `skipped` words to ignore, then a name, then numbers.
 fn table(text: &str, skipped: usize) -> BTreeMap<String, Vec<f64>> {
     let row = |line: &str| {
         let mut words = line.split([' ', ':']).filter(|word| !word.is_empty()).skip(skipped);
@@ -58,7 +60,7 @@ fn table(text: &str, skipped: usize) -> BTreeMap<String, Vec<f64>> {
 
 impl Counters {
     pub fn read() -> Self {
-        let file = |name: &str| std::fs::read_to_string(format!("/proc/{name}")).unwrap_or_default();
+        let file = |name: &str| text_or_empty(format!("/proc/{name}"));
         Self::parse(file, |device| Path::new(&format!("/sys/class/{device}/device")).exists())
     }
 
@@ -66,26 +68,28 @@ impl Counters {
         let stat = table(&file("stat"), 0);
         let cpus = stat.iter().filter_map(|(name, ticks)| {
             let number = name.strip_prefix("cpu").filter(|number| !number.is_empty())?;
-            Some((number.to_owned(), ticks.iter().map(|it| it / TICKS_PER_SECOND).collect()))
+            Some((number.to_owned(), ticks.iter().map(|ticks| ticks / TICKS_PER_SECOND).collect()))
         });
         let memory =
             table(&file("meminfo"), 0).into_iter().filter_map(|(name, kib)| Some((name, kib.first()? * 1024.0)));
-        let disks = table(&file("diskstats"), 2)
-            .into_iter()
-            .filter(|(name, it)| it.len() > 6 && is_hardware(&format!("block/{name}")));
-        let interfaces = table(&file("net/dev"), 0)
-            .into_iter()
-            .filter(|(_, it)| it.len() > 8)
-            .map(|(name, it)| (name, [it[0], it[8]]));
+        let disks = table(&file("diskstats"), 2).into_iter().filter_map(|(name, columns)| {
+            let [reads, _, sectors_read, _, writes, _, sectors_written, ..] = columns[..] else { return None };
+            let counts = [sectors_read * SECTOR_BYTES, sectors_written * SECTOR_BYTES, reads, writes];
+            is_hardware(&format!("block/{name}")).then_some((name, counts))
+        });
+        let interfaces = table(&file("net/dev"), 0).into_iter().filter_map(|(name, columns)| {
+            let [received, _, _, _, _, _, _, _, sent, ..] = columns[..] else { return None };
+            Some((name, [received, sent]))
+        });
         let (cards, mut others): (BTreeMap<_, _>, _) =
             interfaces.partition(|(name, _)| is_hardware(&format!("net/{name}")));
         others.retain(|name, _| name.starts_with("eth"));
         Self {
-            boot_time: stat.get("btime").and_then(|it| it.first().copied()).unwrap_or_default(),
+            boot_time: stat.get("btime").and_then(|columns| columns.first().copied()).unwrap_or_default(),
             cpus: cpus.collect(),
             memory: memory.collect(),
             load: file("loadavg").split(' ').map_while(|word| word.parse().ok()).collect(),
-            disks: disks.map(|(name, it)| (name, [it[2] * SECTOR_BYTES, it[6] * SECTOR_BYTES, it[0], it[4]])).collect(),
+            disks: disks.collect(),
             interfaces: if cards.is_empty() { others } else { cards },
         }
     }
@@ -93,8 +97,8 @@ impl Counters {
     pub fn totals(&self, space: &Space) -> Usage {
         let times = self.cpus.values().flat_map(|seconds| seconds.iter().zip(CPU_MODES));
         let memory = |name: &str| self.memory.get(name).copied().unwrap_or_default();
-        let [read, written] = [0, 1].map(|column| self.disks.values().map(|it| it[column]).sum());
-        let [received, sent] = [0, 1].map(|column| self.interfaces.values().map(|it| it[column]).sum());
+        let [read, written] = [0, 1].map(|column| self.disks.values().map(|disk| disk[column]).sum());
+        let [received, sent] = [0, 1].map(|column| self.interfaces.values().map(|card| card[column]).sum());
         let cpu = times.filter(|(_, mode)| !matches!(*mode, "idle" | "iowait")).map(|(seconds, _)| seconds).sum();
         Usage {
             cpu,

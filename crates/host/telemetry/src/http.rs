@@ -12,7 +12,7 @@ use crate::{Error, boxed};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
-/// The host's authorities, and those in the PEM text `trusted`.
+/// Returns the host's root certificates, and those in the PEM text `trusted`.
 pub(crate) fn roots(trusted: &str) -> impl Iterator<Item = CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten().chain(skep_os::roots::load())
 }
@@ -26,12 +26,13 @@ pub fn client(trusted: &str) -> Result<Client, Error> {
     Ok(builder.user_agent("skep").timeout(TIMEOUT).build()?)
 }
 
-/// Returns the JSON of a successful response, or null. Errors do not have the URL, which may be a password.
+/// Sends a request and returns the body of a successful response: its JSON, or null if it is not JSON.
 #[boxed]
 pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
-    let (mut response, mut body) = (request.send().await.map_err(reqwest::Error::without_url)?, Vec::new());
+    let mut response = request.send().await?;
+    let mut body = Vec::new();
     while body.len() < MAX_ANSWER_BYTES
-        && let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)?
+        && let Some(chunk) = response.chunk().await?
     {
         body.extend(chunk);
     }
@@ -39,6 +40,5 @@ pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
     if response.status().is_success() {
         return Ok(answer);
     }
-    let reason = answer["error"].as_str().map(|text| format!(" ({text:.200})")).unwrap_or_default();
-    Err(format!("the server answered {}{reason}", response.status()).into())
+    Err(Error::Refused { status: response.status(), reason: answer["error"].as_str().map(str::to_owned) })
 }

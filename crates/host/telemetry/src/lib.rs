@@ -9,7 +9,9 @@ pub mod http;
 pub mod notify;
 pub mod otlp;
 
+mod error;
+
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use async_recursion::async_recursion as boxed;
 
-pub type Error = Box<dyn std::error::Error + Send + Sync>;
+pub use error::Error;

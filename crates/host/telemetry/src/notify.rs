@@ -1,6 +1,8 @@
 //! Sends alerts by webhook, ntfy and mail.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
 
 use lettre::message::Mailboxes;
 use lettre::message::header::ContentType;
@@ -12,6 +14,9 @@ use skep_model::text::plain;
 
 use crate::{Error, boxed, http};
 
+/// ntfy turns a longer text into an attachment.
+const NTFY_MAX_BYTES: usize = 4000;
+
 #[derive(Clone, Copy)]
 pub enum Channel {
     Webhook,
@@ -19,9 +24,10 @@ pub enum Channel {
     Mail,
 }
 
-/// Alerts that have started and ended: sentences by key.
+/// One notification. `firing` has the alerts that have started and `resolved` those that have ended, each as a sentence
+/// under the alert's key.
 pub struct Message {
-    /// The hostname of the manager that sends it.
+    /// Hostname of the manager that sends the notification.
     pub sender: String,
     pub firing: BTreeMap<String, String>,
     pub resolved: BTreeMap<String, String>,
@@ -44,7 +50,7 @@ impl Channel {
     pub fn configured(settings: &Settings) -> Vec<Self> {
         [Self::Webhook, Self::Ntfy, Self::Mail]
             .into_iter()
-            .filter(|it| !settings.text(it.setting()).is_empty())
+            .filter(|channel| !settings.text(channel.setting()).is_empty())
             .collect()
     }
 
@@ -58,9 +64,10 @@ impl Channel {
 
     #[boxed]
     pub async fn send(self, settings: &Settings, message: &Message) -> Result<(), Error> {
-        let post =
-            || http::client(settings.text(settings::TRUSTED_CA)).map(|it| it.post(settings.text(self.setting())));
-        let (title, text) = (message.title(), message.lines().join("\n"));
+        let url = settings.text(self.setting());
+        let post = || http::client(settings.text(settings::TRUSTED_CA)).map(|client| client.post(url));
+        let title = message.title();
+        let text = message.lines().join("\n");
         let request = match self {
             Self::Webhook => {
                 // Slack and Mattermost show `text`, in which these three are markup.
@@ -70,10 +77,8 @@ impl Channel {
             }
             Self::Ntfy => {
                 let priority = if message.firing.is_empty() { "default" } else { "high" };
-                // ntfy turns a longer text into an attachment.
-                post()?
-                    .query(&[("title", &*title), ("priority", priority)])
-                    .body(text[..text.floor_char_boundary(4000)].to_owned())
+                let start = &text[..text.floor_char_boundary(NTFY_MAX_BYTES)];
+                post()?.query(&[("title", &*title), ("priority", priority)]).body(start.to_owned())
             }
             Self::Mail => {
                 let settings = settings.clone();
@@ -84,16 +89,21 @@ impl Channel {
     }
 }
 
-fn mail(settings: &Settings, subject: String, text: String) -> Result<(), Error> {
-    let addresses =
-        |setting| settings.text(setting).parse::<Mailboxes>().map_err(|error| format!("{}: {error}", setting.key));
-    let (from, to) = (addresses(settings::ALERTS_MAIL_FROM)?, addresses(settings::ALERTS_MAIL_TO)?);
-    let first = to.iter().next().ok_or("alerts.mail-to is not set")?;
-    let head =
-        lettre::Message::builder().from(from.iter().next().unwrap_or(first).clone()).subject(subject).message_id(None);
-    let mail = to.into_iter().fold(head, |head, to| head.to(to)).header(ContentType::TEXT_PLAIN).body(text)?;
+fn parse<T: FromStr<Err: Display>>(settings: &Settings, setting: &'static Setting) -> Result<T, Error> {
+    let invalid = |error: T::Err| Error::InvalidSetting { key: setting.key, reason: error.to_string() };
+    settings.text(setting).parse().map_err(invalid)
+}
 
-    let url: reqwest::Url = settings.text(settings::ALERTS_SMTP).parse()?;
+fn mail(settings: &Settings, subject: String, text: String) -> Result<(), Error> {
+    let from: Mailboxes = parse(settings, settings::ALERTS_MAIL_FROM)?;
+    let recipients: Mailboxes = parse(settings, settings::ALERTS_MAIL_TO)?;
+    let first_recipient = recipients.iter().next().ok_or(Error::NoRecipient)?;
+    let sender = from.iter().next().unwrap_or(first_recipient).clone();
+    let head = lettre::Message::builder().from(sender).subject(subject).message_id(None);
+    let head = recipients.into_iter().fold(head, |head, recipient| head.to(recipient));
+    let mail = head.header(ContentType::TEXT_PLAIN).body(text)?;
+
+    let url: reqwest::Url = parse(settings, settings::ALERTS_SMTP)?;
     let roots = http::roots(settings.text(settings::TRUSTED_CA)).flat_map(|der| Certificate::from_der(der.to_vec()));
     let tls = TlsParameters::builder(url.host_str().unwrap_or_default().to_owned());
     let tls = roots.fold(tls, |tls, root| tls.add_root_certificate(root)).build()?;

@@ -14,13 +14,15 @@ use tracing::Level;
 
 use crate::{Error, http};
 
+/// Limit of the records that wait to be sent, for each signal.
 const QUEUE: usize = 1024;
-/// Pause after a batch, in which the next one collects.
+/// Pause between two requests, so that records are sent in batches.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// A kind of records, which OpenTelemetry calls a signal: traces or logs.
 struct Signal {
     name: &'static str,
-    /// The names of the three levels of a request.
+    /// Names of the three nested lists in a request's JSON: of resources, of scopes and of records.
     levels: [&'static str; 3],
     queue: OnceLock<mpsc::Sender<Value>>,
 }
@@ -30,7 +32,7 @@ static TRACES: Signal =
 static LOGS: Signal =
     Signal { name: "logs", levels: ["resourceLogs", "scopeLogs", "logRecords"], queue: OnceLock::new() };
 
-/// Starts the exporters that have an endpoint. Needs a runtime.
+/// Starts an exporter for each signal that has an endpoint. Must be called in a tokio runtime.
 pub fn start(hostname: &str) {
     let mut resource =
         json!({ "service.name": "skep", "service.version": env!("CARGO_PKG_VERSION"), "host.name": hostname });
@@ -52,7 +54,7 @@ fn variable(name: &str) -> Option<String> {
 /// Parses `key=value,key=value`.
 fn pairs(text: Option<String>) -> Vec<(String, String)> {
     let decode = |text: &str| percent_decode_str(text.trim()).decode_utf8_lossy().into_owned();
-    let pairs = text.iter().flat_map(|it| it.split(',')).filter_map(|pair| pair.split_once('='));
+    let pairs = text.iter().flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('='));
     pairs.map(|(key, value)| (decode(key), decode(value))).collect()
 }
 
@@ -68,35 +70,40 @@ fn attributes(object: &Value) -> Value {
 
 impl Signal {
     fn start(&'static self, resource: Value) -> Result<(), Error> {
-        let (name, [resources, scopes, records]) = (self.name, self.levels);
+        let name = self.name;
+        let [resources, scopes, records] = self.levels;
         let own = |option: &str| variable(&format!("OTEL_EXPORTER_OTLP_{name}_{option}"));
         let shared = |option: &str| variable(&format!("OTEL_EXPORTER_OTLP_{option}"));
         let option = |option: &str| own(option).or(shared(option));
-        let is_off = variable(&format!("OTEL_{name}_EXPORTER")).is_some_and(|it| it == "none")
-            || variable("OTEL_SDK_DISABLED").is_some_and(|it| it == "true");
-        let url =
-            own("ENDPOINT").or(shared("ENDPOINT").map(|base| format!("{}/v1/{name}", base.trim_end_matches('/'))));
-        let Some(url) = url.filter(|_| !is_off) else { return Ok(()) };
-        if option("PROTOCOL").is_some_and(|it| it == "grpc") {
-            return Err("gRPC is not supported; use http/json and the collector's port 4318".into());
+        let is_off = variable(&format!("OTEL_{name}_EXPORTER")).as_deref() == Some("none")
+            || variable("OTEL_SDK_DISABLED").as_deref() == Some("true");
+        let shared_url = shared("ENDPOINT").map(|base| format!("{}/v1/{name}", base.trim_end_matches('/')));
+        let Some(url) = own("ENDPOINT").or(shared_url).filter(|_| !is_off) else { return Ok(()) };
+        if option("PROTOCOL").as_deref() == Some("grpc") {
+            return Err(Error::Grpc);
         }
-        let client =
-            http::client(&option("CERTIFICATE").map(std::fs::read_to_string).transpose()?.unwrap_or_default())?;
+        let trusted = match option("CERTIFICATE") {
+            Some(path) => std::fs::read_to_string(&path).map_err(|error| Error::Certificate { path, error })?,
+            None => String::new(),
+        };
+        let client = http::client(&trusted)?;
         let headers = pairs(option("HEADERS"));
         let (sender, mut queue) = mpsc::channel(QUEUE);
         let _ = self.queue.set(sender);
         tokio::spawn(async move {
-            let (mut batch, mut has_failed) = (Vec::new(), false);
+            let mut batch = Vec::new();
+            let mut has_failed = false;
             while queue.recv_many(&mut batch, QUEUE).await > 0 {
                 let scope = json!({ "scope": { "name": "skep" }, records: std::mem::take(&mut batch) });
-                let request =
-                    client.post(&url).json(&json!({ resources: [{ "resource": resource, scopes: [scope] }] }));
-                let sent = http::send(headers.iter().fold(request, |it, (key, value)| it.header(key, value))).await;
-                // The warning is exported, too, so only the first of a row is logged.
+                let body = json!({ resources: [{ "resource": resource, scopes: [scope] }] });
+                let request = client.post(&url).json(&body);
+                let request = headers.iter().fold(request, |request, (key, value)| request.header(key, value));
+                let sent = http::send(request).await;
+                // The warning is exported, too, so only the first of several failures in a row is logged.
                 let is_repeated = std::mem::replace(&mut has_failed, sent.is_err());
                 if !is_repeated && let Err(error) = sent {
                     tracing::warn!(
-                        error = sentence(&*error),
+                        error = sentence(&error),
                         signal = name,
                         "cannot export to the OpenTelemetry collector"
                     );
@@ -118,10 +125,16 @@ impl Signal {
 pub fn log(level: Level, fields: impl FnOnce() -> Map<String, Value>) {
     LOGS.export(|| {
         let mut fields = fields();
-        let rank = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN].iter().filter(|it| **it > level).count();
+        let severity = match level {
+            Level::TRACE => 1,
+            Level::DEBUG => 5,
+            Level::INFO => 9,
+            Level::WARN => 13,
+            Level::ERROR => 17,
+        };
         json!({
             "timeUnixNano": now().0.to_string(),
-            "severityNumber": 4 * rank + 1,
+            "severityNumber": severity,
             "severityText": level.as_str(),
             "body": { "stringValue": fields.remove("msg") },
             "attributes": attributes(&fields.into()),
@@ -129,7 +142,7 @@ pub fn log(level: Level, fields: impl FnOnce() -> Map<String, Value>) {
     });
 }
 
-/// A request that this daemon serves.
+/// The trace span of one API request that this daemon serves.
 pub struct Span {
     trace: u128,
     parent: Option<u64>,
@@ -159,7 +172,7 @@ impl Span {
         })
     }
 
-    /// The header for a request that is passed on.
+    /// Returns the `traceparent` header with which a forwarded request becomes a child of this span.
     pub fn traceparent(&self) -> String {
         format!("00-{:032x}-{:016x}-01", self.trace, self.id)
     }

@@ -11,9 +11,12 @@ use skep_api::session::OidcStart;
 use skep_model::Timestamp;
 use skep_model::access::Role;
 use skep_model::settings::{self, Settings};
-use skep_telemetry::{Error, http};
+use skep_telemetry::http;
 
 use super::token;
+
+/// The reason why a sign-in failed, which the user is shown.
+pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) struct Provider {
     settings: Settings,

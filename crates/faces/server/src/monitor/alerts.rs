@@ -82,7 +82,7 @@ async fn send(settings: &Settings, firing: &Problems, sent: &mut Sent, failures:
             match channel.send(settings, &Message { sender: skep_node::hostname(), firing: started, resolved }).await {
                 Ok(()) => known = firing.clone(),
                 Err(error) => {
-                    tracing::warn!(channel = name, error = sentence(&*error), "cannot send an alert");
+                    tracing::warn!(channel = name, error = sentence(&error), "cannot send an alert");
                     failures.insert(name, (count + 1, Instant::now() + RETRY_PAUSE * (1 << count.min(6))));
                 }
             }

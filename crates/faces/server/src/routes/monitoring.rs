@@ -137,7 +137,7 @@ async fn test_alert(State(state): State<ServerState>) -> Result<Json<Vec<Deliver
     let message = Message { sender: skep_node::hostname(), firing: firing.into(), resolved: [].into() };
     let mut results = Vec::new();
     for channel in Channel::configured(&settings) {
-        let error = channel.send(&settings, &message).await.err().map(|error| sentence(&*error));
+        let error = channel.send(&settings, &message).await.err().map(|error| sentence(&error));
         results.push(Delivery { channel: channel.setting().key.to_owned(), error: error.unwrap_or_default() });
     }
     if results.is_empty() {

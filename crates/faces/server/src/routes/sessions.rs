@@ -87,7 +87,7 @@ fn redirect(headers: &HeaderMap) -> String {
     format!("https://{}/", header(headers, "host"))
 }
 
-fn oidc_failed(error: skep_telemetry::Error) -> ApiError {
+fn oidc_failed(error: crate::auth::oidc::Error) -> ApiError {
     ApiError::forbidden(format!("single sign-on failed: {}", sentence(&*error)))
 }
 

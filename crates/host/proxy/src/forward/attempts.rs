@@ -19,8 +19,9 @@ use crate::upstream::backend::Backend;
 use crate::upstream::balancer::{Balancer, HOLD};
 use crate::upstream::pool::Wanted;
 
-/// How often backends may see one request. It could be the request that crashes them.
+/// Limit of the times that one request is delivered to backends, because it may be the request that crashes them.
 const DELIVERIES: u32 = 3;
+/// Pause between attempts while no backend takes connections.
 const PAUSE: Duration = Duration::from_millis(25);
 
 pub(super) fn no_server() -> Response {
@@ -29,12 +30,14 @@ pub(super) fn no_server() -> Response {
 
 pub(super) fn copy(request: &Request) -> Option<Request> {
     let mut copy = Request::new(request.body().try_clone()?);
-    (*copy.method_mut(), *copy.uri_mut(), *copy.headers_mut()) =
-        (request.method().clone(), request.uri().clone(), request.headers().clone());
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.headers_mut() = request.headers().clone();
     Some(copy)
 }
 
-/// After a failure to find or reach a backend: returns whether to try again. `since` has the time of the first one.
+/// Returns whether to try again after no backend was found or reached, and pauses before each repeat but the first.
+/// `since` keeps the time of the first failure between calls.
 pub(crate) async fn wait_for_backend(balancer: &Balancer, since: &mut Option<Instant>) -> bool {
     let is_first = since.is_none();
     let goes_on = since.get_or_insert_with(Instant::now).elapsed() < HOLD
@@ -52,12 +55,12 @@ pub(super) async fn send(
     sticky: Option<u64>,
     request: &mut Request,
 ) -> Response {
-    let (client, version, mut failing_since) = (exchange.client, request.version(), None);
+    let client = exchange.client;
+    let version = request.version();
+    let mut failing_since = None;
     // The calling proxy chose the task, and repeats the request itself.
-    let callee = client
-        .callee()
-        .map(|(task, _)| task)
-        .filter(|_| balancer.find(|it| it.server.scheme != Scheme::FromPeer).is_none());
+    let is_for_peers = || balancer.find(|backend| backend.server.scheme != Scheme::FromPeer).is_none();
+    let callee = client.callee().map(|(task, _)| task).filter(|_| is_for_peers());
     let mut deliveries = if callee.is_some() { 1 } else { exchange.retry.map_or(DELIVERIES, |retry| retry.attempts) };
     exchange.is_unanswered = true;
     loop {
@@ -65,7 +68,8 @@ pub(super) async fn send(
         let chosen = match callee {
             Some(address) => balancer.task(address),
             None => {
-                sticky.and_then(|id| balancer.find(|it| it.id == id && it.is_up())).or_else(|| balancer.next(failed))
+                let remembered = sticky.and_then(|id| balancer.find(|backend| backend.id == id && backend.is_up()));
+                remembered.or_else(|| balancer.next(failed))
             }
         };
         let Some(backend) = chosen else {
@@ -80,9 +84,13 @@ pub(super) async fn send(
         if connection.is_none() {
             let connect = Box::pin(backend.connect(backend.server.port, wanted, &exchange.table.tls));
             let connected = backend.while_alive(connect, || balancer.has_backend_up()).await;
-            connection = connected.and_then(|it| {
-                it.inspect_err(|error| tracing::debug!(backend.authority, %error, "cannot connect to a backend")).ok()
-            });
+            connection = match connected {
+                Some(Err(error)) => {
+                    tracing::debug!(backend.authority, %error, "cannot connect to a backend");
+                    None
+                }
+                other => other.and_then(Result::ok),
+            };
         }
         let Some(mut connection) = connection else {
             backend.mark_down();
@@ -131,7 +139,8 @@ pub(super) async fn send(
     }
 }
 
-/// Waits for the next attempt of the middleware `retry`. The pause grows to twice its first length.
+/// Returns whether the middleware `retry` allows another attempt, and waits for it. Over all attempts, the pause grows
+/// from the initial interval to twice that.
 async fn back_off(exchange: &Exchange<'_>) -> bool {
     let Some(retry) = exchange.retry.filter(|retry| exchange.failures < retry.attempts) else { return false };
     sleep(retry.interval + retry.interval / retry.attempts * exchange.failures).await;

@@ -1,4 +1,4 @@
-//! Sends a request to a service: through weights and mirrors to a balancer.
+//! Sends a request to a service. Weighted and mirrored services pass it on to others, until it reaches a balancer.
 
 mod attempts;
 
@@ -19,16 +19,19 @@ use crate::table::Table;
 use crate::upstream::backend::sticky_id;
 use crate::upstream::balancer::weighted;
 
-/// Mirrored requests beyond this number or time are dropped, so that a slow mirror costs nothing.
+/// Limit of mirrored requests in flight. Further ones are dropped, so that a slow mirror does not fill the memory.
 static MIRRORED: Semaphore = Semaphore::const_new(256);
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) async fn send(exchange: &mut Exchange<'_>, mut service: usize, mut request: Request) -> Response {
-    let (table, mut cookies) = (exchange.table, Vec::new());
-    let mut stick = |sticky: &Option<Sticky>, asked: Option<u64>, id: u64| {
-        cookies.extend(
-            sticky.iter().filter(|_| asked != Some(id)).map(|it| format!("{}={id:016x}{}", it.cookie, it.attributes)),
-        );
+    let table = exchange.table;
+    let mut cookies = Vec::new();
+    let mut stick = |sticky: &Option<Sticky>, asked: Option<u64>, chosen: u64| {
+        if let Some(Sticky { cookie, attributes }) = sticky
+            && asked != Some(chosen)
+        {
+            cookies.push(format!("{cookie}={chosen:016x}{attributes}"));
+        }
     };
     let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| request.headers().contains_key(UPGRADE));
     let mut response = loop {
@@ -47,21 +50,18 @@ pub(crate) async fn send(exchange: &mut Exchange<'_>, mut service: usize, mut re
                 let Ok(body) = read else { return body::status(StatusCode::BAD_REQUEST) };
                 *request.body_mut() = body;
                 let turn = table.balancers[service].next_turn();
-                let is_due = |percent: u32| {
-                    weighted(turn, [(true, percent), (false, 100_u32.saturating_sub(percent))].into_iter())
-                        == Some(true)
-                };
-                mirrors
-                    .iter()
-                    .filter(|(_, percent)| is_due(*percent))
-                    .for_each(|(target, _)| mirror(exchange, *target, &request));
+                for &(target, percent) in mirrors {
+                    let shares = [(true, percent), (false, 100_u32.saturating_sub(percent))];
+                    if weighted(turn, shares.into_iter()) == Some(true) {
+                        mirror(exchange, target, &request);
+                    }
+                }
                 service = *main;
             }
             ServiceKind::Balancer(options) => {
                 let asked = cookie(request.headers(), options.sticky.as_ref());
-                let response =
-                    attempts::send(exchange, &table.balancers[service], options.replaces_host, asked, &mut request)
-                        .await;
+                let balancer = &table.balancers[service];
+                let response = attempts::send(exchange, balancer, options.replaces_host, asked, &mut request).await;
                 exchange.backend.iter().for_each(|backend| stick(&options.sticky, asked, backend.id));
                 break response;
             }
@@ -80,7 +80,8 @@ pub(crate) async fn send(exchange: &mut Exchange<'_>, mut service: usize, mut re
 
 /// Chooses among weighted services, and leaves out those without a backend while others have one.
 pub(crate) fn choose(table: &Table, service: usize, shares: &[(usize, u32)], asked: Option<u64>) -> Option<usize> {
-    let (services, turn) = (&table.plan.config.services, table.balancers[service].next_turn());
+    let services = &table.plan.config.services;
+    let turn = table.balancers[service].next_turn();
     let is_up = |child: usize| {
         table.balancers[child].has_backend_up() || !matches!(services[child].kind, ServiceKind::Balancer(_))
     };
@@ -90,17 +91,20 @@ pub(crate) fn choose(table: &Table, service: usize, shares: &[(usize, u32)], ask
     stuck.or_else(|| weighted(turn, up)).or_else(|| weighted(turn, shares.iter().copied()))
 }
 
+/// Returns the id of the backend or service that the client's sticky cookie names.
 fn cookie(headers: &HeaderMap, sticky: Option<&Sticky>) -> Option<u64> {
     let name = &sticky?.cookie;
     let mut pairs = headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
     pairs.find_map(|pair| {
-        u64::from_str_radix(str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('=')?, 16).ok()
+        let value = str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('=')?;
+        u64::from_str_radix(value, 16).ok()
     })
 }
 
 fn mirror(exchange: &Exchange<'_>, service: usize, request: &Request) {
     let Some((copy, slot)) = attempts::copy(request).zip(MIRRORED.try_acquire().ok()) else { return };
-    let (table, client) = (exchange.table.clone(), exchange.client.clone());
+    let table = exchange.table.clone();
+    let client = exchange.client.clone();
     tokio::spawn(tokio::time::timeout(MIRROR_TIMEOUT, async move {
         let mut response = send(&mut Exchange::new(&table, &client), service, copy).await;
         while let Some(Ok(_)) = response.frame().await {}
@@ -108,6 +112,7 @@ fn mirror(exchange: &Exchange<'_>, service: usize, request: &Request) {
     }));
 }
 
+/// Copies bytes both ways after an upgrade, such as to WebSocket. The request keeps its slots in all limits meanwhile.
 fn tunnel(exchange: &mut Exchange<'_>, client: OnUpgrade, backend: OnUpgrade) {
     let slots = (exchange.client.clone(), std::mem::take(&mut exchange.slots));
     tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! Basic and digest authentication (RFC 7617, RFC 2617). Both continue with the user's name, or break with a 401.
+//! Basic and digest authentication (RFC 7617, RFC 2617). Both return `Continue` with the user's name, or `Break` with
+//! the 401 response.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -14,7 +15,7 @@ use skep_routes::middleware::Users;
 use super::password;
 use crate::body::{self, Response};
 
-/// A nonce is accepted in the period of this length in which it was made, and in the next.
+/// Time after which the digest nonce changes. The previous nonce is still accepted.
 const NONCE_PERIOD_SECONDS: u64 = 150;
 
 fn credentials<'a>(head: &'a Parts, scheme: &str) -> Option<&'a str> {
@@ -63,14 +64,8 @@ pub(super) fn digest(users: &Users, head: &mut Parts) -> ControlFlow<Response, S
     let field = |name| fields.get(name).map_or("", |value| value.trim_matches('"'));
     let md5 = |parts: &[&str]| hex::encode(Md5::digest(parts.join(":")));
     let is_signed = |hash: &String| {
-        let expected = md5(&[
-            hash,
-            field("nonce"),
-            field("nc"),
-            field("cnonce"),
-            "auth",
-            &md5(&[head.method.as_str(), field("uri")]),
-        ]);
+        let request_hash = md5(&[head.method.as_str(), field("uri")]);
+        let expected = md5(&[hash, field("nonce"), field("nc"), field("cnonce"), "auth", &request_hash]);
         password::is_equal(&expected, field("response"))
     };
     let is_right = users.hashes.get(field("username")).is_some_and(is_signed)

@@ -13,7 +13,8 @@ use tokio_util::io::ReaderStream;
 
 use crate::body::Body;
 
-/// A `limit` of 0 means none. A body longer than `memory` goes to a temporary file.
+/// Reads a body to its end and sets `Content-Length`. A body longer than `memory` bytes goes to a temporary file, and
+/// one longer than `limit` is refused, unless that is 0.
 pub(super) async fn fill(headers: &mut HeaderMap, body: &mut Body, limit: u64, memory: u64) -> Result<(), StatusCode> {
     if body.is_end_stream() {
         return Ok(());

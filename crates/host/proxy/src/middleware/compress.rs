@@ -52,7 +52,8 @@ pub(super) fn apply(options: &Compress, encoding: Option<&'static str>, response
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding));
     let next = |state: Option<(Body, Encoder)>| async {
         let Some((mut body, mut encoder)) = state else { return Ok(None) };
-        Ok(Some(match body.frame().await.transpose()?.and_then(|frame| frame.into_data().ok()) {
+        let frame = body.frame().await.transpose()?;
+        Ok(Some(match frame.and_then(|frame| frame.into_data().ok()) {
             Some(data) => (Frame::data(encoder.push(&data)?.into()), Some((body, encoder))),
             None => (Frame::data(encoder.finish()?.into()), None),
         }))

@@ -1,4 +1,4 @@
-//! Runs a router's middlewares: forwards on the request, then backwards on the response.
+//! Runs a router's middlewares: first to last on the request, then last to first on the response.
 
 mod auth;
 mod buffer;
@@ -28,7 +28,7 @@ use crate::exchange::Exchange;
 use crate::forward;
 use crate::table::{MiddlewareState, RouterState};
 
-/// What a middleware has left to do on the response.
+/// Work that a middleware has left to do on the response.
 enum Later<'a> {
     Nothing,
     Headers(&'a Headers, HeaderMap),
@@ -41,11 +41,14 @@ enum Later<'a> {
 
 /// The state of one middleware of one router.
 #[derive(Clone, Copy)]
-struct State<'a>(&'a RouterState, usize);
+struct State<'a> {
+    router: &'a RouterState,
+    position: usize,
+}
 
 impl State<'_> {
     fn with<T>(self, change: impl FnOnce(&mut MiddlewareState) -> T) -> T {
-        change(locked(&self.0.middlewares).entry(self.1).or_default())
+        change(locked(&self.router.middlewares).entry(self.position).or_default())
     }
 }
 
@@ -56,10 +59,11 @@ pub(crate) async fn run(
     mut head: Parts,
     mut body: Body,
 ) -> Response {
-    let (table, mut pending) = (exchange.table, Vec::new());
+    let table = exchange.table;
+    let mut pending = Vec::new();
     let mut response = 'answer: {
         for (position, middleware) in table.plan.config.routers[router].middlewares.iter().enumerate() {
-            let state = State(&table.routers[router], position);
+            let state = State { router: &table.routers[router], position };
             match on_request(exchange, middleware, state, &mut head, &mut body).await {
                 Continue(Later::Nothing) => {}
                 Continue(later) => pending.push((later, state)),
@@ -85,7 +89,7 @@ fn with_header<T>(status: StatusCode, name: HeaderName, value: &str) -> ControlF
     Break(response)
 }
 
-/// Breaks with the response if the request goes no further.
+/// Applies a middleware to a request. Returns `Break` with the response if the middleware answers by itself.
 async fn on_request<'a>(
     exchange: &mut Exchange<'_>,
     middleware: &'a Middleware,
@@ -93,7 +97,8 @@ async fn on_request<'a>(
     head: &mut Parts,
     body: &mut Body,
 ) -> ControlFlow<Response, Later<'a>> {
-    let (peer, tls) = (exchange.client.address.ip(), exchange.client.tls.as_ref());
+    let peer = exchange.client.address.ip();
+    let tls = exchange.client.tls.as_ref();
     match middleware {
         Middleware::Rewrite(rewrite) => refuse_unless(rewrite.apply(head).is_some(), StatusCode::BAD_REQUEST)?,
         Middleware::Redirect(redirect) => {
@@ -119,22 +124,20 @@ async fn on_request<'a>(
             return Box::pin(subrequest::authorize(exchange, options, head)).await.map_continue(Later::Cookies);
         }
         Middleware::AllowList { networks, client, refusal } => {
-            refuse_unless(
-                client.of(&head.headers, peer).is_some_and(|client| networks.iter().any(|it| it.contains(&client))),
-                *refusal,
-            )?;
+            let address = client.of(&head.headers, peer);
+            let is_listed = address.is_some_and(|address| networks.iter().any(|network| network.contains(&address)));
+            refuse_unless(is_listed, *refusal)?;
         }
         Middleware::RateLimit(rate, source) => {
-            match state.with(|it| rate.admit(&mut it.buckets, source.key(&head.headers, peer, &it.hasher), monotonic()))
-            {
+            let admitted = state.with(|MiddlewareState { buckets, hasher, .. }| {
+                rate.admit(buckets, source.key(&head.headers, peer, hasher), monotonic())
+            });
+            match admitted {
                 Ok(Duration::ZERO) => {}
                 Ok(delay) => tokio::time::sleep(delay).await,
                 Err(delay) => {
-                    return with_header(
-                        StatusCode::TOO_MANY_REQUESTS,
-                        RETRY_AFTER,
-                        &delay.as_secs_f64().ceil().to_string(),
-                    );
+                    let seconds = delay.as_secs_f64().ceil().to_string();
+                    return with_header(StatusCode::TOO_MANY_REQUESTS, RETRY_AFTER, &seconds);
                 }
             }
         }
@@ -147,14 +150,13 @@ async fn on_request<'a>(
                 .map_continue(|()| exchange.slots.push(slot.clone()))
         })?,
         Middleware::Compress(options) => {
-            return Continue(Later::Compress(
-                options,
-                options.encoding(&head.headers).filter(|_| head.method != Method::HEAD),
-            ));
+            let encoding = options.encoding(&head.headers).filter(|_| head.method != Method::HEAD);
+            return Continue(Later::Compress(options, encoding));
         }
         Middleware::Retry(retry) => exchange.retry = Some(*retry),
         Middleware::CircuitBreaker(breaker) => {
-            refuse_unless(state.with(|it| breaker.admits(&it.circuit, monotonic(), rand::random())), breaker.refusal)?;
+            let is_admitted = state.with(|state| breaker.admits(&state.circuit, monotonic(), rand::random()));
+            refuse_unless(is_admitted, breaker.refusal)?;
             return Continue(Later::Record(breaker, monotonic()));
         }
         &Middleware::Buffering { request_bytes, response_bytes: limit, memory_bytes: memory } => {
@@ -170,11 +172,8 @@ async fn on_request<'a>(
             let chain: Vec<String> =
                 tls.iter().flat_map(|tls| &tls.client_chain).map(|der| BASE64_STANDARD.encode(der)).collect();
             if !chain.is_empty() {
-                header::set(
-                    &mut head.headers,
-                    HeaderName::from_static("x-forwarded-tls-client-cert"),
-                    &chain.join(","),
-                );
+                let name = HeaderName::from_static("x-forwarded-tls-client-cert");
+                header::set(&mut head.headers, name, &chain.join(","));
             }
         }
     }
@@ -186,11 +185,14 @@ async fn on_response(exchange: &Exchange<'_>, later: Later<'_>, state: State<'_>
     match later {
         Later::Headers(headers, extra) => headers.change_response(response.headers_mut(), extra),
         Later::Cookies(cookies) => {
-            cookies.into_iter().for_each(|cookie| _ = response.headers_mut().append(SET_COOKIE, cookie))
+            for cookie in cookies {
+                response.headers_mut().append(SET_COOKIE, cookie);
+            }
         }
         Later::Compress(options, encoding) => compress::apply(options, encoding, response),
-        Later::Record(breaker, began) => state.with(|it| {
-            breaker.record(&mut it.circuit, Sample { at: monotonic(), status, latency: monotonic() - began })
+        Later::Record(breaker, began) => state.with(|state| {
+            let now = monotonic();
+            breaker.record(&mut state.circuit, Sample { at: now, status, latency: now - began });
         }),
         Later::Buffer { limit, memory } => {
             let mut content = std::mem::take(response.body_mut());

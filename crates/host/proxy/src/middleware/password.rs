@@ -9,16 +9,17 @@ use md5::{Digest, Md5};
 use skep_os::locked;
 use tokio::sync::Semaphore;
 
-/// The time that MD5-crypt takes grows with the password.
+/// Longer passwords are refused unchecked, because the time that MD5-crypt takes grows with their length.
 const MAX_PASSWORD_BYTES: usize = 256;
 const MAX_REMEMBERED: usize = 4096;
 
-/// Fingerprints of right passwords. Browsers send the password with every request, and the hashes are slow on purpose.
+/// Fingerprints of passwords that were verified. Browsers send the password with every request, and the hashes are slow
+/// on purpose.
 static REMEMBERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-/// Guessing passwords occupies one core at most.
+/// Allows one hash at a time, so that a client who guesses passwords occupies one core at most.
 static HASHING: Semaphore = Semaphore::const_new(1);
 
-/// A hash with a key that only this process has.
+/// Returns an HMAC of the text, with a random key that only this process has.
 pub(super) fn fingerprint(text: &str) -> String {
     static KEY: LazyLock<hmac::Key> = LazyLock::new(|| hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()));
     hex::encode(hmac::sign(&KEY, text.as_bytes()))
@@ -33,7 +34,9 @@ pub(super) async fn verify(user: &str, password: &str, hash: &str) -> bool {
     if locked(&REMEMBERED).contains(&fingerprint) {
         return true;
     }
-    let (turn, password, hash) = (HASHING.acquire().await, password.to_owned(), hash.to_owned());
+    let turn = HASHING.acquire().await;
+    let password = password.to_owned();
+    let hash = hash.to_owned();
     let is_right =
         tokio::task::spawn_blocking(move || turn.is_ok() && matches(&password, &hash)).await.unwrap_or(false);
     let mut remembered = locked(&REMEMBERED);
@@ -46,16 +49,16 @@ pub(super) async fn verify(user: &str, password: &str, hash: &str) -> bool {
 fn matches(password: &str, hash: &str) -> bool {
     match (hash.strip_prefix("{SHA}"), &hash.split('$').collect::<Vec<_>>()[..]) {
         _ if password.len() > MAX_PASSWORD_BYTES => false,
-        (Some(sum), _) => is_equal(
-            sum,
-            &BASE64_STANDARD.encode(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes())),
-        ),
+        (Some(sum), _) => {
+            let sha1 = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
+            is_equal(sum, &BASE64_STANDARD.encode(sha1))
+        }
         (None, ["", kind @ ("apr1" | "1"), salt, sum]) => is_equal(sum, &md5_crypt(password.as_bytes(), kind, salt)),
         _ => bcrypt::verify(password, hash).unwrap_or(false),
     }
 }
 
-/// MD5-crypt, the default of `htpasswd`. Libraries have it only for the kind `1`.
+/// Computes MD5-crypt. Libraries have only the variant `$1$`, and not `$apr1$`, the default of `htpasswd`.
 fn md5_crypt(password: &[u8], kind: &str, salt: &str) -> String {
     const DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut first = [password, format!("${kind}${salt}").as_bytes()].concat();
@@ -64,13 +67,11 @@ fn md5_crypt(password: &[u8], kind: &str, salt: &str) -> String {
     first.extend(length_bits.map(|rest| if rest % 2 == 1 { 0 } else { password[0] }));
     let sum = (0..1000).fold(Md5::digest(first), |sum, round| {
         let (start, end) = if round % 2 == 1 { (password, &sum[..]) } else { (&sum[..], password) };
-        Md5::digest(
-            [start, if round % 3 > 0 { salt.as_bytes() } else { &[] }, if round % 7 > 0 { password } else { &[] }, end]
-                .concat(),
-        )
+        let salt_part = if round % 3 > 0 { salt.as_bytes() } else { &[] };
+        let password_part = if round % 7 > 0 { password } else { &[] };
+        Md5::digest([start, salt_part, password_part, end].concat())
     });
-    let bits = u128::from_le_bytes(
-        [12, 6, 0, 13, 7, 1, 14, 8, 2, 15, 9, 3, 5, 10, 4, 11].map(|position: usize| sum[position]),
-    );
+    let output_order: [usize; 16] = [12, 6, 0, 13, 7, 1, 14, 8, 2, 15, 9, 3, 5, 10, 4, 11];
+    let bits = u128::from_le_bytes(output_order.map(|position| sum[position]));
     (0..22).map(|digit| char::from(DIGITS[(bits >> (6 * digit)) as usize % 64])).collect()
 }

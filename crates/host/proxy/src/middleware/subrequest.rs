@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use http::header::{CONTENT_LENGTH, HOST, LOCATION, SET_COOKIE};
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode, Uri};
 use skep_routes::header;
 use skep_routes::middleware::ForwardAuth;
 
@@ -12,8 +12,8 @@ use crate::body::{self, Request, Response};
 use crate::exchange::Exchange;
 use crate::forward;
 
-/// A GET with the headers of the client's request.
-fn like(head: &Parts) -> Request {
+/// Returns a GET request without a body that has the headers of the client's request.
+fn get_with_headers_of(head: &Parts) -> Request {
     let mut request = Request::default();
     request.headers_mut().clone_from(&head.headers);
     crate::head::remove_hop_by_hop(request.headers_mut());
@@ -21,8 +21,9 @@ fn like(head: &Parts) -> Request {
     request
 }
 
+/// Returns the request that asks the authentication server about a client's request.
 fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Request {
-    let mut request = like(head);
+    let mut request = get_with_headers_of(head);
     *request.uri_mut() = options.url.path_and_query().cloned().map(Into::into).unwrap_or_default();
     if options.keeps_method {
         *request.method_mut() = head.method.clone();
@@ -55,7 +56,8 @@ fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Req
     request
 }
 
-/// Continues with the cookies for the client, or breaks with the server's refusal.
+/// Asks the authentication server. Returns `Continue` with the cookies to set for the client, or `Break` with the
+/// server's refusal.
 pub(super) async fn authorize(
     exchange: &Exchange<'_>,
     options: &ForwardAuth,
@@ -74,7 +76,8 @@ pub(super) async fn authorize(
         {
             header::set(response.headers_mut(), LOCATION, absolute.as_str());
         }
-        let ((mut refusal, mut content), limit) = (response.into_parts(), options.max_body_bytes);
+        let (mut refusal, mut content) = response.into_parts();
+        let limit = options.max_body_bytes;
         if limit > 0 && super::buffer::fill(&mut refusal.headers, &mut content, limit, limit).await.is_err() {
             return Break(body::status(StatusCode::UNAUTHORIZED));
         }
@@ -83,24 +86,19 @@ pub(super) async fn authorize(
     let is_passed = |name: &str| {
         let name = name.replace('_', "-");
         let is_listed = options.response_headers.iter().any(|listed| header::is_alias(listed.as_str(), &name));
-        name != "content-length"
-            && (is_listed || options.response_pattern.as_ref().is_some_and(|it| name != "host" && it.is_match(&name)))
+        let is_matched = options.response_pattern.as_ref().is_some_and(|pattern| pattern.is_match(&name));
+        name != "content-length" && (is_listed || (is_matched && name != "host"))
     };
     header::remove_if(&mut head.headers, is_passed);
-    head.headers.extend(
-        response
-            .headers()
-            .iter()
-            .filter(|(name, _)| is_passed(name.as_str()))
-            .map(|(name, value)| (name.clone(), value.clone())),
-    );
+    let passed = response.headers().iter().filter(|(name, _)| is_passed(name.as_str()));
+    head.headers.extend(passed.map(|(name, value)| (name.clone(), value.clone())));
     let is_wanted = |cookie: &&HeaderValue| {
         options.cookies.iter().any(|name| cookie.as_bytes().starts_with(format!("{name}=").as_bytes()))
     };
     Continue(response.headers().get_all(SET_COOKIE).iter().filter(is_wanted).cloned().collect())
 }
 
-/// Replaces all of a response but its status, if the service of the page answers.
+/// Replaces the headers and body of a response with an error page from `service`, if that answers. The status stays.
 pub(super) async fn error_page(
     exchange: &Exchange<'_>,
     service: usize,
@@ -108,12 +106,16 @@ pub(super) async fn error_page(
     head: &Parts,
     response: &mut Response,
 ) {
-    let (status, url) =
-        (response.status(), form_urlencoded::byte_serialize(head.uri.to_string().as_bytes()).collect::<String>());
+    let status = response.status();
+    let url: String = form_urlencoded::byte_serialize(head.uri.to_string().as_bytes()).collect();
     let target =
         query.replace("{status}", status.as_str()).replace("{originalStatus}", status.as_str()).replace("{url}", &url);
-    let (mut own, mut request) = (Exchange::new(exchange.table, exchange.client), like(head));
-    *request.uri_mut() = format!("/{}", target.trim_start_matches('/')).parse().unwrap_or_default();
+    let mut own = Exchange::new(exchange.table, exchange.client);
+    let mut request = get_with_headers_of(head);
+    *request.uri_mut() = format!("/{}", target.trim_start_matches('/')).parse().unwrap_or_else(|error| {
+        tracing::debug!(query, %error, "the query of an error page is no valid path; asking for / instead");
+        Uri::default()
+    });
     header::remove_if(request.headers_mut(), |name| name == "range" || name.starts_with("if-"));
     let page = forward::send(&mut own, service, request).await;
     if !own.is_unanswered {

@@ -21,16 +21,18 @@ pub(crate) const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
 
-/// Gives the answer to a challenge to all proxies: its subject and its text.
+/// Callback that sends the answer to a challenge to all proxies. It takes the path or name that the ACME server will
+/// ask for, and the answer.
 pub type Publish<'a> = dyn Fn(String, String) -> BoxFuture<'a, Result<(), Error>> + Sync + 'a;
 
-/// Unlike the library's own client, this one follows the daemon's `HTTPS_PROXY`.
+/// HTTP client for the ACME library. Unlike the library's own, it follows the daemon's `HTTPS_PROXY`.
 struct Http(reqwest::Client);
 
 impl Http {
     fn new(roots: &str) -> Result<Box<Self>, Error> {
         let builder = reqwest::Client::builder().user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")));
-        Ok(Box::new(Self(builder.timeout(STEP_TIMEOUT).tls_backend_preconfigured(client::verifying(roots)).build()?)))
+        let client = builder.timeout(STEP_TIMEOUT).tls_backend_preconfigured(client::verifying(roots)).build()?;
+        Ok(Box::new(Self(client)))
     }
 }
 
@@ -39,7 +41,8 @@ impl HttpClient for Http {
         &self,
         request: http::Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let (client, (head, body)) = (self.0.clone(), request.into_parts());
+        let client = self.0.clone();
+        let (head, body) = request.into_parts();
         Box::pin(async move {
             let Ok(body) = body.collect().await;
             let request = client.request(head.method, head.uri.to_string()).headers(head.headers).body(body.to_bytes());
@@ -62,16 +65,18 @@ pub async fn register(resolver: &Resolver) -> Result<String, Error> {
         None => None,
     };
     let builder = Account::builder_with_http(Http::new(&resolver.roots)?);
-    Ok(serde_json::to_string(&builder.create(&wanted, resolver.directory.clone(), binding.as_ref()).await?.1)?)
+    let (_, credentials) = builder.create(&wanted, resolver.directory.clone(), binding.as_ref()).await?;
+    Ok(serde_json::to_string(&credentials)?)
 }
 
 /// Whether the server has forgotten the account, so that a new one is needed.
 pub fn is_account_unknown(error: &Error) -> bool {
-    let Some(instant_acme::Error::Api(problem)) = error.downcast_ref() else { return false };
+    let Error::Acme(error) = error else { return false };
+    let instant_acme::Error::Api(problem) = &**error else { return false };
     problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist")
 }
 
-/// Returns a bundle for `name`.
+/// Orders a certificate for `name`, and returns its key and chain as PEM.
 #[boxed]
 pub async fn order<'a>(
     resolver: &Resolver,
@@ -94,7 +99,8 @@ pub async fn order<'a>(
     Ok(order.finalize().await? + &order.poll_certificate(&POLLING).await?)
 }
 
-/// Leaves in `record` what the caller has to remove from DNS.
+/// Answers the order's challenge and waits for the verdict. A DNS challenge stores its record in `record`, which the
+/// caller must remove from DNS, also after an error.
 async fn prove(
     order: &mut Order,
     how: &Challenge,
@@ -103,16 +109,14 @@ async fn prove(
     record: &mut Option<DnsRecord>,
 ) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
-    let mut authorization = authorizations.next().await.ok_or("the order has no authorization")??;
+    let mut authorization = authorizations.next().await.ok_or(Error::NoAuthorization)??;
     if authorization.status == AuthorizationStatus::Pending {
         let kind = match how {
             Challenge::Http => ChallengeType::Http01,
             Challenge::TlsAlpn => ChallengeType::TlsAlpn01,
             Challenge::Dns { .. } => ChallengeType::Dns01,
         };
-        let mut challenge = authorization
-            .challenge(kind)
-            .ok_or("the server does not offer this challenge; wildcards need dnschallenge")?;
+        let mut challenge = authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?;
         let answer = challenge.key_authorization();
         match how {
             Challenge::Http => {
@@ -125,10 +129,8 @@ async fn prove(
             }
             Challenge::Dns { hook, delay } => {
                 let name = format!("_acme-challenge.{}.", name.trim_start_matches("*."));
-                record
-                    .insert(DnsRecord { hook: hook.clone(), name, value: answer.dns_value() })
-                    .call_hook("present")
-                    .await?;
+                let record = record.insert(DnsRecord { hook: hook.clone(), name, value: answer.dns_value() });
+                record.call_hook("present").await?;
                 tokio::time::sleep(*delay).await;
             }
         }
@@ -138,9 +140,9 @@ async fn prove(
         return Ok(());
     }
     let mut authorizations = order.authorizations();
-    let mut failed = authorizations.next().await.ok_or("the order has no authorization")??;
+    let mut failed = authorizations.next().await.ok_or(Error::NoAuthorization)??;
     let problem = failed.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone());
-    Err(problem.map_or_else(|| "the server refused the order".into(), Error::from))
+    Err(problem.map_or(Error::OrderRefused, |problem| Error::ChallengeFailed(Box::new(problem))))
 }
 
 struct DnsRecord {
@@ -150,7 +152,8 @@ struct DnsRecord {
 }
 
 impl DnsRecord {
-    /// Speaks the protocols of lego's providers `httpreq` and `exec`, which Traefik uses.
+    /// Calls the user's hook to set or remove the record. A URL is called as by Traefik's DNS provider `httpreq`, and a
+    /// program as by its provider `exec`.
     async fn call_hook(&self, action: &str) -> Result<(), Error> {
         let Self { hook, name, value } = self;
         if hook.contains("://") {
@@ -161,13 +164,11 @@ impl DnsRecord {
         let run = tokio::process::Command::new(hook).args([action, name, value]).kill_on_drop(true).output();
         match tokio::time::timeout(STEP_TIMEOUT, run).await.unwrap_or_else(|late| Err(late.into())) {
             Ok(output) if output.status.success() => Ok(()),
-            Ok(output) => Err(format!(
-                "{hook} ended with {}: {:.500}",
-                output.status,
-                String::from_utf8_lossy(&output.stderr).trim()
-            )
-            .into()),
-            Err(error) => Err(format!("cannot run {hook}: {error}").into()),
+            Ok(output) => {
+                let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+                Err(Error::HookFailed { hook: hook.clone(), status: output.status, stderr })
+            }
+            Err(error) => Err(Error::HookNotRun { hook: hook.clone(), error }),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::Error;
 
 const ROOT_DAYS: u64 = 20 * 365;
 const LEAF_DAYS: u64 = 30;
-/// Clients' clocks may be behind.
+/// Certificates are valid from this long before they were made, because clients' clocks may be behind.
 const BACKDATE: Duration = Duration::from_hours(1);
 
 fn parameters(common_name: &str, names: Vec<String>, days: u64) -> Result<CertificateParams, Error> {
@@ -21,7 +21,8 @@ fn parameters(common_name: &str, names: Vec<String>, days: u64) -> Result<Certif
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, common_name);
     let now = rcgen::date_time_ymd(1970, 1, 1) + skep_os::clock::now().since(Timestamp(0));
-    (parameters.not_before, parameters.not_after) = (now - BACKDATE, now + Duration::from_hours(24 * days));
+    parameters.not_before = now - BACKDATE;
+    parameters.not_after = now + Duration::from_hours(24 * days);
     Ok(parameters)
 }
 
@@ -30,25 +31,25 @@ pub(super) fn self_signed(parameters: &CertificateParams) -> Result<String, Erro
     Ok(key.serialize_pem() + &parameters.self_signed(&key)?.pem())
 }
 
-/// Returns the bundle for names that have no certificate.
+/// Returns a self-signed bundle, which is served for names that have no certificate.
 pub(super) fn placeholder() -> Result<String, Error> {
     self_signed(&parameters("skep default certificate", vec!["skep.invalid".to_owned()], 365)?)
 }
 
-/// Returns the bundle of a new authority.
+/// Creates an authority, and returns its key and certificate as PEM.
 pub fn create(name: &str) -> Result<String, Error> {
-    let mut parameters =
-        parameters(&format!("skep {name} authority {:08x}", rand::random::<u32>()), Vec::new(), ROOT_DAYS)?;
+    let common_name = format!("skep {name} authority {:08x}", rand::random::<u32>());
+    let mut parameters = parameters(&common_name, Vec::new(), ROOT_DAYS)?;
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     self_signed(&parameters)
 }
 
-/// Returns a bundle for `name`, whose chain ends with the authority.
+/// Issues a certificate for `name`. Returns its key, the certificate and the authority's certificate as PEM.
 pub fn issue(authority: &str, name: &str) -> Result<String, Error> {
     let issuer = Issuer::from_ca_cert_pem(public_part(authority), KeyPair::from_pem(authority)?)?;
-    let (mut parameters, key) =
-        (parameters(&format!("{name:.64}"), vec![name.to_owned()], LEAF_DAYS)?, KeyPair::generate()?);
+    let key = KeyPair::generate()?;
+    let mut parameters = parameters(&format!("{name:.64}"), vec![name.to_owned()], LEAF_DAYS)?;
     parameters.use_authority_key_identifier_extension = true;
     parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     Ok(key.serialize_pem() + &parameters.signed_by(&key, &issuer)?.pem() + public_part(authority))

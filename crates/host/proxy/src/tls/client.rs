@@ -11,13 +11,13 @@ use super::pem;
 
 static HOST_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| pem::roots(skep_os::roots::load()));
 
-/// `roots` is PEM, or empty for those of the host.
+/// Returns a configuration that verifies servers against the PEM text `roots`, or the host's roots if that is empty.
 pub(crate) fn verifying(roots: &str) -> ClientConfig {
     let roots = if roots.is_empty() { HOST_ROOTS.clone() } else { pem::roots(pem::chain(roots)) };
     ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()
 }
 
-/// For `insecureSkipVerify`.
+/// Returns a configuration that accepts any certificate, for the option `insecureSkipVerify`.
 pub(crate) fn trusting() -> ClientConfig {
     ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServer)).with_no_client_auth()
 }

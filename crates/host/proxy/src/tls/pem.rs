@@ -9,11 +9,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use skep_model::Timestamp;
 use skep_routes::certificates::Certificate;
+use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 
 use crate::Error;
 
-/// Removes what joining files with `cat` leaves between them: byte-order marks, and missing line ends.
+/// Repairs PEM files that were joined with `cat`: removes byte-order marks, and adds missing line ends.
 fn tidy(pem: &str) -> Vec<u8> {
     pem.replace('\u{feff}', "").replace("-----BEGIN", "\n-----BEGIN").into_bytes()
 }
@@ -29,23 +30,23 @@ pub(super) fn roots(certificates: impl IntoIterator<Item = CertificateDer<'stati
 }
 
 pub(crate) fn key(bundle: &str) -> Result<Arc<CertifiedKey>, Error> {
-    let key = PrivateKeyDer::from_pem_slice(&tidy(bundle)).map_err(|_| "there is no unencrypted private key")?;
+    let key = PrivateKeyDer::from_pem_slice(&tidy(bundle)).map_err(|_| Error::NoKey)?;
     Ok(Arc::new(CertifiedKey::new(chain(bundle), rustls::crypto::aws_lc_rs::sign::any_supported_type(&key)?)))
 }
 
 /// Fails unless the proxy can serve the bundle.
 pub fn check(bundle: &str) -> Result<(), Error> {
     describe(bundle)?;
-    key(bundle)?.keys_match().map_err(|error| format!("the key does not fit the first certificate: {error}").into())
+    key(bundle)?.keys_match().map_err(Error::KeyMismatch)
 }
 
-/// Describes the first certificate, without its issuer.
+/// Returns the names and the validity of a bundle's first certificate. The field `issuer` stays `None`.
 pub fn describe(bundle: &str) -> Result<Certificate, Error> {
-    describe_der(chain(bundle).first().ok_or("there is no certificate")?)
+    describe_der(chain(bundle).first().ok_or(Error::NoCertificate)?)
 }
 
 pub(crate) fn describe_der(der: &[u8]) -> Result<Certificate, Error> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(der)?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(X509Error::from)?;
     let names = certificate.subject_alternative_name()?.into_iter().flat_map(|names| &names.value.general_names);
     let names = names.filter_map(|name| match *name {
         GeneralName::DNSName(name) => Some(name.to_lowercase()),
@@ -58,7 +59,7 @@ pub(crate) fn describe_der(der: &[u8]) -> Result<Certificate, Error> {
     Ok(Certificate { names: names.collect(), issuer: None, not_before, not_after })
 }
 
-/// The bundle without its key. Only for bundles that the swarm made, which start with the key.
+/// Returns the bundle without its key. Use it only for bundles that the swarm made: it relies on the key coming first.
 pub fn public_part(bundle: &str) -> &str {
     bundle.find("-----BEGIN CERTIFICATE").map_or("", |start| &bundle[start..])
 }

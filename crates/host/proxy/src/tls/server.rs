@@ -22,20 +22,20 @@ static PLACEHOLDER: LazyLock<Option<Arc<CertifiedKey>>> =
 
 #[derive(Default)]
 pub(crate) struct Tls {
-    /// By the name of their options.
+    /// Configurations for public entry points, by the name of their TLS options.
     pub(crate) public: HashMap<String, Arc<ServerConfig>>,
-    /// For east-west requests from other proxies.
+    /// Configuration for east-west connections from other proxies.
     pub(crate) peers: Option<Arc<ServerConfig>>,
-    /// For east-west requests to other proxies, by the caller's domain.
+    /// Configurations for east-west connections to other proxies, by the domain of the calling service.
     pub(crate) callers: HashMap<String, ClientConfig>,
-    /// HTTP-01: answers by path. TLS-ALPN-01: bundles by name.
+    /// Answers to ACME challenges: a text by its path for HTTP-01, a bundle by its host name for TLS-ALPN-01.
     pub(crate) challenges: HashMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Certificates {
     exact: HashMap<String, Candidate>,
-    /// By what follows `*.`.
+    /// Wildcard certificates by their parent domain: `example.com` for `*.example.com`.
     wildcards: HashMap<String, Candidate>,
     default: Option<Arc<CertifiedKey>>,
 }
@@ -43,8 +43,15 @@ struct Certificates {
 #[derive(Clone, Debug)]
 struct Candidate {
     key: Arc<CertifiedKey>,
-    /// A user's own certificate wins until its last day, and otherwise the one that expires last.
-    rank: (bool, Timestamp),
+    rank: Rank,
+}
+
+/// Order of the certificates for one name. The greatest is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// True for a user's own certificate that is valid for more than a day.
+    is_preferred: bool,
+    not_after: Timestamp,
 }
 
 fn tomorrow() -> Timestamp {
@@ -53,12 +60,15 @@ fn tomorrow() -> Timestamp {
 
 impl Certificates {
     fn add(&mut self, secret: &Secret, purpose: Purpose) -> Result<Arc<CertifiedKey>, Error> {
-        let (key, facts) = (pem::key(secret.text())?, pem::describe(secret.text())?);
-        let lasts = facts.not_after > tomorrow();
-        let rank = (!purpose.is_internal() && lasts, facts.not_after);
+        let key = pem::key(secret.text())?;
+        let facts = pem::describe(secret.text())?;
+        let is_preferred = !purpose.is_internal() && facts.not_after > tomorrow();
+        let rank = Rank { is_preferred, not_after: facts.not_after };
         for name in &facts.names {
-            let (map, name) =
-                name.strip_prefix("*.").map_or((&mut self.exact, &**name), |parent| (&mut self.wildcards, parent));
+            let (map, name) = match name.strip_prefix("*.") {
+                Some(parent) => (&mut self.wildcards, parent),
+                None => (&mut self.exact, name.as_str()),
+            };
             if map.get(name).is_none_or(|known| known.rank < rank) {
                 map.insert(name.to_owned(), Candidate { key: key.clone(), rank });
             }
@@ -75,16 +85,18 @@ impl ResolvesServerCert for Certificates {
         let name = hello.server_name().unwrap_or_default();
         let wildcard = name.split_once('.').and_then(|(_, parent)| self.wildcards.get(parent));
         // A wildcard wins if only it is a user's own, or on the last day of the exact certificate.
-        let exact = self.exact.get(name).filter(|exact| {
-            exact.rank.0 || wildcard.is_none_or(|it| it.rank.min((it.rank.0, tomorrow())) <= exact.rank)
-        });
+        let wildcard_rank =
+            wildcard.map(|Candidate { rank, .. }| Rank { not_after: rank.not_after.min(tomorrow()), ..*rank });
+        let exact = self.exact.get(name).filter(|exact| exact.rank.is_preferred || wildcard_rank <= Some(exact.rank));
         exact.or(wildcard).map(|found| &found.key).or(self.default.as_ref()).cloned()
     }
 }
 
 impl Tls {
     pub(crate) fn new(secrets: &[Secret], options: &BTreeMap<String, TlsOptions>) -> Self {
-        let (mut tls, mut identities, mut peer_roots) = (Self::default(), Certificates::default(), None);
+        let mut tls = Self::default();
+        let mut identities = Certificates::default();
+        let mut peer_roots = None;
         let mut public = Certificates { default: PLACEHOLDER.clone(), ..Certificates::default() };
         for secret in secrets {
             let added = match secret.purpose() {
@@ -116,7 +128,10 @@ impl Tls {
             }
         }
         let mutual = TlsOptions { only_tls13: true, requires_client_certificate: true, ..TlsOptions::default() };
-        tls.peers = peer_roots.and_then(|roots| server(identities, &mutual, Some(roots)).ok());
+        tls.peers = peer_roots.and_then(|roots| {
+            let config = server(identities, &mutual, Some(roots));
+            config.inspect_err(|error| tracing::warn!(%error, "cannot set up TLS for east-west calls")).ok()
+        });
         tls
     }
 }
@@ -138,7 +153,8 @@ fn server(
         .with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
     // Each configuration has its own key, so that no session skips the client check of another.
-    (config.ticketer, config.send_tls13_tickets) = (rustls::crypto::aws_lc_rs::Ticketer::new()?, 1);
+    config.ticketer = rustls::crypto::aws_lc_rs::Ticketer::new()?;
+    config.send_tls13_tickets = 1;
     Ok(Arc::new(config))
 }
 

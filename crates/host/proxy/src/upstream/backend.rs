@@ -1,4 +1,5 @@
-//! One task or outside server: connecting to it, and noticing that it is gone before the leader does.
+//! A backend: one task, or one server outside the swarm. Connects to it, and probes it, so that the proxy notices a
+//! dead host sooner than the leader does.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, SocketAddrV4};
@@ -15,20 +16,20 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::pool::{Connection, Pool, Wanted};
-use crate::Error;
+use crate::error::ConnectionError;
 use crate::tls::client;
 use crate::tls::server::Tls;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A task that takes longer to answer is probed.
+/// Time without a response after which the proxy probes whether the task's host is alive.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 const MAX_PROBE_PERIOD: Duration = Duration::from_secs(4);
-/// Nothing listens on this port, so the task's kernel answers a probe and the application sees none.
+/// Port that probes connect to. Nothing listens there, so the task's kernel answers and the application sees nothing.
 const PROBE_PORT: u16 = 9;
-/// A request that cannot go elsewhere waits this long for a task that answers no probe.
+/// Time after which a request gives up on a task that answers no probe, if no other backend can take it.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
-/// Requests wait for a new task to listen until it has run this long.
+/// Time that a new task has to start listening. Meanwhile, requests wait for it instead of failing.
 const START_PERIOD: Duration = Duration::from_secs(10);
 
 /// The proxy's access to the host's networks. All sockets are non-blocking.
@@ -40,7 +41,7 @@ pub trait Sockets: Send + Sync + 'static {
     fn bind(&self, address: SocketAddr, on_overlay: bool) -> io::Result<Arc<OwnedFd>>;
 }
 
-/// Sends without delay, and notices within two minutes that an idle peer is dead.
+/// Turns off Nagle's algorithm, and turns on keepalives that detect a dead peer within two minutes.
 pub(crate) fn tune(socket: &impl std::os::fd::AsFd) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(30))?;
@@ -54,15 +55,15 @@ pub(crate) struct Backend {
     pub(crate) task: Option<PoolMember>,
     /// Host and port.
     pub(crate) authority: String,
-    /// Its name in sticky cookies, which is the same on all hosts.
+    /// Value that names this backend in sticky cookies. It is the same on all hosts.
     pub(crate) id: u64,
     pub(crate) pool: Pool,
     pub(super) is_healthy: AtomicBool,
-    /// A connection or a probe has failed, and no connection has succeeded since.
+    /// True if a connection or a probe has failed, and no connection has succeeded since.
     is_down: AtomicBool,
     was_reached: AtomicBool,
     added_at: Instant,
-    /// Time and result. All slow requests share one probe.
+    /// Time of the last probe, and whether it was answered. All slow requests share one probe.
     last_probe: tokio::sync::Mutex<Option<(Instant, bool)>>,
     sockets: Arc<dyn Sockets>,
 }
@@ -76,8 +77,8 @@ pub(crate) fn sticky_id(name: &str) -> u64 {
 impl Backend {
     pub(super) fn new(server: Server, task: Option<PoolMember>, sockets: Arc<dyn Sockets>) -> Self {
         let (Location::Host(name) | Location::Pool(name)) = &server.location;
-        let authority =
-            format!("{}:{}", task.map_or_else(|| name.clone(), |task| task.address.to_string()), server.port);
+        let host = task.map_or_else(|| name.clone(), |task| task.address.to_string());
+        let authority = format!("{host}:{}", server.port);
         Self {
             id: sticky_id(&authority),
             server,
@@ -101,7 +102,7 @@ impl Backend {
         self.task.is_some() && !self.was_reached.load(Relaxed) && self.added_at.elapsed() < START_PERIOD
     }
 
-    /// The value of `Host` without `passHostHeader`.
+    /// Returns the `Host` header to send if the option `passHostHeader` is off.
     pub(crate) fn host_header(&self) -> &str {
         let usual_port = if self.server.scheme == Scheme::Https { ":443" } else { ":80" };
         self.authority.strip_suffix(usual_port).filter(|_| self.task.is_none()).unwrap_or(&self.authority)
@@ -128,12 +129,18 @@ impl Backend {
         tune(&stream).map(|()| stream)
     }
 
-    pub(crate) async fn connect(&self, port: u16, wanted: Wanted<'_>, tls: &Tls) -> Result<Connection, Error> {
-        let (stream, transport) = (self.dial(port).await?, &self.server.transport);
+    pub(crate) async fn connect(
+        &self,
+        port: u16,
+        wanted: Wanted<'_>,
+        tls: &Tls,
+    ) -> Result<Connection, ConnectionError> {
+        let stream = self.dial(port).await?;
+        let transport = &self.server.transport;
         let secured = match (self.server.scheme, &self.server.location) {
             // The server name tells the other proxy which task is meant.
             (Scheme::ToPeer, Location::Pool(pool)) => Some((
-                tls.callers.get(wanted.caller).ok_or("the caller has no certificate yet")?.clone(),
+                tls.callers.get(wanted.caller).ok_or(ConnectionError::NoIdentity)?.clone(),
                 format!("{}.{}", self.host().replace('.', "-"), identity_domain(pool)),
             )),
             (Scheme::Https, _) => Some((
@@ -157,7 +164,7 @@ impl Backend {
         Ok(connection)
     }
 
-    /// Connects only if the answer is in doubt.
+    /// Returns whether the backend takes connections. Tries one only if the backend is new or has failed.
     pub(crate) async fn is_listening(&self) -> bool {
         (self.was_reached.load(Relaxed) && self.is_up())
             || matches!(timeout(PROBE_TIMEOUT, self.dial(self.server.port)).await, Ok(Ok(_)))
@@ -182,7 +189,8 @@ impl Backend {
         });
     }
 
-    /// Runs `work` as long as the task's host is alive. `can_move` tells whether another backend could take over.
+    /// Runs `work`, and returns `None` if the task's host stops answering probes meanwhile. It gives up at once if
+    /// `can_move` says that another backend could take over, and otherwise after [`MAX_SILENCE`].
     pub(crate) async fn while_alive<T>(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Unpin,
@@ -200,10 +208,12 @@ impl Backend {
     }
 
     async fn silence(self: &Arc<Self>, can_move: &(dyn Fn() -> bool + Sync)) {
-        let (mut pause, mut heard_at) = (PROBE_AFTER, Instant::now());
+        let mut pause = PROBE_AFTER;
+        let mut heard_at = Instant::now();
         loop {
             if self.answers_probe().await {
-                (pause, heard_at) = (MAX_PROBE_PERIOD.min(pause * 2), Instant::now());
+                pause = MAX_PROBE_PERIOD.min(pause * 2);
+                heard_at = Instant::now();
             } else {
                 self.mark_down();
                 if can_move() || heard_at.elapsed() > MAX_SILENCE {
@@ -227,9 +237,12 @@ impl Backend {
         let either = async {
             tokio::select! { first = self.dial(PROBE_PORT) => first, second = second => second }
         };
-        let answered = timeout(PROBE_TIMEOUT, either)
-            .await
-            .is_ok_and(|it| it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused));
-        last.insert((Instant::now(), answered)).1
+        let answered = match timeout(PROBE_TIMEOUT, either).await {
+            Ok(Ok(_)) => true,
+            Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+            Err(_) => false,
+        };
+        *last = Some((Instant::now(), answered));
+        answered
     }
 }

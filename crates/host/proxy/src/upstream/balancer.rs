@@ -24,25 +24,38 @@ pub(crate) struct Balancer {
     gap: Mutex<Gap>,
 }
 
+/// The time in which a service has no backend, as during a stop-first update.
 #[derive(Default)]
 struct Gap {
-    /// When the last backend left.
+    /// Time at which the last backend left; `None` while there is one.
     since: Option<Instant>,
-    /// Some task starts or stops.
+    /// True if the service has any task, even one that is starting or stopping.
     has_tasks: bool,
 }
 
-/// Weighted round robin. Large weights do not cause long runs: the stride is a prime near the golden section of 2^32.
-pub(crate) fn weighted<T>(turn: u64, mut items: impl Iterator<Item = (T, u32)> + Clone) -> Option<T> {
+/// Step from one turn to the next: a prime near 2^32 divided by the golden ratio, which spreads turns evenly.
+const STRIDE: u128 = 2_654_435_761;
+
+/// Chooses the item for a turn by weighted round robin. Items alternate, even if their weights are large.
+pub(crate) fn weighted<T>(turn: u64, items: impl Iterator<Item = (T, u32)> + Clone) -> Option<T> {
     let total: u128 = items.clone().map(|(_, weight)| u128::from(weight)).sum();
-    let mut rest = (u128::from(turn) * 2_654_435_761).checked_rem(total)?;
-    items.find(|(_, weight)| rest.checked_sub((*weight).into()).map(|less| rest = less).is_none()).map(|(item, _)| item)
+    let mut rest = (u128::from(turn) * STRIDE).checked_rem(total)?;
+    for (item, weight) in items {
+        match rest.checked_sub(weight.into()) {
+            Some(less) => rest = less,
+            None => return Some(item),
+        }
+    }
+    None
 }
 
 impl Balancer {
-    /// Must be called in the runtime of the first worker.
+    /// Replaces the backends, and keeps the connections of those that stay. Must be called in the runtime of the first
+    /// worker, where the health checks run.
     pub(crate) fn update(&self, servers: &[Server], endpoints: &Endpoints, sockets: &Arc<dyn Sockets>) {
-        let (old, mut new, mut has_tasks) = (self.backends.load_full(), Vec::new(), false);
+        let old = self.backends.load_full();
+        let mut new = Vec::new();
+        let mut has_tasks = false;
         for server in servers {
             let mut add = |task: Option<PoolMember>| {
                 let known = old.iter().find(|backend| backend.task == task && backend.server == *server).cloned();
@@ -68,13 +81,11 @@ impl Balancer {
             }
         }
         let mut gap = locked(&self.gap);
-        *gap = Gap {
-            since: if old.is_empty() { gap.since } else { Some(Instant::now()) }.filter(|_| new.is_empty()),
-            has_tasks,
-        };
-        old.iter()
-            .filter(|backend| !new.iter().any(|kept| Arc::ptr_eq(backend, kept)))
-            .for_each(|gone| gone.pool.close());
+        let last_left_at = if old.is_empty() { gap.since } else { Some(Instant::now()) };
+        *gap = Gap { since: last_left_at.filter(|_| new.is_empty()), has_tasks };
+        for gone in old.iter().filter(|backend| !new.iter().any(|kept| Arc::ptr_eq(backend, kept))) {
+            gone.pool.close();
+        }
         if !old.iter().map(Arc::as_ptr).eq(new.iter().map(Arc::as_ptr)) {
             self.backends.store(Arc::new(new));
         }
@@ -92,10 +103,13 @@ impl Balancer {
         self.find(|backend| backend.task.is_some_and(|task| task.address == address))
     }
 
-    /// Falls back to `avoided` and to backends that are down, since they may be back.
+    /// Chooses a backend that passes its health check. It takes `avoided`, or one that is marked down, only if there is
+    /// no other: it may have recovered.
     pub(crate) fn next(&self, avoided: Option<u64>) -> Option<Arc<Backend>> {
-        let (backends, turn) = (self.backends.load(), self.next_turn());
-        let healthy = backends.iter().filter(|it| it.is_healthy.load(Relaxed)).map(|it| (it, it.server.weight));
+        let backends = self.backends.load();
+        let turn = self.next_turn();
+        let healthy = backends.iter().filter(|backend| backend.is_healthy.load(Relaxed));
+        let healthy = healthy.map(|backend| (backend, backend.server.weight));
         let up = healthy.clone().filter(|(backend, _)| backend.is_up());
         let best = weighted(turn, up.clone().filter(|(backend, _)| Some(backend.id) != avoided));
         best.or_else(|| weighted(turn, up)).or_else(|| weighted(turn, healthy)).cloned()

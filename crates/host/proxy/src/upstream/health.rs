@@ -1,4 +1,5 @@
-//! The labels `loadbalancer.healthcheck.*`. Every host's proxy checks for itself.
+//! Active health checks of backends, which the labels `loadbalancer.healthcheck.*` set up. Every host's proxy runs its
+//! own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,8 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::backend::Backend;
 use super::pool::Wanted;
-use crate::Error;
 use crate::body::Request;
+use crate::error::ConnectionError;
 use crate::tls::server::Tls;
 
 /// Longest pause after a failed check, so that a task that was still starting does not miss a whole interval.
@@ -27,11 +28,12 @@ pub(super) async fn watch(backend: Arc<Backend>, check: Box<HealthCheck>) {
     }
 }
 
-async fn ask(backend: &Backend, check: &HealthCheck) -> Result<bool, Error> {
+async fn ask(backend: &Backend, check: &HealthCheck) -> Result<bool, ConnectionError> {
     let wanted = Wanted { is_http2: backend.server.scheme == Scheme::H2c, caller: "" };
     let mut request = Request::default();
-    (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
-        (check.method.clone(), check.path.clone(), check.headers.clone());
+    *request.method_mut() = check.method.clone();
+    *request.uri_mut() = check.path.clone();
+    *request.headers_mut() = check.headers.clone();
     request.headers_mut().entry(HOST).or_insert(backend.authority.parse()?);
     crate::head::convert(&mut request, wanted.is_http2, backend.server.scheme);
     let mut connection = backend.connect(check.port.unwrap_or(backend.server.port), wanted, &Tls::default()).await?;

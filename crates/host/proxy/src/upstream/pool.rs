@@ -12,11 +12,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::body::{Body, Request};
 use crate::workers;
 
-/// What a connection must be like to carry a request.
+/// Requirements of a request for the connection that carries it.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Wanted<'a> {
     pub(crate) is_http2: bool,
-    /// East-west: the identity that the connection proves.
+    /// Identity of the calling service, whose client certificate an east-west connection must have; otherwise empty.
     pub(crate) caller: &'a str,
 }
 
@@ -28,7 +28,7 @@ enum Sender {
 pub(crate) struct Connection {
     sender: Sender,
     caller: String,
-    /// Unused since the last sweep.
+    /// True if no request has used the connection since the last sweep.
     is_idle: bool,
 }
 
@@ -50,7 +50,7 @@ impl Connection {
         Ok(Self { sender, caller: wanted.caller.to_owned(), is_idle: false })
     }
 
-    /// The error has the request if nothing of it was sent.
+    /// Sends a request. If it fails before any of it was sent, the error gives the request back for another attempt.
     pub(crate) fn send(
         &mut self,
         request: Request,
@@ -61,14 +61,15 @@ impl Connection {
         }
     }
 
-    /// Another handle of an HTTP/2 connection.
+    /// Returns another handle of an HTTP/2 connection, or `None` for HTTP/1.
     fn share(&self) -> Option<Self> {
         let Sender::Http2(sender) = &self.sender else { return None };
         Some(Self { sender: Sender::Http2(sender.clone()), caller: self.caller.clone(), is_idle: false })
     }
 }
 
-/// Dropping a connection lets its current response finish.
+/// The open connections to one backend, in a list for each thread. A connection that is dropped from it still finishes
+/// its current response.
 pub(crate) struct Pool {
     by_thread: Box<[Mutex<Vec<Connection>>]>,
     is_closed: AtomicBool,
@@ -79,7 +80,7 @@ impl Pool {
         Self { by_thread: (0..*workers::COUNT).map(|_| Mutex::default()).collect(), is_closed: AtomicBool::new(false) }
     }
 
-    /// Takes the connection that was used last, so that those of a burst become idle.
+    /// Takes the most recently used connection that fits, so that the surplus from a burst stays idle and gets closed.
     pub(crate) fn take(&self, wanted: Wanted<'_>) -> Option<Connection> {
         let mut open = locked(&self.by_thread[workers::CURRENT.get()]);
         for position in (0..open.len()).rev() {
@@ -116,14 +117,16 @@ impl Pool {
 
     /// Closes the connections that nobody has used since the last call.
     pub(super) fn sweep(&self) {
-        self.by_thread.iter().for_each(|open| locked(open).retain_mut(|it| !std::mem::replace(&mut it.is_idle, true)));
+        for open in &self.by_thread {
+            locked(open).retain_mut(|connection| !std::mem::replace(&mut connection.is_idle, true));
+        }
     }
 
     pub(crate) fn clear(&self) {
         self.by_thread.iter().for_each(|open| locked(open).clear());
     }
 
-    /// Keeps no connections from now on. A stopping task waits until it has none.
+    /// Closes all connections and keeps none from now on, because a task that drains waits until it has no connection.
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         self.clear();

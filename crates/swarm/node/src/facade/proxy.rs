@@ -6,7 +6,7 @@ use skep_cluster::{NodeError, Result};
 use skep_control::routing::Routing;
 use skep_model::MAX_CHANGES_PER_BATCH;
 use skep_model::proxy::{CertificateStatus, ProxyStatus, Purpose, RouterStatus, SETTING_PREFIX};
-use skep_proxy::{Counts, pem};
+use skep_proxy::{RouterCounts, pem};
 use skep_routes::certificates::Issuer;
 use skep_routes::rule::covers;
 use skep_store::{Batch, Change, ObjectKey, View};
@@ -23,7 +23,7 @@ impl Node {
     }
 
     /// See [`skep_proxy::Proxy::counts`].
-    pub fn proxy_counts(&self) -> Vec<([String; 5], Counts)> {
+    pub fn proxy_counts(&self) -> Vec<RouterCounts> {
         self.inner.host().proxy.proxy.counts()
     }
 

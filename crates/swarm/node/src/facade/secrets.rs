@@ -27,7 +27,9 @@ fn check_purpose(labels: &Labels, data: &SecretBytes) -> Result<()> {
     let Some(value) = labels.get(PURPOSE_LABEL) else { return Ok(()) };
     let checked = match (Purpose::of(labels), str::from_utf8(&data.0)) {
         (_, Err(_)) => Err("the secret must be text, such as PEM".into()),
-        (Some(Purpose::Certificate | Purpose::DefaultCertificate), Ok(bundle)) => skep_proxy::pem::check(bundle),
+        (Some(Purpose::Certificate | Purpose::DefaultCertificate), Ok(bundle)) => {
+            skep_proxy::pem::check(bundle).map_err(|error| error.to_string())
+        }
         (Some(Purpose::File), _) => Ok(()),
         _ => Err("must be certificate, default-certificate or file".into()),
     };

@@ -12,13 +12,16 @@ use skep_model::error::sentence;
 use skep_model::proxy::{PURPOSE_LABEL, Purpose, SUBJECT_LABEL};
 use skep_model::secret::{Secret, SecretBytes};
 use skep_model::{Meta, SecretId, Timestamp};
-use skep_proxy::{Error, acme, authority, pem};
+use skep_proxy::{acme, authority, pem};
 use skep_routes::certificates::{Certificate, Issuer, due_at, retry_delay};
 use skep_routes::settings::{Challenge, Resolver};
 use skep_store::{Batch, Change, Object, View};
 
 use super::HostProxy;
 use crate::clock::now;
+
+/// The reason why a certificate was not issued or stored, which `skep proxy` shows.
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// On a certificate its issuer, on a failure how many there were in a row.
 const DETAIL_LABEL: &str = "skep.proxy.detail";
@@ -192,19 +195,20 @@ impl Keeper {
         let account = [&resolver.directory, resolver.email.as_deref().unwrap_or_default(), key_id].join(" ");
         let credentials = self.signer(&account, acme::register(resolver)).await?;
         let publish = |subject: String, answer: String| {
-            async move { self.store(Purpose::Challenge, &subject, "", &answer).await }.boxed()
+            let stored = async move { self.store(Purpose::Challenge, &subject, "", &answer).await };
+            stored.map(|stored| stored.map_err(|error| skep_proxy::Error::NotPublished(sentence(&*error)))).boxed()
         };
         let ordered = acme::order(resolver, &credentials, name, &publish).await;
         if ordered.as_ref().is_err_and(acme::is_account_unknown) {
             self.store(Purpose::Signer, &account, "", &acme::register(resolver).await?).await?;
         }
-        ordered
+        Ok(ordered?)
     }
 
     async fn signer(
         &self,
         subject: &str,
-        create: impl Future<Output = Result<String, Error>>,
+        create: impl Future<Output = Result<String, skep_proxy::Error>>,
     ) -> Result<String, Error> {
         if let Some(known) = find(&self.consensus.view(), Purpose::Signer, subject) {
             return Ok(known.text().to_owned());

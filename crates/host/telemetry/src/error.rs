@@ -1,0 +1,32 @@
+//! Errors in sending to other systems.
+
+use reqwest::StatusCode;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request could not be sent, or its response not be read.
+    #[error(transparent)]
+    Http(reqwest::Error),
+    /// `reason` is the member `error` of the response, if it has one.
+    #[error("the server answered {status}{}", .reason.as_ref().map_or(String::new(), |text| format!(" ({text:.200})")))]
+    Refused { status: StatusCode, reason: Option<String> },
+    #[error("{key}: {reason}")]
+    InvalidSetting { key: &'static str, reason: String },
+    #[error("alerts.mail-to is not set")]
+    NoRecipient,
+    #[error(transparent)]
+    Mail(#[from] lettre::error::Error),
+    #[error(transparent)]
+    Smtp(#[from] lettre::transport::smtp::Error),
+    #[error("gRPC is not supported; use http/json and the collector's port 4318")]
+    Grpc,
+    #[error("cannot read the collector's certificate {path}: {error}")]
+    Certificate { path: String, error: std::io::Error },
+}
+
+/// Drops the URL, which may be a password: that of a webhook is.
+impl From<reqwest::Error> for Error {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Http(error.without_url())
+    }
+}
