@@ -1,4 +1,4 @@
-//! The value of `--chmod`: octal, or symbolic as chmod(1) has it.
+//! The value of `--chmod`: octal, or symbolic as in chmod(1).
 
 /// Returns the new permission bits, or `None` if `change` is invalid.
 pub fn apply(change: &str, mut mode: u32, is_directory: bool) -> Option<u32> {

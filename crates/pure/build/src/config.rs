@@ -26,7 +26,8 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Returns a member that is an object. Replaces any other value, which an image's author may have put there.
+/// Returns the member `name` as an object. If it is missing, or the image's author has put another type there, it is
+/// replaced by an empty object first.
 pub(crate) fn object<'a>(parent: &'a mut Value, name: &str) -> &'a mut Value {
     if !parent[name].is_object() {
         parent[name] = json!({});
@@ -40,7 +41,8 @@ pub(crate) fn environment(config: &Value) -> BTreeMap<String, String> {
 }
 
 pub(crate) fn set_variable(config: &mut Value, name: &str, value: &str) {
-    let (mut variables, new) = (strings(&config["Env"]), format!("{name}={value}"));
+    let mut variables = strings(&config["Env"]);
+    let new = format!("{name}={value}");
     match variables.iter_mut().find(|variable| variable.split('=').next() == Some(name)) {
         Some(variable) => *variable = new,
         None => variables.push(new),
@@ -97,7 +99,7 @@ fn add_to_set(set: &mut Value, names: &[String]) -> String {
     format!("[{}]", names.join(" "))
 }
 
-/// Parses `a=b c="d e"`, or the old form `a b c` with one name.
+/// Parses the pairs of `ENV` or `LABEL`: `a=b c="d e"`, or the old form `name value`, which has only one pair.
 pub(crate) fn pairs(instruction: &Instruction, escape: char) -> Result<Vec<(&str, &str)>> {
     let words = split(&instruction.arguments, escape);
     if words.first().is_some_and(|first| !first.contains('=')) {
@@ -127,7 +129,7 @@ fn set_pairs(config: &mut Value, instruction: &Instruction, scope: &Scope) -> Re
     Ok(shown.join(" "))
 }
 
-/// Parses `80`, `80/udp` and `8000-8002`. A host's part before a colon is dropped, as in Docker.
+/// Parses `80`, `80/udp` and `8000-8002`. In `8080:80`, the part before the colon is dropped, as in Docker.
 fn ports(text: &str) -> Result<Vec<String>> {
     let port = text.rsplit(':').next().unwrap_or(text).to_ascii_lowercase();
     let (range, protocol) = port.split_once('/').unwrap_or((&port, "tcp"));

@@ -13,7 +13,7 @@ pub struct Error {
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// Sets the lines, unless the error has some.
+    /// Records the lines that caused the error, unless it names lines already.
     pub(crate) fn at(self, lines: &Lines) -> Self {
         Self { lines: self.lines.or_else(|| Some(lines.clone())), ..self }
     }

@@ -13,15 +13,16 @@ use crate::tree::{Entry, Kind, Match, Tree};
 /// their caches.
 const VERSION: u32 = 2;
 
-/// Returns the SHA-256 of a value in hex. JSON keeps neighbouring fields apart.
+/// Returns the SHA-256 of a value's JSON, in hex. Unlike joined text, JSON tells `("ab", "c")` from `("a", "bc")`.
 pub fn hash(value: &impl Serialize) -> String {
     hex::encode(Sha256::digest(serde_json::to_vec(value).expect("values in keys have maps with text keys only")))
 }
 
-/// `below` identifies the layers below the step and the steps that made them. `inputs` has one digest for each of
-/// [`Action::inputs`].
+/// Returns the cache key of a step. `below` identifies the layers below the step and the steps that made them. `inputs`
+/// has one digest for each of [`Action::inputs`].
 pub fn of_step(below: &str, action: &Action, inputs: &[String]) -> String {
-    hash(&(VERSION, if action.is_independent() { "" } else { below }, action, inputs))
+    let below = if action.is_independent() { "" } else { below };
+    hash(&(VERSION, below, action, inputs))
 }
 
 /// Returns a digest of everything that a copy of these files keeps, except their modification times.
@@ -56,7 +57,7 @@ pub fn of_files(tree: &dyn Tree, matches: &[Match]) -> io::Result<String> {
 mod tests {
     use super::*;
 
-    /// The tars of its layers lack extended attributes, so other hosts would run their programs without capabilities.
+    /// Version 1 made layers without extended attributes, so programs in them would lack their file capabilities.
     #[test]
     fn no_step_is_taken_from_a_cache_of_the_first_version() {
         let action = Action::MakeDirectory { path: "/app".to_owned(), owner: String::new() };

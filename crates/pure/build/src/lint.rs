@@ -36,7 +36,8 @@ pub(crate) fn configure(directive: &str, warnings: &mut Vec<Warning>) -> Result<
     for option in directive.split(';').filter(|option| !option.trim().is_empty()) {
         match option.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
             Some(("skip", rules)) => {
-                warnings.retain(|w| !rules.split(',').any(|r| ["all", w.rule].contains(&r.trim())))
+                let is_skipped = |rule: &str| rules.split(',').any(|skipped| ["all", rule].contains(&skipped.trim()));
+                warnings.retain(|warning| !is_skipped(warning.rule));
             }
             Some(("error", value)) => is_strict = boolean("error", value)?,
             // No rule here is experimental.
@@ -49,7 +50,7 @@ pub(crate) fn configure(directive: &str, warnings: &mut Vec<Warning>) -> Result<
 }
 
 struct Linter<'a> {
-    /// Defaults of the arguments before the first stage.
+    /// Default values of the `ARG`s before the first `FROM`.
     defaults: Scope,
     stages: BTreeSet<String>,
     /// The last instruction of each kind in the current stage.
@@ -64,21 +65,21 @@ fn is_lower(word: &str) -> bool {
 pub(crate) fn check_text(file: &Dockerfile) -> Vec<Warning> {
     let defaults = Scope::new(BTreeMap::new(), file.escape);
     let mut linter = Linter { defaults, stages: BTreeSet::new(), seen: BTreeMap::new(), warnings: Vec::new() };
-    let lower = file.instructions.iter().filter(|it| is_lower(first_word(&it.text).0)).count();
+    let lower = file.instructions.iter().filter(|instruction| is_lower(first_word(&instruction.text).0)).count();
     let prefers_lower = lower * 2 > file.instructions.len();
-    for it in &file.instructions {
-        let word = first_word(&it.text).0;
+    for instruction in &file.instructions {
+        let word = first_word(&instruction.text).0;
         let (fits, case) =
-            if prefers_lower { (is_lower(word), "lowercase") } else { (word == it.keyword, "uppercase") };
+            if prefers_lower { (is_lower(word), "lowercase") } else { (word == instruction.keyword, "uppercase") };
         if !fits {
             let message = format!("Command '{word}' should match the case of the command majority ({case})");
-            linter.warn("ConsistentInstructionCasing", it, message);
+            linter.warn("ConsistentInstructionCasing", instruction, message);
         }
-        if it.has_empty_continuation {
-            linter.warn("NoEmptyContinuation", it, "Empty continuation line");
+        if instruction.has_empty_continuation {
+            linter.warn("NoEmptyContinuation", instruction, "Empty continuation line");
         }
-        linter.check(it);
-        linter.seen.insert(it.keyword, it);
+        linter.check(instruction);
+        linter.seen.insert(instruction.keyword, instruction);
     }
     linter.warnings
 }
@@ -88,27 +89,37 @@ impl Linter<'_> {
         self.warnings.push(Warning { rule, message: message.into(), lines: instruction.lines.clone() });
     }
 
-    fn check(&mut self, it: &Instruction) {
-        match it.keyword {
-            "FROM" => self.check_from(it),
-            "CMD" | "ENTRYPOINT" | "HEALTHCHECK" => self.check_command(it),
-            "ARG" | "ENV" | "LABEL" => self.check_names(it),
+    fn check(&mut self, instruction: &Instruction) {
+        match instruction.keyword {
+            "FROM" => self.check_from(instruction),
+            "CMD" | "ENTRYPOINT" | "HEALTHCHECK" => self.check_command(instruction),
+            "ARG" | "ENV" | "LABEL" => self.check_names(instruction),
             "MAINTAINER" => {
-                self.warn("MaintainerDeprecated", it, "Maintainer instruction is deprecated in favor of using label");
+                self.warn(
+                    "MaintainerDeprecated",
+                    instruction,
+                    "Maintainer instruction is deprecated in favor of using label",
+                );
             }
-            "WORKDIR" if !self.seen.contains_key("WORKDIR") && !it.arguments.starts_with(['/', '$', '"', '\'']) => {
-                let path = &it.arguments;
+            "WORKDIR"
+                if !self.seen.contains_key("WORKDIR") && !instruction.arguments.starts_with(['/', '$', '"', '\'']) =>
+            {
+                let path = &instruction.arguments;
                 let message =
                     format!("Relative workdir {path:?} can have unexpected results if the base image changes");
-                self.warn("WorkdirRelativePath", it, message);
+                self.warn("WorkdirRelativePath", instruction, message);
             }
             "EXPOSE" => {
-                for port in it.arguments.split_whitespace().filter(|port| !port.contains('$')) {
+                for port in instruction.arguments.split_whitespace().filter(|port| !port.contains('$')) {
                     if port.contains(':') {
                         let message = format!("EXPOSE should not define an IP address or a host port, found '{port}'");
-                        self.warn("ExposeInvalidFormat", it, message);
+                        self.warn("ExposeInvalidFormat", instruction, message);
                     } else if !is_lower(port) {
-                        self.warn("ExposeProtoCasing", it, format!("The protocol in '{port}' should be lowercase"));
+                        self.warn(
+                            "ExposeProtoCasing",
+                            instruction,
+                            format!("The protocol in '{port}' should be lowercase"),
+                        );
                     }
                 }
             }
@@ -116,68 +127,81 @@ impl Linter<'_> {
         }
     }
 
-    fn check_from(&mut self, it: &Instruction) {
+    fn check_from(&mut self, instruction: &Instruction) {
         self.seen.clear();
-        let Ok((image, name)) = it.image_and_name() else { return };
-        let (from, lower) = (first_word(&it.text).0, name.to_lowercase());
-        if let Some(word) = it.arguments.split_whitespace().nth(1).filter(|word| is_lower(word) != is_lower(from)) {
-            self.warn("FromAsCasing", it, format!("'{word}' and '{from}' keywords' casing do not match"));
+        let Ok((image, name)) = instruction.image_and_name() else { return };
+        let from = first_word(&instruction.text).0;
+        let lower = name.to_lowercase();
+        if let Some(word) =
+            instruction.arguments.split_whitespace().nth(1).filter(|word| is_lower(word) != is_lower(from))
+        {
+            self.warn("FromAsCasing", instruction, format!("'{word}' and '{from}' keywords' casing do not match"));
         }
         if name != lower {
-            self.warn("StageNameCasing", it, format!("Stage name '{name}' should be lowercase"));
+            self.warn("StageNameCasing", instruction, format!("Stage name '{name}' should be lowercase"));
         }
         if matches!(lower.as_str(), "context" | "scratch") {
-            self.warn("ReservedStageName", it, format!("Stage name should not be the reserved name {lower:?}"));
+            self.warn(
+                "ReservedStageName",
+                instruction,
+                format!("Stage name should not be the reserved name {lower:?}"),
+            );
         }
         if !self.stages.insert(lower) && !name.is_empty() {
-            self.warn("DuplicateStageName", it, format!("Duplicate stage name {name:?}, stage names should be unique"));
+            self.warn(
+                "DuplicateStageName",
+                instruction,
+                format!("Duplicate stage name {name:?}, stage names should be unique"),
+            );
         }
         let has_own_argument = image.contains('$') && !image.contains("TARGET") && !image.contains("BUILD");
-        if has_own_argument && self.defaults.expand(image).and_then(|n| Source::image(&n.to_lowercase(), "")).is_err() {
+        let default_image = || self.defaults.expand(image).and_then(|name| Source::image(&name.to_lowercase(), ""));
+        if has_own_argument && default_image().is_err() {
             let message = format!("Default value for ARG {image} results in empty or invalid base image name");
-            self.warn("InvalidDefaultArgInFrom", it, message);
+            self.warn("InvalidDefaultArgInFrom", instruction, message);
         }
-        match it.flag("platform") {
+        match instruction.flag("platform") {
             Some("$TARGETPLATFORM" | "${TARGETPLATFORM}") => {
-                self.warn("RedundantTargetPlatform", it, "--platform=$TARGETPLATFORM in FROM is the default");
+                self.warn("RedundantTargetPlatform", instruction, "--platform=$TARGETPLATFORM in FROM is the default");
             }
             Some(platform) if !platform.contains('$') && !platform.split('/').any(|part| name.contains(part)) => {
                 let message = format!("FROM --platform flag should not use constant value {platform:?}");
-                self.warn("FromPlatformFlagConstDisallowed", it, message);
+                self.warn("FromPlatformFlagConstDisallowed", instruction, message);
             }
             _ => {}
         }
     }
 
-    fn check_command(&mut self, it: &Instruction) {
-        let keyword = it.keyword;
+    fn check_command(&mut self, instruction: &Instruction) {
+        let keyword = instruction.keyword;
         if let Some(earlier) = self.seen.get(keyword) {
             let message = format!("Only the last of several {keyword} instructions in a stage is used");
             self.warn("MultipleInstructionsDisallowed", earlier, message);
         }
-        if keyword != "HEALTHCHECK" && json_list(&it.arguments).is_none() && !self.seen.contains_key("SHELL") {
+        if keyword != "HEALTHCHECK" && json_list(&instruction.arguments).is_none() && !self.seen.contains_key("SHELL") {
             let message = format!("JSON arguments recommended for {keyword}: a shell does not pass signals on");
-            self.warn("JSONArgsRecommended", it, message);
+            self.warn("JSONArgsRecommended", instruction, message);
         }
     }
 
-    fn check_names(&mut self, it: &Instruction) {
-        let (keyword, words) = (it.keyword, split(&it.arguments, self.defaults.escape));
+    fn check_names(&mut self, instruction: &Instruction) {
+        let keyword = instruction.keyword;
+        let words = split(&instruction.arguments, self.defaults.escape);
         if keyword != "ARG" && words.first().is_some_and(|word| !word.contains('=')) {
             let message =
                 format!("\"{keyword} key=value\" should be used instead of legacy \"{keyword} key value\" format");
-            self.warn("LegacyKeyValueFormat", it, message);
+            self.warn("LegacyKeyValueFormat", instruction, message);
         }
         let variables = match keyword {
             "ARG" => words.iter().map(|word| word.split_once('=').unwrap_or((word, ""))).collect(),
-            "ENV" => pairs(it, self.defaults.escape).unwrap_or_default(),
+            "ENV" => pairs(instruction, self.defaults.escape).unwrap_or_default(),
             _ => Vec::new(),
         };
         for (name, value) in variables {
             let has = |words: &[&str]| name.to_lowercase().split('_').any(|part| words.contains(&part));
             if has(&SECRET_WORDS) && !has(&HARMLESS_WORDS) {
                 let message = format!("Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})");
-                self.warn("SecretsUsedInArgOrEnv", it, message);
+                self.warn("SecretsUsedInArgOrEnv", instruction, message);
             }
             if self.stages.is_empty() {
                 let value = self.defaults.expand(value).unwrap_or_default();

@@ -9,7 +9,7 @@ use crate::step::{Action, MountKind};
 use crate::text::{Dockerfile, Instruction};
 use crate::word::{split, unquote};
 
-/// A comment above an instruction describes it if it begins with its name.
+/// Returns the description of a stage or argument: the rest of a comment above the instruction that begins with `name`.
 fn description<'a>(instruction: &'a Instruction, name: &str) -> &'a str {
     instruction.comments.iter().find_map(|comment| comment.strip_prefix(name)?.strip_prefix(' ')).unwrap_or_default()
 }
@@ -26,16 +26,20 @@ pub fn targets(file: &Dockerfile) -> Value {
 
 /// Lists the arguments, secrets and SSH agents that the target uses.
 pub fn outline(file: &Dockerfile, options: &Options, plan: &Plan) -> Value {
-    let is_planned = |it: &&Instruction| plan.stages.iter().flat_map(|s| &s.steps).any(|step| step.lines == it.lines);
-    let globals = file.instructions.iter().take_while(|it| it.keyword == "ARG");
+    let is_planned = |instruction: &&Instruction| {
+        plan.stages.iter().flat_map(|stage| &stage.steps).any(|step| step.lines == instruction.lines)
+    };
+    let globals = file.instructions.iter().take_while(|instruction| instruction.keyword == "ARG");
     let mut arguments = BTreeMap::new();
-    for it in globals.chain(file.instructions.iter().filter(|it| it.keyword == "ARG").filter(is_planned)) {
-        for word in split(&it.arguments, file.escape) {
+    for instruction in
+        globals.chain(file.instructions.iter().filter(|instruction| instruction.keyword == "ARG").filter(is_planned))
+    {
+        for word in split(&instruction.arguments, file.escape) {
             let (name, default) = word.split_once('=').unwrap_or((word, ""));
             let value = options.arguments.get(name).cloned().unwrap_or_else(|| unquote(default, file.escape));
             arguments
                 .entry(name)
-                .or_insert(json!({ "name": name, "value": value, "description": description(it, name) }));
+                .or_insert(json!({ "name": name, "value": value, "description": description(instruction, name) }));
         }
     }
     let (mut secrets, mut agents) = (BTreeMap::new(), BTreeMap::new());

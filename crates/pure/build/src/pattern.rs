@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 #[derive(Clone, Debug)]
 enum Token {
-    /// One character that is in one of the ranges, or in none of them.
+    /// Matches one character that is in one of the ranges or, if negated, in none of them.
     Class {
         ranges: Vec<RangeInclusive<char>>,
         is_negated: bool,
@@ -33,7 +33,8 @@ pub(crate) fn has_wildcards(text: &str) -> bool {
 impl Glob {
     /// Parses the syntax of Go's `filepath.Match`, and `**`.
     pub(crate) fn for_path(pattern: &str) -> Self {
-        let (mut tokens, mut chars) = (Vec::new(), pattern.chars().peekable());
+        let mut tokens = Vec::new();
+        let mut chars = pattern.chars().peekable();
         while let Some(c) = chars.next() {
             tokens.push(match c {
                 '*' if chars.next_if_eq(&'*').is_none() => Token::Name,
@@ -42,7 +43,8 @@ impl Glob {
                 '?' => Token::Class { ranges: vec!['/'..='/'], is_negated: true },
                 '\\' => Token::literal(chars.next().unwrap_or(c)),
                 '[' if chars.clone().any(|c| c == ']') => {
-                    let (is_negated, mut ranges) = (chars.next_if_eq(&'^').is_some(), Vec::new());
+                    let is_negated = chars.next_if_eq(&'^').is_some();
+                    let mut ranges = Vec::new();
                     while let Some(low) = chars.next().filter(|c| *c != ']') {
                         let low = if low == '\\' { chars.next().unwrap_or(low) } else { low };
                         let high = chars.next_if_eq(&'-').and_then(|_| chars.next_if(|c| *c != ']'));
@@ -58,7 +60,8 @@ impl Glob {
 
     /// Parses the pattern of `${name#pattern}`, in which `*` and `?` match slashes, too.
     pub(crate) fn for_text(pattern: &str) -> Self {
-        let (mut tokens, mut chars) = (Vec::new(), pattern.chars());
+        let mut tokens = Vec::new();
+        let mut chars = pattern.chars();
         while let Some(c) = chars.next() {
             tokens.push(match c {
                 '*' => Token::Anything,
@@ -115,7 +118,8 @@ pub fn ignore_patterns(text: &str) -> Vec<String> {
     let pattern = |line: &str| {
         let (mark, path) = line.strip_prefix('!').map_or(("", line), |path| ("!", path.trim()));
         // A pattern above the root matches nothing.
-        Some(relative(path)).filter(|clean| !clean.is_empty() && !path.starts_with("../")).map(|p| format!("{mark}{p}"))
+        let clean = relative(path);
+        (!clean.is_empty() && !path.starts_with("../")).then(|| format!("{mark}{clean}"))
     };
     lines.filter_map(pattern).collect()
 }

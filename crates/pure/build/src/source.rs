@@ -8,7 +8,7 @@ pub enum Source {
     Scratch,
     /// Index of an earlier stage of the plan.
     Stage(usize),
-    /// An empty platform accepts any image that the host has by this name.
+    /// An image by name. With an empty platform, a local image of any platform is accepted.
     Image {
         name: String,
         platform: String,
@@ -23,7 +23,7 @@ pub enum Source {
         name: String,
         checksum: String,
     },
-    /// A downloaded archive, unpacked. Any other file becomes `Dockerfile`.
+    /// A context at a URL. An archive is unpacked; any other file is taken for the Dockerfile.
     Archive(String),
     Git(Git),
     /// One file from a heredoc.

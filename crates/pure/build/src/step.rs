@@ -14,7 +14,7 @@ use crate::tree::Selection;
 
 #[derive(Clone, Debug, Default)]
 pub struct Stage {
-    /// In lower case; `stage-<index>` if it has none.
+    /// The stage's name in lower case; `stage-<index>` if it has none.
     pub name: String,
     /// The `FROM` line as written.
     pub text: String,
@@ -66,7 +66,7 @@ impl Action {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Input {
-    /// The key has the content of the selected files instead.
+    /// Origin of the files. It is not part of the cache key, which has the files' content instead.
     #[serde(skip)]
     pub source: Source,
     pub selection: Selection,
@@ -110,7 +110,7 @@ pub struct Run {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Mount {
-    /// Empty for a secret that is only a variable.
+    /// Path in the container; empty for a secret that is passed only as an environment variable.
     pub target: String,
     pub is_read_only: bool,
     pub kind: MountKind,
@@ -130,7 +130,7 @@ impl Mount {
 pub enum MountKind {
     Bind(Input),
     Cache(CacheMount),
-    /// Zero bytes means the kernel's default size.
+    /// A tmpfs of this size; 0 means the kernel's default.
     Tmpfs {
         bytes: u64,
     },

@@ -41,7 +41,7 @@ pub struct Dockerfile {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Instruction {
-    /// In upper case.
+    /// The instruction's name in upper case, such as `RUN`.
     pub(crate) keyword: &'static str,
     pub(crate) flags: Vec<(String, String)>,
     /// Text after the keyword and the flags.
@@ -59,7 +59,7 @@ pub(crate) struct Instruction {
 pub(crate) struct Heredoc {
     pub(crate) name: String,
     pub(crate) content: String,
-    /// False if the name was quoted.
+    /// True if variables in the content are expanded, which quoting the name turns off.
     pub(crate) expands: bool,
     strips_tabs: bool,
 }
@@ -155,7 +155,8 @@ pub fn parse(text: &str) -> Result<Dockerfile> {
         Some(other) => return fail(format!("invalid escape token '{other}' does not match ` or \\")),
     };
     let mut lines = (1..).zip(text.lines());
-    let (mut instructions, mut comments) = (Vec::new(), Vec::new());
+    let mut instructions = Vec::new();
+    let mut comments = Vec::new();
     while let Some((number, line)) = lines.next() {
         let line = line.trim_start();
         if let Some(comment) = line.strip_prefix('#') {
@@ -204,7 +205,9 @@ fn read_instruction<'a>(
     lines: &mut impl Iterator<Item = (usize, &'a str)>,
     escape: char,
 ) -> Result<Instruction> {
-    let (mut text, mut last, mut has_empty_continuation) = (String::new(), first, false);
+    let mut text = String::new();
+    let mut last = first;
+    let mut has_empty_continuation = false;
     while let Some(part) = continued(line, escape) {
         text += part;
         let next = lines.find(|(_, line)| {
@@ -230,7 +233,8 @@ fn read_instruction<'a>(
     for heredoc in &mut heredocs {
         last = read_heredoc(heredoc, lines)?;
     }
-    let (arguments, lines) = (arguments.to_owned(), first..=last);
+    let arguments = arguments.to_owned();
+    let lines = first..=last;
     Ok(Instruction { keyword, flags, arguments, heredocs, text, lines, comments: Vec::new(), has_empty_continuation })
 }
 
@@ -255,7 +259,8 @@ fn read_flags<'a>(mut text: &'a str, known: &[&str], escape: char) -> Result<(Ve
     Ok((flags, text))
 }
 
-/// Splits into words, of which `<< NAME` is one. The shift in `$((1 << 2))` stays apart.
+/// Splits into words, and joins a heredoc marker that is written `<< NAME` into one word. The shift operator in
+/// `$((1 << 2))` is not taken for a marker.
 pub(crate) fn words_with_markers(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for word in split(text, '\\') {
@@ -277,7 +282,7 @@ pub(crate) fn heredoc(word: &str) -> Option<Heredoc> {
     Some(Heredoc { expands: name == written, strips_tabs: written != marker, name, content: String::new() })
 }
 
-/// Reads the content, and returns the number of the line that ends it.
+/// Reads a heredoc's content, and returns the number of the line that ends it.
 fn read_heredoc<'a>(heredoc: &mut Heredoc, lines: &mut impl Iterator<Item = (usize, &'a str)>) -> Result<usize> {
     for (number, line) in lines {
         let line = if heredoc.strips_tabs { line.trim_start_matches('\t') } else { line };

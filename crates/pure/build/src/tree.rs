@@ -17,7 +17,7 @@ const MAX_LINKS: usize = 255;
 
 /// Files that do not change while they are read. Paths are relative; the root is the empty path.
 pub trait Tree {
-    /// Does not follow a link.
+    /// Returns the attributes of a file, or `None` if it does not exist. A symbolic link is not followed.
     fn entry(&self, path: &Path) -> io::Result<Option<Entry>>;
     /// Returns the names in a directory, sorted.
     fn names(&self, directory: &Path) -> io::Result<Vec<OsString>>;
@@ -34,7 +34,7 @@ pub struct Entry {
     pub gid: u32,
     pub modified: Timestamp,
     pub xattrs: BTreeMap<String, Vec<u8>>,
-    /// Equal for hard links to one file.
+    /// A number that all hard links to one file share; may be `None` for a file with one name.
     pub inode: Option<u64>,
 }
 
@@ -83,9 +83,11 @@ pub struct Item {
     pub entry: Entry,
 }
 
-/// Returns the path without links. Its last components may not exist.
+/// Follows all symbolic links in a path, without leaving the tree. The path need not exist.
 pub fn resolve(tree: &(impl Tree + ?Sized), path: &Path) -> io::Result<PathBuf> {
-    let (mut resolved, mut rest, mut links) = (PathBuf::new(), path.to_owned(), 0);
+    let mut resolved = PathBuf::new();
+    let mut rest = path.to_owned();
+    let mut links = 0;
     loop {
         let mut components = rest.components();
         let Some(component) = components.next() else { return Ok(resolved) };
@@ -95,7 +97,10 @@ pub fn resolve(tree: &(impl Tree + ?Sized), path: &Path) -> io::Result<PathBuf> 
             Component::ParentDir => _ = resolved.pop(),
             Component::CurDir | Component::Prefix(_) => {}
             Component::Normal(name) => match tree.entry(&resolved.join(name))? {
-                Some(Entry { kind: Kind::Symlink(target), .. }) => (next, links) = (target.join(next), links + 1),
+                Some(Entry { kind: Kind::Symlink(target), .. }) => {
+                    next = target.join(next);
+                    links += 1;
+                }
                 _ => resolved.push(name),
             },
         }
@@ -110,9 +115,10 @@ pub fn is_directory(tree: &dyn Tree, resolved: &Path) -> io::Result<bool> {
     Ok(tree.entry(resolved)?.is_some_and(|entry| entry.kind == Kind::Directory))
 }
 
-/// Wildcards may match nothing; any other path must exist.
+/// Returns the files that a selection names. A pattern with wildcards may match nothing; any other path must exist.
 pub fn select(tree: &dyn Tree, selection: &Selection) -> io::Result<Vec<Match>> {
-    let (path, excludes) = (relative(&selection.path), Excludes::new(&selection.excludes));
+    let path = relative(&selection.path);
+    let excludes = Excludes::new(&selection.excludes);
     if !selection.has_wildcards && tree.entry(&resolve(tree, Path::new(&path))?)?.is_none() {
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("\"/{path}\": not found")));
     }
@@ -155,10 +161,12 @@ fn expand(tree: &dyn Tree, pattern: &str, uses_wildcards: bool) -> io::Result<Ve
 /// Lists `root` and the files below it that `pattern` covers, with their parents. An empty pattern covers all.
 fn walk(tree: &dyn Tree, root: PathBuf, pattern: &str, excludes: &Excludes) -> io::Result<Vec<Item>> {
     let glob = Glob::for_path(pattern);
-    let leading: Vec<_> = pattern.split_terminator('/').take_while(|p| !p.contains("**")).map(Glob::for_path).collect();
+    let leading: Vec<_> =
+        pattern.split_terminator('/').take_while(|part| !part.contains("**")).map(Glob::for_path).collect();
     // Directories that are listed only if something below them is.
     let mut parents: Vec<Item> = Vec::new();
-    let (mut items, mut pending) = (Vec::new(), vec![(root, PathBuf::new())]);
+    let mut items = Vec::new();
+    let mut pending = vec![(root, PathBuf::new())];
     while let Some((path, relative)) = pending.pop() {
         let text = relative.to_string_lossy();
         let is_excluded = excludes.covers(&text);

@@ -8,14 +8,15 @@ use std::str::Chars;
 use crate::error::{Result, fail};
 use crate::pattern::Glob;
 
-/// Limit for `${a:-${b:-…}}`.
+/// Limit for the depth of nested substitutions such as `${a:-${b:-c}}`.
 const MAX_NESTING: usize = 32;
-/// Limit for an expanded word. `ENV a=$a$a` doubles it with every line.
+/// Size limit of an expanded word. Without it, repeating `ENV a=$a$a` would fill the memory.
 const MAX_BYTES: usize = 1 << 20;
 
 /// Splits at white space outside of quotes. The words keep their quotes and escapes.
 pub(crate) fn split(text: &str, escape: char) -> Vec<&str> {
-    let (mut quote, mut is_escaped) = (None, false);
+    let mut quote = None;
+    let mut is_escaped = false;
     let separates = |c: char| {
         match quote {
             _ if std::mem::take(&mut is_escaped) => {}
@@ -32,7 +33,9 @@ pub(crate) fn split(text: &str, escape: char) -> Vec<&str> {
 
 /// Removes quotes and escapes, and leaves variables alone.
 pub(crate) fn unquote(word: &str, escape: char) -> String {
-    let (mut text, mut quote, mut chars) = (String::new(), None, word.chars());
+    let mut text = String::new();
+    let mut quote = None;
+    let mut chars = word.chars();
     while let Some(c) = chars.next() {
         match quote {
             Some(open) if c == open => quote = None,
@@ -176,7 +179,8 @@ fn name(input: &mut Input<'_>) -> String {
 
 fn trim<'a>(value: &'a str, prefix: &Glob, longest: bool) -> &'a str {
     let ends = prefix.prefixes(value);
-    &value[*if longest { ends.last() } else { ends.first() }.unwrap_or(&0)..]
+    let end = if longest { ends.last() } else { ends.first() };
+    &value[end.copied().unwrap_or(0)..]
 }
 
 fn replace(mut rest: &str, pattern: &Glob, replacement: &str, all: bool) -> Result<String> {

@@ -12,31 +12,31 @@ use crate::settings::{Listen, Settings};
 pub struct Config {
     pub settings: Settings,
     pub entry_points: BTreeMap<String, EntryPoint>,
-    /// Highest priority first. A router for several entry points occurs once for each.
+    /// All routers, highest priority first. A router on several entry points occurs once for each.
     pub routers: Vec<Router>,
     pub services: Vec<Service>,
     /// Names that need a certificate, each with its resolver.
     pub certificates: BTreeMap<String, String>,
     pub problems: BTreeSet<Problem>,
-    /// The port of the dashboard, and its domain, which may be empty.
+    /// Port and domain of the dashboard, if it is served. The domain may be empty.
     pub dashboard: Option<(u16, String)>,
 }
 
-/// A label or a setting that is not in force.
+/// A mistake in a label or a setting, which therefore has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// The swarm service with the label; empty for a setting.
+    /// Name of the swarm service that has the label; empty for a setting.
     pub owner: String,
     pub text: String,
 }
 
 pub struct EntryPoint {
     pub listen: Listen,
-    /// By [`Traffic`].
+    /// The routers of this entry point, in one index for each kind of [`Traffic`].
     pub(crate) indexes: [Index; 4],
 }
 
-/// Routers see only one of these kinds, on any entry point.
+/// The kind of traffic that a router handles. Every entry point accepts all four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     Http,
@@ -45,17 +45,18 @@ pub enum Traffic {
     Tls,
 }
 
-/// Positions in [`Config::routers`], in ascending order.
+/// Index that finds routers by host name. Each list has positions in [`Config::routers`], in ascending order.
 #[derive(Default)]
 pub(crate) struct Index {
     pub(crate) by_host: HashMap<String, Vec<usize>>,
+    /// Routers whose rule requires no exact host name, which are tried for every request.
     pub(crate) others: Vec<usize>,
 }
 
 #[derive(Clone)]
 pub struct Router {
     pub name: String,
-    /// See [`Problem::owner`].
+    /// Name of the swarm service whose labels define the router; empty for one from the settings.
     pub owner: String,
     pub entry_point: String,
     pub traffic: Traffic,
@@ -64,11 +65,11 @@ pub struct Router {
     pub priority: i64,
     /// A key of [`Settings::tls_options`].
     pub tls_options: String,
-    /// The task, not the proxy, ends TLS.
+    /// True if the proxy forwards TLS undecrypted, for the task to terminate.
     pub passthrough: bool,
     pub middlewares: Vec<Arc<Middleware>>,
-    /// A position in [`Config::services`]. A router with a problem has none and answers 404, so that its requests do
-    /// not reach a router with less protection.
+    /// Position of the router's target in [`Config::services`]. A router with a problem has none. It stays and answers
+    /// 404, so that its requests do not reach a router with less protection.
     pub service: Option<usize>,
 }
 
@@ -85,8 +86,8 @@ impl Config {
         self.find(entry, traffic, subject.host, |router| router.rule.matches(subject))
     }
 
-    /// Returns the router that decides about a TLS connection. One that names the host wins over one that takes all
-    /// hosts, and among those that name it, HTTPS wins over TCP.
+    /// Returns the router that decides how a TLS connection is handled. A router for exactly this host name wins over
+    /// one with a wildcard or a pattern. Between equals, an HTTPS router wins over a TCP router.
     pub fn route_tls(&self, entry: &EntryPoint, subject: &Subject<'_>) -> Option<usize> {
         let host = subject.host;
         let https = || self.find(entry, Traffic::Https, host, |router| router.rule.names(host));
@@ -99,6 +100,7 @@ impl Config {
         let index = &entry.indexes[traffic as usize];
         let fits = |position: &&usize| fits(&self.routers[**position]);
         let named = index.by_host.get(host).and_then(|positions| positions.iter().find(fits));
-        index.others.iter().take_while(|other| named.is_none_or(|named| *other < named)).find(fits).or(named).copied()
+        let mut of_higher_priority = index.others.iter().take_while(|other| named.is_none_or(|named| *other < named));
+        of_higher_priority.find(fits).or(named).copied()
     }
 }

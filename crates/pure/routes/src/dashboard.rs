@@ -7,16 +7,18 @@ use std::net::{IpAddr, Ipv6Addr};
 use crate::config::{Config, EntryPoint, Traffic};
 use crate::settings::{DEFAULT, Listen, Side};
 
-/// An entry point without routers, which listens if no other has the port. No user's entry point has a dot.
+/// Name of the dashboard's own entry point, which listens only if no other one has its port. The dot keeps the name
+/// apart from those of users' entry points.
 pub const ENTRY_POINT: &str = "skep.dashboard";
 
-/// Whether a client has asked for the host itself. A TLS client that uses an address sends no name.
+/// Whether `name` means this host itself: its hostname, `localhost` or an address. The empty name counts, because a TLS
+/// client that connects to an address sends none.
 pub fn names_host(name: &str, hostname: &str) -> bool {
     matches!(name, "" | "localhost") || name.eq_ignore_ascii_case(hostname) || name.parse::<IpAddr>().is_ok()
 }
 
 impl Config {
-    /// `site` is [`skep_model::assignment::AssignmentSet::dashboard`].
+    /// Adds the dashboard. `site` has its port and domain as the leader assigns them, and is empty if it is off.
     #[must_use]
     pub fn with_dashboard(mut self, site: &BTreeMap<u16, String>) -> Self {
         let Some((&port, domain)) = site.first_key_value() else { return self };
@@ -28,8 +30,8 @@ impl Config {
         Self { dashboard: Some((port, domain.clone())), ..self }
     }
 
-    /// The dashboard has all names on a port of its own. Beside routers it has its domain, and those names of the host
-    /// that no router could match.
+    /// Whether a request for the host name `name` goes to the dashboard. On a port of its own, every request does. On a
+    /// port that it shares with routers, it gets its domain, and those names of this host that no router could match.
     pub fn is_dashboard(&self, entry_point: &str, name: &str, hostname: &str) -> bool {
         let Some((port, domain)) = &self.dashboard else { return false };
         let Some(entry) = self.entry_points.get(entry_point) else { return false };
@@ -37,9 +39,9 @@ impl Config {
             let index = &entry.indexes[traffic as usize];
             index.others.is_empty() && !index.by_host.contains_key(name)
         };
-        (entry.listen.side, entry.listen.address.port()) == (Side::Public, *port)
-            && (entry_point == ENTRY_POINT
-                || (!domain.is_empty() && name == domain)
-                || (names_host(name, hostname) && is_free(Traffic::Https) && is_free(Traffic::Tls)))
+        let has_port = entry.listen.side == Side::Public && entry.listen.address.port() == *port;
+        let is_own_domain = !domain.is_empty() && name == domain;
+        let is_unrouted_host = || names_host(name, hostname) && is_free(Traffic::Https) && is_free(Traffic::Tls);
+        has_port && (entry_point == ENTRY_POINT || is_own_domain || is_unrouted_host())
     }
 }

@@ -16,7 +16,7 @@ pub(crate) enum Expression<T> {
 pub(crate) struct Call<'a> {
     pub(crate) name: &'a str,
     pub(crate) arguments: Vec<String>,
-    /// As in `Ratio() > 0.5`.
+    /// Operator and number that follow the call, as in `Ratio() > 0.5`.
     pub(crate) comparison: Option<(&'static str, f64)>,
 }
 
@@ -51,7 +51,7 @@ impl<T> Expression<T> {
         }
     }
 
-    /// Whether the expression is false unless some call of this kind is true.
+    /// Whether the expression can only be true if a call that `is_of_kind` accepts is true.
     pub(crate) fn requires(&self, is_of_kind: &impl Fn(&T) -> bool) -> bool {
         match self {
             Self::Call(call) => is_of_kind(call),
@@ -114,7 +114,8 @@ impl<'a, T> Parser<'a, T> {
             let inner = self.any(depth + 1)?;
             return self.expect(")").map(|()| inner);
         }
-        let (name, mut arguments) = (self.take_while(char::is_alphabetic), Vec::new());
+        let name = self.take_while(char::is_alphabetic);
+        let mut arguments = Vec::new();
         self.expect("(")?;
         while !self.eat(")") {
             if !arguments.is_empty() && !self.eat(",") {

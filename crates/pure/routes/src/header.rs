@@ -11,18 +11,19 @@ pub const FORWARDED_SERVER: HeaderName = HeaderName::from_static("x-forwarded-se
 pub const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// The first value; empty if there is none or it is not ASCII.
+/// Returns the first value of a header; empty if there is none or it is not ASCII.
 pub fn text(headers: &HeaderMap, name: impl AsHeaderName) -> &str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// The comma-separated items of all values. One that is not UTF-8 is empty, so that the others keep their positions.
+/// Returns the comma-separated items of all values of a header. An item that is not UTF-8 is returned as empty, so that
+/// the others keep their positions.
 pub fn items(headers: &HeaderMap, name: impl AsHeaderName) -> impl Iterator<Item = &str> {
     let items = headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     items.map(|item| str::from_utf8(item).unwrap_or_default().trim())
 }
 
-/// Replaces a header. A text that no header can hold removes it.
+/// Replaces a header, or removes it if `text` is not a valid header value.
 pub fn set(headers: &mut HeaderMap, name: HeaderName, text: &str) {
     match text.try_into() {
         Ok(value) => headers.insert(name, value),
@@ -36,7 +37,7 @@ pub fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     }
 }
 
-/// Whether applications take two names for the same header: CGI and its heirs do not tell `_` from `-`.
+/// Whether an application may read two names as the same header: CGI, PHP and WSGI do not tell `_` from `-`.
 pub fn is_alias(one: &str, other: &str) -> bool {
     let plain = |byte| if byte == b'_' { b'-' } else { byte };
     one.len() == other.len() && one.bytes().map(plain).eq(other.bytes().map(plain))

@@ -14,9 +14,9 @@ use crate::{Files, Result};
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Options {
-    /// What the keys began with, for messages.
+    /// The prefix that was removed from all keys. Error messages put it back.
     path: String,
-    /// The empty key has the value of `path` itself.
+    /// Values by the rest of their keys. The label that is exactly `path` has the empty key.
     values: Labels,
 }
 
@@ -39,7 +39,7 @@ impl Options {
         self.values.is_empty()
     }
 
-    /// Fails if `read` leaves an option unread.
+    /// Passes the options to `read`, and fails if it leaves one of them unread.
     pub(crate) fn read<T>(mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let value = read(&mut self)?;
         self.finish().map(|()| value)
@@ -149,7 +149,8 @@ impl Options {
         self.words(key).iter().map(|word| network(word).map_err(|error| self.invalid(key, error))).collect()
     }
 
-    /// The joined contents of a list of files. The last part of each path is the name of a secret.
+    /// Reads an option that lists files, and returns their joined contents. Secrets stand in for files: the last part
+    /// of each path is a secret's name.
     pub(crate) fn files(&mut self, key: &str, files: &Files) -> Result<String> {
         let paths = self.words(key);
         let contents = paths.iter().filter_map(|path| path.rsplit('/').next()).map(|name| {

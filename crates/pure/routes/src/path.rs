@@ -10,7 +10,19 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_encode, percent_encode_byte, 
 const RESERVED: &[u8] = b":/?#[]@!$&'()*+,;=%";
 
 /// Characters that a path cannot have unescaped. `%` is not among them, because it begins the escapes that stay.
-const NOT_IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
+const NOT_IN_PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
@@ -56,7 +68,8 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     Some(format!("/{}", segments.join("/")).into())
 }
 
-/// Whether some server would find a `..` in the path: some decode slashes, take backslashes for them, or cut at `;`.
+/// Whether any kind of server could find a `..` segment in the path. Some decode `%2F`, some take a backslash for a
+/// slash, and some end a segment at `;`.
 pub(crate) fn leads_up(path: &str) -> bool {
     path.contains("..")
         && path.replace("%2F", "/").replace("%5C", "/").split(['/', '\\', ';']).any(|segment| segment == "..")
@@ -67,7 +80,7 @@ pub fn decode(path: &str) -> Cow<'_, str> {
     unescape(path, |byte| !RESERVED.contains(&byte)).unwrap_or(path.into())
 }
 
-/// Returns the target of a request with another path and the same query.
+/// Returns `uri` with its path replaced by `path`, escaped as needed. The query stays.
 pub fn replace(uri: &Uri, path: &str) -> Option<Uri> {
     let mut target = String::from(if path.starts_with('/') { "" } else { "/" });
     target.extend(utf8_percent_encode(path, NOT_IN_PATH));

@@ -1,4 +1,4 @@
-//! Routers' rules, in the syntax of Traefik v2 and v3 at once.
+//! Parses and matches routers' rules. The syntax of both Traefik v2 and v3 is accepted.
 
 use std::net::IpAddr;
 
@@ -13,11 +13,11 @@ use crate::options::network;
 
 pub struct Rule(Expression<Matcher>);
 
-/// What rules ask about a request or a TCP connection.
+/// The facts about a request or a TCP connection that a rule is matched against.
 pub struct Subject<'a> {
-    /// In lower case and without a port. For a TCP connection, the server name of TLS.
+    /// Host name in lower case and without a port. For a TCP connection, the server name of its TLS handshake.
     pub host: &'a str,
-    /// See [`crate::path::decode`].
+    /// The request's path, as [`crate::path::decode`] returns it.
     pub path: &'a str,
     pub client: IpAddr,
     pub request: Option<&'a Parts>,
@@ -32,7 +32,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Where a rule stands, which decides the functions that it may call.
+/// The kind of router that a rule belongs to. It decides which functions the rule may call.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Scope<'a> {
     Http,
@@ -74,7 +74,7 @@ impl Pattern {
     }
 }
 
-/// Whether a name, whose first part may be `*`, stands for `host`.
+/// Whether `name` equals `host`, or is a wildcard such as `*.example.com` that matches it.
 pub fn covers(name: &str, host: &str) -> bool {
     name == host || host.split_once('.').is_some_and(|(_, parent)| name.strip_prefix("*.") == Some(parent))
 }
@@ -120,7 +120,7 @@ impl Rule {
         self.0.requires(&|matcher| matches!(matcher, Matcher::Host(Pattern::Exact(_))))
     }
 
-    /// Whether the rule asks for this host in particular.
+    /// Whether a host condition of the rule matches `host`. A rule without host conditions names no host.
     pub fn names(&self, host: &str) -> bool {
         self.0.calls().iter().any(|matcher| matches!(matcher, Matcher::Host(pattern) if pattern.matches(host)))
     }
@@ -191,8 +191,9 @@ fn path(text: &str, end: &str, literal: fn(String) -> Pattern) -> Result<Matcher
     }
 }
 
-/// Turns v2's `{name}` and `{name:regex}` into a regular expression that is anchored at its start. Returns `None` for a
-/// text without them; braces in v3's regular expressions hold a number or follow `\p`.
+/// Turns a text with Traefik v2's placeholders `{name}` and `{name:regex}` into a regular expression that is anchored
+/// at its start. Returns `None` if there are none. Braces in v3's regular expressions, as in `a{2}` or `\p{L}`, are not
+/// taken for placeholders.
 fn template(mut text: &str, default: &str) -> Option<String> {
     let mut regex = String::new();
     while let Some((before, rest)) = text.split_once('{') {

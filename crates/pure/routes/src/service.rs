@@ -28,7 +28,7 @@ pub enum ServiceKind {
 #[derive(Default)]
 pub struct Balancer {
     pub servers: Vec<Server>,
-    /// The `Host` header names the server instead of what the client asked for.
+    /// True if the `Host` header is replaced by the server's address (`passHostHeader=false`).
     pub replaces_host: bool,
     pub sticky: Option<Sticky>,
 }
@@ -59,16 +59,16 @@ pub enum Scheme {
     H2c,
     /// East-west: mutual TLS to the proxy on the task's host.
     ToPeer,
-    /// East-west: from there to the task that the calling proxy chose.
+    /// East-west: plain HTTP from the proxy on the task's host to the task that the calling proxy chose.
     FromPeer,
 }
 
-/// How the proxy connects to servers.
+/// Options of the proxy's connections to servers.
 #[derive(Clone, Default, PartialEq)]
 pub struct Transport {
     pub skips_verification: bool,
     pub server_name: Option<String>,
-    /// PEM; empty for the host's roots.
+    /// Trusted root certificates as PEM; empty for those of the host.
     pub roots: String,
     /// Time limit for the head of a response.
     pub response_timeout: Option<Duration>,
@@ -82,7 +82,7 @@ pub struct HealthCheck {
     pub path: Uri,
     pub port: Option<u16>,
     pub headers: HeaderMap,
-    /// `None` accepts 200 to 399.
+    /// Expected status; `None` accepts 200 to 399.
     pub status: Option<u16>,
     pub interval: Duration,
     pub timeout: Duration,
@@ -90,6 +90,6 @@ pub struct HealthCheck {
 
 pub struct Sticky {
     pub cookie: String,
-    /// What follows the value in `Set-Cookie`.
+    /// Attributes that follow the cookie's value in `Set-Cookie`, such as `; Path=/`.
     pub attributes: String,
 }

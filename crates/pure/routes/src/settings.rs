@@ -22,32 +22,33 @@ const USUAL_ENTRY_POINTS: [(u16, &[&str]); 2] = [(80, &["web", "http"]), (443, &
 
 #[derive(Default)]
 pub struct Settings {
-    /// `None`: the proxy runs while there is a router and no other proxy.
+    /// Switches the proxy on or off. With `None`, it runs if there is a router and the swarm has no other proxy.
     pub enabled: Option<bool>,
     pub entry_points: BTreeMap<String, Listen>,
-    /// `None` for one with a problem, whose names must not go to the default authority.
+    /// Certificate resolvers by name. One with a problem stays as `None`, so that its certificates are not ordered from
+    /// the default authority instead.
     pub resolvers: BTreeMap<String, Option<Resolver>>,
     pub tls_options: BTreeMap<String, TlsOptions>,
     pub access_log: Option<AccessLog>,
-    /// Requests get RFC 7239's `Forwarded`.
+    /// True if requests get the header `Forwarded` (RFC 7239).
     pub forwarded: bool,
-    /// Requests and responses get `X-Request-Id`.
+    /// True if requests and responses get the header `X-Request-Id`.
     pub request_id: bool,
-    /// Requests without a `traceparent` get one.
+    /// True if requests without the header `traceparent` get one.
     pub trace_context: bool,
     pub(crate) provider: Provider,
     pub(crate) transports: BTreeMap<String, Arc<Transport>>,
-    /// Routers, middlewares and services, which labels refer to as `name@file`.
+    /// Routers, middlewares and services that the settings define. Labels refer to them as `name@file`.
     pub(crate) definitions: Options,
     pub(crate) problems: Vec<String>,
 }
 
-/// Which swarm services are routed.
+/// Options of Traefik's provider `swarm`, which select the services that are routed.
 #[derive(Default)]
 pub(crate) struct Provider {
     pub(crate) exposed_by_default: bool,
     pub(crate) network: Option<String>,
-    /// Label names, with patterns for their values.
+    /// Condition that a service must meet. Each of its calls has the name of a label and a pattern for its value.
     pub(crate) constraints: Option<Expression<(String, Regex)>>,
 }
 
@@ -91,7 +92,7 @@ pub(crate) struct RouterTls {
 #[derive(Clone, Default, PartialEq)]
 pub struct TlsOptions {
     pub only_tls13: bool,
-    /// Names without a certificate get no default certificate.
+    /// True if the handshake fails for a name without a certificate, instead of using the default certificate.
     pub strict_sni: bool,
     /// PEM of the authorities of client certificates; empty if clients are not asked for one.
     pub client_roots: String,
@@ -101,7 +102,7 @@ pub struct TlsOptions {
 #[derive(Clone, PartialEq)]
 pub struct AccessLog {
     pub is_json: bool,
-    /// `None` for the daemon's standard output.
+    /// File to append to; `None` for the daemon's standard output.
     pub path: Option<String>,
 }
 
@@ -110,7 +111,7 @@ pub struct AccessLog {
 pub struct Resolver {
     pub directory: String,
     pub email: Option<String>,
-    /// PEM; empty for the host's roots.
+    /// Root certificates of the ACME server as PEM; empty for those of the host.
     pub roots: String,
     /// Key id and key of an external account binding.
     pub binding: Option<(String, String)>,
@@ -141,9 +142,10 @@ impl Default for Resolver {
 }
 
 impl Settings {
-    /// A section with a problem is left out, so that whatever refers to it fails.
+    /// Parses the settings. A section with a problem is reported and left out, so that whatever refers to it fails too.
     pub fn parse(labels: &Labels, files: &Files) -> Self {
-        let (mut all, mut problems) = (Options::new(labels), Vec::new());
+        let mut all = Options::new(labels);
+        let mut problems = Vec::new();
         let mut tls = all.named("tls.options");
         tls.entry(DEFAULT.into()).or_default();
         let mut transports = all.named("http.serverstransports");
@@ -152,12 +154,12 @@ impl Settings {
         add_usual_entry_points(&mut entry_points);
         let mut settings = Self {
             entry_points: each(entry_points, &mut problems, Listen::read),
-            tls_options: each(tls, &mut problems, |it| tls_options(it, files)),
-            transports: each(transports, &mut problems, |it| transport(it, files)),
+            tls_options: each(tls, &mut problems, |section| tls_options(section, files)),
+            transports: each(transports, &mut problems, |section| transport(section, files)),
             ..Self::default()
         };
         for (name, section) in all.named("certificatesresolvers") {
-            let read = section.read(|it| it.section("acme").read(|it| resolver(it, files)));
+            let read = section.read(|section| section.section("acme").read(|acme| resolver(acme, files)));
             settings.resolvers.insert(name, read.map_err(|problem| problems.push(problem)).ok());
         }
         problems.extend(settings.read_switches(&mut all).into_iter().filter_map(Result::err));
@@ -172,12 +174,12 @@ impl Settings {
         let mut merged = all.section("providers.docker");
         all.map("providers.swarm").into_iter().for_each(|(key, value)| merged.set(&key, value));
         [
-            all.get("enabled").map(|it| self.enabled = it),
-            all.flag("forwarded").map(|it| self.forwarded = it),
-            all.flag("requestid").map(|it| self.request_id = it),
-            all.flag("tracecontext").map(|it| self.trace_context = it),
-            access_log.map(|it| self.access_log = it),
-            merged.read(provider).map(|it| self.provider = it),
+            all.get("enabled").map(|is_on| self.enabled = is_on),
+            all.flag("forwarded").map(|is_on| self.forwarded = is_on),
+            all.flag("requestid").map(|is_on| self.request_id = is_on),
+            all.flag("tracecontext").map(|is_on| self.trace_context = is_on),
+            access_log.map(|log| self.access_log = log),
+            merged.read(provider).map(|provider| self.provider = provider),
         ]
     }
 
@@ -197,7 +199,8 @@ impl Settings {
     }
 }
 
-/// Returns the setting for one of Traefik's flags or labels, or `None` if it has no effect on what is served.
+/// Returns the key of the setting that corresponds to one of Traefik's flags or labels. Returns `None` for those that
+/// do not affect traffic, such as `log.level`.
 pub fn key_of(flag: &str) -> Option<String> {
     const SECTIONS: [&str; 9] = ["api", "debug", "global", "log", "loglevel", "metrics", "pilot", "ping", "tracing"];
     const OPTIONS: [&str; 4] =
@@ -226,7 +229,7 @@ fn each<T>(
 fn add_usual_entry_points(sections: &mut BTreeMap<String, Options>) {
     for (port, names) in USUAL_ENTRY_POINTS {
         let has_port =
-            |section: &Options| matches!(section.clone().with("address", address), Ok(Some(it)) if it.port() == port);
+            |section: &Options| matches!(section.clone().with("address", address), Ok(Some(own)) if own.port() == port);
         if !sections.values().any(has_port) {
             let name = names.iter().find(|name| sections.contains_key(**name)).unwrap_or(&names[0]);
             let section = sections.entry((*name).to_owned()).or_default();
@@ -242,7 +245,7 @@ fn address(text: &str) -> Result<SocketAddr> {
     let any =
         text.strip_prefix(':').and_then(|port| Some(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port.parse().ok()?)));
     any.or(text.parse().ok())
-        .filter(|it| it.port() != 0)
+        .filter(|address| address.port() != 0)
         .ok_or_else(|| "must be a TCP address like :8080 or 10.0.0.1:8080".to_owned())
 }
 
@@ -300,7 +303,7 @@ impl RouterTls {
     pub(crate) fn read(options: &mut Options) -> Result<Self> {
         let mut domains = Vec::new();
         for domain in options.named("domains").into_values() {
-            domains.extend(domain.read(|it| Ok([it.words("main"), it.words("sans")].concat()))?);
+            domains.extend(domain.read(|names| Ok([names.words("main"), names.words("sans")].concat()))?);
         }
         Ok(Self {
             resolver: options.text("certresolver"),
@@ -334,7 +337,7 @@ fn provider(options: &mut Options) -> Result<Provider> {
 fn resolver(options: &mut Options, files: &Files) -> Result<Resolver> {
     // Certificates are kept in the swarm's state, and every entry point answers challenges.
     options.text("storage");
-    let http = options.switched("httpchallenge", |it| Ok(it.text("entrypoint")))?.map(|_| Challenge::Http);
+    let http = options.switched("httpchallenge", |section| Ok(section.text("entrypoint")))?.map(|_| Challenge::Http);
     let alpn = options.flag("tlschallenge")?.then_some(Challenge::TlsAlpn);
     let dns = options.switched("dnschallenge", |dns| {
         let hook = dns
@@ -371,7 +374,9 @@ fn transport(options: &mut Options, files: &Files) -> Result<Arc<Transport>> {
         skips_verification: options.flag("insecureskipverify")?,
         server_name: options.text("servername"),
         roots: options.files("rootcas", files)?,
-        response_timeout: options.duration("forwardingtimeouts.responseheadertimeout")?.filter(|it| !it.is_zero()),
+        response_timeout: options
+            .duration("forwardingtimeouts.responseheadertimeout")?
+            .filter(|limit| !limit.is_zero()),
         proxy_protocol: None,
     }))
 }

@@ -32,13 +32,15 @@ impl Planner<'_> {
             ));
         }
         let origin = self.origin(instruction.flag("from").unwrap_or_default())?;
-        let (mut inputs, mut heredocs) = (Vec::new(), instruction.heredocs.iter());
+        let mut inputs = Vec::new();
+        let mut heredocs = instruction.heredocs.iter();
         for word in sources {
             let mut input = match heredoc(word).and_then(|_| heredocs.next()) {
                 Some(heredoc) => inline(heredoc, scope)?,
                 None => self.input(instruction, &origin, &scope.expand(word)?, checksum.clone())?,
             };
-            input.selection.excludes = instruction.flags("exclude").map(|p| scope.expand(p)).collect::<Result<_>>()?;
+            input.selection.excludes =
+                instruction.flags("exclude").map(|pattern| scope.expand(pattern)).collect::<Result<_>>()?;
             inputs.push(input);
         }
         let written = scope.expand(destination)?;
@@ -49,7 +51,8 @@ impl Planner<'_> {
     }
 
     fn input(&mut self, instruction: &Instruction, origin: &Source, path: &str, checksum: String) -> Result<Input> {
-        let (is_add, unpacks) = (instruction.keyword == "ADD", instruction.switch("unpack")?);
+        let is_add = instruction.keyword == "ADD";
+        let unpacks = instruction.switch("unpack")?;
         if is_add && let Some(mut git) = Git::parse(path)? {
             git.keeps_git_dir = instruction.switch("keep-git-dir")?.unwrap_or(git.keeps_git_dir);
             if !checksum.is_empty() {

@@ -26,7 +26,7 @@ const MAX_DEPTH: usize = 100;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Empty means the last stage.
+    /// Name of the stage to build; empty for the last one.
     pub target: String,
     pub arguments: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -38,7 +38,7 @@ pub struct Options {
     pub ignored: Excludes,
     /// `--build-context`: replacements for stages and images. A key may end with `::<platform>`.
     pub contexts: BTreeMap<String, Source>,
-    /// Stages that ignore the cache. An empty list means all.
+    /// Stages that ignore the cache: none with `None`, all with an empty list.
     pub no_cache: Option<Vec<String>>,
     pub network: String,
 }
@@ -73,15 +73,16 @@ impl Plan {
     pub fn paths_in(&self, source: &Source) -> BTreeSet<String> {
         let inputs = self.actions().flat_map(Action::inputs).filter(|input| input.source == *source);
         // Clients do not know `**` in this list.
-        let up_to_any = |path: &str| path.split('/').take_while(|p| !p.contains("**")).collect::<Vec<_>>().join("/");
+        let up_to_any =
+            |path: &str| path.split('/').take_while(|part| !part.contains("**")).collect::<Vec<_>>().join("/");
         inputs.map(|input| up_to_any(&relative(&input.selection.path))).collect()
     }
 }
 
-/// Declared build arguments. `None` is one without a value.
+/// Declared build arguments by name. An argument that is declared without a value has `None`.
 type Arguments = BTreeMap<String, Option<String>>;
 
-/// A stage as the Dockerfile has it.
+/// The instructions of one stage in the Dockerfile, before they are planned.
 struct Section<'a> {
     name: String,
     from: &'a Instruction,
@@ -125,7 +126,7 @@ pub fn plan(file: &Dockerfile, options: &Options, images: &BTreeMap<Source, Valu
     }
     let planned = planner.stage(target);
     let mut plan = planner.plan;
-    // Without a base image's variables, an error may be none.
+    // While a base image is missing, so are its variables, and an error may be due to that alone.
     if plan.missing.is_empty() {
         let config = &mut plan.stages[planned?].image["config"];
         for (name, value) in &options.labels {
@@ -175,9 +176,11 @@ impl Planner<'_> {
         Scope::new(values.collect(), self.escape)
     }
 
-    /// Returns the arguments of an `ARG`. A value is the user's, else the default, else that of a global `ARG`.
+    /// Returns the arguments that an `ARG` declares. Each takes the value of `--build-arg`, or else its default, or
+    /// else that of a global `ARG` of the same name.
     fn declare(&self, instruction: &Instruction, variables: &Arguments) -> Result<Arguments> {
-        let (mut scope, mut declared) = (self.scope(variables), Arguments::new());
+        let mut scope = self.scope(variables);
+        let mut declared = Arguments::new();
         for word in split(&instruction.arguments, self.escape) {
             let (name, default) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let value = match (self.options.arguments.get(name), default) {

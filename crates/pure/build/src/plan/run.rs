@@ -11,9 +11,9 @@ use crate::step::{Input, Mount, MountKind, Run};
 use crate::text::{Instruction, boolean, json_list, words_with_markers};
 use crate::word::Scope;
 
-/// Build arguments that need no `ARG`, in either case.
+/// Build arguments that every `RUN` gets without an `ARG`, in lower and in upper case.
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
-/// Directory of a heredoc that is a program of its own.
+/// Directory at which a heredoc that begins with `#!` is mounted to be run.
 const SCRIPTS: &str = "/dev/pipes";
 
 impl Planner<'_> {
@@ -60,7 +60,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns the text for the shell. A heredoc alone is that text, or a program if it begins with `#!`.
+/// Returns the script that the shell runs. If the instruction is only a heredoc, that is its content. A heredoc that
+/// begins with `#!` is instead added to `mounts` as a file, and the script calls it.
 fn script(instruction: &Instruction, mounts: &mut Vec<Mount>) -> String {
     let ([heredoc], [_]) = (&instruction.heredocs[..], &words_with_markers(&instruction.arguments)[..]) else {
         return instruction.with_heredocs();

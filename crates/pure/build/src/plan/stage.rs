@@ -16,7 +16,7 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 #[derive(Default)]
 struct Draft {
     stage: Stage,
-    /// `ARG` and `ENV` together: the later instruction wins.
+    /// Variables from both `ARG` and `ENV`. If both set a name, the later instruction wins.
     variables: Arguments,
     sets_command: bool,
 }
@@ -40,7 +40,8 @@ impl Planner<'_> {
         };
         let mut draft = self.begin(base, self.options.or_host(&platform), from);
         let name = self.name_of(section);
-        let is_listed = |names: &Vec<String>| names.is_empty() || names.iter().any(|n| n.eq_ignore_ascii_case(&name));
+        let is_listed =
+            |names: &Vec<String>| names.is_empty() || names.iter().any(|listed| listed.eq_ignore_ascii_case(&name));
         draft.stage.ignores_cache = self.options.no_cache.as_ref().is_some_and(is_listed);
         draft.stage.name = name;
         for instruction in triggers(&mut draft.stage.image["config"], from)?.iter().chain(instructions) {
@@ -109,14 +110,17 @@ impl Planner<'_> {
         for name in undefined(&scope, &draft.variables) {
             self.warn("UndefinedVar", instruction, format!("Usage of undefined variable '${name}'"));
         }
-        let (text, history) = (without_credentials(&instruction.text), format!("{} {shown}", instruction.keyword));
+        let text = without_credentials(&instruction.text);
+        let history = format!("{} {shown}", instruction.keyword);
         draft.stage.steps.push(Step { text, lines: instruction.lines.clone(), history, action });
         Ok(())
     }
 
-    /// Returns the arguments as the history shows them. It has no values of build arguments, which may be passwords.
+    /// Applies an instruction that makes no layer, and returns its arguments for the image's history. The values of
+    /// build arguments are left out, because they may be passwords.
     fn change_metadata(&self, draft: &mut Draft, instruction: &Instruction, scope: &Scope) -> Result<String> {
-        let (image, arguments) = (&mut draft.stage.image, instruction.with_heredocs());
+        let image = &mut draft.stage.image;
+        let arguments = instruction.with_heredocs();
         match instruction.keyword {
             "ARG" => draft.variables.extend(self.declare(instruction, &draft.variables)?),
             "MAINTAINER" => image["author"] = json!(arguments),
@@ -158,6 +162,10 @@ fn triggers(config: &mut Value, from: &Instruction) -> Result<Vec<Instruction>> 
     let triggers = strings(&config.as_object_mut().and_then(|config| config.remove("OnBuild")).unwrap_or_default());
     triggers.iter().try_for_each(|trigger| check_trigger(trigger))?;
     let parsed = parse(&triggers.join("\n")).map_err(|error| Error::from(format!("ONBUILD of the base: {error}")))?;
-    let place = |it: Instruction| Instruction { text: format!("ONBUILD {}", it.text), lines: from.lines.clone(), ..it };
+    let place = |instruction: Instruction| Instruction {
+        text: format!("ONBUILD {}", instruction.text),
+        lines: from.lines.clone(),
+        ..instruction
+    };
     Ok(parsed.instructions.into_iter().map(place).collect())
 }

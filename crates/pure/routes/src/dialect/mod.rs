@@ -12,7 +12,8 @@ use crate::options::Options;
 use crate::rule::{Rule, Scope};
 use crate::settings::DEFAULT;
 
-/// Returns what stands below `traefik.`, the translations, and the problems.
+/// Takes a service's routes out of its labels. Returns the options that it has below `traefik.`, the options that were
+/// translated from other dialects, and the problems.
 pub(crate) fn translate(service: &RoutedService, labels: &mut Options) -> (Options, Options, Vec<String>) {
     let mut traefik = labels.section("traefik");
     let own = labels.section(HTTP_LABEL);
@@ -23,11 +24,14 @@ pub(crate) fn translate(service: &RoutedService, labels: &mut Options) -> (Optio
     }
     sites.extend(variables::sites(service, labels));
 
-    match if own.is_empty() { Ok(Vec::new()) } else { own.read(|own| short_form(service, own)) } {
-        Ok(own) => sites.extend(own.into_iter().map(Ok)),
-        Err(problem) => sites.push(Err(problem)),
+    if !own.is_empty() {
+        match own.read(|own| short_form(service, own)) {
+            Ok(own) => sites.extend(own.into_iter().map(Ok)),
+            Err(problem) => sites.push(Err(problem)),
+        }
     }
-    let (mut translated, mut problems) = (Options::default(), Vec::new());
+    let mut translated = Options::default();
+    let mut problems = Vec::new();
     for (site, number) in sites.into_iter().zip(1..) {
         match site {
             Ok(site) => site.write(&format!("{}~{number}", service.name.to_lowercase()), &mut translated),
@@ -37,7 +41,7 @@ pub(crate) fn translate(service: &RoutedService, labels: &mut Options) -> (Optio
     (traefik, translated, problems)
 }
 
-/// `skep.http=app.example.com,https://example.com/app`.
+/// Reads skep's own label, such as `skep.http=app.example.com,https://example.com/app`.
 fn short_form(service: &RoutedService, options: &mut Options) -> Result<Vec<Site>> {
     let mut common = Site::new(options.get("port")?.or(service.port));
     common.shared_middlewares = options.words("middlewares");

@@ -1,4 +1,5 @@
-//! What all dialects describe: one rule for HTTP and HTTPS.
+//! A site is the common form of all dialects: one rule, served by HTTP, HTTPS or both. It writes itself as Traefik's
+//! labels.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -10,7 +11,7 @@ pub(super) struct Site {
     pub(super) priority: Option<String>,
     pub(super) serves_http: bool,
     pub(super) serves_https: bool,
-    /// HTTP only leads to HTTPS.
+    /// True if HTTP requests are redirected to HTTPS.
     pub(super) redirects: bool,
     pub(super) resolver: Option<String>,
     /// Sites with the same pool share their tasks, also between swarm services.
@@ -55,12 +56,11 @@ impl Site {
         let chain = chain.join(",");
         let mut router = |router: &str, own: &[(&str, &str)]| {
             let rule = self.conditions.join(" && ");
-            let common =
-                [("rule", &*rule), ("service", &service), ("priority", self.priority.as_deref().unwrap_or_default())];
-            common
-                .iter()
-                .chain(own)
-                .for_each(|(key, value)| labels.set(&format!("http.routers.{router}.{key}"), value));
+            let priority = self.priority.as_deref().unwrap_or_default();
+            let common = [("rule", &*rule), ("service", &service), ("priority", priority)];
+            for (key, value) in common.iter().chain(own) {
+                labels.set(&format!("http.routers.{router}.{key}"), value);
+            }
         };
         if self.serves_https {
             let resolver = self.resolver.unwrap_or_default();

@@ -35,7 +35,7 @@ pub(super) fn sites(service: &RoutedService, labels: &mut Options) -> Vec<Result
     {
         common.balancer.extend(labels.text(&format!("backend.loadbalancer.{old}")).map(|value| (new, value)));
     }
-    let names = segments.iter().filter(|(_, it)| it.contains("frontend.rule") || it.contains("port"));
+    let names = segments.iter().filter(|(_, segment)| segment.contains("frontend.rule") || segment.contains("port"));
     let mut prefixes: Vec<String> = names.map(|(name, _)| format!("{name}.")).collect();
     if prefixes.is_empty() && (labels.contains("frontend.rule") || labels.contains("port")) {
         prefixes.push(String::new());
@@ -43,14 +43,17 @@ pub(super) fn sites(service: &RoutedService, labels: &mut Options) -> Vec<Result
     if prefixes.is_empty() {
         return Vec::new();
     }
-    let (frontend, port, protocol) = (labels.section("frontend"), labels.text("port"), labels.text("protocol"));
+    let frontend = labels.section("frontend");
+    let port = labels.text("port");
+    let protocol = labels.text("protocol");
     let site = |prefix: &String| {
-        let (mut site, mut frontend) = (common.clone(), frontend.clone());
+        let mut site = common.clone();
+        let mut frontend = frontend.clone();
         site.pool = backend.as_ref().map(|name| format!("{prefix}{name}"));
         labels.map(&format!("{prefix}frontend")).into_iter().for_each(|(key, value)| frontend.set(&key, value));
         for (old, new, inherited) in [("port", "server.port", &port), ("protocol", "server.scheme", &protocol)] {
-            site.balancer
-                .extend(labels.text(&format!("{prefix}{old}")).or(inherited.clone()).map(|value| (new, value)));
+            let value = labels.text(&format!("{prefix}{old}")).or(inherited.clone());
+            site.balancer.extend(value.map(|value| (new, value)));
         }
         frontend.read(|frontend| read_frontend(frontend, &mut site)).map(|()| site)
     };

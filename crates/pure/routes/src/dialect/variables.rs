@@ -29,22 +29,22 @@ fn site(service: &RoutedService, url: &str, is_certified: bool, variables: &mut 
     if variables.text("http_basic_auth").is_some() {
         return Err("HTTP_BASIC_AUTH is not supported; use the middleware basicauth".to_owned());
     }
-    let mut site = Site::new(
-        variables
-            .get("virtual_port")?
-            .or(variables.with("service_ports", |text| text.trim_matches('"').parse())?)
-            .or(service.port),
-    );
+    let virtual_port = variables.get("virtual_port")?;
+    let service_port = variables.with("service_ports", |text| text.trim_matches('"').parse())?;
+    let mut site = Site::new(virtual_port.or(service_port).or(service.port));
     let schemes = [("http", "http"), ("https", "https"), ("grpc", "h2c"), ("grpcs", "https")];
-    site.balancer.extend(variables.choice("virtual_proto", &schemes)?.map(|it| ("server.scheme", it.to_owned())));
+    if let Some(scheme) = variables.choice("virtual_proto", &schemes)? {
+        site.balancer.push(("server.scheme", scheme.to_owned()));
+    }
     if variables.choice("network_access", &[("internal", true), ("external", false)])? == Some(true) {
         site.add("ipallowlist.sourcerange", PRIVATE_NETWORKS);
     }
 
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let method =
-        variables.choice("https_method", &["redirect", "noredirect", "nohttp", "nohttps"].map(|it| (it, it)))?;
-    site.redirects = variables.text("force_ssl").is_some() || method.map_or(is_certified, |it| it == "redirect");
+    let methods = ["redirect", "noredirect", "nohttp", "nohttps"].map(|name| (name, name));
+    let method = variables.choice("https_method", &methods)?;
+    let is_forced = variables.text("force_ssl").is_some();
+    site.redirects = is_forced || method.map_or(is_certified, |method| method == "redirect");
     site.serves_http = method != Some("nohttp") && (site.redirects || !["https", "wss"].contains(&scheme));
     site.serves_https = method != Some("nohttps");
     site.resolver = is_certified.then(|| DEFAULT.to_owned());

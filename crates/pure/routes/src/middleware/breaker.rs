@@ -10,16 +10,16 @@ use crate::Result;
 use crate::expression::{Call, Expression};
 use crate::options::Options;
 
-/// The condition sees the responses of this period, and at most [`MAX_SAMPLES`] of them.
+/// Length of the sliding window of responses that the condition is checked on. It holds at most [`MAX_SAMPLES`].
 const WINDOW: Duration = Duration::from_secs(10);
 const MAX_SAMPLES: usize = 1000;
 
 pub struct Breaker {
     condition: Expression<(Measure, &'static str, f64)>,
     check_period: Duration,
-    /// Time for which all requests are refused.
+    /// Time for which all requests are refused after the breaker has tripped.
     fallback: Duration,
-    /// Time after that in which a growing share passes.
+    /// Time after `fallback` in which the share of admitted requests grows from none to all.
     recovery: Duration,
     pub refusal: StatusCode,
 }
@@ -69,13 +69,14 @@ impl Breaker {
         })
     }
 
-    /// `chance` is a random number from 0 to 1.
+    /// Whether a request may pass. `chance` is a random number from 0 to 1, which selects requests during the recovery.
     pub fn admits(&self, circuit: &Circuit, now: Duration, chance: f64) -> bool {
         circuit.opened_at.is_none_or(|opened| now >= opened + self.fallback + self.recovery.mul_f64(chance))
     }
 
     pub fn record(&self, circuit: &mut Circuit, sample: Sample) {
-        let (now, samples) = (sample.at, &mut circuit.samples);
+        let now = sample.at;
+        let samples = &mut circuit.samples;
         while samples.len() >= MAX_SAMPLES || samples.front().is_some_and(|oldest| oldest.at + WINDOW < now) {
             samples.pop_front();
         }
@@ -99,18 +100,20 @@ impl Breaker {
 }
 
 impl Measure {
-    /// There is at least one sample.
+    /// Computes the measure. `samples` must not be empty.
     fn of(&self, samples: &VecDeque<Sample>) -> f64 {
-        let count =
-            |range: &Range<f64>| samples.iter().filter(|it| range.contains(&f64::from(it.status))).count() as f64;
+        let count = |range: &Range<f64>| {
+            samples.iter().filter(|sample| range.contains(&f64::from(sample.status))).count() as f64
+        };
         match self {
             Self::NetworkErrors => {
-                samples.iter().filter(|it| matches!(it.status, 502 | 504)).count() as f64 / samples.len() as f64
+                let errors = samples.iter().filter(|sample| matches!(sample.status, 502 | 504)).count();
+                errors as f64 / samples.len() as f64
             }
             Self::StatusRatio(_, all) if count(all) == 0.0 => 0.0,
             Self::StatusRatio(some, all) => count(some) / count(all),
             Self::LatencyPercentile(percent) => {
-                let mut latencies: Vec<Duration> = samples.iter().map(|it| it.latency).collect();
+                let mut latencies: Vec<Duration> = samples.iter().map(|sample| sample.latency).collect();
                 let rank = ((samples.len() as f64 * percent / 100.0) as usize).min(samples.len() - 1);
                 latencies.select_nth_unstable(rank).1.as_secs_f64() * 1000.0
             }

@@ -1,4 +1,4 @@
-//! Which responses are compressed, and how.
+//! The middleware `compress`: decides whether a response is compressed, and with which encoding.
 
 use http::HeaderMap;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE};
@@ -29,8 +29,8 @@ pub struct Compress {
 impl Compress {
     pub(super) fn read(options: &mut Options) -> Result<Self> {
         let wanted = options.text("encodings").unwrap_or_else(|| "gzip,zstd".to_owned());
-        let encodings: Vec<_> =
-            wanted.split(',').filter_map(|name| ["gzip", "zstd"].into_iter().find(|it| *it == name.trim())).collect();
+        let supported = |name: &str| ["gzip", "zstd"].into_iter().find(|known| *known == name.trim());
+        let encodings: Vec<_> = wanted.split(',').filter_map(supported).collect();
         if encodings.is_empty() {
             return Err(options.invalid("encodings", "must include gzip or zstd"));
         }
@@ -42,12 +42,13 @@ impl Compress {
         })
     }
 
-    /// The encoding that the client likes best.
+    /// Returns the enabled encoding to which the client's `Accept-Encoding` gives the highest quality.
     pub fn encoding(&self, request: &HeaderMap) -> Option<&'static str> {
         let quality = |wanted: &str| {
             let mut offers =
                 header::items(request, ACCEPT_ENCODING).map(|item| item.split_once(';').unwrap_or((item, "q=1")));
-            offers.find(|(name, _)| name.trim() == wanted)?.1.trim().strip_prefix("q=")?.parse::<f32>().ok()
+            let (_, parameter) = offers.find(|(name, _)| name.trim() == wanted)?;
+            parameter.trim().strip_prefix("q=")?.parse::<f32>().ok()
         };
         let accepted =
             self.encodings.iter().rev().filter_map(|name| Some((quality(name).or_else(|| quality("*"))?, *name)));

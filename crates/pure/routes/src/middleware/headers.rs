@@ -10,14 +10,14 @@ use regex::Regex;
 use crate::options::Options;
 use crate::{Result, header};
 
-/// Option, and the response header that it switches on.
+/// Boolean options, each with the name and value of the response header that it switches on.
 const SWITCHES: [(&str, &str, &str); 3] = [
     ("framedeny", "x-frame-options", "DENY"),
     ("contenttypenosniff", "x-content-type-options", "nosniff"),
     ("browserxssfilter", "x-xss-protection", "1; mode=block"),
 ];
 
-/// Option, and the response header that gets its value.
+/// Options whose value becomes a response header, each with that header's name.
 const VALUES: [(&str, &str); 8] = [
     ("customframeoptionsvalue", "x-frame-options"),
     ("custombrowserxssvalue", "x-xss-protection"),
@@ -30,8 +30,9 @@ const VALUES: [(&str, &str); 8] = [
 ];
 
 pub struct Headers {
-    /// An empty value removes the header, here and in `response`.
+    /// Headers to set on requests. An empty value removes the header.
     request: HeaderMap,
+    /// Headers to set on responses. An empty value removes the header.
     response: HeaderMap,
     hsts: Option<HeaderValue>,
     forces_hsts: bool,
@@ -40,10 +41,10 @@ pub struct Headers {
     allowed_hosts: Vec<String>,
     /// Request headers that take the place of `Host`.
     host_headers: Vec<HeaderName>,
-    /// Traefik v2's redirect to HTTPS.
+    /// Status of the redirect to HTTPS that Traefik v2's option `sslRedirect` asks for.
     redirect: Option<StatusCode>,
     redirect_host: Option<String>,
-    /// Requests for other hosts are redirected, too.
+    /// True if requests for any host but `redirect_host` are redirected, even if they use TLS.
     forces_host: bool,
     origins: Vec<String>,
     origin_patterns: Vec<Regex>,
@@ -53,7 +54,7 @@ pub struct Headers {
 }
 
 pub enum Verdict {
-    /// The request goes on. The headers are for [`Headers::change_response`].
+    /// The request goes on. Pass these headers to [`Headers::change_response`], which adds them to the response.
     Pass(HeaderMap),
     Preflight(HeaderMap),
     Redirect(StatusCode, String),
@@ -80,10 +81,12 @@ fn assign(headers: &mut HeaderMap, changes: &HeaderMap) {
 
 impl Headers {
     pub(super) fn read(options: &mut Options) -> Result<Self> {
-        let (mut response, mut preflight) = (HeaderMap::new(), HeaderMap::new());
+        let mut response = HeaderMap::new();
+        let mut preflight = HeaderMap::new();
         for (key, name, value) in SWITCHES {
-            response
-                .extend(options.flag(key)?.then(|| (HeaderName::from_static(name), HeaderValue::from_static(value))));
+            if options.flag(key)? {
+                response.insert(name, HeaderValue::from_static(value));
+            }
         }
         for (key, name) in VALUES {
             response.extend(options.get::<HeaderValue>(key)?.map(|value| (HeaderName::from_static(name), value)));
@@ -92,11 +95,8 @@ impl Headers {
         for name in ["access-control-allow-headers", "access-control-allow-methods", "access-control-expose-headers"] {
             let list = options.words(&name.replace('-', "")).join(",");
             if !list.is_empty() {
-                header::set(
-                    if name.contains("expose") { &mut response } else { &mut preflight },
-                    HeaderName::from_static(name),
-                    &list,
-                );
+                let headers = if name.contains("expose") { &mut response } else { &mut preflight };
+                header::set(headers, HeaderName::from_static(name), &list);
             }
         }
         if options.flag("accesscontrolallowcredentials")? {
@@ -134,22 +134,21 @@ impl Headers {
     }
 
     pub fn change_request(&self, request: &mut Parts, is_tls: bool) -> Verdict {
-        let (headers, mut extra) = (&mut request.headers, HeaderMap::new());
+        let headers = &mut request.headers;
+        let mut extra = HeaderMap::new();
         if let Some(origin) = self.allowed_origin(header::text(headers, ORIGIN)) {
             header::set(&mut extra, ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         }
-        let asks = request.method == Method::OPTIONS
+        let is_preflight = request.method == Method::OPTIONS
             && headers.contains_key(ORIGIN)
             && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-        if asks && !self.preflight.is_empty() {
+        if is_preflight && !self.preflight.is_empty() {
             extra.extend(self.preflight.clone());
             return Verdict::Preflight(extra);
         }
         assign(headers, &self.request);
-        let host = header::text(
-            headers,
-            self.host_headers.iter().find(|name| headers.contains_key(*name)).cloned().unwrap_or(HOST),
-        );
+        let host_header = self.host_headers.iter().find(|name| headers.contains_key(*name));
+        let host = header::text(headers, host_header.cloned().unwrap_or(HOST));
         if !self.allowed_hosts.is_empty()
             && !self.allowed_hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host))
         {
@@ -159,14 +158,12 @@ impl Headers {
         let is_elsewhere = self.forces_host && self.redirect_host.as_ref().is_some_and(|wanted| wanted != host);
         if is_elsewhere || (self.redirect.is_some() && !is_tls) {
             let status = self.redirect.unwrap_or(StatusCode::MOVED_PERMANENTLY);
-            return Verdict::Redirect(
-                status,
-                format!("https://{}{}", self.redirect_host.as_deref().unwrap_or(host), request.uri),
-            );
+            let host = self.redirect_host.as_deref().unwrap_or(host);
+            return Verdict::Redirect(status, format!("https://{host}{}", request.uri));
         }
-        extra.extend(
-            self.hsts.clone().filter(|_| is_tls || self.forces_hsts).map(|value| (STRICT_TRANSPORT_SECURITY, value)),
-        );
+        if let Some(hsts) = self.hsts.as_ref().filter(|_| is_tls || self.forces_hsts) {
+            extra.insert(STRICT_TRANSPORT_SECURITY, hsts.clone());
+        }
         Verdict::Pass(extra)
     }
 

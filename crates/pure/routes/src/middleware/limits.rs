@@ -1,4 +1,5 @@
-//! Who a request counts for, and rate limits. Each host counts for itself.
+//! Rate limits, and the source (a client or a header's value) by which limits group requests. Each host counts for
+//! itself.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,10 +14,10 @@ use crate::{Result, header};
 /// Limit of sources that one rate limit remembers.
 const MAX_SOURCES: usize = 65_536;
 
-/// Where the client's address comes from: the connection, or `X-Forwarded-For`.
+/// Traefik's `ipStrategy`: takes the client's address from the connection, or from `X-Forwarded-For`.
 #[derive(Default)]
 pub struct ClientAddress {
-    /// Position in the header, from the right and from 1.
+    /// Position of the client in the header, where 1 is the last address; 0 if the position is not fixed.
     depth: usize,
     /// Proxies to skip in the header.
     excluded: Vec<IpNet>,
@@ -36,16 +37,14 @@ impl ClientAddress {
 
     pub fn of(&self, headers: &HeaderMap, peer: IpAddr) -> Option<IpAddr> {
         let forwarded = || {
-            header::items(headers, header::FORWARDED_FOR)
-                .map(|it| it.parse::<IpAddr>().ok())
-                .collect::<Vec<_>>()
-                .into_iter()
-                .rev()
+            let items = header::items(headers, header::FORWARDED_FOR);
+            let addresses: Vec<Option<IpAddr>> = items.map(|item| item.parse().ok()).collect();
+            addresses.into_iter().rev()
         };
+        let is_excluded = |address: IpAddr| self.excluded.iter().any(|network| network.contains(&address));
         let address = match self.depth {
             0 if self.excluded.is_empty() => peer,
-            0 => forwarded()
-                .find(|it| !it.is_some_and(|it| self.excluded.iter().any(|network| network.contains(&it))))??,
+            0 => forwarded().find(|address| !address.is_some_and(is_excluded))??,
             depth => forwarded().nth(depth - 1)??,
         };
         let group = self.ipv6_prefix.filter(|_| address.is_ipv6()).and_then(|prefix| IpNet::new(address, prefix).ok());
@@ -69,7 +68,7 @@ impl Source {
         })
     }
 
-    /// A hash, so that long headers cost no memory.
+    /// Returns the key under which a request is counted. It is a hash, so that long headers cost no memory.
     pub fn key(&self, headers: &HeaderMap, peer: IpAddr, hasher: &impl std::hash::BuildHasher) -> u64 {
         match self {
             Self::Client(address) => hasher.hash_one(address.of(headers, peer)),
@@ -95,7 +94,8 @@ impl Rate {
         Ok(Self { interval, burst: options.get("burst")?.unwrap_or(1).max(1) })
     }
 
-    /// Returns how long the request has to wait. If that is too long, it is refused, and the error is that time.
+    /// Takes a token for a request, and returns how long the request must wait for it. If the wait would be too long,
+    /// no token is taken and the wait is returned as the error, for `Retry-After`.
     pub fn admit(&self, buckets: &mut Buckets, source: u64, now: Duration) -> std::result::Result<Duration, Duration> {
         if buckets.0.len() >= MAX_SOURCES {
             let mut room = 0..MAX_SOURCES / 2;

@@ -78,18 +78,18 @@ pub struct ForwardAuth {
     pub trusts_forwarded: bool,
     pub keeps_method: bool,
     pub keeps_location: bool,
-    /// Size limit of a refusal, which the client gets; 0 means none.
+    /// Size limit of the body of the server's refusal, which is passed to the client; 0 means no limit.
     pub max_body_bytes: u64,
-    /// Headers that the server gets; all if empty.
+    /// Request headers that are sent to the authentication server; all if empty.
     pub request_headers: Vec<HeaderName>,
-    /// Headers of its answer that the application gets.
+    /// Headers that are copied from the authentication server's response into the request to the application.
     pub response_headers: Vec<HeaderName>,
     pub response_pattern: Option<Regex>,
-    /// Cookies of its answer that the client gets.
+    /// Cookies that are copied from the authentication server's response into the response to the client.
     pub cookies: Vec<String>,
 }
 
-/// What middlewares refer to. Services are positions in `Config::services`.
+/// Resolves the services and files that middlewares name. A service is returned as its position in `Config::services`.
 pub(crate) trait References {
     fn service(&mut self, name: &str) -> Result<usize>;
     fn service_at(&mut self, url: &Uri, transport: Transport) -> Result<usize>;

@@ -17,17 +17,20 @@ pub enum Rewrite {
 }
 
 impl Rewrite {
-    /// Returns `None` if the new path is invalid or has a `..`, as `/api../admin` has without `/api`.
+    /// Changes the request's path. Returns `None` if the new path is invalid or has a `..` segment, as when `/api` is
+    /// stripped from `/api../admin`.
     pub fn apply(&self, request: &mut Parts) -> Option<()> {
         let old = path::decode(request.uri.path());
         let strip = |length: usize| (old[length..].to_owned(), Some(("x-forwarded-prefix", &old[..length])));
         let replace = |new: String| (new, Some(("x-replaced-path", request.uri.path())));
         let change = match self {
             Self::AddPrefix(prefix) => Some((format!("{prefix}{old}"), None)),
-            Self::StripPrefix(prefixes) => prefixes.iter().find(|it| old.starts_with(*it)).map(|it| strip(it.len())),
+            Self::StripPrefix(prefixes) => {
+                prefixes.iter().find(|prefix| old.starts_with(*prefix)).map(|prefix| strip(prefix.len()))
+            }
             Self::StripRegex(patterns) => {
-                let mut found = patterns.iter().filter_map(|pattern| pattern.find(&old));
-                found.find(|it| it.start() == 0 && !it.is_empty()).map(|it| strip(it.end()))
+                let mut matches = patterns.iter().filter_map(|pattern| pattern.find(&old));
+                matches.find(|found| found.start() == 0 && !found.is_empty()).map(|prefix| strip(prefix.end()))
             }
             Self::Replace(new) => Some(replace(new.clone())),
             Self::ReplaceRegex(pattern, new) => {
@@ -63,9 +66,10 @@ impl Redirect {
         Ok(Self { target, is_permanent: options.flag("permanent")? })
     }
 
-    /// Returns the status and the location, unless the client is there already.
+    /// Returns the status and location of the redirect, or `None` if it would lead to the URL of the request.
     pub fn apply(&self, request: &Parts, is_tls: bool) -> Option<(StatusCode, String)> {
-        let (host, target) = (header::text(&request.headers, HOST), &request.uri);
+        let host = header::text(&request.headers, HOST);
+        let target = &request.uri;
         let scheme_if = |is_secure| if is_secure { "https" } else { "http" };
         let (old, new) = match &self.target {
             Target::Scheme(scheme, port) => {
@@ -74,10 +78,9 @@ impl Redirect {
                     (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{name}{target}"),
                     (_, Some(port)) => format!("{scheme}://{name}:{port}{target}"),
                 };
-                (
-                    url(scheme_if(header::is_secure(&request.headers)), old_port.and_then(|it| it.parse().ok())),
-                    url(scheme, *port),
-                )
+                let old_scheme = scheme_if(header::is_secure(&request.headers));
+                let old_port = old_port.and_then(|port| port.parse().ok());
+                (url(old_scheme, old_port), url(scheme, *port))
             }
             Target::Regex(pattern, replacement) => {
                 let old = format!("{}://{host}{target}", scheme_if(is_tls));
