@@ -14,11 +14,11 @@ use crate::error::Result;
 use crate::grpc::Service;
 use crate::job::{BuilderConfig, Host};
 
-/// Time from the end of a build until the cache is trimmed, which reads all of it. The next build often follows at
-/// once.
+/// Delay between the end of a build and the trimming of the cache. Trimming reads the whole cache, and would slow down
+/// the next build, which often follows at once.
 const TRIM_DELAY: Duration = Duration::from_secs(5);
 
-/// Cheap to clone.
+/// The builder of one host. Cheap to clone.
 #[derive(Clone)]
 pub struct Builder {
     host: Arc<Host>,
@@ -29,15 +29,24 @@ pub struct Builder {
 impl Builder {
     #[boxed]
     pub async fn open(engine: Engine, config: BuilderConfig) -> Self {
-        let (root, images) = (engine.config().data_root.join("build"), engine.images().clone());
+        let root = engine.config().data_root.join("build");
+        let images = engine.images().clone();
         let cache = Arc::new(skep_os::blocking(move || Cache::open(root, images)).await);
-        let (sessions, build_ended, trimming) = Default::default();
-        let host = Arc::new(Host { config, engine, cache, sessions, peers: OnceLock::new(), build_ended, trimming });
+        let host = Arc::new(Host {
+            config,
+            engine,
+            cache,
+            sessions: Default::default(),
+            peers: OnceLock::new(),
+            build_ended: Default::default(),
+            trimming: Default::default(),
+        });
         tokio::spawn(keep_trimmed(host.clone()));
         Self { grpc: Arc::new(Service::new(host.clone())), classic: Arc::default(), host }
     }
 
-    /// `POST /build`. Returns the lines of the response once the Dockerfile has been read. Dropping them cancels.
+    /// Starts the build of a `POST /build`. Returns the stream of response lines once the Dockerfile has been read.
+    /// Dropping the stream cancels the build.
     #[boxed]
     pub async fn build(&self, request: ClassicRequest) -> Result<BoxStream<'static, serde_json::Value>> {
         self.classic.start(self.host.clone(), request).await
@@ -69,7 +78,7 @@ impl Builder {
         skep_os::blocking(move || cache.usage()).await
     }
 
-    /// Returns the removed entries, each with the bytes that it freed.
+    /// Removes the selected entries from the cache, and returns them, each with the bytes that it freed.
     #[boxed]
     pub async fn prune(&self, prune: Prune) -> Result<Vec<Usage>> {
         self.host.cache.clone().prune(prune).await
@@ -91,7 +100,7 @@ impl Builder {
         let _ = self.host.peers.set(peers);
     }
 
-    /// Returns the result of a step for another host.
+    /// Looks up a step's result for a build on another host. Results of steps that had secrets are not returned.
     pub fn shared_record(&self, key: &str) -> Option<Record> {
         self.host.cache.record(key).filter(|record| !record.is_private)
     }

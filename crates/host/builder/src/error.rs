@@ -1,4 +1,4 @@
-//! Errors of a build, with what each kind of client shows beside the text.
+//! Errors of a build. Besides the text, they carry details that clients show: the faulty lines, or an exit code.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Outputs of a build: the image store, registries, archives, the client's disk, and exported caches.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::Arc;
@@ -10,16 +13,17 @@ use skep_image::{Bundle, BundleOptions, Digest, Subtree, normalize_platform};
 use skep_model::reference::Reference;
 use skep_os::locked;
 
+use crate::cache::inline;
 use crate::error::{Result, invalid, unsupported};
 use crate::files::{Destination, Disk, Selected};
-use crate::job::{CACHE_MEMBER, Job, Snapshot};
+use crate::job::{Job, Snapshot};
 use crate::progress::Task;
 use crate::wire::proto::Location;
 
 pub(crate) const IMAGE_ID: &str = "containerimage.config.digest";
 const IMAGE_DIGEST: &str = "containerimage.digest";
 
-/// Attributes of which only one value is served.
+/// Output options that are supported with only one value, each with that value.
 const FIXED_ATTRIBUTES: [(&str, &str); 7] = [
     ("compression", "gzip"),
     ("compression-level", "6"),
@@ -30,7 +34,7 @@ const FIXED_ATTRIBUTES: [(&str, &str); 7] = [
     ("tar", "true"),
 ];
 
-/// Facts about the outputs, as `--metadata-file` has them.
+/// Metadata of the outputs, such as the image's digest, which buildx writes to `--metadata-file`.
 pub(crate) type Exported = BTreeMap<String, String>;
 
 #[derive(Clone, Default)]
@@ -42,7 +46,7 @@ pub(crate) struct Outputs {
 }
 
 impl Outputs {
-    /// Refuses before the build what would fail after it.
+    /// Refuses unsupported outputs. It is called before the build, so that the user does not wait for a failure.
     pub(crate) fn check(&self) -> Result<()> {
         for output in &self.results {
             names(output, "name")?;
@@ -54,7 +58,7 @@ impl Outputs {
             return Err(unsupported(format!("--cache-to type={}", cache.kind)).hint("use type=registry or type=inline"));
         }
         for (name, value) in self.results.iter().chain(&self.caches).flat_map(|output| &output.attributes) {
-            let is_fixed = FIXED_ATTRIBUTES.iter().any(|fixed| fixed.0 == name && fixed.1 != value);
+            let is_fixed = FIXED_ATTRIBUTES.iter().any(|(fixed, supported)| fixed == name && supported != value);
             if is_fixed || name.starts_with("annotation") && annotation(name).is_none() {
                 return Err(unsupported(format!("the output option {name}={value}")));
             }
@@ -103,18 +107,19 @@ impl Outputs {
 }
 
 fn names(output: &Location, attribute: &str) -> Result<Vec<Reference>> {
-    let parse = |name: &str| match name
-        .parse::<Reference>()
-        .map_err(|error| invalid(format!("invalid tag {name:?}: {error}")))?
-    {
-        Reference { digest: Some(_), .. } => Err(invalid("build tag cannot contain a digest")),
-        name if output.switch("push-by-digest") == Some(true) => Ok(Reference { tag: None, ..name }),
-        name => Ok(Reference { tag: name.tag_or_latest().map(str::to_owned), ..name }),
+    let parse = |text: &str| {
+        let name: Reference = text.parse().map_err(|error| invalid(format!("invalid tag {text:?}: {error}")))?;
+        if name.digest.is_some() {
+            return Err(invalid("build tag cannot contain a digest"));
+        }
+        let is_by_digest = output.switch("push-by-digest") == Some(true);
+        let tag = name.tag_or_latest().filter(|_| !is_by_digest).map(str::to_owned);
+        Ok(Reference { tag, ..name })
     };
     output.get(attribute).split(',').filter(|name| !name.is_empty()).map(parse).collect()
 }
 
-/// Returns whether the annotation is for the index, and its name.
+/// Parses an option such as `annotation-index.NAME`. Returns whether it is for the index, and the annotation's name.
 fn annotation(attribute: &str) -> Option<(bool, &str)> {
     match attribute.split_once('.')? {
         ("annotation" | "annotation-manifest", name) => Some((false, name)),
@@ -125,9 +130,22 @@ fn annotation(attribute: &str) -> Option<(bool, &str)> {
 
 /// Adds the records of the steps that made an image's layers to its config.
 fn embed_records(job: &Job, image: &mut Value) {
-    let (records, layers) = (locked(&job.records), image["rootfs"]["diff_ids"].as_array().cloned().unwrap_or_default());
-    let own = records.iter().filter(|(_, (record, _))| layers.contains(&json!(record.layer)));
-    image[CACHE_MEMBER] = own.map(|(key, (record, _))| (key, json!(record))).collect();
+    inline::embed(image, locked(&job.records).iter().map(|(key, (record, _))| (key, record)));
+}
+
+/// Returns the annotations and media types that an output asks for. Docker's types are the default, unless the output
+/// has something that only those of OCI can express.
+fn bundle_options(output: &Location, has_provenance: bool) -> BundleOptions {
+    let mut options = BundleOptions::default();
+    for (attribute, value) in &output.attributes {
+        let Some((is_index, name)) = annotation(attribute) else { continue };
+        let annotations = if is_index { &mut options.index_annotations } else { &mut options.manifest_annotations };
+        annotations.insert(name.to_owned(), value.clone());
+    }
+    let has_annotations = !options.index_annotations.is_empty() || !options.manifest_annotations.is_empty();
+    let needs_oci = output.kind == "oci" || has_annotations || has_provenance;
+    options.prefers_docker_types = !output.switch("oci-mediatypes").unwrap_or(needs_oci);
+    options
 }
 
 impl Snapshot {
@@ -143,7 +161,7 @@ impl Snapshot {
 
 struct Export<'a> {
     job: &'a Arc<Job>,
-    /// One for each platform; never empty.
+    /// The built images, one for each platform; never empty.
     images: Vec<Snapshot>,
     provenance: Option<Value>,
     exported: Exported,
@@ -151,7 +169,8 @@ struct Export<'a> {
 
 impl Export<'_> {
     async fn image(&mut self, output: &Location, task: &Task) -> Result<()> {
-        let (names, host) = (names(output, "name")?, normalize_platform("")?);
+        let names = names(output, "name")?;
+        let host = normalize_platform("")?;
         if output.switch("store") != Some(false) {
             let image = self.images.iter().find(|image| image.platform() == host).unwrap_or(&self.images[0]);
             let tags: Vec<_> = names.iter().filter(|name| name.tag.is_some()).cloned().collect();
@@ -164,8 +183,8 @@ impl Export<'_> {
             self.exported.extend([IMAGE_ID, IMAGE_DIGEST].map(|key| (key.to_owned(), id.to_string())));
         }
         if !names.is_empty() {
-            self.exported
-                .insert("image.name".into(), names.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+            let texts: Vec<String> = names.iter().map(ToString::to_string).collect();
+            self.exported.insert("image.name".into(), texts.join(","));
         }
         if output.switch("push") == Some(true) {
             let bundle = self.bundle(output).await?;
@@ -175,16 +194,7 @@ impl Export<'_> {
     }
 
     async fn bundle(&mut self, output: &Location) -> Result<Bundle> {
-        let mut options = BundleOptions::default();
-        for ((is_index, name), value) in
-            output.attributes.iter().filter_map(|(key, value)| Some((annotation(key)?, value)))
-        {
-            let annotations = if is_index { &mut options.index_annotations } else { &mut options.manifest_annotations };
-            annotations.insert(name.to_owned(), value.clone());
-        }
-        let has_annotations = !options.index_annotations.is_empty() || !options.manifest_annotations.is_empty();
-        let needs_oci = output.kind == "oci" || has_annotations || self.provenance.is_some();
-        options.prefers_docker_types = !output.switch("oci-mediatypes").unwrap_or(needs_oci);
+        let options = bundle_options(output, self.provenance.is_some());
         let images = self.images.iter().map(|image| (image.config(), self.provenance.clone())).collect();
         let bundle = self.job.blocking(move |job| Ok(job.images().bundle(images, &options)?)).await?;
         let descriptor = bundle.descriptor();
@@ -204,16 +214,16 @@ impl Export<'_> {
             let login = self.job.login(name).await?;
             let pushed = task.transfer(|progress| self.job.images().push_bundle(bundle, name, login, progress)).await;
             pushed.map_err(|error| crate::error::BuildError::from(error).context(format!("failed to push {name}")))?;
-            task.note(format!(
-                "pushing manifest for {name}@{}",
-                bundle.descriptor()["digest"].as_str().unwrap_or_default()
-            ));
+            let descriptor = bundle.descriptor();
+            let digest = descriptor["digest"].as_str().unwrap_or_default();
+            task.note(format!("pushing manifest for {name}@{digest}"));
         }
         Ok(())
     }
 
     async fn archive(&mut self, position: usize, output: &Location) -> Result<()> {
-        let (names, bundle) = (names(output, "name")?, self.bundle(output).await?);
+        let names = names(output, "name")?;
+        let bundle = self.bundle(output).await?;
         let session = self.job.host.sessions.get(&self.job.request.session).await?;
         let send = move |job: &Job| {
             session.send_stream(position, &|out| Ok(job.images().write_bundle(&bundle, &names, out)?))
@@ -223,7 +233,9 @@ impl Export<'_> {
 
     async fn files(&self, position: usize, output: &Location) -> Result<()> {
         let session = self.job.host.sessions.get(&self.job.request.session).await?;
-        let (images, provenance, is_tar) = (self.images.clone(), self.provenance.clone(), output.kind == "tar");
+        let images = self.images.clone();
+        let provenance = self.provenance.clone();
+        let is_tar = output.kind == "tar";
         let is_split = output.switch("platform-split").unwrap_or(images.len() > 1);
         let send = move |job: &Job| {
             let root = if is_split { job.scratch()? } else { job.mount(&images[0].layers)? };
@@ -233,8 +245,8 @@ impl Export<'_> {
                 Destination::new(root.root()).copy(&[files], &directory)?;
             }
             if let Some(provenance) = provenance {
-                serde_json::to_writer_pretty(File::create_new(root.root().join("provenance.json"))?, &provenance)
-                    .map_err(invalid)?;
+                let file = File::create_new(root.root().join("provenance.json"))?;
+                serde_json::to_writer_pretty(file, &provenance).map_err(invalid)?;
             }
             if !is_tar {
                 return session.send_files(position, &Selected::all(Arc::new(Disk::from(root)))?);
@@ -245,12 +257,13 @@ impl Export<'_> {
         self.job.blocking(send).await
     }
 
-    /// Pushes the cache as an image whose layers are the results of steps: those of all stages with `mode=max`.
+    /// Pushes the cache to a registry, as an image whose layers are the results of steps. It has the steps of all
+    /// stages with `mode=max`, and otherwise those of the built images.
     async fn cache(&self, cache: &Location, task: &Task) -> Result<()> {
         let mut layers: BTreeSet<_> =
             locked(&self.job.records).values().map(|(record, _)| record.layer.clone()).collect();
         layers.retain(|layer| {
-            cache.get("mode") == "max" || self.images.iter().any(|i| i.layers.layers().contains(layer))
+            cache.get("mode") == "max" || self.images.iter().any(|image| image.layers.layers().contains(layer))
         });
         let mut image =
             json!({ "architecture": "unknown", "os": "linux", "rootfs": { "type": "layers", "diff_ids": layers } });

@@ -1,4 +1,4 @@
-//! Progress of a build as events, and their form for BuildKit's clients. `classic` has the other form.
+//! Progress of a build as events, and their conversion for BuildKit's clients. `classic` converts them for the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use crate::error::Result;
 use crate::wire::proto;
 
-/// Limit for the output of one step. A slow client does not slow the build down, so its events wait in memory.
+/// Limit for the output of one step. The build does not wait for a slow client, so unsent output piles up in memory.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
 
 pub(crate) type Events = mpsc::UnboundedReceiver<Event>;
@@ -49,7 +49,7 @@ pub(crate) enum Change {
 
 pub(crate) struct Heading {
     id: Digest,
-    /// Empty for a step that BuildKit's clients do not show.
+    /// Title that BuildKit's clients show; empty for a step that they do not show.
     title: String,
     /// Number among all steps, counted from 1, and the line that classic clients show.
     pub(crate) step: Option<(usize, String)>,
@@ -57,7 +57,7 @@ pub(crate) struct Heading {
     output_bytes: AtomicUsize,
 }
 
-/// One entry on the user's screen.
+/// One entry in the progress that the user sees, such as a step or a download.
 #[derive(Clone)]
 pub(crate) struct Task {
     heading: Arc<Heading>,
@@ -119,8 +119,10 @@ impl Task {
 
 impl Event {
     pub(crate) fn into_status(self) -> Option<proto::StatusUpdate> {
-        let (vertex, name) = (self.heading.id.to_string(), self.heading.title.clone());
-        let (started, time) = (Some(self.heading.started.into()), Some(self.at.into()));
+        let vertex = self.heading.id.to_string();
+        let name = self.heading.title.clone();
+        let started = Some(self.heading.started.into());
+        let time = Some(self.at.into());
         let running = proto::Vertex { digest: vertex.clone(), name, started, ..Default::default() };
         let transfer = |name, current, total, is_done| {
             let completed = time.filter(|_| is_done);
@@ -138,7 +140,8 @@ impl Event {
             }
             Change::Transfer { name, bytes, is_done } => update.transfers.push(transfer(name, bytes, 0, is_done)),
             Change::Layer(line) => {
-                let (detail, status) = (line.detail?, line.status?);
+                let detail = line.detail?;
+                let status = line.status?;
                 let is_done = ["Pull complete", "Already exists", "Pushed", "Layer already exists"].contains(&&*status);
                 update.transfers.push(transfer(format!("layer {}", line.id?), detail.current, detail.total, is_done));
             }

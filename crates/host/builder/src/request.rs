@@ -1,4 +1,7 @@
-//! A request to build. Both kinds of client are translated to BuildKit's attributes, which are parsed here.
+//! A request to build, in the form of BuildKit's attributes. Requests of `POST /build` are translated to it, too.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -16,16 +19,16 @@ pub(crate) const CONTEXT: &str = "context";
 #[derive(Default)]
 pub(crate) struct Request {
     pub(crate) attributes: BTreeMap<String, String>,
-    /// Sources that the client made in other builds.
+    /// Results of other builds that the client passes in, by name, as `docker buildx bake` does.
     pub(crate) inputs: BTreeMap<String, Source>,
     /// Id of the client's session; empty if it has none.
     pub(crate) session: String,
-    /// `--allow`.
+    /// The privileges that the client grants with `--allow`.
     pub(crate) entitlements: Vec<String>,
     /// Logins by registry, from a client without a session.
     pub(crate) logins: BTreeMap<String, RegistryAuth>,
     pub(crate) cache_imports: Vec<Location>,
-    /// True for the classic builder, whose `--cache-from` names local images, and makes them the only cache.
+    /// True for a client of the classic builder. Its `--cache-from` names local images, and turns all other caches off.
     pub(crate) is_classic: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The cache and power failures. No build waits for the cache to reach the disk, and none gets a file that did not.
+//! Keeps the cache correct across power failures. Builds do not wait for the cache to be synced, so after a reboot it
+//! drops every entry that may be incomplete.
 //!
 //! | entry | after a reboot |
 //! |---|---|
@@ -14,7 +15,7 @@ use skep_os::{in_background, locked};
 
 use super::{Cache, MOUNT, Slot};
 
-/// Empty file beside the data of a cache mount, from before a step writes to it until that is on disk.
+/// Marker file of a cache mount. It is created before a step writes to the mount, and removed once the disk is synced.
 const UNSYNCED: &str = "unsynced";
 
 impl Slot {
@@ -22,12 +23,12 @@ impl Slot {
         self.directory.join(UNSYNCED).exists()
     }
 
-    /// The caller holds the slot's lock. Blocks.
+    /// Creates the marker file. The caller must hold the slot's lock. Blocks.
     pub(super) fn mark_unsynced(&self) -> std::io::Result<()> {
         if self.is_unsynced() { Ok(()) } else { write(&self.directory.join(UNSYNCED), b"", Durability::Synced) }
     }
 
-    /// Start of the last use; `None` while a step has the entry.
+    /// Returns the time at which the last use began, or `None` while a step uses the entry.
     fn last_use_if_idle(&self) -> Option<skep_model::Timestamp> {
         let _alone = self.lock.try_write().ok()?;
         self.entry().map(|entry| entry.last_used)

@@ -4,7 +4,10 @@
 //! store. Cache mounts, contexts and downloads have their files in `data`.
 
 mod durability;
+pub(crate) mod inline;
 mod prune;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,7 +39,8 @@ const BOOT: &str = "boot";
 /// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The step's key by content. The record may be stored under a second key, too.
+    /// The step's cache key, computed from the content of the files that it reads. The record may also be stored under
+    /// the step's quick key (see `job::step`).
     pub(crate) key: String,
     pub layer: DiffId,
     pub created: Timestamp,
@@ -46,7 +50,7 @@ pub struct Record {
 
 /// The caches of other hosts.
 pub trait CachePeers: Send + Sync {
-    /// Begins the search of one build.
+    /// Returns the means to search for one build's steps, or `None` if there is no other host to ask.
     fn search(&self) -> Option<Box<dyn CacheSearch>>;
 }
 
@@ -69,7 +73,7 @@ struct Entry {
     bytes: Option<u64>,
 }
 
-/// The place of an entry, which may be empty. Nothing removes the entry while a build holds this.
+/// A handle to the entry with one id, which may not exist yet. The entry is not pruned while a build holds the handle.
 pub(crate) struct Slot {
     directory: PathBuf,
     entry: Mutex<Option<Entry>>,
@@ -103,22 +107,21 @@ pub(crate) struct Cache {
     root: PathBuf,
     images: ImageStore,
     slots: Mutex<BTreeMap<String, Arc<Slot>>>,
-    /// Held while pins and the entries that need them disagree.
+    /// Held from pinning a layer until its entry is stored, so that a prune in between does not unpin the layer.
     pinning: Mutex<()>,
     has_marked_boot: OnceLock<()>,
 }
 
 impl Cache {
-    /// Drops entries that cannot be read, and those that a power failure may have cut short. Blocks.
+    /// Reads the cache. Drops unreadable entries, and those that a power failure may have cut short. Blocks.
     pub(crate) fn open(root: PathBuf, images: ImageStore) -> Self {
         let cache =
             Self { root, images, slots: Mutex::default(), pinning: Mutex::default(), has_marked_boot: OnceLock::new() };
-        for directory in
-            fs::read_dir(&cache.root).into_iter().flatten().flatten().filter(|file| file.file_name() != BOOT)
-        {
+        let files = fs::read_dir(&cache.root).into_iter().flatten().flatten();
+        for directory in files.filter(|file| file.file_name() != BOOT) {
             let slot = cache.slot(&directory.file_name().to_string_lossy());
-            *locked(&slot.entry) =
-                serde_json::from_slice(&fs::read(slot.directory.join(ENTRY)).unwrap_or_default()).ok();
+            let stored = fs::read(slot.directory.join(ENTRY)).ok();
+            *locked(&slot.entry) = stored.and_then(|json| serde_json::from_slice(&json).ok());
         }
         // Earlier releases stored only the first part of the id.
         let is_this_boot = |id: &[u8]| !id.is_empty() && cache.images.boot().as_bytes().starts_with(id);
@@ -131,7 +134,7 @@ impl Cache {
         cache
     }
 
-    /// `id` is a hash.
+    /// Returns the slot of an entry. `id` must be a hash, because it becomes the name of a directory.
     pub(crate) fn slot(&self, id: &str) -> Arc<Slot> {
         let empty = || Arc::new(Slot { directory: self.root.join(id), entry: Mutex::default(), lock: Arc::default() });
         locked(&self.slots).entry(id.to_owned()).or_insert_with(empty).clone()
@@ -148,7 +151,7 @@ impl Cache {
         self.keep(slot, STEP, description, Some(record))
     }
 
-    /// Notes the use of a directory. A new one is created and passed to `fill`. Blocks.
+    /// Records a use of the slot's data directory. At the first use, creates the directory and calls `fill`. Blocks.
     pub(crate) fn keep_directory(
         &self,
         slot: &Slot,
@@ -178,7 +181,9 @@ impl Cache {
             created: now(),
             ..Entry::default()
         });
-        (entry.last_used, entry.uses, entry.bytes) = (now(), entry.uses + 1, None);
+        entry.last_used = now();
+        entry.uses += 1;
+        entry.bytes = None;
         self.prepare_root()?;
         fs::create_dir_all(&slot.directory)?;
         write(&slot.directory.join(ENTRY), serde_json::json!(entry).to_string().as_bytes(), Durability::Renamed)?;

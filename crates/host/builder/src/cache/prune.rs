@@ -14,7 +14,7 @@ use crate::error::{Result, invalid};
 /// Entries that no build has used for this long are removed, whatever their size.
 const MAX_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
 
-/// Size limit of the cache. Layers of images do not count.
+/// Size limit of the cache. Layers that also belong to an image do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CacheLimit {
     Unlimited,
@@ -44,10 +44,10 @@ pub struct Usage {
     slots: Vec<String>,
 }
 
-/// Selects entries. Without a limit in bytes, all that match are removed.
+/// The options of `docker builder prune`. If it sets no limit in bytes, all entries that match are removed.
 #[derive(Clone, Debug, Default)]
 pub struct Prune {
-    /// Include steps whose layers images have.
+    /// Also remove steps whose layers belong to an image.
     pub all: bool,
     /// `field`, `field==value`, `field!=value` or `field~=part`. All must match.
     pub filters: Vec<String>,
@@ -73,26 +73,33 @@ impl Prune {
                 _ => return Err(invalid(format!("invalid filter '{field}'"))),
             };
             let value = value.trim_matches('"');
-            matches &= if operator == "~=" { actual.contains(value) } else { (actual == value) != (operator == "!=") };
+            matches &= match operator {
+                "~=" => actual.contains(value),
+                "!=" => actual != value,
+                _ => actual == value,
+            };
         }
         Ok(matches)
     }
 
-    /// Returns whether a cache of this size may stay.
+    /// Returns whether pruning can stop, given the size of the cache and the free space on its disk.
     fn is_satisfied(&self, bytes: u64, free_bytes: u64) -> bool {
-        let fits = (self.max_bytes == 0 || bytes <= self.max_bytes) && free_bytes >= self.min_free_bytes;
-        (self.reserved_bytes > 0 && bytes <= self.reserved_bytes)
-            || ((self.max_bytes, self.min_free_bytes) != (0, 0) && fits)
+        let is_within_reserve = self.reserved_bytes > 0 && bytes <= self.reserved_bytes;
+        let has_goal = self.max_bytes > 0 || self.min_free_bytes > 0;
+        let is_goal_met = (self.max_bytes == 0 || bytes <= self.max_bytes) && free_bytes >= self.min_free_bytes;
+        is_within_reserve || (has_goal && is_goal_met)
     }
 }
 
 impl Cache {
     /// Returns the rows, least recently used first. Blocks.
     pub(crate) fn usage(&self) -> Vec<Usage> {
-        let (in_images, slots) = (self.images.layers_in_use(), locked(&self.slots).clone());
+        let in_images = self.images.layers_in_use();
+        let slots = locked(&self.slots).clone();
         let mut rows = BTreeMap::new();
         for (id, slot) in slots {
-            let (is_in_use, Some(entry)) = (slot.has_other_users(), slot.entry()) else { continue };
+            let is_in_use = slot.has_other_users();
+            let Some(entry) = slot.entry() else { continue };
             let layer = entry.record.as_ref().map(|record| &record.layer);
             let bytes = match layer {
                 Some(layer) => self.images.layer_bytes(layer).unwrap_or(0),
@@ -110,7 +117,8 @@ impl Cache {
                 bytes,
                 ..Usage::default()
             });
-            (row.last_used, row.uses) = (row.last_used.max(entry.last_used), row.uses.max(entry.uses));
+            row.last_used = row.last_used.max(entry.last_used);
+            row.uses = row.uses.max(entry.uses);
             row.is_in_use |= is_in_use;
             row.slots.push(id);
         }
@@ -130,10 +138,15 @@ impl Cache {
         free_bytes < bytes / 10
     }
 
-    /// Returns the removed rows, each with the bytes that it freed.
+    /// Removes the selected rows, and returns them, each with the bytes that it freed.
     pub(crate) async fn prune(self: Arc<Self>, prune: Prune) -> Result<Vec<Usage>> {
         let images = self.images.clone();
-        let (removed, ()) = skep_os::blocking(move || (self.remove_rows(&prune), self.unpin_layers())).await;
+        let removed = skep_os::blocking(move || {
+            let removed = self.remove_rows(&prune);
+            self.unpin_layers();
+            removed
+        })
+        .await;
         // This also removes the layers of steps that were cancelled before they had an entry.
         images.sweep().await?;
         removed
@@ -143,14 +156,16 @@ impl Cache {
         let rows =
             self.usage().into_iter().map(|row| Usage { bytes: if row.is_shared { 0 } else { row.bytes }, ..row });
         let rows: Vec<_> = rows.filter(|row| prune.all || !row.is_shared).collect();
-        let (mut bytes, mut free_bytes) = (rows.iter().map(|row| row.bytes).sum(), self.disk_bytes().1);
+        let mut bytes = rows.iter().map(|row| row.bytes).sum();
+        let (_, mut free_bytes) = self.disk_bytes();
         let mut removed = Vec::new();
         for row in rows {
             if prune.matches(&row)?
                 && !prune.is_satisfied(bytes, free_bytes)
                 && row.slots.iter().all(|id| self.remove(id))
             {
-                (bytes, free_bytes) = (bytes - row.bytes, free_bytes + row.bytes);
+                bytes -= row.bytes;
+                free_bytes += row.bytes;
                 removed.push(row);
             }
         }
@@ -185,12 +200,15 @@ impl Cache {
     /// Removes idle entries by their description and last use. Blocks.
     pub(crate) fn remove_matching(&self, matches: &dyn Fn(&str, Timestamp) -> bool) {
         let ids: Vec<_> = locked(&self.slots).keys().cloned().collect();
-        for id in ids.iter().filter(|id| self.slot(id).entry().is_some_and(|e| matches(&e.description, e.last_used))) {
-            self.remove(id);
+        for id in ids {
+            let entry = self.slot(&id).entry();
+            if entry.is_some_and(|entry| matches(&entry.description, entry.last_used)) {
+                self.remove(&id);
+            }
         }
     }
 
-    /// Returns false if a build uses the entry.
+    /// Removes an entry, unless a build uses it. Returns whether it did.
     fn remove(&self, id: &str) -> bool {
         let slot = self.slot(id);
         let alone = slot.lock.try_write().ok().filter(|_| !slot.has_other_users());

@@ -1,4 +1,4 @@
-//! The progress of `POST /build`, in the words that its clients search for.
+//! Formats the progress of `POST /build` as lines of JSON. The texts are Docker's, because clients parse them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,16 @@ use crate::export::{Exported, IMAGE_ID};
 use crate::progress::{Change, Event};
 use crate::wire::encode;
 
-/// Shows steps one after the other, although stages run at the same time.
+/// Turns events into lines. Stages run at the same time, so a step's lines wait until earlier steps have ended.
 #[derive(Default)]
 pub(super) struct Lines {
     is_classic: bool,
     /// Show the steps only after a failure.
     is_quiet: bool,
-    /// Number of steps that have been shown whole.
+    /// Number of steps, from the first, whose lines have all been sent.
     shown: usize,
     finished: BTreeSet<usize>,
-    /// Lines that wait for their turn, by step. Step 0 stands for everything else.
+    /// Lines that are held back, by step number. Lines that belong to no step have the number 0.
     held: BTreeMap<usize, Vec<Value>>,
 }
 

@@ -1,8 +1,11 @@
-//! `POST /build`: the context as a tar, the progress as lines of JSON. With `version=2` (Docker 20.10, some SDKs) the
-//! context may come from a session, and the lines carry BuildKit's progress.
+//! Serves `POST /build`, whose request has the context as a tar and whose response has the progress as lines of JSON.
+//! With `version=2` (Docker 20.10, some SDKs) the context may come from a session, and the lines carry BuildKit's
+//! progress.
 
 mod lines;
 mod query;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -47,15 +50,15 @@ impl Builds {
             .for_each(|(_, token)| token.cancel());
     }
 
-    /// Docker 20.10 sends a context from its standard input in a request of its own.
+    /// Waits for a context that comes in a second request, as Docker 20.10 sends one from its standard input.
     async fn await_context(&self, build_id: &str) -> Result<ByteStream> {
-        let (id, (sender, mut chunks)) = (format!("{UPLOAD}:{build_id}"), mpsc::channel(1));
+        let id = format!("{UPLOAD}:{build_id}");
+        let (sender, mut chunks) = mpsc::channel(1);
         self.waiting.send_modify(|all| _ = all.insert(id.clone(), sender));
         let first = tokio::time::timeout(ARRIVAL_DEADLINE, chunks.recv()).await;
         self.waiting.send_modify(|all| _ = all.remove(&id));
-        Ok(stream::iter(first.map_err(|_| invalid("the client sent no context"))?)
-            .chain(ReceiverStream::new(chunks))
-            .boxed())
+        let first = first.map_err(|_| invalid("the client sent no context"))?;
+        Ok(stream::iter(first).chain(ReceiverStream::new(chunks)).boxed())
     }
 
     async fn pass_context(&self, id: &str, mut context: ByteStream) -> Result<()> {
@@ -68,9 +71,10 @@ impl Builds {
         Ok(())
     }
 
-    /// Returns once the Dockerfile has been read. Dropping the stream cancels the build.
+    /// Starts a build, and returns its lines once the Dockerfile has been read. Dropping the stream cancels the build.
     pub(crate) async fn start(&self, host: Arc<Host>, request: ClassicRequest) -> Result<BoxStream<'static, Value>> {
-        let (query, (progress, mut events)) = (Query(request.query), Progress::channel());
+        let query = Query(request.query);
+        let (progress, mut events) = Progress::channel();
         if query.text("buildid").starts_with(UPLOAD) {
             return self.pass_context(query.text("buildid"), request.context).await.map(|()| stream::empty().boxed());
         }
@@ -85,10 +89,12 @@ impl Builds {
         };
         // An error drops the job here.
         let (job, definition) = host.free_on_error(&workspaces, definition.map(|definition| (job, definition))).await?;
-        let ((sender, receiver), cancel) = (mpsc::channel(16), CancellationToken::new());
+        let (sender, receiver) = mpsc::channel(16);
+        let cancel = CancellationToken::new();
         locked(&self.running).retain(|(_, token)| !token.is_cancelled());
         locked(&self.running).push((query.text("buildid").to_owned(), cancel.clone()));
-        let (cancels, mut lines) = (cancel.clone().drop_guard(), Lines::new(job.request.is_classic, query.flag("q")));
+        let cancels = cancel.clone().drop_guard();
+        let mut lines = Lines::new(job.request.is_classic, query.flag("q"));
         let build = async move { outputs.write(&job, job.build(&definition).await?).await }.boxed();
         let mut build = tokio::spawn(cancel.run_until_cancelled_owned(build));
         tokio::spawn(async move {
@@ -103,8 +109,8 @@ impl Builds {
             };
             let result = result.unwrap_or_else(|| Err(invalid("context canceled")));
             let result = host.free_on_error(&workspaces, result).await;
-            let mut last: Vec<_> =
-                std::iter::from_fn(|| events.try_recv().ok()).flat_map(|e| lines.of_event(e)).collect();
+            let remaining = std::iter::from_fn(|| events.try_recv().ok());
+            let mut last: Vec<_> = remaining.flat_map(|event| lines.of_event(event)).collect();
             last.extend(lines.of_result(&result, query.all("t")));
             let _ = sender.send(last).await;
         });

@@ -76,11 +76,9 @@ impl Query {
             attributes.extend(values.filter_map(|(key, value)| Some((format!("{prefix}:{key}"), value?))));
         }
         attributes.insert("add-hosts".into(), self.all("extrahosts").join(","));
-        let ulimits = self.json::<Vec<Ulimit>>("ulimits")?.into_iter();
-        attributes.insert(
-            "ulimit".into(),
-            ulimits.map(|limit| format!("{}={}:{},", limit.name, limit.soft, limit.hard)).collect(),
-        );
+        let ulimits = self.json::<Vec<Ulimit>>("ulimits")?;
+        let ulimits = ulimits.iter().map(|limit| format!("{}={}:{},", limit.name, limit.soft, limit.hard));
+        attributes.insert("ulimit".into(), ulimits.collect());
         attributes.extend(self.flag("nocache").then(|| ("no-cache".to_owned(), String::new())));
         attributes.extend(self.flag("pull").then(|| ("image-resolve-mode".to_owned(), "pull".to_owned())));
         let imports = self.json::<Vec<String>>("cachefrom")?;

@@ -13,10 +13,10 @@ use skep_build::tree::{Entry, Item, Kind, Match, Tree, is_directory, resolve, se
 
 use super::{Disk, Files, is_archive, unpack};
 
-/// Mode of a directory that no source has, and the most that `--chmod` can give one.
+/// Mode of a parent directory that a copy has to create. `--chmod` can remove bits from it, but not add any.
 const DIRECTORY_MODE: u32 = 0o755;
 const THREADS: usize = 4;
-/// Fewer files are not worth another thread.
+/// Least number of files for which another thread is started.
 const FILES_PER_THREAD: usize = 64;
 
 /// The files that an input names.
@@ -37,7 +37,8 @@ impl Selected {
     }
 }
 
-/// A tree that is written. A directory in it is never replaced during the copy of a match, so resolved paths stay so.
+/// The tree that a copy writes to. A copy never replaces a directory by a link, so a path that was resolved at its
+/// start stays free of links.
 pub(crate) struct Destination<'a> {
     tree: Disk,
     /// Owner of everything that is written, instead of that in the source.
@@ -59,7 +60,8 @@ impl Destination<'_> {
                 Some(Kind::Directory) => {}
                 Some(_) => return Err(io::Error::other(format!("/{} is not a directory", done.display()))),
                 None => {
-                    let (path, (uid, gid)) = (self.tree.location(&done), self.owner.unzip());
+                    let path = self.tree.location(&done);
+                    let (uid, gid) = self.owner.unzip();
                     fs::create_dir(&path)?;
                     lchown(&path, uid, gid)?;
                     fs::set_permissions(&path, PermissionsExt::from_mode(self.new_directory_mode()))?;
@@ -69,7 +71,7 @@ impl Destination<'_> {
         Ok(done)
     }
 
-    /// As in Docker, only an octal `--chmod` applies, and it lets nobody but the owner write.
+    /// Returns the mode of a created parent directory. As in Docker, a symbolic `--chmod` does not affect it.
     fn new_directory_mode(&self) -> u32 {
         u32::from_str_radix(self.chmod, 8).map_or(DIRECTORY_MODE, |mode| mode & DIRECTORY_MODE)
     }
@@ -88,7 +90,8 @@ impl Destination<'_> {
     }
 
     pub(crate) fn copy(&self, inputs: &[Selected], destination: &str) -> io::Result<()> {
-        let matches: Vec<_> = inputs.iter().flat_map(|input| input.matches.iter().map(move |m| (input, m))).collect();
+        let matches: Vec<_> =
+            inputs.iter().flat_map(|input| input.matches.iter().map(move |found| (input, found))).collect();
         for (input, found) in &matches {
             let Some(top) = found.items.first() else { continue };
             let mut target = resolve(&self.tree, Path::new(destination))?;
@@ -123,7 +126,8 @@ impl Destination<'_> {
 
     fn copy_items(&self, files: &dyn Files, items: &[Item], top: &Path) -> io::Result<()> {
         let mut directories: HashMap<&Path, PathBuf> = HashMap::new();
-        let (mut others, mut unfinished) = (BTreeMap::new(), Vec::new());
+        let mut others = BTreeMap::new();
+        let mut unfinished = Vec::new();
         for item in items {
             let parent = item.relative.parent().and_then(|parent| directories.get(parent));
             let target =
@@ -138,14 +142,11 @@ impl Destination<'_> {
             }
         }
         let mut first_names = HashMap::new();
-        let (mut contents, mut links) = (Vec::new(), Vec::new());
+        let mut contents = Vec::new();
+        let mut links = Vec::new();
         for (target, item) in &others {
-            match item
-                .entry
-                .inode
-                .map(|inode| *first_names.entry(inode).or_insert(target))
-                .filter(|first| *first != target)
-            {
+            let first_name = item.entry.inode.map(|inode| *first_names.entry(inode).or_insert(target));
+            match first_name.filter(|first| *first != target) {
                 Some(first) => links.push((target, first)),
                 None => contents.push((target, item)),
             }
@@ -170,7 +171,7 @@ impl Destination<'_> {
         unfinished.iter().rev().try_for_each(|(path, entry)| self.set_attributes(path, entry))
     }
 
-    /// Creates a file in place of anything but a directory.
+    /// Creates a file, and replaces whatever is at its path. Fails if that is a directory.
     fn replace(&self, target: &Path, create: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
         let path = self.tree.location(target);
         let created = create(&path).or_else(|error| match error.kind() {
@@ -203,7 +204,7 @@ impl Destination<'_> {
     }
 }
 
-/// Fails if the path exists, even as a link.
+/// Creates a copy of `item` at `path`. Fails if the path exists, even as a link.
 fn create(files: &dyn Files, item: &Item, path: &Path) -> io::Result<()> {
     match &item.entry.kind {
         Kind::File => skep_image::copy_content(&File::open(files.location(&item.path))?, &File::create_new(path)?),

@@ -1,7 +1,7 @@
 //! Trees of files that steps read, and the copy from one into another.
 //!
-//! No container runs in a tree while it is read or written here. So a path that `skep_build::tree::resolve` has freed
-//! of links stays free of them, and can be opened by name.
+//! No container runs in a tree while it is read or written here. So a path that `skep_build::tree::resolve` returns
+//! stays free of symbolic links, and is safe to open by name.
 
 mod copy;
 #[cfg(test)]
@@ -29,7 +29,7 @@ pub(crate) trait Files: Tree + Send + Sync {
     /// Returns where the content of a regular file is on this host.
     fn location(&self, file: &Path) -> PathBuf;
 
-    /// Returns `None` unless the path leads to a regular file.
+    /// Reads a small file whole. Returns `None` unless the path leads to a regular file.
     fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
         let resolved = resolve(self, Path::new(path))?;
         if self.entry(&resolved)?.is_none_or(|entry| entry.kind != Kind::File) {
@@ -96,8 +96,8 @@ impl Tree for Disk {
     }
 
     fn digest(&self, file: &Path) -> io::Result<String> {
-        let (mut file, mut hasher) =
-            (BufReader::with_capacity(64 << 10, File::open(self.location(file))?), Sha256::new());
+        let mut file = BufReader::with_capacity(64 << 10, File::open(self.location(file))?);
+        let mut hasher = Sha256::new();
         while let chunk @ [_, ..] = file.fill_buf()? {
             hasher.update(chunk);
             let length = chunk.len();
@@ -115,7 +115,8 @@ impl Files for Disk {
 
 /// Returns whether a file is a tar, which may be compressed.
 pub(crate) fn is_archive(file: &Path) -> io::Result<bool> {
-    let (file, mut header) = (File::open(file)?, [0; 512]);
+    let file = File::open(file)?;
+    let mut header = [0; 512];
     if skep_image::decompress_archive(file).and_then(|mut tar| tar.read_exact(&mut header)).is_err() {
         return Ok(false);
     }

@@ -20,7 +20,8 @@ impl Service {
     pub(super) async fn export(&self, request: proto::SolveRequest) -> Result<proto::SolveResponse, Status> {
         let solve = self.solve(&request.id);
         solve.request.set(request.clone()).map_err(|_| Status::already_exists("a build with this id exists"))?;
-        let (_ends, kept) = (solve.ended.clone().drop_guard(), solve.clone());
+        let _ends = solve.ended.clone().drop_guard();
+        let kept = solve.clone();
         tokio::spawn(async move {
             kept.ended.cancelled().await;
             locked(&kept.results).clear();
@@ -30,7 +31,8 @@ impl Service {
         let outputs = request.outputs();
 
         let outcome = self.outcome(&solve, request).await?;
-        let (mut builder, mut images) = (None, Vec::new());
+        let mut builder = None;
+        let mut images = Vec::new();
         for result in outcome.single.iter().chain(outcome.by_platform.iter().flat_map(|all| all.refs.values())) {
             if let Ok((job, Content::Layers(image))) = solve.result(&result.id) {
                 builder = Some(job);
@@ -41,7 +43,8 @@ impl Service {
         Ok(proto::SolveResponse { exported: outputs.write(&job, images).await? })
     }
 
-    /// buildx builds by calls of its own, and returns the result. Other clients name the frontend here.
+    /// Returns the result to export. If the request names a frontend, this runs the build. buildx names none: it builds
+    /// through `LLBBridge/Solve`, and this waits for its `LLBBridge/Return`.
     async fn outcome(&self, solve: &Solve, request: proto::SolveRequest) -> Result<proto::Outcome, Status> {
         let proto::SolveRequest { frontend, definition, attributes, .. } = request;
         if definition.is_some_and(|definition| !definition.operations.is_empty()) {
@@ -65,18 +68,21 @@ impl Service {
         Ok(events.flat_map(|event| stream::iter(event.into_status())).map(|update| Ok(encode(&update))).boxed())
     }
 
-    /// Runs a session inside this call. bake opens one like this for a directory that several targets use.
+    /// Serves a session that is tunnelled through a gRPC call. `docker buildx bake` opens one for a directory that
+    /// several targets use.
     pub(super) fn session(&self, id: String, shared_key: String, messages: tonic::Streaming<Bytes>) -> Replies {
         let incoming = messages
             .map(|message| message.and_then(decode).map(|proto::Data { data }| data).map_err(std::io::Error::other));
-        let ((writer, outgoing), host) = (tokio::io::duplex(64 << 10), self.host.clone());
+        let (writer, outgoing) = tokio::io::duplex(64 << 10);
+        let host = self.host.clone();
         let connection = Box::new(TokioIo::new(tokio::io::join(StreamReader::new(incoming), writer)));
         tokio::spawn(async move { host.sessions.serve(id, shared_key, connection).await });
         ReaderStream::new(outgoing).map(|data| Ok(encode(&proto::Data { data: data? }))).boxed()
     }
 
     pub(super) async fn usage(&self, request: proto::UsageRequest) -> Result<proto::UsageResponse, Status> {
-        let (cache, wanted) = (self.host.cache.clone(), selection(&request.filters, request.unused_nanos));
+        let cache = self.host.cache.clone();
+        let wanted = selection(&request.filters, request.unused_nanos);
         let mut records = Vec::new();
         for row in skep_os::blocking(move || cache.usage()).await {
             records.extend(wanted.matches(&row)?.then(|| record(row)));

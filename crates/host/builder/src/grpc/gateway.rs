@@ -16,7 +16,8 @@ use crate::wire::proto::{self, FrontendRequest, Outcome};
 
 impl Service {
     pub(super) async fn build(&self, solve: &Solve, request: FrontendRequest) -> Result<Outcome, Status> {
-        let (outer, workspaces) = (solve.request().await?, TaskTracker::new());
+        let outer = solve.request().await?;
+        let workspaces = TaskTracker::new();
         let built =
             solve.ended.run_until_cancelled(self.run_frontend(solve, outer, request, &workspaces).boxed()).await;
         let built = built.ok_or_else(|| Status::cancelled("context canceled"))?;
@@ -63,7 +64,8 @@ impl Service {
         }
         let mut outcome = Outcome::default();
         for (image, options) in job.build(&definition).await?.into_iter().zip(&definition.options) {
-            let (config, described) = (image.image.to_string().into(), llb::definition(&image));
+            let config = image.image.to_string().into();
+            let described = llb::definition(&image);
             let result = solve.keep(&job, Content::Layers(image), described);
             if definition.options.len() == 1 {
                 outcome.metadata.insert("containerimage.config".to_owned(), config);
@@ -85,7 +87,8 @@ impl Solve {
     }
 
     pub(super) async fn read_file(&self, request: proto::FileRequest) -> Result<Bytes, Status> {
-        let ((job, content), path) = (self.result(&request.id)?, request.path.clone());
+        let (job, content) = self.result(&request.id)?;
+        let path = request.path.clone();
         let data = job.blocking(move |job| Ok(job.files(&content)?.read(&path)?)).await?;
         let data =
             data.ok_or_else(|| Status::not_found(format!("open {}: no such file or directory", request.path)))?;

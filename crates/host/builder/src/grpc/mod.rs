@@ -8,6 +8,8 @@ mod control;
 mod gateway;
 mod llb;
 mod questions;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -72,7 +74,8 @@ impl Service {
 
     pub(crate) async fn serve(self: Arc<Self>, connection: Upgraded) -> hyper::Result<()> {
         let answer = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
-            let (service, path) = (self.clone(), request.uri().path().to_owned());
+            let service = self.clone();
+            let path = request.uri().path().to_owned();
             let call = tower::service_fn(move |request| service.clone().call(path.clone(), request).boxed());
             // On the wire, a unary call is a stream of one message each way.
             async move { Ok::<_, Infallible>(tonic::server::Grpc::new(Raw).streaming(call, request).await) }
@@ -92,9 +95,9 @@ impl Service {
             metadata.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
         };
         if path.ends_with(".Control/Session") {
-            return Ok(self
-                .session(text("x-docker-expose-session-uuid"), text("x-docker-expose-session-sharedkey"), messages)
-                .into());
+            let id = text("x-docker-expose-session-uuid");
+            let shared_key = text("x-docker-expose-session-sharedkey");
+            return Ok(self.session(id, shared_key, messages).into());
         }
         let body = messages.message().await?.unwrap_or_default();
         // A call whose request has not been read to its end is reset after the reply.
@@ -130,14 +133,20 @@ impl Service {
         Ok(stream::iter([Ok(reply)]).boxed().into())
     }
 
-    /// Finds a build, or begins it: its calls arrive in any order.
+    /// Returns the state of a build, and creates it for whichever of the build's calls arrives first.
     fn solve(&self, id: &str) -> Arc<Solve> {
         let mut solves = locked(&self.solves);
         solves.retain(|_, solve| solve.strong_count() > 0);
         solves.get(id).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let ((progress, events), (request, results, returned, ended)) = (Progress::channel(), Default::default());
-            let solve =
-                Arc::new(Solve { request, progress, events: Mutex::new(Some(events)), results, returned, ended });
+            let (progress, events) = Progress::channel();
+            let solve = Arc::new(Solve {
+                request: SetOnce::new(),
+                progress,
+                events: Mutex::new(Some(events)),
+                results: Mutex::default(),
+                returned: SetOnce::new(),
+                ended: CancellationToken::new(),
+            });
             solves.insert(id.to_owned(), Arc::downgrade(&solve));
             solve
         })
@@ -158,7 +167,7 @@ impl From<proto::RpcStatus> for Status {
     }
 }
 
-/// The detail makes the client print the Dockerfile with the faulty lines marked.
+/// Attaches the Dockerfile and the faulty lines as a detail of the status, so that the client prints them.
 impl From<BuildError> for Status {
     fn from(error: BuildError) -> Self {
         let detail = error.place.map(|(file, lines)| proto::RpcDetail {

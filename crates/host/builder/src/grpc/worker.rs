@@ -1,4 +1,4 @@
-//! The builder's description of itself. buildx refuses by itself what is not listed here.
+//! The capabilities and platforms that the builder reports. buildx does not try a feature that is not listed here.
 
 use std::net::IpAddr;
 

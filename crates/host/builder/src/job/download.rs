@@ -24,7 +24,7 @@ use crate::progress::{Change, Task};
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const PROGRESS_STEP_BYTES: u64 = 1 << 20;
 const CONTENT: &str = "content";
-/// File that describes the content. It exists only while that is complete.
+/// File with the digest and the ETag of the content. It is written last, so it marks the download as complete.
 const VERSION: &str = "version.json";
 
 #[derive(Default, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ struct Version {
 }
 
 impl Job {
-    /// Returns a directory with the file `name`.
+    /// Downloads `url`, and returns a directory that has it as the file `name`.
     pub(super) async fn download(self: &Arc<Self>, url: &str, name: &str, checksum: &str, task: &Task) -> Result<Disk> {
         if !checksum.is_empty() {
             checksum.parse::<skep_image::Digest>().map_err(invalid)?;
@@ -42,11 +42,13 @@ impl Job {
         let shown = without_credentials(url.split('?').next().unwrap_or(url));
         let slot = self.host.cache.slot(&skep_build::key::hash(&(cache::DOWNLOAD, url)));
         let _alone = slot.lock.write().await;
-        let (kept, description) = (slot.clone(), format!("download of {shown}"));
+        let kept = slot.clone();
+        let description = format!("download of {shown}");
         self.blocking(move |job| job.host.cache.keep_directory(&kept, cache::DOWNLOAD, &description, &|| Ok(())))
             .await?;
-        let mut version: Version =
-            serde_json::from_slice(&fs::read(slot.data().join(VERSION)).unwrap_or_default()).unwrap_or_default();
+        // Without a readable version, the file is downloaded again.
+        let stored = fs::read(slot.data().join(VERSION)).ok();
+        let mut version: Version = stored.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default();
         if checksum.is_empty() || checksum != version.digest {
             let updated = self.update(url, &slot.data(), version, task).await;
             version = updated.map_err(|error| error.context(format!("failed to download {shown}")))?;
@@ -76,7 +78,8 @@ impl Job {
         // The old content is unlinked, not overwritten: other builds may have links to it.
         [VERSION, CONTENT].iter().for_each(|name| _ = fs::remove_file(directory.join(name)));
         let mut file = tokio::fs::File::create_new(directory.join(CONTENT)).await?;
-        let (mut hasher, mut bytes) = (Sha256::new(), 0);
+        let mut hasher = Sha256::new();
+        let mut bytes = 0;
         let report = |bytes, is_done| task.report(Change::Transfer { name: "downloading".to_owned(), bytes, is_done });
         while let Some(chunk) =
             timeout(READ_TIMEOUT, response.chunk()).await.map_err(io::Error::from)?.map_err(io::Error::other)?
@@ -90,11 +93,11 @@ impl Job {
         }
         file.flush().await?;
         report(bytes, true);
-        let (file, header) = (file.into_std().await, |name| response.headers().get(name)?.to_str().ok());
+        let file = file.into_std().await;
+        let header = |name| response.headers().get(name)?.to_str().ok();
         file.set_permissions(PermissionsExt::from_mode(0o600))?;
-        file.set_modified(
-            header(header::LAST_MODIFIED).and_then(|t| httpdate::parse_http_date(t).ok()).unwrap_or(UNIX_EPOCH),
-        )?;
+        let modified = header(header::LAST_MODIFIED).and_then(|date| httpdate::parse_http_date(date).ok());
+        file.set_modified(modified.unwrap_or(UNIX_EPOCH))?;
         let version = Version {
             digest: format!("sha256:{}", hex::encode(hasher.finalize())),
             etag: header(header::ETAG).map(Into::into),

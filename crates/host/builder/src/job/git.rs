@@ -38,7 +38,7 @@ struct Repository {
     environment: Vec<(&'static str, String)>,
 }
 
-/// Kills git with its helpers if the build is cancelled.
+/// The process group of a running git. Dropping it kills git and its helpers, as when the build is cancelled.
 struct Group(Option<Pid>);
 
 impl Drop for Group {
@@ -65,7 +65,7 @@ impl Repository {
         }
     }
 
-    /// Returns the commit's hash.
+    /// Fetches and checks out the source's reference, and returns the commit's hash.
     async fn check_out(&self, source: &Git) -> Result<String> {
         let reference = if source.reference.is_empty() { "HEAD" } else { &source.reference };
         self.git(&["init", "--quiet", "--template="]).await?;
@@ -82,7 +82,8 @@ impl Repository {
         }
         self.git(&["checkout", "--quiet", "--detach", fetched]).await?;
         // An annotated tag has a hash of its own.
-        let (commit, tag) = (self.git(&["rev-parse", "HEAD"]).await?, self.git(&["rev-parse", fetched]).await?);
+        let commit = self.git(&["rev-parse", "HEAD"]).await?;
+        let tag = self.git(&["rev-parse", fetched]).await?;
         if !commit.starts_with(&source.checksum) && !tag.starts_with(&source.checksum) {
             return Err(invalid(format!("expected checksum to match {}, got {commit}", source.checksum)));
         }
@@ -92,7 +93,8 @@ impl Repository {
         Ok(commit)
     }
 
-    /// Removes the password, and the file times in the index, which would change the cache key.
+    /// Prepares `.git` for staying in the image: removes the remote's password, and the file times in the index, which
+    /// would give every checkout another cache key.
     async fn clean_git_dir(&self, remote: &str) -> Result<()> {
         if remote.starts_with("http") {
             self.git(&["remote", "set-url", "origin", &without_credentials(remote)]).await?;
@@ -106,7 +108,8 @@ impl Repository {
 
 impl Job {
     pub(super) async fn clone_repository(self: &Arc<Self>, source: &Git, task: &Task) -> Result<Disk> {
-        let (mut files, proxies) = (Disk::from(self.scratch()?), self.images().proxies());
+        let mut files = Disk::from(self.scratch()?);
+        let proxies = self.images().proxies();
         let mut environment =
             vec![("http_proxy", proxies.http), ("https_proxy", proxies.https), ("no_proxy", proxies.no_proxy)];
         environment.extend(self.git_login(&source.remote).await?);

@@ -10,18 +10,16 @@ use skep_model::Timestamp;
 use skep_model::reference::Reference;
 
 use super::{Job, Snapshot};
-use crate::cache::Record;
+use crate::cache::{Record, inline};
 use crate::error::{Result, invalid, unsupported};
 use crate::progress::Task;
 use crate::wire::proto::Location;
 
-/// Member of an image config with the records of the steps that made its layers, by key.
-pub(crate) const CACHE_MEMBER: &str = "skep.cache.v1";
 /// Members of an image config that images built on it keep.
 const INHERITED: [&str; 8] = ["architecture", "os", "os.version", "variant", "author", "config", "created", "history"];
 
 impl Job {
-    /// Leases the layers of an image config.
+    /// Turns an image config into the base of a stage, and leases its layers.
     pub(super) fn snapshot(&self, config: &[u8]) -> Result<Snapshot> {
         let image: Value = serde_json::from_slice(config).map_err(invalid)?;
         let layers: Option<Vec<DiffId>> =
@@ -65,7 +63,7 @@ impl Job {
         pull.await.map_err(|error| error.context(format!("failed to resolve source metadata for {name}")))
     }
 
-    /// Downloads an image whose layers only the cache keeps.
+    /// Downloads an image's config and layers without adding the image to the store. Cache entries keep the layers.
     async fn pull_into_cache(self: &Arc<Self>, name: &str, platform: &str, task: &Task) -> Result<(Vec<u8>, Lease)> {
         let reference = name.parse().map_err(invalid)?;
         let options = PullOptions { auth: self.login(&reference).await?, platform: Some(platform.to_owned()) };
@@ -74,24 +72,21 @@ impl Job {
         self.blocking(move |job| {
             for layer in layers.layers().iter().cloned() {
                 let record = Record { key: key::hash(&layer), layer, created: Timestamp::ZERO, is_private: true };
-                job.host.cache.keep_record(
-                    &job.host.cache.slot(&record.key),
-                    &format!("pulled from {reference}"),
-                    &record,
-                )?;
+                let slot = job.host.cache.slot(&record.key);
+                job.host.cache.keep_record(&slot, &format!("pulled from {reference}"), &record)?;
             }
             Ok((config, layers))
         })
         .await
     }
 
-    /// A cache that cannot be read is shown as a failed task, and the build goes on: the first build has none yet.
+    /// Reads the caches of `--cache-from`. One that cannot be read is shown as a failed task, but the build goes on,
+    /// because before a project's first build its cache does not exist.
     pub(super) async fn import_caches(self: &Arc<Self>) -> BTreeMap<String, (Record, Lease)> {
         let mut records = BTreeMap::new();
         for import in self.request.cache_imports.iter().rev() {
-            let task = self
-                .progress
-                .start(format!("importing cache manifest from {} {}", import.kind, import.get("ref")), None);
+            let title = format!("importing cache manifest from {} {}", import.kind, import.get("ref"));
+            let task = self.progress.start(title, None);
             records.extend(task.finish(self.import_cache(import, &task).await).unwrap_or_default());
         }
         records
@@ -107,10 +102,14 @@ impl Job {
             Err(_) if !self.request.is_classic => self.pull_into_cache(name, platform, task).await?.0,
             stored => stored?,
         };
-        let (own, image) = (self.snapshot(&config)?.layers, serde_json::from_slice::<Value>(&config).map_err(invalid)?);
-        let records: BTreeMap<String, Record> = serde_json::from_value(image[CACHE_MEMBER].clone()).unwrap_or_default();
-        // An image must not name layers of other images on this host.
-        let records = records.into_iter().filter(|(_, record)| own.layers().contains(&record.layer));
-        records.map(|(key, record)| Ok((key, (record.clone(), self.images().lease_layers(&[record.layer])?)))).collect()
+        let own = self.snapshot(&config)?.layers;
+        let image: Value = serde_json::from_slice(&config).map_err(invalid)?;
+        let records = inline::extract(&image, own.layers())
+            .map_err(|error| invalid(format!("the cache records in {name} are invalid: {error}")))?;
+        let lease = |(key, record): (String, Record)| {
+            let layer = self.images().lease_layers(std::slice::from_ref(&record.layer))?;
+            Ok((key, (record, layer)))
+        };
+        records.into_iter().map(lease).collect()
     }
 }

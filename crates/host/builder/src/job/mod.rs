@@ -1,6 +1,7 @@
 //! One build: reads the Dockerfile, has it planned, and runs its stages. Dropping the future cancels the build.
 
 mod download;
+mod entitlements;
 mod git;
 mod images;
 mod provenance;
@@ -26,7 +27,6 @@ use skep_os::try_blocking;
 use tokio::sync::{Notify, OnceCell};
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::images::CACHE_MEMBER;
 use crate::cache::{Cache, CacheLimit, CachePeers, CacheSearch, Record};
 use crate::error::{BuildError, Result, SourceFile, invalid};
 use crate::files::Files;
@@ -34,7 +34,7 @@ use crate::progress::{Change, Progress, Task};
 use crate::request::Request;
 use crate::session::{Session, Sessions};
 
-/// Longest delay of an error while the failed build's files are removed.
+/// Longest time that a build's error is held back while its files are removed.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
@@ -55,7 +55,7 @@ pub(crate) struct Host {
     pub(crate) peers: OnceLock<Arc<dyn CachePeers>>,
     /// Notified at the end of every build.
     pub(crate) build_ended: Notify,
-    /// Held during a trim. A second trim would skip the entries that the first has open.
+    /// Held while the cache is trimmed. A second trim at the same time would take the first one's entries for in use.
     pub(crate) trimming: tokio::sync::Mutex<()>,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct Job {
     /// Steps from `--cache-from`, by key.
     imported: OnceLock<BTreeMap<String, (Record, Lease)>>,
     search: Option<Box<dyn CacheSearch>>,
-    /// Each source is fetched once.
+    /// Sources that are fetched or being fetched, so that each is fetched once.
     sources: Mutex<BTreeMap<Source, Arc<OnceCell<Content>>>>,
     /// Patterns of the main context's `.dockerignore`.
     ignored: OnceLock<Vec<String>>,
@@ -133,8 +133,18 @@ impl Drop for Job {
 impl Job {
     pub(crate) fn new(host: Arc<Host>, request: Request, progress: Progress, workspaces: TaskTracker) -> Arc<Self> {
         let search = host.peers.get().and_then(|peers| peers.search());
-        let (records, imported, sources, ignored, plans) = Default::default();
-        Arc::new(Self { host, request, progress, workspaces, records, imported, search, sources, ignored, plans })
+        Arc::new(Self {
+            host,
+            request,
+            progress,
+            workspaces,
+            records: Mutex::default(),
+            imported: OnceLock::new(),
+            search,
+            sources: Mutex::default(),
+            ignored: OnceLock::new(),
+            plans: OnceLock::new(),
+        })
     }
 
     pub(crate) fn images(&self) -> &ImageStore {
@@ -149,7 +159,7 @@ impl Job {
         try_blocking(move || work(&job)).await
     }
 
-    /// Blocks.
+    /// Mounts a writable overlay on the directories `lower`. Blocks.
     fn workspace(&self, lower: Vec<PathBuf>) -> Result<Workspace> {
         Ok(self.host.engine.workspace(lower, self.workspaces.token())?)
     }
@@ -159,12 +169,12 @@ impl Job {
         self.workspace(Vec::new())
     }
 
-    /// Blocks.
+    /// Mounts a writable overlay on these layers. Blocks.
     pub(crate) fn mount(&self, layers: &Lease) -> Result<Workspace> {
         self.workspace(self.images().layer_dirs(layers.layers())?)
     }
 
-    /// Returns `None` for a client that has no session.
+    /// Returns the client's session, or `None` if it has opened none.
     async fn session(&self) -> Result<Option<Session>> {
         match self.request.session.as_str() {
             "" => Ok(None),
@@ -173,13 +183,17 @@ impl Job {
     }
 
     pub(crate) async fn read_definition(self: &Arc<Self>) -> Result<Definition> {
-        let (mut options, name) = (self.request.options()?, self.request.get_or("filename", "Dockerfile"));
+        let mut options = self.request.options()?;
+        let name = self.request.get_or("filename", "Dockerfile");
         let task = self.progress.start(format!("[internal] load build definition from {name}"), None);
         let names = [name.to_owned(), name.replace("Dockerfile", "dockerfile"), format!("{name}.dockerignore")];
-        let (source, context) = (self.request.dockerfile()?, self.request.context()?);
+        let source = self.request.dockerfile()?;
+        let context = self.request.context()?;
         let read = async { task.finish(self.read_texts(&source, &names, &task).await) };
         let (mut texts, common) = tokio::try_join!(read, self.read_ignored(&context))?;
-        let ignored = self.ignored.get_or_init(|| texts.pop().flatten().map_or(common, |own| ignore_patterns(&own)));
+        // An ignore file beside the Dockerfile replaces that of the context.
+        let own_ignore_file = texts.pop().flatten();
+        let ignored = self.ignored.get_or_init(|| own_ignore_file.map_or(common, |text| ignore_patterns(&text)));
         options.iter_mut().for_each(|options| options.ignored = Excludes::new(ignored));
         let text = texts.into_iter().flatten().next().ok_or_else(|| match self.request.is_classic {
             true => invalid(format!("Cannot locate specified Dockerfile: {name}")),
@@ -194,7 +208,9 @@ impl Job {
     pub(crate) async fn plan(self: &Arc<Self>, definition: &Definition, options: &Options) -> Result<Plan> {
         let mut images = BTreeMap::new();
         loop {
-            let (parsed, options, known) = (definition.parsed.clone(), options.clone(), images.clone());
+            let parsed = definition.parsed.clone();
+            let options = options.clone();
+            let known = images.clone();
             let plan = skep_os::blocking(move || skep_build::plan::plan(&parsed, &options, &known)).await;
             let plan = plan.map_err(|error| BuildError::in_file(error, &definition.file))?;
             if plan.missing.is_empty() {
@@ -210,7 +226,7 @@ impl Job {
         }
     }
 
-    /// Returns an image for each platform.
+    /// Runs the build, and returns an image for each platform.
     pub(crate) async fn build(self: &Arc<Self>, definition: &Definition) -> Result<Vec<Snapshot>> {
         let plans = try_join_all(definition.options.iter().map(|options| self.plan(definition, options))).await?;
         let plans = self.plans.get_or_init(|| plans);

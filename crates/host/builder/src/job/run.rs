@@ -44,24 +44,6 @@ impl Setup {
 }
 
 impl Job {
-    pub(super) fn check_entitlements(&self, run: &Run) -> Result<()> {
-        let config = &self.host.config;
-        let mut needed = Vec::new();
-        needed.extend((run.network == "host").then(|| ("network.host".to_owned(), !config.forbids_host_network)));
-        needed.extend(run.is_privileged.then(|| ("security.insecure".to_owned(), config.allows_insecure)));
-        needed.extend(run.devices.iter().map(|(name, _)| (format!("device={name}"), true)));
-        for (name, is_permitted) in needed {
-            let grants = |given: &String| *given == name || name.starts_with(&format!("{given}="));
-            if !is_permitted {
-                let key = name.replace('.', "-");
-                return Err(invalid(format!("{name} is not allowed: set builder.entitlements.{key} in daemon.json")));
-            } else if !self.request.entitlements.iter().any(grants) {
-                return Err(invalid(format!("{name} is not allowed: build with --allow {name}")));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) async fn run(
         self: &Arc<Self>,
         run: Run,
@@ -72,7 +54,9 @@ impl Job {
         let mut setup = self.set_up(&run, inputs).await?;
         let (setup, root) =
             self.blocking(move |job| job.mount_root(&mut setup, below).map(|root| (setup, root))).await?;
-        let (engine, task, cancel) = (self.host.engine.clone(), task.clone(), CancellationToken::new());
+        let engine = self.host.engine.clone();
+        let task = task.clone();
+        let cancel = CancellationToken::new();
         let _kills_when_dropped = cancel.clone().drop_guard();
         // A task of its own cleans up after the process, also if the build is cancelled.
         let running = tokio::spawn(async move {
@@ -102,7 +86,8 @@ impl Job {
         let mut setup = Setup { environment: run.proxies.clone(), ..Setup::default() };
         setup.environment.extend(run.environment.clone());
         setup.step.host_config = self.request.host_config()?;
-        let (mut inputs, mut caches) = (inputs.into_iter(), Vec::new());
+        let mut inputs = inputs.into_iter();
+        let mut caches = Vec::new();
         for mount in &run.mounts {
             match (&mount.kind, mount.input().and_then(|_| inputs.next())) {
                 (MountKind::Bind(input), Some((content, selected))) => {
@@ -128,13 +113,13 @@ impl Job {
         let BuildStep { config, host_config, .. } = &mut setup.step;
         config.cmd = Some(StringOrList(run.command.clone()));
         config.env = setup.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        (config.user, config.working_dir, config.hostname) =
-            (run.user.clone(), run.directory.clone(), run.hostname.clone());
-        (host_config.network_mode, host_config.privileged) = (run.network.clone(), run.is_privileged);
-        let devices = run
-            .devices
-            .iter()
-            .filter(|(name, is_required)| *is_required || self.host.engine.cdi_devices().contains(name));
+        config.user = run.user.clone();
+        config.working_dir = run.directory.clone();
+        config.hostname = run.hostname.clone();
+        host_config.network_mode = run.network.clone();
+        host_config.privileged = run.is_privileged;
+        let is_present = |name| self.host.engine.cdi_devices().contains(name);
+        let devices = run.devices.iter().filter(|(name, is_required)| *is_required || is_present(name));
         let request = |name: &String| DeviceRequest {
             driver: "cdi".into(),
             device_ids: vec![name.clone()],
@@ -144,7 +129,8 @@ impl Job {
         Ok(setup)
     }
 
-    /// Returns a tree whose changes are thrown away, and the path in it to mount. Blocks.
+    /// Prepares the source of a bind mount. Returns a writable copy, which is discarded after the step, and the path in
+    /// it to mount. Blocks.
     fn bound_files(&self, content: &Content, selected: Selected, path: String) -> Result<(Workspace, String)> {
         if let Content::Layers(snapshot) = content {
             return Ok((self.mount(&snapshot.layers)?, path));
@@ -157,7 +143,8 @@ impl Job {
     /// Mounts the step's root. Mount points are in a layer of their own below the writable one, so that none gets into
     /// the image and nothing has to be removed from a tree that the step has changed. Blocks.
     fn mount_root(&self, setup: &mut Setup, below: Lease) -> Result<Workspace> {
-        let (points, step) = (self.mount(&below)?, &setup.step);
+        let points = self.mount(&below)?;
+        let step = &setup.step;
         let destination = Destination::new(points.root());
         for path in ["/dev", "/proc", "/sys"].into_iter().chain(step.host_config.tmpfs.keys().map(String::as_str)) {
             destination.make_mount_point(path, true)?;

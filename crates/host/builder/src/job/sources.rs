@@ -1,4 +1,5 @@
-//! Fetches the sources of a build, each once. Has the client's directories and archives itself.
+//! Fetches the sources of a build, each once. The client's directories and archives are handled here; images, downloads
+//! and git repositories have their own modules.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -83,7 +84,7 @@ impl Job {
         .await
     }
 
-    /// Blocks.
+    /// Unpacks an archive into a new directory, with root as the owner of all files. Blocks.
     fn unpack(&self, archive: &mut (dyn std::io::Read + Send)) -> Result<Disk> {
         let files = Disk::from(self.scratch()?);
         unpack(archive, &files.root, Path::new(""), Some((0, 0)))?;
@@ -117,12 +118,13 @@ impl Job {
         Ok(definition)
     }
 
-    /// `docker buildx bake` serves a directory that several targets use in a session of its own.
+    /// Returns the session that serves a directory of the client. That is the build's own, unless `docker buildx bake`
+    /// has opened another for a directory that several targets use.
     async fn session_of(&self, name: &str) -> Result<Session> {
         self.host.sessions.get(self.request.get_or(&format!("local-sessionid:{name}"), &self.request.session)).await
     }
 
-    /// Reads small files of a source. From a client, nothing else is transferred.
+    /// Reads small files of a source. If the source is a client's directory, only these files are transferred.
     pub(super) async fn read_texts(
         self: &Arc<Self>,
         source: &Source,
@@ -132,7 +134,9 @@ impl Job {
         let paths = paths.to_vec();
         let content = match source {
             Source::Local(name) if !self.cell(source).initialized() => {
-                let (session, task, store) = (self.session_of(name).await?, task.clone(), self.scratch()?);
+                let session = self.session_of(name).await?;
+                let task = task.clone();
+                let store = self.scratch()?;
                 let wanted = Wanted { name: name.clone(), paths: paths.clone(), excludes: Vec::new() };
                 let mut listing = Listing::new(store.root().to_owned(), Box::new(store));
                 let receive = move |_: &Self| session.receive(&wanted, &mut listing, &task).map(|()| listing);
@@ -147,7 +151,7 @@ impl Job {
         .await
     }
 
-    /// Blocks.
+    /// Returns the files of a source, and mounts them if they are layers. Blocks.
     pub(crate) fn files(&self, content: &Content) -> Result<Arc<dyn Files>> {
         match content {
             Content::Files(files) => Ok(files.clone()),
@@ -155,7 +159,7 @@ impl Job {
         }
     }
 
-    /// As in Docker, only a client's directory has a `.dockerignore`.
+    /// Returns the patterns of a source's `.dockerignore`. As in Docker, it counts only in a client's directory.
     pub(super) async fn read_ignored(self: &Arc<Self>, source: &Source) -> Result<Vec<String>> {
         let Source::Local(_) = source else { return Ok(Vec::new()) };
         let task = self.progress.start(format!("[internal] load {IGNORE_FILE}"), None);
@@ -173,18 +177,16 @@ impl Job {
         if paths.iter().any(String::is_empty) {
             paths.clear();
         }
-        let (session, task) = (self.session_of(name).await?, task.clone());
+        let session = self.session_of(name).await?;
+        let task = task.clone();
         let slot = self.host.cache.slot(&skep_build::key::hash(&(cache::CONTEXT, &session.shared_key, name, &paths)));
         let alone = slot.lock.clone().write_owned().await;
         let wanted = Wanted { name: name.to_owned(), paths, excludes };
         self.blocking(move |job| {
-            let (_alone, is_only_user) = (alone, !slot.has_other_users());
-            job.host.cache.keep_directory(
-                &slot,
-                cache::CONTEXT,
-                &format!("local source for {}", wanted.name),
-                &|| Ok(()),
-            )?;
+            let _alone = alone;
+            let is_only_user = !slot.has_other_users();
+            let description = format!("local source for {}", wanted.name);
+            job.host.cache.keep_directory(&slot, cache::CONTEXT, &description, &|| Ok(()))?;
             let mut listing = Listing::new(slot.data(), Box::new(slot));
             session.receive(&wanted, &mut listing, &task)?;
             if is_only_user {

@@ -1,4 +1,4 @@
-//! Runs the stages of a plan at the same time, each as far as its inputs allow, and writes their history.
+//! Runs the stages of a plan concurrently, and writes their history. A step waits only for the stages that it reads.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ struct Stages<'a> {
     job: &'a Arc<Job>,
     plan: &'a Plan,
     file: &'a Arc<SourceFile>,
-    /// Prefix of titles, which tells platforms apart.
+    /// Prefix of the steps' titles: the platform, if the build has several.
     label: String,
     results: Vec<SetOnce<Snapshot>>,
 }
@@ -45,13 +45,13 @@ impl Stages<'_> {
         }
     }
 
-    /// Starts the task of a stage's step, counted from 1. Step 0 is `FROM`.
+    /// Starts the progress entry of a stage's step. Step 0 is `FROM`.
     fn start(&self, index: usize, step: usize) -> Task {
         let stage = &self.plan.stages[index];
         let count = |stages: &[Stage]| stages.iter().map(|stage| 1 + stage.steps.len()).sum::<usize>();
         let shown = |steps: &[Step]| 1 + steps.iter().filter(|step| step.action.is_some()).count();
         let (text, is_shown) =
-            stage.steps[..step].last().map_or((&stage.text, true), |s| (&s.text, s.action.is_some()));
+            stage.steps[..step].last().map_or((&stage.text, true), |step| (&step.text, step.action.is_some()));
         let name = if self.plan.stages.len() > 1 { format!("{} ", stage.name) } else { String::new() };
         let title = format!("[{}{name}{}/{}] {text}", self.label, shown(&stage.steps[..step]), shown(&stage.steps));
         let number = count(&self.plan.stages[..index]) + step + 1;
@@ -60,7 +60,8 @@ impl Stages<'_> {
     }
 
     async fn run(&self, index: usize) -> Result<Snapshot> {
-        let (job, stage) = (self.job, &self.plan.stages[index]);
+        let job = self.job;
+        let stage = &self.plan.stages[index];
         let Content::Layers(mut snapshot) = self.content(&stage.base).await? else {
             return Err(invalid("the base of a stage must be an image"));
         };
@@ -83,7 +84,8 @@ impl Stages<'_> {
                 snapshot.layers =
                     job.images().lease_layers(&[snapshot.layers.layers(), done.layer.layers()].concat())?;
                 snapshot.chain = key::hash(&(&snapshot.chain, &done.record.key, &done.record.layer));
-                (created, is_cached) = (time(epoch.unwrap_or(done.record.created)), done.is_cached);
+                created = time(epoch.unwrap_or(done.record.created));
+                is_cached = done.is_cached;
             } else {
                 entry["empty_layer"] = true.into();
             }
@@ -104,7 +106,7 @@ fn time(time: Timestamp) -> Value {
     if time.is_zero() { json!("1970-01-01T00:00:00Z") } else { json!(time.to_string()) }
 }
 
-/// Returns the history with an entry for every layer. Some tools make images without one.
+/// Returns a base image's history, padded so that every layer has an entry: some tools make images without a history.
 fn history_of(base: &Snapshot) -> Vec<Value> {
     let mut history = base.image["history"].as_array().cloned().unwrap_or_default();
     let described = history.iter().filter(|entry| entry["empty_layer"] != true).count();

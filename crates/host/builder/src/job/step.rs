@@ -1,7 +1,8 @@
 //! One step that makes a layer: finds it in a cache, or performs it and stores the result.
 //!
-//! A step that reads another stage has two keys. The first names that stage's layers and costs nothing. The second has
-//! the content of the files that are read, and still matches when others have changed.
+//! A step that reads another stage has two keys. The quick key is computed from the ids of that stage's layers, without
+//! reading a file. The other is computed from the content of the files that the step reads, so it still matches if only
+//! other files of that stage have changed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use skep_image::Lease;
 use skep_os::clock::now;
 use skep_os::locked;
 
-use super::{Content, Job, Snapshot};
+use super::{Content, Job, Snapshot, entitlements};
 use crate::cache::Record;
 use crate::error::{BuildError, Result};
 use crate::files::{Destination, Selected};
@@ -36,7 +37,7 @@ impl Job {
     ) -> Result<Done> {
         let mut chain = below.chain.clone();
         if let Action::Run(run) = action {
-            self.check_entitlements(run)?;
+            entitlements::check(run, &self.host.config, &self.request.entitlements)?;
             chain += self.request.get("add-hosts");
         }
         let layers_of = |content: &Content| match content {
@@ -87,13 +88,14 @@ impl Job {
         Ok((selected, digest))
     }
 
-    /// Blocks.
+    /// Performs a `COPY`, `ADD` or `WORKDIR`, and returns its layer. Blocks.
     fn write_files(&self, action: &Action, below: &Lease, selected: &[Selected]) -> Result<Lease> {
         let workspace = if action.is_independent() { self.scratch()? } else { self.mount(below)? };
         let mut destination = Destination::new(workspace.root());
         let owner = |name: &str| (!name.is_empty()).then(|| workspace.owner(name)).transpose();
         if let Action::Copy(copy) = action {
-            (destination.owner, destination.chmod) = (owner(&copy.owner)?, &copy.chmod);
+            destination.owner = owner(&copy.owner)?;
+            destination.chmod = &copy.chmod;
             destination.copy(selected, &copy.destination)?;
         } else if let Action::MakeDirectory { path, owner: user } = action {
             // `USER` may name a user that a later step creates.
@@ -111,7 +113,8 @@ impl Job {
         !self.uses_only_imports() || self.imported.get().is_some_and(|records| !records.is_empty())
     }
 
-    /// Searches `--cache-from`, this host and its peers. Imports come first: their later steps build on their layers.
+    /// Looks for a step's result in `--cache-from`, then on this host, then on its peers. Imported caches come first,
+    /// because their later steps match only on top of their own layers.
     async fn look_up(&self, key: &str) -> Option<Done> {
         let mut found = self.imported.get().and_then(|records| records.get(key)).cloned();
         if found.is_none() && !self.uses_only_imports() {
@@ -124,7 +127,8 @@ impl Job {
         found.map(|(record, layer)| Done { record, layer, is_cached: true })
     }
 
-    /// Stores a result under keys that this host computed. An imported record's own key could be that of any step.
+    /// Stores a result in the cache, under keys that this host computed. The key inside an imported record is not used,
+    /// because an image could name the key of any step there.
     async fn remember(self: &Arc<Self>, keys: Vec<String>, text: &str, done: Done) -> Result<Done> {
         let text = text.to_owned();
         self.blocking(move |job| {

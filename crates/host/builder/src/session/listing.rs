@@ -1,5 +1,5 @@
-//! A client's directory on this host: the names in memory, the contents in files named by their digests. A client's
-//! names never become paths on this host.
+//! The copy of a client's directory on this host. Names and attributes are kept in memory, and contents in files named
+//! by their digests, so no name from a client ever becomes a path on this host.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
@@ -16,7 +16,8 @@ use crate::wire::proto::Stat;
 const MAX_ENTRIES: usize = 2_000_000;
 
 pub(crate) struct Listing {
-    /// Each entry with the names below it. A file's inode is the position of its first name in the transfer.
+    /// Entries by path, each with the names of its children. A file's inode number is the position in the transfer of
+    /// the first of its hard links.
     entries: HashMap<PathBuf, (Entry, BTreeSet<OsString>)>,
     /// Digests by inode.
     pub(super) contents: HashMap<u64, String>,
@@ -33,7 +34,9 @@ impl Listing {
 
     /// Adds the next entry of a transfer. Returns its position if it has content of its own.
     pub(super) fn add(&mut self, stat: &Stat) -> Result<Option<u32>> {
-        let (path, mut entry, position) = (stat::path(&stat.path), stat::to_entry(stat), self.entries.len() - 1);
+        let path = stat::path(&stat.path);
+        let mut entry = stat::to_entry(stat);
+        let position = self.entries.len() - 1;
         if position == MAX_ENTRIES {
             return Err(invalid(format!(
                 "the context has more than {MAX_ENTRIES} files: exclude some in .dockerignore"

@@ -5,6 +5,8 @@ mod receive;
 mod send;
 mod ssh;
 mod stat;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +34,8 @@ use crate::wire::{Raw, decode, encode, proto};
 pub(crate) const ARRIVAL_DEADLINE: Duration = Duration::from_secs(15);
 /// Length of a queue for file contents.
 const SHORT_QUEUE: usize = 64;
-/// Length of a queue for requests of files. The other side may not read them while it sends.
+/// Length of a queue for requests of files. It must hold them all, because the sender of the files may read no request
+/// until it has sent its whole listing.
 const LONG_QUEUE: usize = 1 << 24;
 
 pub(crate) trait Connection: hyper::rt::Read + hyper::rt::Write + Unpin + Send {}
@@ -71,7 +74,8 @@ impl Sessions {
 
 #[derive(Clone)]
 pub(crate) struct Session {
-    /// The same for every build on one client whose directory has the same last name.
+    /// Key under which the client's context is cached. The client derives it from its own identity and the base name of
+    /// the directory, so different directories may share it.
     pub(crate) shared_key: String,
     sender: SendRequest<tonic::body::Body>,
 }
@@ -83,12 +87,12 @@ struct Call {
 }
 
 impl Call {
-    /// Blocks. After a failure, the next read returns the reason.
+    /// Sends a packet, and returns false if the call has ended; the next read then returns the reason. Blocks.
     fn send(&self, kind: proto::packet::Kind, packet: proto::Packet) -> bool {
         self.outgoing.blocking_send(encode(&proto::Packet { kind: kind.into(), ..packet })).is_ok()
     }
 
-    /// Blocks.
+    /// Returns the next packet, or the failure that the client reports. Blocks.
     fn next_packet(&mut self) -> Result<proto::Packet> {
         let message = self.incoming.blocking_recv().ok_or_else(|| invalid("the client ended the transfer early"))?;
         let packet: proto::Packet = decode(message?)?;
@@ -102,9 +106,10 @@ impl Call {
 }
 
 impl Session {
-    /// `queues` are the lengths of the outgoing and the incoming queue.
+    /// Starts a streaming call to the client. `queues` are the lengths of the outgoing and the incoming queue.
     fn call(&self, method: &'static str, metadata: &[(&str, &str)], queues: (usize, usize)) -> Call {
-        let ((outgoing, requests), (replies, incoming)) = (mpsc::channel(queues.0), mpsc::channel(queues.1));
+        let (outgoing, requests) = mpsc::channel(queues.0);
+        let (replies, incoming) = mpsc::channel(queues.1);
         let mut request = tonic::Request::new(ReceiverStream::new(requests));
         for (key, value) in ascii_metadata(metadata) {
             if let (Ok(key), Ok(value)) = (MetadataKey::from_bytes(key.as_bytes()), value.parse()) {
@@ -131,7 +136,7 @@ impl Session {
         Call { outgoing, incoming }
     }
 
-    /// Returns `None` if the client does not have what `id` names.
+    /// Asks the client for one thing, such as a secret. Returns `None` if it has none with this id.
     async fn ask<T: Message + Default>(&self, method: &'static str, id: &str) -> Result<Option<T>> {
         let Call { outgoing, mut incoming } = self.call(method, &[], (1, 1));
         let _ = outgoing.try_send(encode(&proto::Id { id: id.to_owned() }));
@@ -165,7 +170,8 @@ impl Session {
     }
 }
 
-/// If one value of a key is not printable ASCII, all its values are URL-encoded, and another key says so.
+/// Encodes gRPC metadata, which must be printable ASCII, as BuildKit does. If one value of a key is not, all its values
+/// are URL-encoded, and the key `KEY-encoded` is added.
 fn ascii_metadata(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     let mut encoded = Vec::new();
     for group in pairs.chunk_by(|a, b| a.0 == b.0) {

@@ -1,7 +1,7 @@
 //! Receives a client's directory. Every file is requested, and only new contents are stored.
 //!
-//! Nothing that a client sends before a file's content identifies it. The session's key has only the last name of the
-//! directory, and one `git checkout` gives `3.1/alpine/version` and `3.2/alpine/version` the same size and time.
+//! Skipping files by their path, size and time would be wrong. Directories with the same base name share a session key,
+//! and one `git checkout` gives `3.1/alpine/version` and `3.2/alpine/version` the same size and time.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -19,14 +19,14 @@ use crate::progress::{Change, Task};
 use crate::wire::proto::Packet;
 use crate::wire::proto::packet::Kind;
 
-/// A smaller file stays in memory until its digest shows whether the store has it.
+/// Files up to this size are received in memory, and written to disk only if the store lacks their digest.
 const BUFFER_BYTES: usize = 1 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Wanted {
     /// The client's name for the directory.
     pub(crate) name: String,
-    /// Empty means all.
+    /// Paths to transfer; empty for the whole directory.
     pub(crate) paths: Vec<String>,
     pub(crate) excludes: Vec<String>,
 }
@@ -39,14 +39,14 @@ struct Arriving {
 }
 
 impl Arriving {
-    /// Writes the buffer to the draft, and hands that over.
+    /// Appends the buffer to the draft file, which is created if need be, and returns that file.
     fn flush(&mut self, path: &Path) -> io::Result<SparseWriter> {
         let mut draft = self.draft.take().map_or_else(|| fs::File::create(path).map(SparseWriter::new), Ok)?;
         draft.write_all(&std::mem::take(&mut self.buffer))?;
         Ok(draft)
     }
 
-    /// Returns the digest at the end of the file, which an empty packet marks.
+    /// Takes the next packet of the file. An empty packet ends it: the file is then stored, and its digest returned.
     fn take(&mut self, packet: &Packet, store: &Path) -> io::Result<Option<String>> {
         let draft = || store.join(format!("draft-{}", packet.id));
         self.hasher.update(&packet.data);
@@ -69,14 +69,16 @@ impl Arriving {
 }
 
 impl Session {
-    /// Fills an empty listing. Its store must have no other writer. Blocks.
+    /// Receives a directory into an empty listing. Nobody else may write to the listing's store meanwhile. Blocks.
     pub(crate) fn receive(&self, wanted: &Wanted, listing: &mut Listing, task: &Task) -> Result<()> {
         let mut metadata = vec![("dir-name", wanted.name.as_str())];
         metadata.extend(wanted.paths.iter().map(|path| ("followpaths", path.as_str())));
         metadata.extend(wanted.excludes.iter().map(|pattern| ("exclude-patterns", pattern.as_str())));
         let mut call = self.call("/moby.filesync.v1.FileSync/DiffCopy", &metadata, (LONG_QUEUE, SHORT_QUEUE));
         let mut arriving: HashMap<u32, Arriving> = HashMap::new();
-        let (mut is_listed, mut bytes, mut reported) = (false, 0, Instant::now());
+        let mut is_listed = false;
+        let mut bytes = 0;
+        let mut reported = Instant::now();
         let report = |bytes, is_done| {
             task.report(Change::Transfer { name: format!("transferring {}:", wanted.name), bytes, is_done });
         };

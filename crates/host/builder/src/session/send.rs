@@ -32,13 +32,13 @@ impl Write for Chunks {
 }
 
 impl Session {
-    /// `output` is the position of the `--output` flag among its kind.
+    /// Starts the call that delivers an output. `output` is its index among the build's `--output` flags.
     fn call_output(&self, output: usize) -> Call {
         let metadata = [("buildkit-attachable-exporter-id", &*output.to_string())];
         self.call("/moby.filesync.v1.FileSend/DiffCopy", &metadata, (SHORT_QUEUE, LONG_QUEUE))
     }
 
-    /// Blocks until the client has stored everything.
+    /// Sends the bytes that `write` produces. Blocks until the client has stored them.
     pub(crate) fn send_stream(&self, output: usize, write: &dyn Fn(&mut dyn Write) -> Result<()>) -> Result<()> {
         let Call { outgoing, mut incoming } = self.call_output(output);
         let mut writer = BufWriter::with_capacity(CHUNK_BYTES, Chunks(outgoing));
@@ -48,7 +48,7 @@ impl Session {
         written
     }
 
-    /// Blocks until the client has stored everything.
+    /// Sends a directory. Blocks until the client has stored it.
     pub(crate) fn send_files(&self, output: usize, selected: &Selected) -> Result<()> {
         let mut call = self.call_output(output);
         let items: Vec<_> = selected.matches.iter().flat_map(|found| found.items.iter().skip(1)).collect();
@@ -66,7 +66,8 @@ impl Session {
         {
             let item = items.get(request.id as usize).filter(|item| item.entry.kind == tree::Kind::File);
             let item = item.ok_or_else(|| invalid("the client asked for a file that was not offered"))?;
-            let (mut file, mut buffer) = (File::open(selected.files.location(&item.path))?, vec![0; CHUNK_BYTES]);
+            let mut file = File::open(selected.files.location(&item.path))?;
+            let mut buffer = vec![0; CHUNK_BYTES];
             loop {
                 let length = file.read(&mut buffer)?;
                 let data = Bytes::copy_from_slice(&buffer[..length]);

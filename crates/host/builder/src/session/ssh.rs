@@ -19,7 +19,7 @@ use crate::wire::{decode, encode, proto};
 
 const MAX_CONNECTIONS: usize = 64;
 
-/// Serves the socket until it is dropped.
+/// A forwarded SSH agent. Its socket is served until this value is dropped.
 pub(crate) struct Agent {
     /// A path to the socket for processes on this host, short enough for `connect` whatever the data root is.
     pub(crate) address: String,
@@ -33,7 +33,7 @@ impl Agent {
 }
 
 impl Session {
-    /// Returns `None` if the client has no agent with this id.
+    /// Creates a socket in `directory` that leads to the client's agent. Returns `None` if it has none with this id.
     pub(crate) async fn agent(&self, id: &str, directory: &Path, permissions: Permissions) -> Result<Option<Agent>> {
         let Ok(Some(())) = self.ask("/moby.sshforward.v1.SSH/CheckAgent", id).await else { return Ok(None) };
         let directory = File::open(directory)?;
@@ -41,7 +41,8 @@ impl Session {
         let listener = UnixListener::bind(&address)?;
         std::os::unix::fs::chown(&address, Some(permissions.uid), Some(permissions.gid))?;
         fs::set_permissions(&address, PermissionsExt::from_mode(permissions.mode))?;
-        let (session, id) = (self.clone(), id.to_owned());
+        let session = self.clone();
+        let id = id.to_owned();
         let serving = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((socket, _)) = listener.accept().await {

@@ -1,4 +1,4 @@
-//! Converts the file attributes of BuildKit's file transfer, whose mode has Go's bits.
+//! Converts file attributes from and to BuildKit's file transfer. Its mode has the bits of Go's `fs.FileMode`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -23,7 +23,8 @@ pub(super) fn path(bytes: &[u8]) -> PathBuf {
     OsStr::from_bytes(bytes).into()
 }
 
-/// Files from a client belong to root, and have no ACLs: those name the users of the client's machine.
+/// Converts the attributes of a client's file. Its owner becomes root and its ACLs are dropped, because both name users
+/// of the client's machine.
 pub(super) fn to_entry(stat: &Stat) -> Entry {
     let has = |bits| stat.mode & bits == bits;
     let kind = match SPECIAL_TYPES.iter().find(|(bits, _)| has(*bits)) {
@@ -42,11 +43,11 @@ pub(super) fn to_entry(stat: &Stat) -> Entry {
     }
 }
 
-/// `first_name` is the path of an earlier entry, if this one is a hard link to it.
+/// Converts attributes for a client. `first_name` is the path of an earlier entry, if this one is a hard link to it.
 pub(super) fn from_entry(path: &Path, entry: &Entry, size: u64, first_name: Option<&Path>) -> Stat {
     let bytes = |path: &Path| Bytes::copy_from_slice(path.as_os_str().as_bytes());
-    let mode =
-        SPECIAL_BITS.iter().filter(|(_, bit)| entry.mode & bit != 0).fold(entry.mode & 0o777, |m, (go, _)| m | go);
+    let special_bits = SPECIAL_BITS.iter().filter(|(_, bit)| entry.mode & bit != 0);
+    let mode = special_bits.fold(entry.mode & 0o777, |mode, (go, _)| mode | go);
     let xattrs = entry.xattrs.iter().map(|(name, value)| (name.clone(), Bytes::copy_from_slice(value))).collect();
     let stat = Stat { path: bytes(path), mode, modified: entry.modified.0, xattrs, ..Stat::default() };
     match &entry.kind {

@@ -21,7 +21,7 @@ fn description(cache: &CacheMount) -> String {
 }
 
 impl Job {
-    /// `--no-cache` also empties the cache mounts of the stages that it covers. Blocks.
+    /// Removes the cache mounts of the stages that `--no-cache` covers. Blocks.
     pub(in crate::job) fn empty_cache_mounts(&self) -> Result<()> {
         let stages = self.plans.get().into_iter().flatten().flat_map(|plan| &plan.stages);
         for step in stages.filter(|stage| stage.ignores_cache).flat_map(|stage| &stage.steps) {
@@ -35,11 +35,12 @@ impl Job {
         Ok(())
     }
 
-    /// Takes each cache once, and all in the order of their ids, so that two steps never wait for each other.
+    /// Locks and mounts a step's caches. They are locked in the order of their ids, so that two steps cannot deadlock.
     pub(super) async fn add_caches(self: &Arc<Self>, setup: &mut Setup, mut caches: Vec<CacheUse<'_>>) -> Result<()> {
         caches.sort_by_key(|(cache, ..)| &cache.id);
         for uses in caches.chunk_by(|a, b| a.0.id == b.0.id) {
-            let (cache, seed) = (uses[0].0.clone(), uses[0].2.clone());
+            let (cache, _, seed) = uses[0].clone();
+            let cache = cache.clone();
             let seed_layers = match &seed {
                 Some((Content::Layers(snapshot), _)) => snapshot.layers.layers(),
                 _ => &[],
