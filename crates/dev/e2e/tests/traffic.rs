@@ -60,7 +60,8 @@ fn labels_control_balancing_and_the_visible_client_address() {
     for (service, count) in [("hidden", 1), ("near", 1), ("sticky", 3), ("heavy", 2)] {
         lab.await_running(service, count);
     }
-    // conformance: works | docker service create --label skep.mesh.source=snat | tasks see the ingress host's address, as always in Docker; by default they see the client's
+    // conformance: works | docker service create --label skep.mesh.source=snat | tasks see the ingress host's address,
+    // as always in Docker; by default they see the client's
     for node in 1..=3 {
         await_answer(&lab, &url(node, 8081));
         let answer = lab.curl(&url(node, 8081)).ok();
@@ -72,7 +73,8 @@ fn labels_control_balancing_and_the_visible_client_address() {
         field(&lab.curl(&url(3, 8081)).stdout, "RemoteAddr:").starts_with(&machine)
     });
 
-    // conformance: works | docker service create --label skep.mesh.policy=local | a host without a task refuses connections at once
+    // conformance: works | docker service create --label skep.mesh.policy=local | a host without a task refuses
+    // connections at once
     await_answer(&lab, &url(2, 8082));
     for node in [1, 3] {
         assert!(refused(&lab, &url(node, 8082)), "node{node} has no task of it");
@@ -218,7 +220,8 @@ fn a_service_label_controls_which_services_may_connect() {
         lab.docker_words(node, &["exec", &container(node, service), "sh", "-c", command])
     };
     let asks = |from, url: &str| run(from, &format!("timeout 5 wget -qO- {url}"));
-    // conformance: works | docker service create --label skep.network.allow-from=web | enforced on both hosts; names still resolve
+    // conformance: works | docker service create --label skep.network.allow-from=web | enforced on both hosts; names
+    // still resolve
     eventually(SOON, "web reaches db", || asks((1, "web"), "http://db").stdout.trim() == "hello");
     asks((1, "web"), "http://tasks.db").ok();
     for node in 1..=3 {

@@ -141,6 +141,7 @@ impl Names {
                 | Object::Network(..)
                 | Object::Secret(..)
                 | Object::Config(..)
+                | Object::Resource(..)
                 | Object::Cluster(..) => {}
             }
         }

@@ -2,9 +2,9 @@
 
 use std::sync::Mutex;
 
+use skep_model::alerts::Problems;
 use skep_model::overview::Overview;
 use skep_monitor::Metrics;
-use skep_monitor::alerts::Problems;
 use skep_node::{Node, NodeError};
 use skep_os::clock::now;
 use skep_os::locked;

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
+use skep_model::proxy::ProxySettings;
+use skep_model::settings::Settings;
 use skep_store::{Event, Object};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,6 +64,8 @@ impl Dirty {
                     self.world = true;
                 }
             }
+            // Routes decide which networks hosts join, and the settings have the failover delay.
+            Object::Resource(..) => self.world |= event.is_about::<ProxySettings>() || event.is_about::<Settings>(),
             Object::Secret(..) | Object::Config(..) => {}
         }
     }

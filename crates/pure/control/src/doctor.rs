@@ -111,7 +111,7 @@ impl Needs {
         }
         let packet = networks.keys().next_back().copied().unwrap_or(0);
         let proxy =
-            Routing::of(view).ports.into_iter().filter_map(|(port, other)| other.is_none().then_some(port)).collect();
+            Routing::of(view).ports.iter().filter_map(|(port, other)| other.is_none().then_some(*port)).collect();
         Self { proxy, udp, packet, networks, sealed, published: published(view) }
     }
 

@@ -27,6 +27,7 @@ mod orchestrate;
 mod allocate;
 mod schedule;
 
+pub mod certificates;
 pub mod dispatch;
 pub mod doctor;
 mod explain;

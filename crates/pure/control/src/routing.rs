@@ -1,20 +1,20 @@
 //! Decides for the hosts' proxies which services are routed, on which networks, and on which ports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use skep_model::access::Account;
 use skep_model::network::Network;
-use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, RoutedService, SETTING_PREFIX, identity_domain};
+use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
 use skep_model::service::{Protocol, Service, ServiceSpec};
-use skep_model::settings::{DASHBOARD_DOMAIN, DASHBOARD_PORT};
+use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::task::TaskState;
 use skep_model::{Labels, NetworkId, STACK_LABEL, ServiceId};
 use skep_routes::certificates::{self, Issuer};
 use skep_routes::config::Config;
 use skep_routes::settings::Settings;
 use skep_routes::{Files, selection};
-use skep_store::View;
+use skep_store::{Event, View};
 
 #[derive(Default)]
 pub struct Routing {
@@ -26,25 +26,28 @@ pub struct Routing {
     pub dashboard: BTreeMap<u16, String>,
     /// Every host has an address on these.
     pub(crate) networks: BTreeSet<NetworkId>,
-}
-
-/// Whether the service's tasks join the ingress network.
-pub fn is_on_ingress(spec: &ServiceSpec) -> bool {
-    spec.ingress_ports().next().is_some() || (spec.networks().is_empty() && spec.labels.contains_key(HTTP_LABEL))
+    config: OnceLock<Config>,
 }
 
 impl Routing {
-    pub fn of(view: &View) -> Self {
-        let labels = view.cluster().into_iter().flat_map(|cluster| &cluster.spec.labels);
-        let settings =
-            labels.filter_map(|(key, value)| Some((key.strip_prefix(SETTING_PREFIX)?.to_owned(), value.clone())));
-        let mut routing =
-            Self { settings: settings.collect(), dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
+    /// Returns the routing of a view, which is computed once for all its readers.
+    pub fn of(view: &View) -> Arc<Self> {
+        view.derived(|view| Self::with_settings(view, view.only::<ProxySettings>().0))
+    }
+
+    /// Computes the routing that other settings of the proxy would give.
+    pub fn with_settings(view: &View, settings: Labels) -> Self {
+        let mut routing = Self { settings, dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
         let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
         if !candidates.is_empty() || !routing.settings.is_empty() {
             routing.select(view, &candidates);
         }
         routing
+    }
+
+    /// Whether the event is about a resource that routing is computed from.
+    pub(crate) fn depends_on(event: &Event) -> bool {
+        event.is_about::<ProxySettings>() || event.is_about::<settings::Settings>() || event.is_about::<Account>()
     }
 
     fn select(&mut self, view: &View, candidates: &[&Arc<Service>]) {
@@ -94,7 +97,7 @@ impl Routing {
         };
         let network = overlays(view, spec)
             .min_by_key(|it| (lacks_tasks(it), !is_preferred(it), it.spec.internal, lacks_proxies(it), &it.id));
-        let network = network.or(view.ingress_network().filter(|_| is_on_ingress(spec))).map(|it| it.id.clone());
+        let network = network.or(view.ingress_network().filter(|_| spec.is_on_ingress())).map(|it| it.id.clone());
         let vips = service.endpoint.iter().flat_map(|it| &it.virtual_ips).filter(|vip| {
             labels.contains_key(EAST_WEST_LABEL) && overlays(view, spec).any(|network| network.id == vip.network_id)
         });
@@ -124,6 +127,11 @@ impl Routing {
 
     pub(crate) fn is_on(&self) -> bool {
         self.is_public() || !self.services.is_empty()
+    }
+
+    /// Returns the compiled routes, which are kept for as long as this routing is. `view` is the one that it is of.
+    pub fn config(&self, view: &View) -> &Config {
+        self.config.get_or_init(|| self.compile(view))
     }
 
     pub fn compile(&self, view: &View) -> Config {
@@ -186,7 +194,7 @@ fn publisher(view: &View, port: u16) -> Option<&Arc<Service>> {
 
 /// Returns the dashboard's port and domain, or the reason why it is off.
 pub fn dashboard(view: &View) -> Result<(u16, String), String> {
-    view.records::<Account>().next().ok_or("there is no account; run `skep account create NAME --role admin`")?;
+    view.all::<Account>().next().ok_or("there is no account; run `skep account create NAME --role admin`")?;
     let settings = view.settings();
     let port = settings.number(DASHBOARD_PORT);
     match publisher(view, port).map(|service| &service.spec.name) {

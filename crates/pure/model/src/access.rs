@@ -7,7 +7,6 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Invalid, invalid};
-use crate::record::Record;
 use crate::{Timestamp, validate};
 
 /// Its text is `read-only`, `operator:STACK,STACK` or `admin`.
@@ -70,8 +69,8 @@ impl From<Role> for String {
     }
 }
 
-/// A person who signs in with a password. The key is the name.
-#[derive(Clone, Serialize, Deserialize)]
+/// A person who signs in with a password.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Account {
     pub role: Role,
     /// Argon2id, as a PHC string.
@@ -79,12 +78,8 @@ pub struct Account {
     pub created_at: Timestamp,
 }
 
-impl Record for Account {
-    const KIND: &'static str = "account";
-}
-
-/// A program's access to the API. The key is its name.
-#[derive(Clone, Serialize, Deserialize)]
+/// A program's access to the API.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Token {
     pub role: Role,
     /// SHA-256 of the token, in hex.
@@ -93,9 +88,13 @@ pub struct Token {
     pub expires_at: Option<Timestamp>,
 }
 
-impl Record for Token {
-    const KIND: &'static str = "token";
-}
+/// The swarm's key for signing session cookies. It is made with the first account.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct SessionKey(pub String);
+
+/// A session whose user has signed out, with the time at which it would have ended. It is named after the session's id.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct EndedSession(pub Timestamp);
 
 /// Checks the name of an account or token.
 pub fn check_name(name: &str) -> Result<(), Invalid> {

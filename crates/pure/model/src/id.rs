@@ -159,6 +159,15 @@ macro_rules! swarm_ids {
 }
 swarm_ids! { ClusterId JoinTokenId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId }
 
+impl SecretId {
+    /// Makes an id that differs for different texts, without random numbers. It is the 128-bit FNV-1a hash of the text.
+    pub fn derived_from(text: &str) -> Self {
+        const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+        const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
+        Self::from_bits(text.bytes().fold(OFFSET_BASIS, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME)))
+    }
+}
+
 macro_rules! hex_ids {
     ($($name:ident)*) => {$(
         impl $name {

@@ -38,8 +38,10 @@ pub mod traffic;
 pub mod validate;
 
 pub mod access;
+pub mod alerts;
+pub mod certificate;
 pub mod overview;
-pub mod record;
+pub mod resource;
 pub mod settings;
 pub mod usage;
 

@@ -6,14 +6,14 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::secret::Secret;
-use crate::{Labels, NetworkId};
+use crate::secret::{Secret, SecretBytes};
+use crate::{Labels, Meta, NetworkId, SecretId};
 
 /// Service label: the host names under which the proxy serves the service.
 pub const HTTP_LABEL: &str = "skep.http";
 /// Service label: the port on which other services call this one through the proxy.
 pub const EAST_WEST_LABEL: &str = "skep.east-west";
-/// The proxy's settings are the swarm's labels that start with this.
+/// Prefix of the swarm's labels that set the proxy's settings. State format 1 keeps the settings in such labels.
 pub const SETTING_PREFIX: &str = "skep.proxy.";
 /// Secret label: see [`Purpose`].
 pub const PURPOSE_LABEL: &str = "skep.proxy";
@@ -26,6 +26,10 @@ pub const PEER_PORT: u16 = 15443;
 pub fn identity_domain(service: &str) -> String {
     format!("{}.skep", service.to_lowercase())
 }
+
+/// The values of `skep proxy set`, by key.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ProxySettings(pub Labels);
 
 /// A service that has routes, or that a route calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +69,8 @@ pub struct PoolMember {
     pub proxy: Option<Ipv4Addr>,
 }
 
-/// What a secret is to the proxy.
+/// The use that the proxy makes of a secret. Users give the first three purposes. The others are for the secrets in
+/// which proxies receive the swarm's own certificates, and in which state format 1 stores them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A user's key and certificate chain.
@@ -107,13 +112,26 @@ impl Purpose {
         Self::NAMES[self as usize].1
     }
 
-    /// Whether the swarm makes and removes such secrets itself. `docker secret ls` leaves them out.
+    /// Whether only the swarm makes such secrets.
     pub fn is_internal(self) -> bool {
         !matches!(self, Self::Certificate | Self::DefaultCertificate | Self::File)
     }
 }
 
 impl Secret {
+    /// Wraps a certificate, key or challenge of the swarm in a secret.
+    pub fn for_proxy(id: SecretId, purpose: Purpose, subject: &str, text: &str) -> Self {
+        let labels = [(PURPOSE_LABEL, purpose.name()), (SUBJECT_LABEL, subject)];
+        Self {
+            name: format!("skep-proxy-{}-{id}", purpose.name()),
+            id,
+            meta: Meta::default(),
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            data: SecretBytes(text.into()),
+            templating: None,
+        }
+    }
+
     pub fn purpose(&self) -> Option<Purpose> {
         Purpose::of(&self.labels)
     }

@@ -14,21 +14,13 @@ impl std::fmt::Debug for SecretBytes {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Secret {
-    pub id: SecretId,
-    pub meta: Meta,
-    pub name: String,
-    pub labels: Labels,
-    pub data: SecretBytes,
-    /// Template driver that fills in the payload on the node that uses it: [`TEMPLATING_GOLANG`] or none.
-    #[serde(default)]
-    pub templating: Option<String>,
-}
+pub type Secret = Blob<SecretId>;
+pub type Config = Blob<ConfigId>;
 
+/// A secret or a config. The type of the id tells which.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Config {
-    pub id: ConfigId,
+pub struct Blob<Id> {
+    pub id: Id,
     pub meta: Meta,
     pub name: String,
     pub labels: Labels,

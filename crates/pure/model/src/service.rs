@@ -7,6 +7,7 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 pub use crate::connectivity::{NetworkAttachmentConfig, PortConfig, Protocol, PublishMode};
+use crate::proxy::HTTP_LABEL;
 use crate::task::TaskSpec;
 use crate::{Labels, Meta, NetworkId, ServiceId, Timestamp};
 
@@ -87,6 +88,11 @@ impl ServiceSpec {
     /// Ports published in ingress mode, which the mesh serves on every host.
     pub fn ingress_ports(&self) -> impl Iterator<Item = &PortConfig> {
         self.endpoint.iter().flat_map(|e| &e.ports).filter(|p| p.mode == PublishMode::Ingress)
+    }
+
+    /// Whether the tasks join the ingress network: for a published port, or for a route that has no other network.
+    pub fn is_on_ingress(&self) -> bool {
+        self.ingress_ports().next().is_some() || (self.networks().is_empty() && self.labels.contains_key(HTTP_LABEL))
     }
 }
 

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::Labels;
 use crate::access::Role;
 use crate::error::{Invalid, invalid};
-use crate::record::Record;
 use crate::storage::{FAILOVER_DELAYS, parse_failover_delay};
 use crate::time::parse_go_duration;
 
@@ -65,12 +64,8 @@ settings! {
 }
 
 /// The values that were set, by key.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Settings(Labels);
-
-impl Record for Settings {
-    const KIND: &'static str = "settings";
-}
 
 impl Settings {
     /// `None` restores the default. Errors do not repeat values, which may be passwords.

@@ -414,6 +414,9 @@ pub struct RestartPolicy {
     pub max_attempts: u64,
     /// Period in which `max_attempts` are counted; 0 is forever.
     pub window: Duration,
+    /// The client gave a window of 0 instead of none. Both mean the same, and Docker's API returns what was given.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_zero_window: bool,
 }
 
 /// swarmkit `defaultRestartDelay`.

@@ -3,15 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
+use skep_model::alerts::{Problems, SentAlerts};
 use skep_model::overview::{Overview, each};
-use skep_model::record::Record;
 use skep_model::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
 use skep_model::usage::Usage;
-
-/// Sentences by key. A key is `KIND/NAME`, such as `node-down/node2`.
-pub type Problems = BTreeMap<String, String>;
 
 /// The one alert that every manager sends by itself.
 pub const NO_LEADER: &str = "no-leader/swarm";
@@ -67,7 +63,7 @@ pub struct Alerts {
 
 impl Alerts {
     /// Continues with the alerts that were sent, so that a restart neither repeats nor resolves them.
-    pub fn resume(sent: &Sent) -> Self {
+    pub fn resume(sent: &SentAlerts) -> Self {
         Self { firing: sent.0.values().flat_map(Clone::clone).collect(), changing: BTreeMap::new() }
     }
 
@@ -86,14 +82,6 @@ impl Alerts {
     pub fn firing(&self) -> &Problems {
         &self.firing
     }
-}
-
-/// The alerts that each channel knows. It is replicated, so that the next leader continues.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sent(pub BTreeMap<String, Problems>);
-
-impl Record for Sent {
-    const KIND: &'static str = "alerts";
 }
 
 /// Returns the alerts that are in `these` and not in `those`.
@@ -120,7 +108,7 @@ mod tests {
     #[test]
     fn brief_problems_and_brief_recoveries_change_nothing() {
         assert_eq!(firing(Alerts::default(), "xx.xxxx..x...."), ".....xxxxxxx..");
-        let sent = Sent([("mail".into(), [Default::default()].into())].into());
+        let sent = SentAlerts([("mail".into(), [Default::default()].into())].into());
         assert_eq!(firing(Alerts::resume(&sent), ".xx..."), "xxxxx.");
     }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use skep_model::Timestamp;
+use skep_model::certificate::{EAST_WEST_ISSUER, LOCAL_ISSUER};
 
 use crate::config::Config;
 use crate::rule::covers;
@@ -25,16 +26,16 @@ pub enum Issuer {
 impl Issuer {
     pub fn name(&self) -> &str {
         match self {
-            Self::Local => "local",
-            Self::EastWest => "east-west",
+            Self::Local => LOCAL_ISSUER,
+            Self::EastWest => EAST_WEST_ISSUER,
             Self::Acme(resolver) => &resolver.directory,
         }
     }
 }
 
-/// A certificate that the swarm has.
+/// The names and dates of a certificate that the swarm has.
 #[derive(Clone, Debug)]
-pub struct Certificate {
+pub struct Validity {
     pub names: Vec<String>,
     /// See [`Issuer::name`]; `None` for a user's own.
     pub issuer: Option<String>,
@@ -68,7 +69,7 @@ fn issuer(config: &Config, name: &str, resolver: &str) -> Option<Issuer> {
 
 /// Returns when a name needs its next certificate: after two thirds of the lifetime of its issuer's last one, or a day
 /// before a user's own expires.
-pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'a Certificate>) -> Timestamp {
+pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'a Validity>) -> Timestamp {
     const DAY: Timestamp = Timestamp::from_secs(86_400);
     let covering = held.into_iter().filter(|held| held.names.iter().any(|own| covers(own, name)));
     let times = covering.filter_map(|held| match &held.issuer {

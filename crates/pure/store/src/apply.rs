@@ -9,13 +9,16 @@ use skep_model::assignment::TaskReport;
 use skep_model::cluster::Cluster;
 use skep_model::error::RpcCode;
 use skep_model::node::{Node, NodeSpec, Role};
+use skep_model::proxy::ProxySettings;
+use skep_model::resource::{ONLY, Owner, ResourceKey};
 use skep_model::service::{Endpoint, JobStatus, Service, ServiceSpec, UpdateStatus};
-use skep_model::task::{NetworkAttachment, TaskSpec, TaskState};
+use skep_model::task::{NetworkAttachment, RestartPolicy, TaskSpec, TaskState};
 use skep_model::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::Store;
 use crate::address::AddressOwner;
 use crate::change::{Batch, Change, Guard, ObjectKey};
+use crate::derived::Derived;
 use crate::event::{Event, Object};
 use crate::refused::Refused;
 use crate::view::{View, folded};
@@ -45,6 +48,8 @@ impl Store {
         }
         entry.view.index = index;
         entry.view.term = term;
+        entry.view.worker_format = entry.view.worker_format.max(batch.worker_format);
+        entry.view.derived = Derived::default();
         self.view = entry.view;
         Ok(entry.events)
     }
@@ -72,7 +77,7 @@ impl View {
             ObjectKey::Service(id) => ("service", id.as_str(), self.service(id).map(|o| o.meta)),
             ObjectKey::Task(id) => ("task", id.as_str(), self.task(id).map(|o| o.meta)),
             ObjectKey::Network(id) => ("network", id.as_str(), self.network(id).map(|o| o.meta)),
-            ObjectKey::Secret(id) => ("secret", id.as_str(), self.secret(id).map(|o| o.meta)),
+            ObjectKey::Secret(id) => ("secret", id.as_str(), self.secrets.get(id).map(|o| o.meta)),
             ObjectKey::Config(id) => ("config", id.as_str(), self.config(id).map(|o| o.meta)),
         };
         meta.map(|m| m.version).ok_or_else(|| Refused::not_found(kind, &id))
@@ -89,11 +94,13 @@ struct Entry {
     template: Option<(Arc<Service>, Arc<TaskSpec>)>,
 }
 
-/// Compares templates without the pull credentials, which don't make a running task out of date.
+/// Compares templates without what makes no running task out of date: pull credentials, and how a window of 0 was
+/// spelt.
 fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let bare = |spec: &TaskSpec| {
         let mut spec = spec.clone();
         spec.container.pull_auth = None;
+        spec.restart = spec.restart.map(|policy| RestartPolicy { has_zero_window: false, ..policy });
         spec
     };
     bare(&a.task) == bare(&b.task)
@@ -128,7 +135,7 @@ impl Entry {
     fn change(&mut self, change: &Change) -> Done {
         match change {
             Change::CreateCluster(cluster) => self.create_cluster(cluster),
-            Change::SetClusterSpec(spec) => self.with_cluster(|c| c.spec = (**spec).clone()),
+            Change::SetClusterSpec(spec) => self.set_cluster_spec(spec),
             Change::SetJoinTokens(tokens) => self.with_cluster(|c| c.join_tokens = tokens.clone()),
             Change::SetUnlockKey(key) => self.with_cluster(|c| c.unlock_key.clone_from(key)),
             Change::CreateJoinToken(token) => self.create_join_token(token),
@@ -223,12 +230,16 @@ impl Entry {
             }
             Change::DetachContainer { network_id, container_id } => self.detach_container(network_id, container_id),
 
-            Change::CreateSecret(secret) => self.create_secret(secret),
-            Change::SetSecretLabels { secret_id, labels } => self.label_secret(secret_id, labels),
-            Change::RemoveSecret { secret_id } => self.remove_secret(secret_id),
-            Change::CreateConfig(config) => self.create_config(config),
-            Change::SetConfigLabels { config_id, labels } => self.label_config(config_id, labels),
-            Change::RemoveConfig { config_id } => self.remove_config(config_id),
+            Change::CreateSecret(secret) => self.create_blob(secret),
+            Change::SetSecretLabels { secret_id, labels } => self.label_blob(secret_id, labels),
+            Change::RemoveSecret { secret_id } => self.remove_blob(secret_id),
+            Change::CreateConfig(config) => self.create_blob(config),
+            Change::SetConfigLabels { config_id, labels } => self.label_blob(config_id, labels),
+            Change::RemoveConfig { config_id } => self.remove_blob(config_id),
+
+            Change::Put(resource) => self.put_resource(resource),
+            Change::Delete { key, version } => self.delete_resource(key, *version),
+            Change::Migrate => self.migrate(),
         }
     }
 
@@ -237,7 +248,7 @@ impl Entry {
             return Err(Refused::NameConflict("a cluster object already exists".into()));
         }
         let cluster = Arc::new(Cluster { meta: self.created(), ..cluster.clone() });
-        self.view.cluster = Some(cluster.clone());
+        self.view.put_cluster(cluster.clone());
         self.emit(Object::Cluster(None, Some(cluster)));
         Ok(())
     }
@@ -249,8 +260,15 @@ impl Entry {
         if new != *old {
             new.meta = self.touched(old.meta);
             let new = Arc::new(new);
-            self.view.cluster = Some(new.clone());
+            let key = ResourceKey::of::<ProxySettings>(ONLY);
+            let settings_before = self.view.resource(&key).cloned();
+            self.view.put_cluster(new.clone());
             self.emit(Object::Cluster(Some(old), Some(new)));
+            // Before the migration, the proxy's settings are labels of the swarm.
+            let settings = self.view.resource(&key).cloned();
+            if settings.as_ref().map(|stored| &stored.body) != settings_before.as_ref().map(|stored| &stored.body) {
+                self.emit(Object::Resource(settings_before, settings));
+            }
         }
         Ok(())
     }
@@ -295,6 +313,7 @@ impl Entry {
         }
         self.hurry_keys()?;
         self.detach_all_of(id)?;
+        self.remove_owned_by(&Owner::Node(id.clone()));
         self.revoke(id);
         Ok(())
     }
@@ -421,6 +440,7 @@ impl Entry {
     fn remove_service(&mut self, id: &ServiceId) -> Done {
         let old = self.view.take_service(id).ok_or_else(|| Refused::not_found("service", id))?;
         self.emit(Object::Service(Some(old), None));
+        self.remove_owned_by(&Owner::Service(id.clone()));
         let tasks: Vec<_> = self.view.tasks_of_service(id).map(|t| (t.id.clone(), t.node_id.is_some())).collect();
         for (task, assigned) in tasks {
             if assigned {
@@ -457,6 +477,8 @@ impl Entry {
     }
 }
 
+mod blobs;
 mod join_tokens;
-mod objects;
+mod networks;
+mod resources;
 mod tasks;

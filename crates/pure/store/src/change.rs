@@ -10,6 +10,7 @@ use skep_model::cluster::{Cluster, ClusterSpec, GossipKey, JoinTokens, LimitedTo
 use skep_model::generic::GenericResource;
 use skep_model::network::{Attachment, Network, NetworkAllocation};
 use skep_model::node::{ManagerInfo, Node, NodeDescription, NodeSpec, NodeStatus, Role};
+use skep_model::resource::{Resource, ResourceKey};
 use skep_model::secret::{Config, Secret, SecretBytes};
 use skep_model::service::{Endpoint, Service, ServiceSpec, UpdateStatus};
 use skep_model::task::{NetworkAttachment, TaskState, TaskStatus};
@@ -64,6 +65,9 @@ pub struct Batch {
     /// The batch needs at least this format, whatever it contains.
     #[serde(skip)]
     pub(crate) format: Format,
+    /// Workers must read at least this format once the batch is applied.
+    #[serde(skip_serializing_if = "Format::is_first")]
+    pub(crate) worker_format: Format,
 }
 
 impl Batch {
@@ -76,6 +80,13 @@ impl Batch {
     pub fn needing(mut self, format: Format) -> Self {
         self.format = self.format.max(format);
         self
+    }
+
+    /// Sets a minimum format for all hosts, for contents that older workers would misunderstand, too.
+    #[must_use]
+    pub fn needing_on_workers(mut self, format: Format) -> Self {
+        self.worker_format = self.worker_format.max(format);
+        self.needing(format)
     }
 
     /// Makes the batch safe to propose again: it takes effect once.
@@ -289,4 +300,15 @@ pub enum Change {
     RemoveConfig {
         config_id: ConfigId,
     },
+
+    /// Creates or replaces a resource. `meta.version` must be that of the stored one, or zero if there is none. See
+    /// [`crate::View::put`].
+    Put(Box<Resource>),
+    /// Removes a resource, and those that it owns. See [`crate::View::delete`].
+    Delete {
+        key: ResourceKey,
+        version: u64,
+    },
+    /// Turns the hidden secrets and labels of state format 1 into resources, all at once.
+    Migrate,
 }

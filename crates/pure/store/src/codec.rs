@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 use skep_model::cluster::{Cluster, LimitedToken};
 use skep_model::network::Network;
 use skep_model::node::Node;
+use skep_model::resource::Resource;
 use skep_model::secret::{Config, Secret};
 use skep_model::service::Service;
 use skep_model::task::Task;
 use skep_model::{NetworkId, NodeId, ServiceId, Timestamp};
 
 use crate::change::Batch;
-use crate::format::{Format, needed};
+use crate::format::{Format, Needs, needed};
 use crate::messagepack::{self, Malformed};
 use crate::requests::Requests;
 use crate::restart::{FailureRecord, RestartRecord, SlotKey};
@@ -55,13 +56,23 @@ fn open(bytes: &[u8], newest: Format) -> Result<(Format, &[u8]), CodecError> {
 }
 
 impl Batch {
-    /// The state format that a manager must read to apply the batch.
+    /// The state formats that hosts must read before the batch may be written.
+    pub fn needs(&self) -> Needs {
+        needed(self).max(Needs { managers: self.format, workers: self.worker_format })
+    }
+
+    /// The format in the header of a decoded batch.
     pub fn format(&self) -> Format {
-        self.format.max(needed(self))
+        self.format
     }
 
     pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        write(vec![self.format().0], self)
+        let needs = self.needs();
+        let header = vec![needs.managers.0];
+        if needs.workers > self.worker_format {
+            return write(header, &self.clone().needing_on_workers(needs.workers));
+        }
+        write(header, self)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
@@ -95,12 +106,23 @@ pub(crate) struct Contents {
     join_tokens: Vec<LimitedToken>,
     cursors: Vec<(NetworkId, Ipv4Addr)>,
     requests: (u64, Vec<(u64, u128)>),
+    #[serde(skip_serializing_if = "Format::is_first")]
+    worker_format: Format,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    migrated: bool,
+    /// Without those that are derived from an old form.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    resources: Vec<Arc<Resource>>,
 }
 
 impl View {
     /// Encodes the whole state. Equal states give equal bytes.
     pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        let resources = self.resources.iter().filter(|(key, _)| !self.is_in_old_form(key));
         let contents = Contents {
+            worker_format: self.worker_format,
+            migrated: self.migrated,
+            resources: resources.map(|(_, resource)| resource.clone()).collect(),
             index: self.index,
             term: self.term,
             highest_raft_id: self.highest_raft_id,
@@ -109,8 +131,8 @@ impl View {
             services: self.services.values().cloned().collect(),
             tasks: self.tasks.values().cloned().collect(),
             networks: self.networks.values().cloned().collect(),
-            secrets: self.secrets.values().cloned().collect(),
-            configs: self.configs.values().cloned().collect(),
+            secrets: self.secrets.by_id.values().cloned().collect(),
+            configs: self.configs.by_id.values().cloned().collect(),
             restarts: self.restarts.iter().map(|((s, k), r)| (s.clone(), k.clone(), r.clone())).collect(),
             failures: self.failures.iter().map(|(s, r)| (s.clone(), r.clone())).collect(),
             join_tokens: self.join_tokens.values().cloned().collect(),
@@ -144,16 +166,19 @@ impl Store {
             index: contents.index,
             term: contents.term,
             highest_raft_id: contents.highest_raft_id,
-            cluster: contents.cluster,
+            worker_format: contents.worker_format,
+            migrated: contents.migrated,
             requests: Requests::from_contents(contents.requests.0, contents.requests.1),
             ..View::default()
         };
+        contents.cluster.into_iter().for_each(|o| view.put_cluster(o));
         contents.networks.into_iter().for_each(|o| view.put_network(o));
         contents.nodes.into_iter().for_each(|o| view.put_node(o));
         contents.services.into_iter().for_each(|o| view.put_service(o));
         contents.tasks.into_iter().for_each(|o| view.put_task(o));
-        contents.secrets.into_iter().for_each(|o| view.put_secret(o));
-        contents.configs.into_iter().for_each(|o| view.put_config(o));
+        contents.secrets.into_iter().for_each(|o| view.put_blob(o));
+        contents.configs.into_iter().for_each(|o| view.put_blob(o));
+        view.resources.extend(contents.resources.into_iter().map(|resource| (resource.key(), resource)));
         for (service, slot, record) in contents.restarts {
             view.restarts.insert((service, slot), record);
         }

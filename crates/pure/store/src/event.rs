@@ -8,6 +8,7 @@ use skep_model::Timestamp;
 use skep_model::cluster::Cluster;
 use skep_model::network::Network;
 use skep_model::node::{Availability, Node, NodeState, Role};
+use skep_model::resource::{Kind, Resource};
 use skep_model::secret::{Config, Secret};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::Task;
@@ -24,6 +25,7 @@ pub enum Object {
     Network(Option<Arc<Network>>, Option<Arc<Network>>),
     Secret(Option<Arc<Secret>>, Option<Arc<Secret>>),
     Config(Option<Arc<Config>>, Option<Arc<Config>>),
+    Resource(Option<Arc<Resource>>, Option<Arc<Resource>>),
 }
 
 /// One object changed by one log entry. Several changes of a batch to one object can be several events.
@@ -51,6 +53,7 @@ pub enum ObjectKind {
     Network,
     Secret,
     Config,
+    Resource,
 }
 
 fn action<T>(old: &Option<T>, new: &Option<T>) -> Action {
@@ -61,8 +64,9 @@ fn action<T>(old: &Option<T>, new: &Option<T>) -> Action {
     }
 }
 
+/// Evaluates `$body` for any of Docker's objects, and `$for_resource` for a resource.
 macro_rules! each {
-    ($object:expr, ($old:ident, $new:ident) => $body:expr) => {
+    ($object:expr, ($old:ident, $new:ident) => $body:expr, resource => $for_resource:expr) => {
         match $object {
             Object::Cluster($old, $new) => $body,
             Object::Node($old, $new) => $body,
@@ -71,6 +75,7 @@ macro_rules! each {
             Object::Network($old, $new) => $body,
             Object::Secret($old, $new) => $body,
             Object::Config($old, $new) => $body,
+            Object::Resource($old, $new) => $for_resource,
         }
     };
 }
@@ -81,7 +86,7 @@ fn either<T>(old: &Option<Arc<T>>, new: &Option<Arc<T>>) -> Option<Arc<T>> {
 
 impl Event {
     pub fn action(&self) -> Action {
-        each!(&self.object, (old, new) => action(old, new))
+        each!(&self.object, (old, new) => action(old, new), resource => action(old, new))
     }
 
     pub fn kind(&self) -> ObjectKind {
@@ -93,13 +98,26 @@ impl Event {
             Object::Network(..) => ObjectKind::Network,
             Object::Secret(..) => ObjectKind::Secret,
             Object::Config(..) => ObjectKind::Config,
+            Object::Resource(..) => ObjectKind::Resource,
         }
     }
 
     pub fn id(&self) -> String {
-        each!(&self.object, (old, new) => either(old, new).map(|o| o.id.to_string()).unwrap_or_default())
+        let id = each!(
+            &self.object,
+            (old, new) => either(old, new).map(|object| object.id.to_string()),
+            resource => either(old, new).map(|resource| resource.key().to_string())
+        );
+        id.unwrap_or_default()
     }
 
+    /// Whether the event is about a resource of the kind `K`.
+    pub fn is_about<K: Kind>(&self) -> bool {
+        let Object::Resource(old, new) = &self.object else { return false };
+        old.iter().chain(new).any(|resource| resource.body.kind() == K::KIND)
+    }
+
+    /// `None` for a resource.
     pub fn key(&self) -> Option<ObjectKey> {
         Some(match &self.object {
             Object::Cluster(..) => ObjectKey::Cluster,
@@ -109,6 +127,7 @@ impl Event {
             Object::Network(old, new) => ObjectKey::Network(either(old, new)?.id.clone()),
             Object::Secret(old, new) => ObjectKey::Secret(either(old, new)?.id.clone()),
             Object::Config(old, new) => ObjectKey::Config(either(old, new)?.id.clone()),
+            Object::Resource(..) => return None,
         })
     }
 
@@ -122,6 +141,7 @@ impl Event {
             Object::Network(old, new) => either(old, new).map(|o| name(&o.spec.name)),
             Object::Secret(old, new) => either(old, new).map(|o| name(&o.name)),
             Object::Config(old, new) => either(old, new).map(|o| name(&o.name)),
+            Object::Resource(old, new) => either(old, new).map(|o| name(&o.name)),
         }
         .unwrap_or_default()
     }
@@ -139,22 +159,22 @@ impl Event {
             | Object::Task(..)
             | Object::Network(..)
             | Object::Secret(..)
-            | Object::Config(..) => {}
+            | Object::Config(..)
+            | Object::Resource(..) => {}
         }
         out
     }
 
     /// Whether Docker reports the event. It is silent about tasks and the cluster, about service updates that change
-    /// nothing a user sees, and about heartbeats of nodes.
+    /// nothing a user sees, and about heartbeats of nodes. It knows no resources.
     pub fn is_public(&self) -> bool {
         match (&self.object, self.action()) {
-            (Object::Task(..) | Object::Cluster(..), _) => false,
+            (Object::Task(..) | Object::Cluster(..) | Object::Resource(..), _) => false,
             (Object::Node(Some(old), Some(new)), Action::Update) => old.spec != new.spec || self.attributes().len() > 1,
             (Object::Service(Some(old), Some(new)), Action::Update) => {
                 old.spec != new.spec || self.attributes().len() > 1
             }
             (Object::Network(..), Action::Update) => false,
-            (Object::Secret(old, new), _) if old.iter().chain(new).any(|secret| secret.is_record()) => false,
             (
                 Object::Node(..) | Object::Service(..) | Object::Network(..) | Object::Secret(..) | Object::Config(..),
                 _,

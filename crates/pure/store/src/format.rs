@@ -2,8 +2,8 @@
 //!
 //! Hosts of one swarm may run different releases. An older one would skip a field that it does not know, and its copy
 //! of the state would lack the field for good. So every addition names the [`Format`] that introduced it (`ADDITIONS`),
-//! every batch and snapshot begins with the format that it needs (`needed`), and nothing newer is written before every
-//! host reads it ([`may_write`]). How to add a field: `docs/howto/adding-a-field.md`.
+//! every batch and snapshot begins with the format that it needs (`needed`), and nothing newer is written before the
+//! hosts that must read it can ([`may_write`]). How to add a field: `docs/howto/adding-a-field.md`.
 
 mod scan;
 #[cfg(test)]
@@ -12,8 +12,11 @@ mod schema;
 mod tests;
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
+use skep_model::node::Role;
+use skep_model::resource::KIND_FORMATS;
 
 pub(crate) use scan::needed;
 
@@ -27,13 +30,73 @@ pub struct Format(pub u8);
 impl Format {
     /// Format of the first release. A host that reports no format reads this one.
     pub const FIRST: Self = Self(1);
+    /// Format that introduced the table of resources.
+    pub const RESOURCES: Self = Self(2);
     /// Newest format that this program reads and writes.
-    pub const NEWEST: Self = Self(1);
+    pub const NEWEST: Self = Self(2);
+
+    pub(crate) fn is_first(&self) -> bool {
+        *self == Self::FIRST
+    }
 }
 
-/// Additions since the first format, each with the format that introduced it: `Type.field`, `Enum::Value` or
-/// `Enum::Value.field`, as serde names them.
-pub(crate) const ADDITIONS: &[(&str, Format)] = &[];
+/// The formats that hosts must read. Managers read everything, workers only what their assignments depend on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Needs {
+    pub managers: Format,
+    pub workers: Format,
+}
+
+impl Needs {
+    pub fn of_all(format: Format) -> Self {
+        Self { managers: format, workers: format }
+    }
+
+    pub fn of_managers(format: Format) -> Self {
+        Self { managers: format, workers: Format::FIRST }
+    }
+
+    pub fn of(self, role: Role) -> Format {
+        match role {
+            Role::Manager => self.managers,
+            Role::Worker => self.workers,
+        }
+    }
+
+    #[must_use]
+    pub fn max(self, other: Self) -> Self {
+        Self { managers: self.managers.max(other.managers), workers: self.workers.max(other.workers) }
+    }
+}
+
+/// A host, and the newest format that it has reported to read.
+#[derive(Clone, Debug)]
+pub struct Reader {
+    pub name: String,
+    pub role: Role,
+    pub reads: Format,
+}
+
+/// A name as serde has it (`Type.field`, `Enum::Value` or `Enum::Value.field`), and the formats that it needs.
+pub(crate) type Addition = (&'static str, Needs);
+
+/// Additions since the first format. The parts of a new type need no line of their own, and kinds of resources name
+/// their format in their own table.
+pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
+    let additions = [
+        ("Batch.worker_format", Needs::of_managers(Format(2))),
+        ("Change::Delete", Needs::of_managers(Format(2))),
+        ("Change::Migrate", Needs::of_managers(Format(2))),
+        ("Change::Put", Needs::of_managers(Format(2))),
+        ("Contents.migrated", Needs::of_managers(Format(2))),
+        ("Contents.resources", Needs::of_managers(Format(2))),
+        ("Contents.worker_format", Needs::of_managers(Format(2))),
+        ("RestartPolicy.has_zero_window", Needs::of_managers(Format(2))),
+    ];
+    let kinds = KIND_FORMATS.iter().map(|(name, format)| (*name, Needs::of_managers(Format(*format))));
+    // A kind that is as old as the table needs nothing more than the table does.
+    additions.into_iter().chain(kinds.filter(|(_, needs)| needs.managers > Format::RESOURCES)).collect()
+});
 
 impl Default for Format {
     fn default() -> Self {
@@ -47,28 +110,23 @@ impl fmt::Display for Format {
     }
 }
 
-/// Checks that data of the format `needed` may be written: either such data exists already (`written`), or every host
-/// reads it. `hosts` has the names and formats of all hosts that must.
-pub fn may_write(
-    needed: Format,
-    written: Format,
-    hosts: impl IntoIterator<Item = (String, Format)>,
-) -> Result<(), Refused> {
-    if needed <= written {
-        return Ok(());
-    }
-    let older = hosts.into_iter().filter(|(_, reads)| *reads < needed).map(|(name, _)| name);
-    let older: Vec<String> = older.collect();
+/// Checks that data may be written: each host reads the format that the data needs of its role, or has been kept out
+/// since such data was first `written`.
+pub fn may_write(needed: Needs, written: Needs, hosts: impl IntoIterator<Item = Reader>) -> Result<(), Refused> {
+    let is_too_old = |host: &Reader| needed.of(host.role) > host.reads.max(written.of(host.role));
+    let older: Vec<String> = hosts.into_iter().filter(is_too_old).map(|host| host.name).collect();
     if older.is_empty() {
         return Ok(());
     }
+    let hosts = if needed.workers > written.workers { "host" } else { "manager" };
     Err(Refused::Precondition(format!(
-        "this needs a newer release of skep on every host of the swarm: upgrade {} first (state format {needed})",
-        older.join(", ")
+        "this needs a newer release of skep on every {hosts} of the swarm: upgrade {} first (state format {})",
+        older.join(", "),
+        needed.managers
     )))
 }
 
-/// Checks that a host that reads formats up to `reads` may join a swarm that uses the format `written`.
+/// Checks that a host that reads formats up to `reads` may join a swarm in which its role needs the format `written`.
 pub fn may_join(reads: Format, written: Format) -> Result<(), String> {
     if reads >= written {
         return Ok(());

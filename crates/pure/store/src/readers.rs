@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::NodeId;
-use skep_model::node::{Node, NodeState};
+use skep_model::node::{Node, NodeState, Role};
 
 use crate::View;
-use crate::format::{Format, may_write};
+use crate::format::{Format, Needs, Reader, may_write};
 use crate::refused::Refused;
 
 /// Formats that hosts reported to read. A host without a report reads the first format.
@@ -19,15 +19,15 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Names and formats of the hosts that must read what is written: every manager, and each worker that is not down.
-    pub fn of<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (String, Format)> + 'a {
+    /// Returns the hosts that can hold up a write: every manager, and each worker that is not down.
+    pub fn of<'a>(&'a self, view: &'a View) -> impl Iterator<Item = Reader> + 'a {
         let nodes = view.nodes().filter(|node| node.manager.is_some() || node.status.state != NodeState::Down);
         nodes.map(|node| {
-            let reads = match &node.manager {
-                Some(manager) => self.managers.get(&manager.raft_id),
-                None => self.nodes.get(&node.id),
+            let (role, reads) = match &node.manager {
+                Some(manager) => (Role::Manager, self.managers.get(&manager.raft_id)),
+                None => (Role::Worker, self.nodes.get(&node.id)),
             };
-            (node.description.hostname.clone(), reads.copied().unwrap_or_default())
+            Reader { name: node.description.hostname.clone(), role, reads: reads.copied().unwrap_or_default() }
         })
     }
 
@@ -36,6 +36,6 @@ impl Readers {
         let is_meant = |node: &&Arc<Node>| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id);
         let name = view.nodes().find(is_meant).map_or_else(String::new, |node| node.description.hostname.clone());
         let reads = self.managers.get(&raft_id).copied().unwrap_or_default();
-        may_write(needed, Format::FIRST, [(name, reads)])
+        may_write(Needs::of_managers(needed), view.needs(), [Reader { name, role: Role::Manager, reads }])
     }
 }

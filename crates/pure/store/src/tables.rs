@@ -1,15 +1,15 @@
-//! Inserts objects into the tables and indexes and removes them. No other code touches an index.
+//! Inserts objects into the tables and indexes and removes them. Secrets and configs are in `blobs`.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use skep_model::cluster::Cluster;
 use skep_model::network::Network;
 use skep_model::node::Node;
-use skep_model::secret::{Config, Secret};
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
-use skep_model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::address::AddressOwner;
 use crate::view::{View, folded};
@@ -194,25 +194,8 @@ impl View {
         Some(network)
     }
 
-    pub(crate) fn put_secret(&mut self, secret: Arc<Secret>) {
-        self.secret_names.insert(folded(&secret.name), secret.id.clone());
-        self.secrets.insert(secret.id.clone(), secret);
-    }
-
-    pub(crate) fn take_secret(&mut self, id: &SecretId) -> Option<Arc<Secret>> {
-        let secret = self.secrets.remove(id)?;
-        self.secret_names.remove(&folded(&secret.name));
-        Some(secret)
-    }
-
-    pub(crate) fn put_config(&mut self, config: Arc<Config>) {
-        self.config_names.insert(folded(&config.name), config.id.clone());
-        self.configs.insert(config.id.clone(), config);
-    }
-
-    pub(crate) fn take_config(&mut self, id: &ConfigId) -> Option<Arc<Config>> {
-        let config = self.configs.remove(id)?;
-        self.config_names.remove(&folded(&config.name));
-        Some(config)
+    pub(crate) fn put_cluster(&mut self, cluster: Arc<Cluster>) {
+        self.cluster = Some(cluster);
+        self.index_cluster();
     }
 }

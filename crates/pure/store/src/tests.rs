@@ -12,6 +12,7 @@ use skep_model::{ErrorKind, Labels, Meta, NodeId, ServiceId, TaskId, Timestamp};
 use crate::{Action, AddressOwner, Batch, Change, NewTask, ObjectKey, Refused, Request, Store};
 
 mod properties;
+mod resources;
 
 fn service(id: &str, name: &str) -> Service {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
@@ -519,7 +520,7 @@ fn a_snapshot_is_the_whole_store() {
 fn invalid_snapshots_are_reported() {
     assert!(Store::decode(b"").is_err());
     assert!(Store::decode(b"skepsnap").is_err());
-    assert!(Store::decode(b"skepsnap\x02").unwrap_err().to_string().contains("state format 2"));
+    assert!(Store::decode(b"skepsnap\x63").unwrap_err().to_string().contains("state format 99"));
     assert!(Store::decode(b"skepsnap\x01\xc1").is_err());
     assert!(Batch::decode(b"").is_err());
     assert!(Batch::decode(b"\x01\x00").is_err());

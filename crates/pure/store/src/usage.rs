@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use skep_model::error::RpcCode;
 use skep_model::network::HOST_NETWORKS;
-use skep_model::service::{PortConfig, Protocol, PublishMode, Service, ServiceSpec};
-use skep_model::task::TaskState;
+use skep_model::secret::Blob;
+use skep_model::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
+use skep_model::task::{ContainerSpec, TaskState};
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId};
 
+use crate::blobs::BlobId;
 use crate::refused::Refused;
 use crate::view::View;
 
@@ -47,16 +49,11 @@ impl View {
         }
     }
 
-    pub(crate) fn secret_unused(&self, id: &SecretId, name: &str) -> Result<(), Refused> {
-        let uses = |s: &&std::sync::Arc<Service>| s.spec.task.container.secrets.iter().any(|r| r.secret_id == *id);
-        let services: Vec<_> = self.services().filter(uses).map(|s| s.spec.name.as_str()).collect();
-        in_use("secret", name, &services)
-    }
-
-    pub(crate) fn config_unused(&self, id: &ConfigId, name: &str) -> Result<(), Refused> {
-        let uses = |s: &&std::sync::Arc<Service>| s.spec.task.container.configs.iter().any(|r| r.config_id == *id);
-        let services: Vec<_> = self.services().filter(uses).map(|s| s.spec.name.as_str()).collect();
-        in_use("config", name, &services)
+    pub(crate) fn blob_unused<Id: BlobId>(&self, blob: &Blob<Id>) -> Result<(), Refused> {
+        let uses = |spec: &ServiceSpec| Id::used_by(&spec.task.container).any(|(id, _)| *id == blob.id);
+        let users = self.services().filter(|service| uses(&service.spec));
+        let names: Vec<_> = users.map(|service| service.spec.name.as_str()).collect();
+        in_use(Id::KIND, &blob.name, &names)
     }
 
     /// Checks that the networks, secrets and configs of a spec exist (swarmkit `checkSecretExistence`,
@@ -67,12 +64,14 @@ impl View {
         if let Some(lost) = spec.networks().iter().find(|n| is_lost(&n.target)) {
             return Err(Refused::not_found("network", &lost.target));
         }
-        let secrets =
-            container.secrets.iter().filter(|r| self.secret(&r.secret_id).is_none_or(|s| s.name != r.secret_name));
-        not_found("secret", secrets.map(|r| r.secret_name.as_str()).collect())?;
-        let configs =
-            container.configs.iter().filter(|r| self.config(&r.config_id).is_none_or(|c| c.name != r.config_name));
-        not_found("config", configs.map(|r| r.config_name.as_str()).collect())
+        self.blobs_exist::<SecretId>(container)?;
+        self.blobs_exist::<ConfigId>(container)
+    }
+
+    fn blobs_exist<Id: BlobId>(&self, container: &ContainerSpec) -> Result<(), Refused> {
+        let is_lost = |id: &Id, name: &str| Id::table(self).get(id).is_none_or(|blob| blob.name != name);
+        let lost = Id::used_by(container).filter(|(id, name)| is_lost(id, name));
+        not_found(Id::KIND, lost.map(|(_, name)| name).collect())
     }
 
     /// swarmkit `checkPortConflicts`. An ingress port is open on every host, so it is unique in the swarm. Services may

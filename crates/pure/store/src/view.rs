@@ -6,15 +6,16 @@ use imbl::{OrdMap, OrdSet};
 use skep_model::cluster::{Cluster, LimitedToken};
 use skep_model::network::{INGRESS_NETWORK_NAME, Network};
 use skep_model::node::Node;
-use skep_model::record::Record;
-use skep_model::secret::{Config, Secret};
+use skep_model::resource::{Resource, ResourceKey};
+use skep_model::secret::{Blob, Config, Secret};
 use skep_model::service::Service;
-use skep_model::settings::Settings;
 use skep_model::task::Task;
 use skep_model::{ConfigId, JoinTokenId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 use crate::address::Addresses;
-use crate::format::Format;
+use crate::derived::Derived;
+use crate::format::{Format, Needs};
+use crate::hidden_secrets;
 use crate::requests::Requests;
 use crate::restart::{FailureRecord, RestartKey, RestartRecord, SlotKey};
 
@@ -22,8 +23,12 @@ use crate::restart::{FailureRecord, RestartKey, RestartRecord, SlotKey};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     pub(crate) index: u64,
-    /// Newest format that was ever written. A host that cannot read it cannot follow the log.
+    /// Newest format that was ever written. A manager that cannot read it cannot follow the log.
     pub(crate) format: Format,
+    /// Newest format of anything written that workers must read, too.
+    pub(crate) worker_format: Format,
+    /// Whether `Change::Migrate` was applied.
+    pub(crate) migrated: bool,
     /// Highest term of a leader whose guarded batch was applied.
     pub(crate) term: u64,
     /// Highest raft id that a manager ever had.
@@ -33,8 +38,10 @@ pub struct View {
     pub(crate) services: OrdMap<ServiceId, Arc<Service>>,
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
-    pub(crate) secrets: OrdMap<SecretId, Arc<Secret>>,
-    pub(crate) configs: OrdMap<ConfigId, Arc<Config>>,
+    pub(crate) secrets: Blobs<SecretId>,
+    pub(crate) configs: Blobs<ConfigId>,
+    /// Before the migration, those that have an old form are derived from it.
+    pub(crate) resources: OrdMap<ResourceKey, Arc<Resource>>,
     pub(crate) restarts: OrdMap<RestartKey, RestartRecord>,
     pub(crate) failures: OrdMap<ServiceId, FailureRecord>,
     pub(crate) revoked: OrdMap<NodeId, Timestamp>,
@@ -44,8 +51,8 @@ pub struct View {
     // Indexes, derived from the tables above and rebuilt when a snapshot is read.
     pub(crate) service_names: OrdMap<String, ServiceId>,
     pub(crate) network_names: OrdMap<String, NetworkId>,
-    pub(crate) secret_names: OrdMap<String, SecretId>,
-    pub(crate) config_names: OrdMap<String, ConfigId>,
+    /// The secrets that hold each resource in state format 1.
+    pub(crate) hidden_secrets: OrdMap<ResourceKey, OrdSet<SecretId>>,
     pub(crate) hostnames: OrdSet<(String, NodeId)>,
     pub(crate) by_service: OrdMap<ServiceId, OrdSet<TaskId>>,
     pub(crate) by_node: OrdMap<NodeId, OrdSet<TaskId>>,
@@ -53,6 +60,27 @@ pub struct View {
     pub(crate) waiting: OrdMap<TaskId, Arc<Task>>,
     /// The owners are derived. The cursors are state of their own, and in the snapshot.
     pub(crate) addresses: OrdMap<NetworkId, Addresses>,
+
+    pub(crate) derived: Derived,
+}
+
+/// Blobs by id, and their ids by name.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Blobs<Id: Ord> {
+    pub(crate) by_id: OrdMap<Id, Arc<Blob<Id>>>,
+    pub(crate) names: OrdMap<String, Id>,
+}
+
+impl<Id: Ord> Default for Blobs<Id> {
+    fn default() -> Self {
+        Self { by_id: OrdMap::new(), names: OrdMap::new() }
+    }
+}
+
+impl<Id: Ord> Blobs<Id> {
+    pub(crate) fn get(&self, id: &Id) -> Option<&Arc<Blob<Id>>> {
+        self.by_id.get(id)
+    }
 }
 
 /// Why a reference names no single object, in moby's words.
@@ -108,6 +136,21 @@ impl View {
         self.format
     }
 
+    /// The formats that hosts must read to take part in the swarm.
+    pub fn needs(&self) -> Needs {
+        Needs { managers: self.format, workers: self.worker_format }
+    }
+
+    /// Whether the swarm has left the old forms of state format 1: see [`crate::Change::Migrate`].
+    pub fn is_migrated(&self) -> bool {
+        self.migrated
+    }
+
+    /// Returns `compute(self)`, and remembers it for the clones of this view. The type `T` identifies the computation.
+    pub fn derived<T: std::any::Any + Send + Sync>(&self, compute: fn(&Self) -> T) -> Arc<T> {
+        self.derived.get_or_compute(|| compute(self))
+    }
+
     /// The highest term whose batch was applied.
     pub fn term(&self) -> u64 {
         self.term
@@ -139,7 +182,7 @@ impl View {
     }
 
     pub fn secret(&self, id: &SecretId) -> Option<&Arc<Secret>> {
-        self.secrets.get(id)
+        self.secrets.get(id).filter(|secret| hidden_secrets::key_of(secret).is_none())
     }
 
     pub fn config(&self, id: &ConfigId) -> Option<&Arc<Config>> {
@@ -173,33 +216,12 @@ impl View {
         self.networks.values()
     }
 
-    /// Without records.
     pub fn secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
-        self.secrets.values().filter(|secret| !secret.is_record())
-    }
-
-    /// The id of the secret that holds a record. It changes with every write.
-    pub fn record_id<T: Record>(&self, key: &str) -> Option<&SecretId> {
-        self.secret_names.get(&T::secret_name(key))
-    }
-
-    pub fn record<T: Record>(&self, key: &str) -> Option<T> {
-        T::from_secret(self.secret(self.record_id::<T>(key)?)?)
-    }
-
-    /// The records of one kind with their keys, in order.
-    pub fn records<T: Record>(&self) -> impl Iterator<Item = (&str, T)> {
-        let prefix = T::secret_name("");
-        let keys = self.secret_names.range(prefix.clone()..).map_while(move |(name, _)| name.strip_prefix(&prefix));
-        keys.filter_map(|key| Some((key, self.record(key)?)))
-    }
-
-    pub fn settings(&self) -> Settings {
-        self.record("").unwrap_or_default()
+        self.secrets.by_id.values().filter(|secret| hidden_secrets::key_of(secret).is_none())
     }
 
     pub fn configs(&self) -> impl Iterator<Item = &Arc<Config>> {
-        self.configs.values()
+        self.configs.by_id.values()
     }
 
     pub fn tasks_len(&self) -> usize {
@@ -267,9 +289,9 @@ impl View {
     }
 
     pub fn find_secret(&self, reference: &str) -> Result<&Arc<Secret>, LookupError> {
-        let named = self.secret_names.get(&folded(reference)).cloned().into_iter().collect();
-        match by_reference("secret", reference, &self.secrets, named, SecretId::as_str) {
-            Ok(secret) if secret.is_record() => {
+        let named = self.secrets.names.get(&folded(reference)).cloned().into_iter().collect();
+        match by_reference("secret", reference, &self.secrets.by_id, named, SecretId::as_str) {
+            Ok(secret) if hidden_secrets::key_of(secret).is_some() => {
                 Err(LookupError::NotFound { kind: "secret", reference: reference.to_owned() })
             }
             found => found,
@@ -277,8 +299,8 @@ impl View {
     }
 
     pub fn find_config(&self, reference: &str) -> Result<&Arc<Config>, LookupError> {
-        let named = self.config_names.get(&folded(reference)).cloned().into_iter().collect();
-        by_reference("config", reference, &self.configs, named, ConfigId::as_str)
+        let named = self.configs.names.get(&folded(reference)).cloned().into_iter().collect();
+        by_reference("config", reference, &self.configs.by_id, named, ConfigId::as_str)
     }
 
     /// Finds a task by its id or its full name, `web.1.<id>`.

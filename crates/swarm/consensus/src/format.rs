@@ -1,24 +1,24 @@
 //! State formats during upgrades: nothing may be written that a host of an older release would misread.
 
-use skep_store::{Format, Refused, format};
+use skep_store::{Format, Needs, Refused, format};
 
 use crate::handle::Consensus;
 
 impl Consensus {
-    /// Checks that every host reads the format `needed`. The error names those that do not.
-    pub(crate) fn may_write(&self, needed: Format) -> Result<(), Refused> {
+    /// Checks that every host reads the format that its role needs. The error names those that do not.
+    pub(crate) fn may_write(&self, needed: Needs) -> Result<(), Refused> {
         let view = self.view();
-        if needed <= view.format() {
+        let written = view.needs();
+        if needed.max(written) == written {
             return Ok(());
         }
-        format::may_write(needed, view.format(), self.inner.transport.readers(&view))
+        format::may_write(needed, written, self.inner.transport.readers(&view))
     }
 
-    /// Returns the newest state format that this manager may write now if it leads.
-    pub fn writable(&self) -> Format {
-        let view = self.view();
-        let readers = self.inner.transport.readers(&view);
-        let all_read = readers.into_iter().map(|(_, reads)| reads).min();
-        all_read.unwrap_or(self.inner.config.format).min(self.inner.config.format).max(view.format())
+    /// Returns the newest state format that every manager reads, and every worker that is not down. Only the leader
+    /// hears from the workers.
+    pub fn read_by_all(&self) -> Format {
+        let readers = self.inner.transport.readers(&self.view());
+        readers.into_iter().map(|reader| reader.reads).fold(self.inner.config.format, Format::min)
     }
 }

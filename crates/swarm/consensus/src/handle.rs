@@ -130,7 +130,7 @@ impl Consensus {
     /// Proposes a batch and waits until it is applied here. Proposals made at the same time share one write to disk.
     #[boxed]
     pub async fn propose(&self, batch: Batch) -> Result<Applied, ProposeError> {
-        self.may_write(batch.format()).map_err(ProposeError::Refused)?;
+        self.may_write(batch.needs()).map_err(ProposeError::Refused)?;
         self.propose_encoded(encode(&batch)?, None).await
     }
 
@@ -138,7 +138,7 @@ impl Consensus {
     /// `term`. It has no deadline, because a leader has to know the outcome before it decides again.
     #[boxed]
     pub async fn propose_as_leader(&self, term: u64, batch: Batch) -> Result<Applied, ProposeError> {
-        self.may_write(batch.format()).map_err(ProposeError::Refused)?;
+        self.may_write(batch.needs()).map_err(ProposeError::Refused)?;
         let payload = encode(&batch.in_term(term))?;
         let mut leadership = self.leadership();
         tokio::select! {

@@ -98,7 +98,7 @@ impl Machine {
         let batch = Batch::decode_up_to(&payload.0, self.format)
             .map_err(|error| self.cannot_read("entry", id.index, &error))?;
         if batch.format() > self.state.store.read().format() {
-            tracing::warn!("state format {} is in use: hosts of older releases cannot come back", batch.format());
+            tracing::info!("state format {} is in use: managers of older releases cannot come back", batch.format());
         }
         Ok(match self.state.store.apply(id.index, id.leader_id.term, &batch) {
             Ok(events) => {

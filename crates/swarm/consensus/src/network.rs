@@ -13,7 +13,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
-use skep_store::{Format, View};
+use skep_store::{Reader, View};
 
 use crate::config::Timing;
 use crate::member::Peer;
@@ -47,9 +47,8 @@ pub enum TransportError {
 pub trait Transport: Send + Sync + 'static {
     async fn call(&self, peer: &Peer, message: Bytes, timeout: Duration) -> Result<Bytes, TransportError>;
 
-    /// Returns the names of the hosts that must be able to read new writes, with the newest state format that each has
-    /// reported.
-    fn readers(&self, view: &View) -> Vec<(String, Format)>;
+    /// Returns the hosts that can hold up a write, each with the newest state format that it has reported.
+    fn readers(&self, view: &View) -> Vec<Reader>;
 }
 
 /// Creates a client for each peer and purpose, so that replication, heartbeats and snapshots do not wait for each

@@ -51,7 +51,7 @@ async fn nothing_newer_is_written_while_a_manager_would_misread_it() {
         assert!(matches!(refused, ProposeError::Refused(_)), "{refused}");
         assert!(refused.to_string().contains("upgrade manager3 first"), "{refused}");
     }
-    assert_eq!(one.writable(), Format(1));
+    assert_eq!(one.read_by_all(), Format(1));
     one.propose(create("old")).await.unwrap();
     has(&three, "old").await;
 
@@ -66,7 +66,7 @@ async fn nothing_newer_is_written_while_a_manager_would_misread_it() {
     };
     stop(three).await;
     let three = hub.start(third(2)).await;
-    assert_eq!(one.writable(), Format(2));
+    assert_eq!(one.read_by_all(), Format(2));
     one.propose(newer("newer")).await.unwrap();
     has(&three, "newer").await;
 
@@ -83,7 +83,6 @@ async fn nothing_newer_is_written_while_a_manager_would_misread_it() {
         }
     };
     assert!(why.contains("upgrade skep on this host"), "{why}");
-    assert_eq!(one.writable(), Format(2), "what is in use stays in use");
     one.propose(newer("newest")).await.unwrap();
     let three = hub.start(third(2)).await;
     has(&three, "newest").await;

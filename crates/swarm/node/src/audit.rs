@@ -61,7 +61,7 @@ impl AuditLog {
     /// objects.
     pub(crate) fn record(&self, index: u64, view: &View, changes: &[Change]) {
         let who = requester();
-        for change in changes {
+        for change in changes.iter().filter(|change| **change != Change::Migrate) {
             let (what, id, name) = described(change, view);
             self.write(&Line { at: now().to_string(), who: &who, what, id: &id, name: &name, index: Some(index) });
         }
@@ -178,6 +178,8 @@ fn described(change: &Change, view: &View) -> (&'static str, String, String) {
         Change::RemoveConfig { config_id: id } => {
             ("config.remove", id.to_string(), view.config(id).map(|c| c.name.clone()).unwrap_or_default())
         }
+        Change::Put(resource) => ("resource.put", String::new(), resource.key().to_string()),
+        Change::Delete { key, .. } => ("resource.delete", String::new(), key.to_string()),
         // Nobody requests these. A new change that a user can request belongs above.
         _ => plain("other"),
     }

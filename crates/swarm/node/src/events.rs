@@ -103,7 +103,7 @@ impl SwarmEvent {
             ObjectKind::Network => EventKind::Network,
             ObjectKind::Secret => EventKind::Secret,
             ObjectKind::Config => EventKind::Config,
-            ObjectKind::Cluster | ObjectKind::Task => return None,
+            ObjectKind::Cluster | ObjectKind::Task | ObjectKind::Resource => return None,
         };
         let action = match event.action() {
             Action::Create => EventAction::Create,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use skep_consensus::{
     Config, Consensus, EventStream, Fault, MemberRole, Notice, Peer, ProposeError, SimDisk, Transport, TransportError,
 };
-use skep_store::{Batch, Format, View};
+use skep_store::{Batch, Reader, View};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, yield_now};
@@ -417,7 +417,7 @@ impl Transport for Wire {
     }
 
     /// Empty, because all simulated hosts run this program.
-    fn readers(&self, _: &View) -> Vec<(String, Format)> {
+    fn readers(&self, _: &View) -> Vec<Reader> {
         Vec::new()
     }
 }

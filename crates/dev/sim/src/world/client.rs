@@ -149,7 +149,7 @@ fn random_spec(name: &str, view: &View, hosts: usize, dice: &mut Dice) -> Servic
     let condition = if dice.percent(80) { RestartCondition::Any } else { RestartCondition::OnFailure };
     let max_attempts = if dice.percent(20) { 1 + dice.below(3) as u64 } else { 0 };
     let delay = Some(if dice.percent(20) { Duration::ZERO } else { dice.millis(50, 1_500) });
-    spec.task.restart = Some(RestartPolicy { condition, delay, max_attempts, window: Duration::ZERO });
+    spec.task.restart = Some(RestartPolicy { condition, delay, max_attempts, ..RestartPolicy::default() });
     spec.update = Some(update_config(dice));
     spec.rollback = Some(update_config(dice));
     if dice.percent(40) {

@@ -460,7 +460,7 @@ const RATES_PPM: usize = 5_000;
 /// Returns the changes of `swarm init` and of the joins after it.
 fn found(managers: usize, hosts: usize) -> Batch {
     let mut changes = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut Dice::new(1));
-    changes.push(storage::settings());
+    changes.extend([Change::Migrate, storage::settings()]);
     let empty = Store::new();
     for host in (0..hosts).map(HostId) {
         let role = if host.0 < managers { Role::Manager } else { Role::Worker };

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::record::Record;
+use skep_model::resource::{ONLY, Resource};
 use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
 use skep_model::settings::{self, Settings};
 use skep_model::task::{Mount, MountKind, Placement, Task, VolumeOptions};
-use skep_model::{SecretId, ServiceId, TaskId};
+use skep_model::{ServiceId, TaskId};
 use skep_store::Change;
 
 use crate::HostId;
@@ -95,7 +95,7 @@ pub(crate) fn settings() -> Change {
     let mut settings = Settings::default();
     let set = settings.set(settings::FAILOVER_DELAY.key, Some(format!("{}s", FAILOVER_DELAY.as_secs())));
     assert_eq!(set, Ok(()), "the simulator's failover delay is a valid setting");
-    Change::CreateSecret(Box::new(settings.to_secret("", SecretId::from_bits(1))))
+    Change::Put(Box::new(Resource::new(ONLY, settings)))
 }
 
 /// Turns the service into a database: stop-first, and the only writer of its storage.

@@ -9,30 +9,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
-use skep_model::access::{Account, Role};
-use skep_model::record::Record;
+use skep_model::access::{Account, EndedSession, Role, SessionKey};
+use skep_model::resource::ONLY;
 use skep_model::settings::{DASHBOARD_SESSION, OIDC_CLAIM, OIDC_CLIENT_ID, OIDC_ISSUER, OIDC_ROLES};
 use skep_store::View;
 
 use super::token;
 
 pub(super) const COOKIE: &str = "__Host-skep";
-
-/// The swarm's key for session cookies. It is made with the first account.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SigningKey(pub(crate) String);
-
-impl Record for SigningKey {
-    const KIND: &'static str = "session-key";
-}
-
-/// A session whose user has signed out, with the time at which it would have ended. The key is its id.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Ended(pub(crate) Timestamp);
-
-impl Record for Ended {
-    const KIND: &'static str = "ended-session";
-}
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Session {
@@ -60,14 +44,17 @@ impl Session {
         let session: Self = serde_json::from_slice(&BASE64.decode(text).ok()?).ok()?;
         let (key, role) = session.key_and_role(view)?;
         hmac::verify(&key, text.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
-        let is_open = now < session.ends && view.record_id::<Ended>(&session.id).is_none();
+        let is_open = now < session.ends && view.get::<EndedSession>(&session.id).is_none();
         (is_open && session.id == token::digest(csrf)).then_some((session, role))
     }
 
     /// The key depends on the password, or on the settings of single sign-on, so that changing them ends the session.
     fn key_and_role(&self, view: &View) -> Option<(hmac::Key, Role)> {
         let (basis, role) = match &self.oidc_role {
-            None => view.record::<Account>(&self.user).map(|account| (account.password_hash, account.role))?,
+            None => {
+                let account = view.get::<Account>(&self.user)?.spec;
+                (account.password_hash.clone(), account.role.clone())
+            }
             Some(role) => {
                 let settings = view.settings();
                 (
@@ -76,21 +63,23 @@ impl Session {
                 )
             }
         };
-        Some((hmac::Key::new(hmac::HMAC_SHA256, (view.record::<SigningKey>("")?.0 + &basis).as_bytes()), role))
+        let SessionKey(swarm_key) = view.get::<SessionKey>(ONLY)?.spec;
+        Some((hmac::Key::new(hmac::HMAC_SHA256, format!("{swarm_key}{basis}").as_bytes()), role))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use skep_model::SecretId;
+    use skep_model::resource::Resource;
     use skep_store::{Batch, Change, Store};
 
     use super::*;
 
     #[test]
     fn a_session_needs_both_halves_unchanged_and_ends() {
-        let (mut store, key) = (Store::new(), SigningKey(token::random()).to_secret("", SecretId::from_bits(1)));
-        store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![Change::CreateSecret(Box::new(key))])).unwrap();
+        let mut store = Store::new();
+        let key = store.read().put(Resource::new(ONLY, SessionKey(token::random())));
+        store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![Change::Migrate, key])).unwrap();
         let (header, csrf) = Session::begin(store.read(), "ada", Some(Role::ReadOnly), Timestamp::ZERO).unwrap();
         let cookie = header.split(['=', ';']).nth(1).unwrap();
         let verify = |cookie: &str, csrf: &str, hour: i64| {

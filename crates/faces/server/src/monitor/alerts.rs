@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_model::alerts::{Problems, SentAlerts as Sent};
 use skep_model::error::sentence;
 use skep_model::settings::{ALERTS_DELAY, Settings};
-use skep_monitor::alerts::{self, Alerts, NO_LEADER, Problems, Sent};
+use skep_monitor::alerts::{self, Alerts, NO_LEADER};
 use skep_node::NodeError;
 use skep_os::clock::now;
 use skep_telemetry::notify::{Channel, Message};
@@ -49,7 +50,7 @@ impl Watcher {
         let node = state.node();
         let view = node.view()?;
         let settings = view.settings();
-        let known = view.record::<Sent>("").unwrap_or_default();
+        let known = view.only::<Sent>();
         let present =
             alerts::problems(&state.observed().overview(node)?, &node.certificates_in_use(), &settings, now());
         let alerts = self.alerts.get_or_insert_with(|| Alerts::resume(&known));

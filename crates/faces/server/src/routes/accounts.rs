@@ -7,12 +7,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde_json::Value;
 use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
+use skep_model::access::SessionKey;
 use skep_model::access::{Account, Token, check_name};
-use skep_model::record::Record;
+use skep_model::resource::Kind;
 use skep_os::clock::now;
 use skep_store::View;
 
-use crate::auth::session::SigningKey;
 use crate::auth::{password, token};
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, Params, Path};
@@ -53,12 +53,14 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn existing<T: Record>(view: &View, name: &str) -> Result<T> {
-    view.record(name).ok_or_else(|| ApiError::not_found(format!("{} {name} not found", T::KIND)))
+fn existing<T: Kind>(view: &View, name: &str) -> Result<T> {
+    view.get::<T>(name)
+        .map(|stored| stored.spec.clone())
+        .ok_or_else(|| ApiError::not_found(format!("{} {name} not found", T::KIND)))
 }
 
-fn check_new<T: Record>(view: &View, name: &str) -> Result<()> {
-    match view.record_id::<T>(name) {
+fn check_new<T: Kind>(view: &View, name: &str) -> Result<()> {
+    match view.get::<T>(name) {
         Some(_) => Err(ApiError::new(StatusCode::CONFLICT, format!("{} {name} already exists", T::KIND))),
         None => Ok(check_name(name)?),
     }
@@ -70,15 +72,15 @@ async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api:
         role: account.role,
         created_at: account.created_at.to_string(),
     };
-    Ok(Json(state.node().view()?.records().map(row).collect()))
+    Ok(Json(state.node().view()?.all::<Account>().map(|stored| (stored.name, stored.spec.clone())).map(row).collect()))
 }
 
 async fn create_account(State(state): State<ServerState>, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
     let (node, view) = (state.node(), state.node().view()?);
     check_new::<Account>(&view, &new.name)?;
     let account = Account { role: new.role, password_hash: password::hash(new.password).await?, created_at: now() };
-    if view.record_id::<SigningKey>("").is_none() {
-        node.write_record(&view, "", Some(&SigningKey(token::random()))).await?;
+    if view.get::<SessionKey>("").is_none() {
+        node.write_record(&view, "", Some(&SessionKey(token::random()))).await?;
     }
     node.write_record(&view, &new.name, Some(&account)).await?;
     node.audit().note("account.create", &format!("{} ({})", new.name, account.role));
@@ -102,7 +104,7 @@ async fn update_account(
     Ok(())
 }
 
-async fn remove<T: Record>(State(state): State<ServerState>, Path(name): Path<String>) -> Result<StatusCode> {
+async fn remove<T: Kind>(State(state): State<ServerState>, Path(name): Path<String>) -> Result<StatusCode> {
     let view = state.node().view()?;
     existing::<T>(&view, &name)?;
     state.node().write_record::<T>(&view, &name, None).await?;
@@ -117,7 +119,7 @@ async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::T
         created_at: token.created_at.to_string(),
         expires_at: token.expires_at.map_or_else(String::new, |at| at.to_string()),
     };
-    Ok(Json(state.node().view()?.records().map(row).collect()))
+    Ok(Json(state.node().view()?.all::<Token>().map(|stored| (stored.name, stored.spec.clone())).map(row).collect()))
 }
 
 async fn create_token(

@@ -16,12 +16,13 @@ use skep_os::clock::now;
 use skep_store::View;
 
 use crate::auth::oidc::Provider;
-use crate::auth::session::{Ended, Session};
+use crate::auth::session::Session;
 use crate::auth::{Caller, password};
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, header};
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
 use crate::state::ServerState;
+use skep_model::access::EndedSession;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -67,7 +68,9 @@ async fn begin(
 
 async fn check_password(view: &View, name: &str, password: String, client: IpAddr) -> Result<Account> {
     let attempt = async {
-        password::verify(view.record(name), password).await.ok_or_else(|| ApiError::forbidden("wrong name or password"))
+        password::verify(view.get::<Account>(name).map(|stored| stored.spec.clone()), password)
+            .await
+            .ok_or_else(|| ApiError::forbidden("wrong name or password"))
     };
     password::throttled(client, attempt).await
 }
@@ -128,10 +131,10 @@ fn session(caller: Option<Extension<Caller>>) -> Result<Session> {
 
 async fn end(State(state): State<ServerState>, caller: Option<Extension<Caller>>) -> Result<()> {
     let (session, node, view) = (session(caller)?, state.node(), state.node().view()?);
-    node.write_record(&view, &session.id, Some(&Ended(session.ends))).await?;
+    node.write_record(&view, &session.id, Some(&EndedSession(session.ends))).await?;
     node.audit().note("session.end", &session.user);
-    for (id, _) in Vec::from_iter(view.records().filter(|(_, Ended(at))| *at < now())) {
-        let _ = node.write_record::<Ended>(&view, id, None).await;
+    for id in Vec::from_iter(view.all::<EndedSession>().filter(|ended| ended.spec.0 < now()).map(|ended| ended.name)) {
+        let _ = node.write_record::<EndedSession>(&view, id, None).await;
     }
     Ok(())
 }

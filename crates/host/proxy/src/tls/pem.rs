@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use skep_model::Timestamp;
-use skep_routes::certificates::Certificate;
+use skep_routes::certificates::Validity;
 use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 
@@ -41,11 +41,11 @@ pub fn check(bundle: &str) -> Result<(), Error> {
 }
 
 /// Returns the names and the validity of a bundle's first certificate. The field `issuer` stays `None`.
-pub fn describe(bundle: &str) -> Result<Certificate, Error> {
+pub fn describe(bundle: &str) -> Result<Validity, Error> {
     describe_der(chain(bundle).first().ok_or(Error::NoCertificate)?)
 }
 
-pub(crate) fn describe_der(der: &[u8]) -> Result<Certificate, Error> {
+pub(crate) fn describe_der(der: &[u8]) -> Result<Validity, Error> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(X509Error::from)?;
     let names = certificate.subject_alternative_name()?.into_iter().flat_map(|names| &names.value.general_names);
     let names = names.filter_map(|name| match *name {
@@ -56,7 +56,7 @@ pub(crate) fn describe_der(der: &[u8]) -> Result<Certificate, Error> {
     });
     let [not_before, not_after] = [certificate.validity().not_before, certificate.validity().not_after]
         .map(|time| Timestamp(time.timestamp().max(0).saturating_mul(1_000_000_000)));
-    Ok(Certificate { names: names.collect(), issuer: None, not_before, not_after })
+    Ok(Validity { names: names.collect(), issuer: None, not_before, not_after })
 }
 
 /// Returns the bundle without its key. Use it only for bundles that the swarm made: it relies on the key coming first.

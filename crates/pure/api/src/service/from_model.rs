@@ -209,7 +209,7 @@ impl From<&task_model::RestartPolicy> for RestartPolicy {
             condition: condition.into(),
             delay: policy.delay.map(nanos),
             max_attempts: Some(policy.max_attempts),
-            window: (!policy.window.is_zero()).then(|| nanos(policy.window)),
+            window: (policy.has_zero_window || !policy.window.is_zero()).then(|| nanos(policy.window)),
         }
     }
 }

@@ -239,6 +239,7 @@ fn restart(policy: &RestartPolicy) -> Result<task_model::RestartPolicy> {
         delay: policy.delay.map(|n| duration(n, "restart-delay")).transpose()?,
         max_attempts: policy.max_attempts.unwrap_or(0),
         window: duration(policy.window.unwrap_or(0), "restart-window")?,
+        has_zero_window: policy.window == Some(0),
     })
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
     }
     let nodes: Vec<_> = plan.view().nodes().cloned().collect();
     let mut indexes: BTreeSet<u16> = nodes.iter().filter_map(|n| n.mesh_index).collect();
-    let mut wanted = Routing::of(plan.view()).networks;
+    let mut wanted = Routing::of(plan.view()).networks.clone();
     wanted.extend(plan.view().ingress_network().map(|network| network.id.clone()));
     for node in nodes {
         attach_node(plan, &node, &wanted, &mut indexes);

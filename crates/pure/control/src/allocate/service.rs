@@ -11,7 +11,6 @@ use skep_store::{Change, View};
 use super::{address, network, port};
 use crate::dirty::Dirty;
 use crate::plan::Plan;
-use crate::routing::is_on_ingress;
 
 pub(crate) fn services(plan: &mut Plan, dirty: &Dirty) {
     let all = dirty.everything || dirty.world;
@@ -45,7 +44,7 @@ pub(super) fn networks(view: &View, spec: &ServiceSpec) -> Result<Vec<Arc<Networ
 
 /// The ingress network, if the service needs it.
 pub(super) fn ingress(view: &View, spec: &ServiceSpec) -> Result<Option<Arc<Network>>, String> {
-    if !is_on_ingress(spec) {
+    if !spec.is_on_ingress() {
         return Ok(None);
     }
     let network = view.ingress_network().ok_or("no ingress network is present")?;

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceRecord};
 use skep_model::node::NodeState;
-use skep_model::proxy::{EAST_WEST_LABEL, Purpose};
+use skep_model::proxy::EAST_WEST_LABEL;
+use skep_model::secret::Secret;
 use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::template::{Context, NodeFacts, expand};
@@ -15,7 +17,8 @@ use skep_routes::selection;
 use skep_store::{AddressOwner, Event, Object, View};
 
 use super::guards::{add_guards, may_change_guards};
-use crate::routing::{Routing, identity_name};
+use super::proxy_secrets;
+use crate::routing::Routing;
 
 /// Assignments of one node. For many nodes of one view use [`Assigner`].
 pub fn assignments(view: &View, node_id: &NodeId) -> AssignmentSet {
@@ -31,7 +34,8 @@ pub struct Assigner<'a> {
     attached: BTreeMap<NodeId, BTreeSet<NetworkId>>,
     /// Services with a published port or on a network.
     services: Vec<(ServiceId, ServiceRecord, BTreeSet<NetworkId>)>,
-    routing: Routing,
+    routing: Arc<Routing>,
+    proxy_secrets: Vec<Secret>,
 }
 
 impl<'a> Assigner<'a> {
@@ -64,6 +68,7 @@ impl<'a> Assigner<'a> {
             attached,
             services,
             routing: Routing::of(view),
+            proxy_secrets: proxy_secrets::all(view),
         }
     }
 
@@ -78,8 +83,7 @@ impl<'a> Assigner<'a> {
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);
         self.add_files(&mut set);
-        self.add_routes(&mut set);
-        self.add_dashboard(node_id, &mut set);
+        self.add_routes(node_id, &mut set);
         set
     }
 
@@ -108,43 +112,17 @@ impl<'a> Assigner<'a> {
         }
     }
 
-    /// Accounts and authorities stay on the managers, and a service's identity goes only to the nodes of its tasks.
-    fn add_routes(&self, set: &mut AssignmentSet) {
+    fn add_routes(&self, node_id: &NodeId, set: &mut AssignmentSet) {
         set.proxy_ports = self.routing.ports.clone();
-        if !self.routing.is_on() {
-            return;
-        }
-        set.routed = self.routing.services.clone();
-        set.proxy_settings = self.routing.settings.clone();
-        set.proxy_settings.retain(|key, _| !key.starts_with("certificatesresolvers."));
-        let services = set
-            .tasks
-            .values()
-            .filter(|task| !task.status.state.is_terminal())
-            .filter_map(|task| self.view.service(&task.service_id));
-        let identities: BTreeSet<String> = services.map(|service| identity_name(&service.spec.name)).collect();
-        let secrets = self.view.secrets().filter(|secret| match secret.purpose() {
-            None | Some(Purpose::Signer | Purpose::Failure) => false,
-            Some(Purpose::Identity) => identities.contains(secret.subject()),
-            Some(Purpose::File) => true,
-            Some(Purpose::Issued) if self.routing.is_dashboard_domain(secret.subject()) => false,
-            Some(Purpose::Certificate | Purpose::DefaultCertificate | Purpose::Issued | Purpose::Challenge) => {
-                self.routing.is_public()
-            }
-        });
-        set.secrets.extend(secrets.map(|secret| (secret.id.clone(), (**secret).clone())));
-    }
-
-    /// A worker with the key for the dashboard's domain could collect passwords, so only managers get it.
-    fn add_dashboard(&self, node_id: &NodeId, set: &mut AssignmentSet) {
         set.dashboard = self.routing.dashboard.clone();
-        let is_manager = self.view.node(node_id).is_some_and(|node| node.manager.is_some());
-        if is_manager && set.dashboard.values().any(|domain| !domain.is_empty()) {
-            let served =
-                [Purpose::Certificate, Purpose::DefaultCertificate, Purpose::Issued, Purpose::Challenge].map(Some);
-            let secrets = self.view.secrets().filter(|secret| served.contains(&secret.purpose()));
-            set.secrets.extend(secrets.map(|secret| (secret.id.clone(), (**secret).clone())));
+        if self.routing.is_on() {
+            set.routed = self.routing.services.clone();
+            set.proxy_settings = self.routing.settings.clone();
+            // These can hold the credentials of ACME accounts, and only the leader orders certificates.
+            set.proxy_settings.retain(|key, _| !key.starts_with("certificatesresolvers."));
         }
+        let is_manager = self.view.node(node_id).is_some_and(|node| node.manager.is_some());
+        proxy_secrets::add(self.view, &self.routing, &self.proxy_secrets, is_manager, set);
     }
 
     /// Adds the secrets and configs of live tasks only: the others' containers are not created any more.
@@ -378,8 +356,10 @@ impl Affected {
                 }
             }
             Object::Network(..) | Object::Secret(..) | Object::Config(..) => *self = Self::Everybody,
-            Object::Cluster(Some(old), Some(new)) if old.spec.labels != new.spec.labels => *self = Self::Everybody,
-            Object::Cluster(..) => {}
+            Object::Resource(..) if Routing::depends_on(event) || proxy_secrets::depend_on(event) => {
+                *self = Self::Everybody;
+            }
+            Object::Cluster(..) | Object::Resource(..) => {}
         }
     }
 }

@@ -50,7 +50,8 @@ pub(super) fn may_change_guards(event: &Event) -> bool {
         | Object::Cluster(..)
         | Object::Network(..)
         | Object::Secret(..)
-        | Object::Config(..) => false,
+        | Object::Config(..)
+        | Object::Resource(..) => false,
     }
 }
 

@@ -166,7 +166,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 | Object::Task(..)
                 | Object::Network(..)
                 | Object::Secret(..)
-                | Object::Config(..) => false,
+                | Object::Config(..)
+                | Object::Resource(..) => false,
             };
         }
     }

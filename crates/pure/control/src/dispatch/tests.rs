@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use skep_model::certificate::{Certificate, Issuance, Issued, Signer};
 use skep_model::network::{Attachment, Network, NetworkSpec};
 use skep_model::node::NodeState;
-use skep_model::proxy::{PURPOSE_LABEL, SUBJECT_LABEL};
+use skep_model::proxy::PURPOSE_LABEL;
+use skep_model::resource::Resource;
 use skep_model::secret::{Secret, SecretBytes};
 use skep_model::service::{EndpointSpec, Mode, NetworkAttachmentConfig, PortConfig, ServiceSpec};
 use skep_model::task::{FileTarget, Placement, SecretReference, TaskState, TaskStatus};
@@ -467,13 +469,14 @@ fn a_removed_services_tasks_do_not_wait_for_clients() {
 #[test]
 fn proxies_get_addresses_and_only_the_keys_that_they_need() {
     let mut world = World::new(2);
-    let secret = |purpose: &str| {
-        let labels =
-            [(PURPOSE_LABEL, purpose), (SUBJECT_LABEL, "*.api.skep")].map(|(k, v)| (k.into(), v.into())).into();
-        let (id, name, data) = (purpose.parse().unwrap(), purpose.into(), SecretBytes(vec![1]));
-        Change::CreateSecret(Box::new(Secret { id, meta: Meta::default(), name, labels, data, templating: None }))
+    let certificate = |name: &str, issuer: &str| {
+        let issued = Some(Issued { issuer: issuer.into(), bundle: String::new() });
+        Resource::with_status(name, Certificate::default(), Issuance { issued, failure: None })
     };
-    world.apply(vec![overlay("net", "net", "10.9.0.0/24"), secret("identity"), secret("issued"), secret("signer")]);
+    let signer = Resource::new("local", Signer { key: String::new() });
+    let resources = [certificate("*.api.skep", "east-west"), certificate("api.test", "local"), signer];
+    world.apply(vec![overlay("net", "net", "10.9.0.0/24"), Change::Migrate]);
+    world.apply(resources.map(|resource| world.view().put(resource)).into());
     let api = world.create("api", |s| {
         join(s, "net");
         s.task.placement = Some(Placement { constraints: vec!["node.hostname == n1".into()], ..Placement::default() });
@@ -490,7 +493,10 @@ fn proxies_get_addresses_and_only_the_keys_that_they_need() {
             format!(
                 "{} {}",
                 set.nodes[&node].proxy_addresses.len(),
-                Vec::from_iter(set.secrets.values().map(|it| &*it.name)).join(" ")
+                Vec::from_iter(std::collections::BTreeSet::from_iter(
+                    set.secrets.values().map(|secret| &*secret.labels[PURPOSE_LABEL])
+                ))
+                .join(" ")
             )
         });
         assert_eq!(told, expected, "{label}");

@@ -1,7 +1,8 @@
 //! Why the proxy does not serve a service as its labels ask.
 
+use skep_model::certificate::Certificate;
 use skep_model::explain::{Finding, Topic};
-use skep_model::proxy::{HTTP_LABEL, Purpose};
+use skep_model::proxy::HTTP_LABEL;
 use skep_model::service::Service;
 use skep_routes::selection;
 use skep_store::View;
@@ -38,7 +39,7 @@ pub(super) fn findings(view: &View, service: &Service) -> Vec<Finding> {
         }
         return found;
     };
-    let config = routing.compile(view);
+    let config = routing.config(view);
     for problem in config.problems.iter().filter(|problem| problem.owner == *name) {
         say(format!("A route is not in force: {}.", problem.text), "");
     }
@@ -50,9 +51,10 @@ pub(super) fn findings(view: &View, service: &Service) -> Vec<Finding> {
             say(format!("The proxy does not have port {port}, because the service {other} publishes it."), "");
         }
     }
-    for failure in view.secrets().filter(|secret| secret.purpose() == Some(Purpose::Failure)) {
-        if routers().any(|router| router.rule.hosts().any(|host| skep_routes::rule::covers(failure.subject(), host))) {
-            let says = format!("Ordering a certificate for {} failed: {}.", failure.subject(), failure.text());
+    for certificate in view.all::<Certificate>() {
+        let Some(failure) = &certificate.status.failure else { continue };
+        if routers().any(|router| router.rule.hosts().any(|host| skep_routes::rule::covers(certificate.name, host))) {
+            let says = format!("Ordering a certificate for {} failed: {}.", certificate.name, failure.error);
             say(says, "The order is repeated later, or at once after `skep proxy retry`.");
         }
     }

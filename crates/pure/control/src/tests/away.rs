@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use skep_model::assignment::{Guard, Predecessor};
 use skep_model::node::{Availability, LEFT_THE_SWARM};
-use skep_model::record::Record;
+use skep_model::resource::{ONLY, Resource};
 use skep_model::service::{Mode, ServiceSpec, UpdateConfig, UpdateOrder, UpdateState};
 use skep_model::settings::Settings;
 use skep_model::task::{Mount, MountKind, Placement, Task, TaskState};
-use skep_model::{NodeId, SecretId, ServiceId};
+use skep_model::{NodeId, ServiceId};
 use skep_store::Change;
 
 use super::{World, node_id, replicas};
@@ -191,7 +191,7 @@ fn the_setting_changes_the_failover_delay() {
     let mut settings = Settings::default();
     assert!(settings.set("failover.delay", Some("3s".into())).is_err());
     settings.set("failover.delay", Some("45s".into())).unwrap();
-    world.apply(vec![Change::CreateSecret(Box::new(settings.to_secret("", SecretId::from_bits(1))))]);
+    world.apply(vec![Change::Migrate, Change::Put(Box::new(Resource::new(ONLY, settings)))]);
     world.cut_off(node_of(&old).as_str());
     assert_eq!(seconds_until_replaced(&mut world, &old), 45);
 }

@@ -11,7 +11,7 @@ fn secs(n: u64) -> Duration {
 }
 
 fn restart(condition: RestartCondition, delay: u64, max_attempts: u64) -> Option<RestartPolicy> {
-    Some(RestartPolicy { condition, delay: Some(secs(delay)), max_attempts, window: Duration::ZERO })
+    Some(RestartPolicy { condition, delay: Some(secs(delay)), max_attempts, ..RestartPolicy::default() })
 }
 
 #[test]

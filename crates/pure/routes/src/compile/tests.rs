@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use skep_model::proxy::RoutedService;
 use skep_model::{Labels, Timestamp};
 
-use crate::certificates::{Certificate, Issuer, due_at, wanted};
+use crate::certificates::{Issuer, Validity, due_at, wanted};
 use crate::config::{Config, Traffic};
 use crate::middleware::Middleware;
 use crate::middleware::breaker::Sample;
@@ -163,7 +163,7 @@ fn certificates_are_due_by_their_issuer_and_lifetime() {
     for (name, issuer, due) in
         [("x.a", Some("local"), 60), ("x.a", None, 89), ("x.a", Some("staging"), 0), ("x.y.a", None, 0)]
     {
-        let held = Certificate {
+        let held = Validity {
             names: vec!["*.a".into()],
             issuer: issuer.map(Into::into),
             not_before: day(0),

@@ -6,25 +6,23 @@ use std::fmt;
 use serde::Serialize;
 use serde::ser::{self, Serializer};
 
-use super::{ADDITIONS, Format};
+use super::{ADDITIONS, Addition, Needs};
 
-/// Oldest format that stores `value` without loss.
-pub(crate) fn needed(value: &impl Serialize) -> Format {
-    needed_with(ADDITIONS, value)
+/// Oldest formats with which hosts read `value` without loss.
+pub(crate) fn needed(value: &impl Serialize) -> Needs {
+    needed_with(&ADDITIONS, value)
 }
 
-pub(super) fn needed_with(additions: &[(&str, Format)], value: &impl Serialize) -> Format {
-    let mut scan = Scan { additions, needed: Format::FIRST };
-    if !additions.is_empty() {
-        // A value that cannot be serialized is refused when it is encoded.
-        let _ = value.serialize(&mut scan);
-    }
+pub(super) fn needed_with(additions: &[Addition], value: &impl Serialize) -> Needs {
+    let mut scan = Scan { additions, needed: Needs::default() };
+    // A value that cannot be serialized is refused when it is encoded.
+    let _ = value.serialize(&mut scan);
     scan.needed
 }
 
 struct Scan<'a> {
-    additions: &'a [(&'a str, Format)],
-    needed: Format,
+    additions: &'a [Addition],
+    needed: Needs,
 }
 
 /// A type, or one value of an enum.
@@ -51,9 +49,9 @@ impl Owner {
 
 impl Scan<'_> {
     fn found(&mut self, owner: Owner, field: Option<&str>) {
-        for (addition, format) in self.additions {
-            if *format > self.needed && owner.is_meant(field, addition) {
-                self.needed = *format;
+        for (addition, needs) in self.additions {
+            if owner.is_meant(field, addition) {
+                self.needed = self.needed.max(*needs);
             }
         }
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
-use super::Format;
+use super::Addition;
 
 /// Number of runs without anything new after which the search ends.
 const QUIET_RUNS: usize = 400;
@@ -18,7 +18,7 @@ pub(super) struct Schema<'a> {
     /// `Type.field`, `Enum::Value` or `Enum::Value.field` -> shape of its contents.
     pub(super) shapes: BTreeMap<String, String>,
     /// Additions that the generated values lack, as if an older program had written them.
-    pub(super) without: &'a [(&'a str, Format)],
+    pub(super) without: &'a [Addition],
     seen: BTreeSet<(&'static str, &'static str)>,
     news: bool,
     dice: usize,
@@ -99,9 +99,9 @@ impl<'de> Deserializer<'de> for Shape<'_, '_> {
         deserialize_f32: visit_f32(0.0), "f32";
         deserialize_f64: visit_f64(0.0), "f64";
         deserialize_char: visit_char('a'), "char";
-        // This is also a valid id.
-        deserialize_str: visit_str("a"), "text";
-        deserialize_string: visit_str("a"), "text";
+        // This is also a valid id and a valid role.
+        deserialize_str: visit_str("admin"), "text";
+        deserialize_string: visit_str("admin"), "text";
         deserialize_bytes: visit_bytes(&[]), "bytes";
         deserialize_byte_buf: visit_bytes(&[]), "bytes";
         deserialize_unit: visit_unit(), "unit";

@@ -48,54 +48,41 @@ const SKIPPABLE: [&str; 29] = [
     "RoutedService.virtual_ips",
 ];
 
-fn trace(schema: &mut Schema<'_>, check: impl Fn(Format)) {
+/// Returns the names and shapes of everything that a program of this format writes.
+fn shapes_of(format: Format) -> BTreeMap<String, String> {
+    let newer: Vec<Addition> = ADDITIONS.iter().filter(|(_, needs)| needs.managers > format).copied().collect();
+    let mut schema = Schema::default();
+    schema.without = &newer;
+    let check = |needs: Needs| assert!(needs.managers <= format, "a new field is written though it has its default");
     schema.trace(|batch: Batch| check(needed(&batch)));
     schema.trace(|contents: Contents| check(needed(&contents)));
     schema.trace(|change: AssignmentChange| check(needed(&change)));
     schema.trace(|refused: Refused| check(needed(&refused)));
+    schema.shapes
 }
 
 #[test]
 fn every_field_and_value_that_is_written_names_its_format() {
-    let mut schema = Schema::default();
-    trace(&mut schema, |_| {});
-    let mut recorded: BTreeMap<&str, (&str, Format)> = BTreeMap::new();
-    for line in RECORDED.lines() {
-        let (format, rest) = line.split_once(' ').unwrap();
-        let (name, shape) = rest.split_once(": ").unwrap();
-        recorded.insert(name, (shape, Format(format.parse().unwrap())));
-    }
-    let mut wrong = Vec::new();
-    for (name, shape) in &schema.shapes {
-        match recorded.get(name.as_str()) {
-            None if SKIPPABLE.contains(&name.as_str()) => {}
-            None => wrong.push(format!("new: {} {name}: {shape}", Format::NEWEST.0 + 1)),
-            Some((known, _)) if known != shape => wrong.push(format!("{name} was {known} and is {shape}")),
-            Some(_) => {}
+    let mut found: BTreeMap<String, String> = BTreeMap::new();
+    for format in Format::FIRST.0..=Format::NEWEST.0 {
+        for (name, shape) in shapes_of(Format(format)) {
+            let line = format!("{format} {name}: {shape}");
+            found.entry(name).or_insert(line);
         }
     }
-    for (name, (_, format)) in &recorded {
-        let added =
-            ADDITIONS.iter().find(|(addition, _)| addition == name).map_or(Format::FIRST, |(_, format)| *format);
-        if !schema.shapes.contains_key(*name) {
-            wrong.push(format!("{name} is gone"));
-        }
-        if added != *format || added > Format::NEWEST {
-            wrong.push(format!("{name} has format {format} in schema.txt, {added} in ADDITIONS"));
-        }
-    }
+    let found: Vec<&str> =
+        found.iter().filter(|(name, _)| !SKIPPABLE.contains(&name.as_str())).map(|(_, line)| line.as_str()).collect();
+    let recorded: Vec<&str> = RECORDED.lines().collect();
+    let added = found.iter().filter(|line| !recorded.contains(line)).map(|line| format!("+ {line}"));
+    let removed = recorded.iter().filter(|line| !found.contains(line)).map(|line| format!("- {line}"));
+    let differences: Vec<String> = removed.chain(added).collect();
     assert!(
-        wrong.is_empty(),
-        "hosts of an older release would misread this; see docs/howto/adding-a-field.md:\n{}",
-        wrong.join("\n")
+        differences.is_empty(),
+        "schema.txt differs from the code. Lines of a released format must not change; see \
+         docs/howto/adding-a-field.md:\n{}",
+        differences.join("\n")
     );
-}
-
-#[test]
-fn data_of_the_first_release_is_read_and_needs_no_newer_format() {
-    let mut schema = Schema::default();
-    schema.without = ADDITIONS;
-    trace(&mut schema, |needed| assert_eq!(needed, Format::FIRST, "a new field is written though it has its default"));
+    assert!(ADDITIONS.iter().all(|(_, needs)| needs.managers <= Format::NEWEST), "Format::NEWEST is too old");
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -116,26 +103,50 @@ enum Kind {
 
 #[test]
 fn a_value_needs_the_newest_format_of_its_parts() {
-    let additions = [("Grown.new", Format(2)), ("Kind::New", Format(3)), ("Kind::Wide.new", Format(4))];
-    let needed = |value: &Grown| needed_with(&additions, value).0;
+    let additions = [
+        ("Grown.new", Needs::of_all(Format(2))),
+        ("Kind::New", Needs::of_managers(Format(3))),
+        ("Kind::Wide.new", Needs::of_managers(Format(4))),
+    ];
+    let both = Grown { new: Some(1), kinds: vec![Kind::New], ..Grown::default() };
+    assert_eq!(needed_with(&additions, &both), Needs { managers: Format(3), workers: Format(2) });
+    let needed = |value: &Grown| needed_with(&additions, value).managers.0;
     assert_eq!(needed(&Grown { kinds: vec![Kind::Old], ..Grown::default() }), 1);
     assert_eq!(needed(&Grown { new: Some(1), ..Grown::default() }), 2);
     assert_eq!(needed(&Grown { new: Some(1), kinds: vec![Kind::Old, Kind::New], ..Grown::default() }), 3);
     assert_eq!(needed(&Grown { kinds: vec![Kind::Wide { old: 1, new: None }], ..Grown::default() }), 4);
 }
 
+/// Makes a manager `host0` and the workers `host1`, … that read these formats.
+fn hosts(formats: &[u8]) -> Vec<Reader> {
+    let reader = |(number, format): (usize, &u8)| Reader {
+        name: format!("host{number}"),
+        role: if number == 0 { Role::Manager } else { Role::Worker },
+        reads: Format(*format),
+    };
+    formats.iter().enumerate().map(reader).collect()
+}
+
+#[test]
+fn only_managers_hold_up_what_only_managers_read() {
+    let (needed, written) = (Needs::of_managers(Format(2)), Needs::default());
+    assert_eq!(may_write(needed, written, hosts(&[2, 1])), Ok(()));
+    let refused = may_write(needed, written, hosts(&[1, 1])).unwrap_err().to_string();
+    assert!(refused.contains("every manager of the swarm: upgrade host0 first"), "{refused}");
+    // The managers' format says nothing about the workers.
+    assert!(may_write(Needs::of_all(Format(2)), needed, hosts(&[2, 1])).is_err());
+}
+
 #[test]
 fn nothing_new_is_written_before_every_host_reads_it() {
-    let hosts = |formats: &[u8]| -> Vec<_> {
-        formats.iter().enumerate().map(|(n, format)| (format!("host{n}"), Format(*format))).collect()
-    };
-    let (one, two) = (Format(1), Format(2));
-    assert_eq!(may_write(one, one, hosts(&[1, 2])), Ok(()));
-    assert_eq!(may_write(two, one, hosts(&[2, 3])), Ok(()));
+    let (old, new) = (Needs::of_all(Format(1)), Needs::of_all(Format(2)));
+    assert_eq!(may_write(old, old, hosts(&[1, 2])), Ok(()));
+    assert_eq!(may_write(new, old, hosts(&[2, 3])), Ok(()));
     // The format is in use already: a host that cannot read it has stopped.
-    assert_eq!(may_write(two, two, hosts(&[1, 2])), Ok(()));
-    let refused = may_write(two, one, hosts(&[2, 1, 1])).unwrap_err().to_string();
+    assert_eq!(may_write(new, new, hosts(&[1, 1])), Ok(()));
+    let refused = may_write(new, old, hosts(&[2, 1, 1])).unwrap_err().to_string();
     assert!(refused.contains("upgrade host1, host2 first"), "{refused}");
+    let (one, two) = (Format(1), Format(2));
     assert_eq!(may_join(two, two), Ok(()));
     assert!(may_join(one, two).unwrap_err().contains("Upgrade skep on this host"));
 }
@@ -156,6 +167,10 @@ fn batches_and_snapshots_carry_the_format_they_need() {
     assert_eq!(store.read().format(), Format(2));
     store.apply(2, 1, &Batch::default()).unwrap();
     assert_eq!(store.read().format(), Format(2), "what was written once stays");
+    assert_eq!(store.read().needs().workers, Format(1));
+    let for_workers = Batch::default().needing_on_workers(Format(2)).encode().unwrap();
+    store.apply(3, 1, &Batch::decode(&for_workers).unwrap()).unwrap();
+    assert_eq!(store.read().needs().workers, Format(2));
     let bytes = store.encode().unwrap();
     assert!(Store::decode_up_to(&bytes, Format(1)).unwrap_err().to_string().contains("state format 2"));
     assert_eq!(Store::decode_up_to(&bytes, Format(2)).unwrap(), store);

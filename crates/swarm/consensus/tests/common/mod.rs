@@ -15,7 +15,7 @@ use bytes::Bytes;
 use skep_consensus::{Config, Consensus, Error, Leadership, Peer, SimDisk, Transport, TransportError};
 use skep_model::secret::SecretBytes;
 use skep_model::{ConfigId, Labels, Meta, Timestamp};
-use skep_store::{Batch, Change, Format, View};
+use skep_store::{Batch, Change, Format, Reader, View};
 
 pub(crate) const KEY: [u8; 32] = [42; 32];
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
@@ -121,9 +121,17 @@ impl Transport for Link {
         }
     }
 
-    fn readers(&self, _: &View) -> Vec<(String, Format)> {
+    fn readers(&self, _: &View) -> Vec<Reader> {
         let wires = self.hub.0.lock().unwrap();
-        wires.formats.iter().map(|(raft_id, reads)| (format!("manager{raft_id}"), *reads)).collect()
+        wires
+            .formats
+            .iter()
+            .map(|(raft_id, reads)| Reader {
+                name: format!("manager{raft_id}"),
+                role: skep_model::node::Role::Manager,
+                reads: *reads,
+            })
+            .collect()
     }
 }
 
@@ -136,7 +144,7 @@ impl Transport for NoPeers {
         Err(TransportError::Unreachable(format!("{} is not there", peer.address)))
     }
 
-    fn readers(&self, _: &View) -> Vec<(String, Format)> {
+    fn readers(&self, _: &View) -> Vec<Reader> {
         Vec::new()
     }
 }

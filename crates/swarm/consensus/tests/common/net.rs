@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use skep_consensus::{Config, Consensus, Peer, Transport, TransportError};
-use skep_store::{Format, View};
+use skep_store::{Reader, View};
 use tokio::time::Instant;
 
 /// Random disturbances of each message.
@@ -183,7 +183,7 @@ impl Transport for Wire {
         Err(TransportError::Failed("no answer".to_owned()))
     }
 
-    fn readers(&self, _: &View) -> Vec<(String, Format)> {
+    fn readers(&self, _: &View) -> Vec<Reader> {
         Vec::new()
     }
 }

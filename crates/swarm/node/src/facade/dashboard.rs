@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use skep_control::certificates;
 use skep_model::Timestamp;
-use skep_model::proxy::Purpose;
-use skep_proxy::{Dashboard, pem};
-use skep_routes::certificates::Issuer;
+use skep_model::certificate::{LOCAL_ISSUER, Signer};
+use skep_proxy::Dashboard;
 
 use super::Node;
 use crate::boxed;
-use crate::proxy::certificates::{find, held};
+use crate::proxy::certificates::describe;
 
 impl Node {
     pub fn serve_dashboard(&self, server: Box<dyn Dashboard>) {
@@ -48,19 +48,15 @@ impl Node {
 
     /// See [`Dashboard::authority`].
     pub fn local_authority(&self) -> Option<String> {
-        Some(find(&self.view().ok()?, Purpose::Signer, Issuer::Local.name())?.text().to_owned())
+        Some(self.view().ok()?.get::<Signer>(LOCAL_ISSUER)?.spec.key.clone())
     }
 
     /// Name, start and end of the certificates whose end would break something.
     pub fn certificates_in_use(&self) -> Vec<(String, Timestamp, Timestamp)> {
         let Ok(view) = self.view() else { return Vec::new() };
-        // The swarm renews its own certificates, so they count only after an order has failed.
-        let served = held(&view)
-            .into_iter()
-            .filter(|(secret, it)| it.issuer.is_none() || find(&view, Purpose::Failure, secret.subject()).is_some());
-        let root = view.cluster().and_then(|cluster| pem::describe(&cluster.root_ca.cert_pem).ok());
-        let named =
-            served.map(|(_, it)| (it.names.join(", "), it)).chain(root.map(|it| ("the swarm's root".to_owned(), it)));
+        let served = certificates::in_use(&view, &describe).into_iter().map(|it| (it.names.join(", "), it));
+        let root = view.cluster().and_then(|cluster| describe(&cluster.root_ca.cert_pem));
+        let named = served.chain(root.map(|root| ("the swarm's root".to_owned(), root)));
         named.map(|(name, it)| (name, it.not_before, it.not_after)).collect()
     }
 }

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use skep_cluster::{NodeError, Result};
+use skep_control::certificates;
 use skep_control::routing::Routing;
 use skep_model::MAX_CHANGES_PER_BATCH;
-use skep_model::proxy::{CertificateStatus, ProxyStatus, Purpose, RouterStatus, SETTING_PREFIX};
+use skep_model::certificate::{Certificate, Issuance, LOCAL_ISSUER, Signer};
+use skep_model::proxy::{ProxySettings, ProxyStatus, RouterStatus};
+use skep_model::resource::{ONLY, Resource};
 use skep_proxy::{RouterCounts, pem};
-use skep_routes::certificates::Issuer;
-use skep_routes::rule::covers;
-use skep_store::{Batch, Change, ObjectKey, View};
+use skep_store::Batch;
 
 use super::Node;
 use crate::boxed;
 use crate::clock::now;
-use crate::proxy::certificates::{find, held, removal};
+use crate::proxy::certificates::describe;
 
 impl Node {
     /// Says who has the ports that this host's proxy would take.
@@ -30,7 +31,7 @@ impl Node {
     pub fn proxy_status(&self) -> Result<ProxyStatus> {
         let view = self.view()?;
         let routing = Routing::of(&view);
-        let config = routing.compile(&view);
+        let config = routing.config(&view);
         let routers = config.routers.iter().map(|router| RouterStatus {
             name: router.name.clone(),
             entry_point: router.entry_point.clone(),
@@ -45,12 +46,13 @@ impl Node {
             .map(|it| format!("{}: {}", if it.owner.is_empty() { "settings" } else { &it.owner }, it.text));
         Ok(ProxyStatus {
             routers: routers.collect(),
-            certificates: certificates(&view, routing.certificates(&view, &config)),
-            authority: find(&view, Purpose::Signer, Issuer::Local.name())
-                .map_or("", |it| pem::public_part(it.text()))
+            certificates: certificates::rows(&view, routing.certificates(&view, config), &describe),
+            authority: view
+                .get::<Signer>(LOCAL_ISSUER)
+                .map_or("", |signer| pem::public_part(&signer.spec.key))
                 .to_owned(),
             warnings: problems.chain(self.proxy_obstacles()).collect(),
-            settings: routing.settings,
+            settings: routing.settings.clone(),
         })
     }
 
@@ -59,7 +61,7 @@ impl Node {
     pub async fn proxy_update(&self, changes: BTreeMap<String, Option<String>>) -> Result<ProxyStatus> {
         let manager = self.inner.manager()?;
         let view = manager.view();
-        let (cluster, mut routing) = (view.cluster().ok_or(NodeError::NoSwarm)?, Routing::of(&view));
+        let mut routing = Routing::with_settings(&view, view.only::<ProxySettings>().0);
         let known = routing.compile(&view).problems;
         let mut dropped = Vec::new();
         for (key, value) in changes {
@@ -81,35 +83,12 @@ impl Node {
         if !added.is_empty() {
             return Err(NodeError::Invalid(added.join("\n")));
         }
-        let mut spec = cluster.spec.clone();
-        spec.labels.retain(|key, _| !key.starts_with(SETTING_PREFIX));
-        spec.labels.extend(routing.settings.into_iter().map(|(key, value)| (format!("{SETTING_PREFIX}{key}"), value)));
-        let failures = view.secrets().filter(|it| it.purpose() == Some(Purpose::Failure)).map(|it| removal(it));
-        let changes = [Change::SetClusterSpec(Box::new(spec))].into_iter().chain(failures).take(MAX_CHANGES_PER_BATCH);
-        let batch = Batch::new(now(), changes.collect()).if_version(ObjectKey::Cluster, cluster.meta.version);
-        manager.propose(batch).await?;
+        let settings = view.put(Resource::new(ONLY, ProxySettings(routing.settings)));
+        let failed = view.all::<Certificate>().filter(|stored| stored.status.failure.is_some());
+        let retries =
+            failed.map(|stored| view.put(stored.with_status(Issuance { failure: None, ..stored.status.clone() })));
+        let changes = [settings].into_iter().chain(retries).take(MAX_CHANGES_PER_BATCH);
+        manager.propose(Batch::new(now(), changes.collect())).await?;
         self.proxy_status().map(|status| ProxyStatus { warnings: [dropped, status.warnings].concat(), ..status })
     }
-}
-
-fn certificates(view: &View, wanted: BTreeMap<String, Issuer>) -> Vec<CertificateStatus> {
-    let mut rows = Vec::new();
-    for (secret, certificate) in held(view) {
-        let issuer = certificate.issuer.unwrap_or_else(|| format!("secret {}", secret.name));
-        let row = |name| CertificateStatus {
-            name,
-            issuer: issuer.clone(),
-            expires: certificate.not_after.to_string(),
-            error: String::new(),
-        };
-        rows.extend(certificate.names.into_iter().map(row));
-    }
-    for (name, issuer) in wanted {
-        let error = find(view, Purpose::Failure, &name).map_or("", |it| it.text()).to_owned();
-        if !error.is_empty() || !rows.iter().any(|row| covers(&row.name, &name)) {
-            rows.push(CertificateStatus { name, issuer: issuer.name().to_owned(), expires: String::new(), error });
-        }
-    }
-    rows.sort_by(|a, b| a.name.cmp(&b.name));
-    rows
 }

@@ -56,12 +56,7 @@ impl Node {
     }
 
     pub fn secret_list(&self) -> Result<Vec<Secret>> {
-        Ok(self
-            .view()?
-            .secrets()
-            .filter(|s| !s.purpose().is_some_and(Purpose::is_internal))
-            .map(|s| (**s).clone())
-            .collect())
+        Ok(self.view()?.secrets().map(|s| (**s).clone()).collect())
     }
 
     pub fn secret_inspect(&self, reference: &str) -> Result<Secret> {

@@ -1,7 +1,6 @@
 //! `docker service …`.
 
 use skep_cluster::{NodeError, Result};
-use skep_control::routing::is_on_ingress;
 use skep_model::error::RpcCode;
 use skep_model::explain::Explanation;
 use skep_model::network::HOST_NETWORKS;
@@ -87,8 +86,7 @@ fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
     }
     // As in swarmkit, the id and the name must be of the same object.
     let secrets = spec.task.container.secrets.iter();
-    let lost = secrets
-        .filter(|s| view.secret(&s.secret_id).is_none_or(|found| found.name != s.secret_name || found.is_record()));
+    let lost = secrets.filter(|s| view.secret(&s.secret_id).is_none_or(|found| found.name != s.secret_name));
     all_found("secret", lost.map(|s| s.secret_name.as_str()).collect())?;
     let configs = spec.task.container.configs.iter();
     let lost = configs.filter(|c| view.config(&c.config_id).is_none_or(|found| found.name != c.config_name));
@@ -139,7 +137,7 @@ impl Node {
                     spec.task.container.pull_auth = auth_from.credentials(service)?;
                 }
                 // Only new tasks get an address on the ingress network, and a label alone replaces none.
-                if spec.ingress_ports().next().is_none() && is_on_ingress(&spec) && !is_on_ingress(&service.spec) {
+                if spec.ingress_ports().next().is_none() && spec.is_on_ingress() && !service.spec.is_on_ingress() {
                     spec.task.force_update = spec.task.force_update.wrapping_add(1);
                 }
                 Change::SetServiceSpec { service_id: service_id.clone(), spec }

@@ -104,6 +104,9 @@ impl Inner {
                 node_id: node_id.clone(),
                 manager: Some(ManagerInfo { raft_id, address: advertise }),
             });
+            if self.config.format >= skep_store::Format::RESOURCES {
+                changes.push(skep_store::Change::Migrate);
+            }
             manager.propose(Batch::new(now(), changes)).await?;
             state_files.save(&state)
         };

@@ -332,14 +332,15 @@ impl State {
             return Err(super::access::removed());
         }
         self.formats.of_node(node_id.clone(), hello.format);
-        if let Err(too_old) = format::may_join(hello.format, view.format()) {
+        let manager = view.node(&node_id).and_then(|node| node.manager.as_ref());
+        let needed = if manager.is_some() { view.needs().managers } else { view.needs().workers };
+        if let Err(too_old) = format::may_join(hello.format, needed) {
             self.left(&node_id, &too_old).await;
             return Err(Status::aborted(too_old));
         }
         let address = Some(hello.address.unwrap_or(peer));
         hello.description.tls_certificate.clone_from(&identity.certificate);
         let id = SessionId::from_bits(rand::random());
-        let manager = view.node(&node_id).and_then(|node| node.manager.as_ref());
         // This host's own session needs heartbeats only for the supervisor's leases.
         let is_own = manager.is_some_and(|manager| manager.raft_id == self.consensus.raft_id());
         let period = self.timing.heartbeat_period * if is_own { 3 } else { 1 };

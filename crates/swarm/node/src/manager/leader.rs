@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use super::dispatcher::{Dispatcher, DispatcherTask};
 use super::roles::{self, Roster};
-use super::{ManagerConfig, root};
+use super::{ManagerConfig, migration, root};
 use crate::clock::{SteadyClock, now};
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
@@ -43,6 +43,7 @@ impl Leader {
             let keep = crate::proxy::certificates::run(consensus.clone(), term, proxy).boxed();
             tasks.spawn_on(cancel.clone().run_until_cancelled_owned(keep), &config.runtimes.main);
         }
+        tasks.spawn(cancel.clone().run_until_cancelled_owned(migration::run(consensus.clone(), term)));
         tasks.spawn(root::run(consensus, term, cancel.clone()));
         tasks.spawn(roles::run(roster, term, cancel.clone()));
         tasks.close();

@@ -18,7 +18,7 @@ use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_consensus::{Consensus, EventStream, Member, Notice, Peer, Transport, TransportError};
 use skep_model::node::{NodeState, Reachability};
-use skep_store::{Format, Object, View};
+use skep_store::{Object, Reader, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -248,7 +248,7 @@ impl Transport for PeerPool {
         }
     }
 
-    fn readers(&self, view: &View) -> Vec<(String, Format)> {
+    fn readers(&self, view: &View) -> Vec<Reader> {
         self.formats.known().of(view).collect()
     }
 }

@@ -148,10 +148,10 @@ impl Ca for Rpc {
         let peer = peer_of(&request)?;
         let request: IssueRequest = unpack(request.get_ref())?;
         let view = manager.view();
-        if request.token.is_some() {
-            format::may_join(request.format, view.format()).map_err(Status::invalid_argument)?;
-        }
         let (node_id, role, admitted) = Self::admit(&view, peer.identity, &request)?;
+        if request.token.is_some() {
+            format::may_join(request.format, view.needs().of(role)).map_err(Status::invalid_argument)?;
+        }
         let reply = manager
             .issue(&request.request_pem, &node_id, role)
             .await

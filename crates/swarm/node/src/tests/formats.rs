@@ -1,4 +1,4 @@
-//! An older and a newer program in one swarm. The newer one has an artificial state format 2.
+//! An older and a newer program in one swarm. The newer one has an artificial state format 3.
 
 use skep_model::Timestamp;
 use skep_model::node::NodeState;
@@ -10,7 +10,7 @@ use crate::{LocalState, NodeError};
 /// Writes a change that only the newer program can read.
 async fn write_newer(through: &Host) -> Result<u64, NodeError> {
     let manager = through.node.inner.manager()?;
-    manager.propose(Batch::new(Timestamp::from_secs(1), Vec::new()).needing(Format(2))).await
+    manager.propose(Batch::new(Timestamp::from_secs(1), Vec::new()).needing_on_workers(Format(3))).await
 }
 
 async fn refused(through: &Host, because_of: &str) {
@@ -34,18 +34,18 @@ async fn what_is_new_waits_for_the_last_host_and_then_keeps_older_ones_out() {
     worker.join_as_worker(&hosts[0]).await;
     hosts.push(worker);
 
-    hosts[1].restart_as(2).await;
+    hosts[1].restart_as(3).await;
     eventually("node2 manages again", 20, || hosts[1].node.info().control_available).await;
     // node1 leads, and could not read the change.
     refused(&hosts[1], "node1").await;
-    hosts[0].restart_as(2).await;
+    hosts[0].restart_as(3).await;
     eventually("node1 manages again", 20, || hosts[0].node.info().control_available).await;
     refused(&hosts[0], "worker").await;
     refused(&hosts[1], "worker").await;
-    hosts[2].restart_as(2).await;
+    hosts[2].restart_as(3).await;
     eventually("every host reads it", 20, || {
         let leads = hosts.iter().filter_map(|h| h.node.inner.manager().ok()).find(|m| m.dispatcher().is_some());
-        leads.is_some_and(|manager| manager.consensus().writable() == Format(2))
+        leads.is_some_and(|manager| manager.consensus().read_by_all() == Format(3))
     })
     .await;
     write_newer(&hosts[1]).await.unwrap();
@@ -53,7 +53,7 @@ async fn what_is_new_waits_for_the_last_host_and_then_keeps_older_ones_out() {
     // From now on an older program is refused: as a worker, as a new host, and as a manager.
     let state = |name: &str| hosts[0].node.node_inspect(name).unwrap().status;
     eventually("the worker is ready", 20, || state("worker").state == NodeState::Ready).await;
-    hosts[2].restart_as(1).await;
+    hosts[2].restart_as(2).await;
     let state = |name: &str| hosts[0].node.node_inspect(name).unwrap().status;
     eventually("the worker is down", 20, || {
         let status = state("worker");

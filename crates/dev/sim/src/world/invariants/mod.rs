@@ -143,7 +143,7 @@ impl State {
                         put(&mut self.networks, id, new);
                     }
                 }
-                Object::Cluster(..) | Object::Secret(..) | Object::Config(..) => {}
+                Object::Cluster(..) | Object::Secret(..) | Object::Config(..) | Object::Resource(..) => {}
             }
         }
     }

@@ -1,21 +1,18 @@
-//! Changes to networks, secrets and configs. Removing one is refused while something uses it.
+//! Changes to networks. Removing one is refused while something uses it.
 
 use std::sync::Arc;
 
 use skep_model::error::RpcCode;
 use skep_model::network::{Attachment, NETWORK_KEY_BYTES, Network, NetworkAllocation, NetworkKeys};
-use skep_model::secret::{Config, Secret, SecretBytes};
-use skep_model::{ConfigId, ContainerId, Labels, NetworkId, NodeId, SecretId};
+use skep_model::secret::SecretBytes;
+use skep_model::service::ServiceSpec;
+use skep_model::{ContainerId, NetworkId, NodeId};
 
 use super::{Done, Entry};
 use crate::address::AddressOwner;
 use crate::event::Object;
 use crate::refused::Refused;
 use crate::view::folded;
-
-fn exists(kind: &str, name: &str) -> Refused {
-    Refused::NameConflict(RpcCode::AlreadyExists.text(format!("{kind} {name} already exists")))
-}
 
 impl Entry {
     pub(super) fn create_network(&mut self, network: &Network) -> Done {
@@ -118,7 +115,12 @@ impl Entry {
     pub(super) fn remove_network(&mut self, id: &NetworkId) -> Done {
         let network = self.view.network(id).cloned().ok_or_else(|| Refused::not_found("network", id))?;
         if network.spec.ingress {
-            if let Some(service) = self.view.services().find(|s| s.spec.ingress_ports().next().is_some()) {
+            // Managers of state format 1 know only the rule about ports, and all managers must decide alike.
+            let depends = |spec: &ServiceSpec| match self.view.migrated {
+                true => spec.is_on_ingress(),
+                false => spec.ingress_ports().next().is_some(),
+            };
+            if let Some(service) = self.view.services().find(|service| depends(&service.spec)) {
                 return Err(Refused::Precondition(format!(
                     "ingress network cannot be removed because service {} depends on it",
                     service.id
@@ -138,54 +140,6 @@ impl Entry {
         self.view.take_network(id);
         self.view.addresses.remove(id);
         self.emit(Object::Network(Some(network), None));
-        Ok(())
-    }
-
-    pub(super) fn create_secret(&mut self, secret: &Secret) -> Done {
-        if self.view.secrets.contains_key(&secret.id) || self.view.secret_names.contains_key(&folded(&secret.name)) {
-            return Err(exists("secret", &secret.name));
-        }
-        changed!(self, put_secret, Secret, None, Secret { meta: self.created(), ..secret.clone() })
-    }
-
-    pub(super) fn label_secret(&mut self, id: &SecretId, labels: &Labels) -> Done {
-        let old = self.view.secret(id).cloned().ok_or_else(|| Refused::not_found("secret", id))?;
-        if old.labels == *labels {
-            return Ok(());
-        }
-        let new = Secret { labels: labels.clone(), meta: self.touched(old.meta), ..(*old).clone() };
-        changed!(self, put_secret, Secret, Some(old), new)
-    }
-
-    pub(super) fn remove_secret(&mut self, id: &SecretId) -> Done {
-        let old = self.view.secret(id).cloned().ok_or_else(|| Refused::not_found("secret", id))?;
-        self.view.secret_unused(id, &old.name)?;
-        self.view.take_secret(id);
-        self.emit(Object::Secret(Some(old), None));
-        Ok(())
-    }
-
-    pub(super) fn create_config(&mut self, config: &Config) -> Done {
-        if self.view.configs.contains_key(&config.id) || self.view.config_names.contains_key(&folded(&config.name)) {
-            return Err(exists("config", &config.name));
-        }
-        changed!(self, put_config, Config, None, Config { meta: self.created(), ..config.clone() })
-    }
-
-    pub(super) fn label_config(&mut self, id: &ConfigId, labels: &Labels) -> Done {
-        let old = self.view.config(id).cloned().ok_or_else(|| Refused::not_found("config", id))?;
-        if old.labels == *labels {
-            return Ok(());
-        }
-        let new = Config { labels: labels.clone(), meta: self.touched(old.meta), ..(*old).clone() };
-        changed!(self, put_config, Config, Some(old), new)
-    }
-
-    pub(super) fn remove_config(&mut self, id: &ConfigId) -> Done {
-        let old = self.view.config(id).cloned().ok_or_else(|| Refused::not_found("config", id))?;
-        self.view.config_unused(id, &old.name)?;
-        self.view.take_config(id);
-        self.emit(Object::Config(Some(old), None));
         Ok(())
     }
 }

@@ -1,0 +1,73 @@
+//! The certificates that proxies serve: those that the swarm got, and those that users brought as secrets.
+
+use std::collections::BTreeMap;
+
+use skep_model::certificate::{Certificate, FailedOrder};
+use skep_model::proxy::{CertificateStatus, Purpose};
+use skep_routes::certificates::{Issuer, Validity};
+use skep_routes::rule::covers;
+use skep_store::View;
+
+/// Reads the names and dates of a certificate in PEM. Returns `None` if it is none.
+pub type Describe<'a> = &'a dyn Fn(&str) -> Option<Validity>;
+
+pub struct Held<'a> {
+    /// Name of the resource, or of the user's secret.
+    name: &'a str,
+    pub validity: Validity,
+    has_failed_order: bool,
+}
+
+impl Held<'_> {
+    pub(super) fn is_issued_as(&self, name: &str) -> bool {
+        self.validity.issuer.is_some() && self.name == name
+    }
+}
+
+pub fn held<'a>(view: &'a View, describe: Describe<'_>) -> Vec<Held<'a>> {
+    let secrets = view.secrets();
+    let brought =
+        secrets.filter(|secret| matches!(secret.purpose(), Some(Purpose::Certificate | Purpose::DefaultCertificate)));
+    let brought = brought.filter_map(|secret| {
+        let validity = Validity { issuer: None, ..describe(secret.text())? };
+        Some(Held { name: &secret.name, validity, has_failed_order: false })
+    });
+    let issued = view.all::<Certificate>().filter_map(|stored| {
+        let issued = stored.status.issued.as_ref()?;
+        let validity = Validity { issuer: Some(issued.issuer.clone()), ..describe(&issued.bundle)? };
+        Some(Held { name: stored.name, validity, has_failed_order: stored.status.failure.is_some() })
+    });
+    brought.chain(issued).collect()
+}
+
+/// Returns the certificates whose end would break something. The swarm renews its own, so they count only after an
+/// order has failed.
+pub fn in_use(view: &View, describe: Describe<'_>) -> Vec<Validity> {
+    let held = held(view, describe).into_iter();
+    held.filter(|held| held.validity.issuer.is_none() || held.has_failed_order).map(|held| held.validity).collect()
+}
+
+/// Returns the rows of `skep proxy certificates`: one for each name that has a certificate, lacks one, or has an error.
+pub fn rows(view: &View, wanted: BTreeMap<String, Issuer>, describe: Describe<'_>) -> Vec<CertificateStatus> {
+    let mut rows = Vec::new();
+    for Held { name: secret_name, validity, .. } in held(view, describe) {
+        let issuer = validity.issuer.unwrap_or_else(|| format!("secret {secret_name}"));
+        let expires = validity.not_after.to_string();
+        rows.extend(validity.names.into_iter().map(|name| CertificateStatus {
+            name,
+            issuer: issuer.clone(),
+            expires: expires.clone(),
+            error: String::new(),
+        }));
+    }
+    for (name, issuer) in wanted {
+        let failure: Option<&FailedOrder> =
+            view.get::<Certificate>(&name).and_then(|stored| stored.status.failure.as_ref());
+        if failure.is_some() || !rows.iter().any(|row| covers(&row.name, &name)) {
+            let error = failure.map_or_else(String::new, |failure| failure.error.clone());
+            rows.push(CertificateStatus { name, issuer: issuer.name().to_owned(), expires: String::new(), error });
+        }
+    }
+    rows.sort_by(|a, b| a.name.cmp(&b.name));
+    rows
+}

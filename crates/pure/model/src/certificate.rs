@@ -1,0 +1,64 @@
+//! Certificates that the swarm gets for its proxy, and the keys and challenges that this takes. Certificates that users
+//! bring are secrets: see [`crate::proxy::Purpose`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// Name of the swarm's own authority for private host names.
+pub const LOCAL_ISSUER: &str = "local";
+/// Name of the swarm's own authority for the identities of services.
+pub const EAST_WEST_ISSUER: &str = "east-west";
+
+/// A certificate that the swarm has ordered. The resource is named after the host name, which may be a wildcard.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Certificate {
+    /// The authority of the last order: one of the swarm's own, or the URL of an ACME directory.
+    pub issuer: String,
+}
+
+/// Status of a [`Certificate`].
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Issuance {
+    /// Result of the last order that succeeded. Proxies keep serving it while later orders fail.
+    pub issued: Option<Issued>,
+    /// Set while the last order has failed.
+    pub failure: Option<FailedOrder>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Issued {
+    /// See [`Certificate::issuer`].
+    pub issuer: String,
+    /// The private key and the chain, in PEM.
+    pub bundle: String,
+}
+
+impl Issued {
+    /// Whether the certificate identifies a service in east-west calls.
+    pub fn is_identity(&self) -> bool {
+        self.issuer == EAST_WEST_ISSUER
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FailedOrder {
+    /// Number of orders that failed in a row.
+    pub count: u32,
+    pub error: String,
+    pub at: Timestamp,
+}
+
+/// The answer to an ACME challenge, which every proxy gives while the order is open. The resource is named after the
+/// challenge's token or host name.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Challenge {
+    pub answer: String,
+}
+
+/// A private key that stays on the managers: that of an ACME account, or of one of the swarm's own authorities.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Signer {
+    /// An authority's key and certificate in PEM, or an account's credentials in JSON.
+    pub key: String,
+}

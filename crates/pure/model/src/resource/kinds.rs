@@ -1,0 +1,72 @@
+//! The table of all kinds of resources.
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::{Account, EndedSession, SessionKey, Token};
+use crate::alerts::SentAlerts;
+use crate::certificate::{Certificate, Challenge, Issuance, Signer};
+use crate::proxy::ProxySettings;
+use crate::settings::Settings;
+
+/// The type of a kind's spec. A line in this file's table implements it.
+pub trait Kind: Clone + 'static {
+    /// Name of the kind in keys, events, errors and the audit log.
+    const KIND: &'static str;
+    type Status: Clone + Default;
+
+    fn into_body(self, status: Self::Status) -> Body;
+
+    /// Returns `None` if the body is of another kind.
+    fn from_body(body: &Body) -> Option<(&Self, &Self::Status)>;
+}
+
+macro_rules! kinds {
+    ($($name:literal: spec $spec:ident, status $status:ty, format $format:literal;)*) => {
+        /// Spec and status of a resource.
+        #[derive(Clone, PartialEq, Serialize, Deserialize)]
+        pub enum Body {
+            $($spec { spec: $spec, status: $status },)*
+        }
+
+        impl Body {
+            /// See [`Kind::KIND`].
+            pub fn kind(&self) -> &'static str {
+                match self {
+                    $(Self::$spec { .. } => $name,)*
+                }
+            }
+        }
+
+        /// Each value of [`Body`], with the state format that introduced it.
+        pub const KIND_FORMATS: &[(&str, u8)] = &[$((concat!("Body::", stringify!($spec)), $format)),*];
+
+        $(impl Kind for $spec {
+            const KIND: &'static str = $name;
+            type Status = $status;
+
+            fn into_body(self, status: $status) -> Body {
+                Body::$spec { spec: self, status }
+            }
+
+            fn from_body(body: &Body) -> Option<(&Self, &$status)> {
+                match body {
+                    Body::$spec { spec, status } => Some((spec, status)),
+                    _ => None,
+                }
+            }
+        })*
+    };
+}
+
+kinds! {
+    "account": spec Account, status (), format 2;
+    "token": spec Token, status (), format 2;
+    "session-key": spec SessionKey, status (), format 2;
+    "ended-session": spec EndedSession, status (), format 2;
+    "settings": spec Settings, status (), format 2;
+    "alerts": spec SentAlerts, status (), format 2;
+    "proxy-settings": spec ProxySettings, status (), format 2;
+    "certificate": spec Certificate, status Issuance, format 2;
+    "challenge": spec Challenge, status (), format 2;
+    "signer": spec Signer, status (), format 2;
+}
