@@ -13,7 +13,10 @@ stage() {
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/skep/target}
 SKEP_TARGET=$(rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 [ -n "$SKEP_TARGET" ] || die "Rust is not installed: see https://rustup.rs"
-export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/release/skep
+# SKEP_PROFILE=release runs the demo or the tests with the fully optimised program, which takes twice as long to build.
+SKEP_PROFILE=${SKEP_PROFILE:-quick}
+case $SKEP_PROFILE in quick | release) ;; *) die "SKEP_PROFILE is $SKEP_PROFILE: use quick or release" ;; esac
+export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/$SKEP_PROFILE/skep
 
 [ "$(id -u)" = 0 ] || die "run this as root: it makes network namespaces, mounts and cgroups"
 
@@ -76,8 +79,10 @@ setup_released() {
 }
 
 build() {
-    stage "building skep (release, static) into $CARGO_TARGET_DIR"
-    [ -x "$SKEP_BIN" ] || say "the first build compiles every dependency: up to 10 minutes on two cores, less on more"
-    cargo build --release --locked --package skep
-    say "$(stat -c %s "$SKEP_BIN" | awk '{printf "skep is %.1f MiB", $1/1048576}'), $(file -b "$SKEP_BIN" 2>/dev/null | grep -o 'static[a-z-]*' | head -1)"
+    stage "building skep (profile $SKEP_PROFILE)"
+    if [ ! -x "$SKEP_BIN" ] && [ "$SKEP_PROFILE" = quick ]; then
+        say "the first build compiles every dependency: up to 10 minutes on two cores, less on more"
+    fi
+    cargo build --profile "$SKEP_PROFILE" --locked --package skep
+    say "the program is $SKEP_BIN"
 }

@@ -22,8 +22,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, bail};
-
 use services::ImageTar;
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -167,24 +165,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns `SKEP_BIN`, or builds the program of the packages.
 fn skep_binary() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("SKEP_BIN") {
         return Ok(path.into());
     }
-    let status = Command::new(env!("CARGO")).args(["build", "--release", "--locked", "--package", "skep"]).status()?;
-    if !status.success() {
-        bail!("skep does not build");
-    }
-    let metadata = cargo_metadata::MetadataCommand::new().no_deps().exec()?;
-    let target = metadata.target_directory.into_std_path_buf();
-    let mut candidates: Vec<PathBuf> = std::fs::read_dir(&target)?
-        .flatten()
-        .map(|e| e.path().join("release/skep"))
-        .chain([target.join("release/skep")])
-        .filter(|p| p.exists())
-        .collect();
-    candidates.sort_by_key(|p| std::fs::metadata(p).and_then(|m| m.modified()).ok());
-    candidates.pop().context("no skep binary in the target folder")
+    crate::dist::program::build(&cargo_metadata::MetadataCommand::new().no_deps().exec()?)
 }
 
 fn median(values: &[f64]) -> f64 {

@@ -2,6 +2,7 @@
 //!
 //! The tree of files is made once, below `usr/`. The tarball, the .deb and the .rpm contain the same tree.
 
+pub(crate) mod program;
 mod release;
 mod sbom;
 mod tree;
@@ -37,7 +38,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let release = Release::of_head(root, &metadata)?;
     let binary = match &options.binary {
         Some(file) => file.canonicalize().with_context(|| format!("no program at {}", file.display()))?,
-        None => build(root, &metadata)?,
+        None => program::build(&metadata)?,
     };
     check_static(&binary)?;
     let out = options.out.clone().unwrap_or_else(|| metadata.target_directory.as_std_path().join("dist"));
@@ -66,24 +67,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     print!("{}", String::from_utf8_lossy(&sums.stdout));
     println!("in {}", out.display());
     Ok(())
-}
-
-/// Builds the release binary. It must not contain the folders of this machine, because these differ on another one.
-fn build(root: &Path, metadata: &cargo_metadata::Metadata) -> anyhow::Result<PathBuf> {
-    let host = release::host_target()?;
-    let cargo_home = std::env::var("CARGO_HOME").or_else(|_| std::env::var("HOME").map(|home| home + "/.cargo"))?;
-    let renamed = [(root.display().to_string(), "/skep"), (cargo_home, "/cargo")];
-    let flags = renamed.map(|(from, to)| format!("\"--remap-path-prefix={from}={to}\"")).join(", ");
-    let status = Command::new(env!("CARGO"))
-        .args(["build", "--release", "--locked", "--package", "skep", "--config"])
-        .arg(format!("target.{host}.rustflags = [{flags}]"))
-        .current_dir(root)
-        .status()
-        .context("cargo build")?;
-    if !status.success() {
-        bail!("the release does not build");
-    }
-    Ok(metadata.target_directory.as_std_path().join(host).join("release/skep"))
 }
 
 /// Checks that the binary is static. Containers run this program, too, and do not have its libraries.
