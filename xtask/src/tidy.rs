@@ -56,12 +56,14 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-os",
         ],
     ),
+    ("skep-observer", &["skep-node", "skep-monitor", "skep-telemetry", "skep-store", "skep-os", "skep-model"]),
     ("skep-api", &["skep-model"]),
     (
         "skep-server",
         &[
             "skep-access",
             "skep-monitor",
+            "skep-observer",
             "skep-telemetry",
             "skep-dashboard",
             "skep-proxy",
@@ -99,7 +101,10 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-lab",
         ],
     ),
-    ("skep-sim", &["skep-store", "skep-control", "skep-agent", "skep-consensus", "skep-model"]),
+    (
+        "skep-sim",
+        &["skep-monitor", "skep-routes", "skep-store", "skep-control", "skep-agent", "skep-consensus", "skep-model"],
+    ),
     ("skep-e2e", &["skep-client"]),
     ("xtask", &["skep-client", "skep-e2e"]),
 ];

@@ -2,8 +2,9 @@
 //! tested with thousands of random failures, and each run can be repeated by its seed.
 //!
 //! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
-//! `Sessions`, `membership` and attachments; `skep-agent` contributes `Worker` with its state machines, `fence`,
-//! `role`, `search`, `session`, `reports` and `attachments`. Periods and deadlines are the daemon's own constants.
+//! `Sessions`, `membership`, attachments, routing and certificates; `skep-monitor` samples and alerts; `skep-agent`
+//! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports` and `attachments`.
+//! Periods and deadlines are the daemon's own constants.
 //!
 //! **Simulated**: everything that carries out the decisions.
 //! - hosts that crash, lose power, freeze and have clocks of their own;
@@ -11,12 +12,14 @@
 //! - an engine whose containers start slowly, fail, exit, outlive the daemon, and are killed when their lease ends;
 //! - users who create, update, scale, roll back and remove services and jobs, create networks (small ones, which run
 //!   out of addresses), start and stop containers on them, drain, promote, demote and remove nodes, let hosts leave and
-//!   join again, and rotate tokens.
+//!   join again, and rotate tokens;
+//! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
 //! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places`
-//! follows `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`.
+//! follows `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`. `chores` follows `proxy/certificates.rs` and the
+//! crate `observer`.
 //!
 //! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens;
 //! gRPC and its framing (a session is an ordered stream that stalls while its wire is cut, and ends with its process);

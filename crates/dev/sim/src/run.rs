@@ -52,6 +52,7 @@ pub fn run(options: Options) -> Outcome {
         agents: agents.max(2usize.saturating_sub(managers)),
         trace: options.trace.then_some(Detail::Step),
         log: options.log,
+        has_chores: options.seed % 3 == 2,
     };
     let mut world = World::new(&setup);
     world.run_for(Duration::from_secs(2));
@@ -86,6 +87,9 @@ fn storm(world: &mut World, dice: &mut Dice) {
             let view = world.log.view(host);
             let wish = any_wish(&view, world.hosts.len(), &mut world.dice.client);
             world.wish(host, wish);
+            if let Some(wish) = world.chores.any_wish(&view) {
+                world.wish(host, wish);
+            }
             toggle(world, &view);
             next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
         }

@@ -61,7 +61,14 @@ pub fn play(text: &str) -> Result<String, String> {
 }
 
 fn begin(managers: usize, agents: usize) -> World {
-    World::new(&Setup { seed: 1, managers, agents, trace: Some(Detail::Story), log: LogKind::Consensus })
+    World::new(&Setup {
+        seed: 1,
+        managers,
+        agents,
+        trace: Some(Detail::Story),
+        log: LogKind::Consensus,
+        has_chores: false,
+    })
 }
 
 fn number<T: std::str::FromStr>(word: &str) -> Result<T, String> {

@@ -23,7 +23,6 @@ mod json_schema;
 mod listen;
 mod metrics;
 mod monitor;
-mod observed;
 #[cfg(test)]
 mod reference;
 mod remote;

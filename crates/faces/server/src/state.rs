@@ -10,11 +10,11 @@ use skep_engine::volume::VolumeStore;
 use skep_image::ImageStore;
 use skep_model::NodeId;
 use skep_node::Node;
+use skep_observer::Observer;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::Caller;
-use crate::observed::Observed;
 
 /// Facts about the daemon for `/info` and `/version`.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ struct Inner {
     execs: Mutex<VecDeque<(String, NodeId)>>,
     /// Execs that operators made, oldest first.
     exec_owners: Mutex<VecDeque<(String, Caller)>>,
-    observed: Observed,
+    observer: Observer,
     /// Ends all streams and hijacked connections.
     stop: CancellationToken,
     /// Work that outlives its connection: hijacked streams, and changes whose client has disconnected.
@@ -69,6 +69,7 @@ struct Inner {
 impl ServerState {
     pub fn new(node: Node, builder: Builder, about: About) -> Self {
         let engine = node.engine().clone();
+        let observer = Observer::new(node.clone(), about.data_root.clone());
         Self {
             inner: Arc::new(Inner {
                 node,
@@ -77,7 +78,7 @@ impl ServerState {
                 about: RwLock::new(Arc::new(about)),
                 execs: Mutex::default(),
                 exec_owners: Mutex::default(),
-                observed: Observed::default(),
+                observer,
                 stop: CancellationToken::new(),
                 work: TaskTracker::new(),
             }),
@@ -104,8 +105,8 @@ impl ServerState {
         &self.inner.exec_owners
     }
 
-    pub(crate) fn observed(&self) -> &Observed {
-        &self.inner.observed
+    pub(crate) fn observer(&self) -> &Observer {
+        &self.inner.observer
     }
 
     pub(crate) fn images(&self) -> &ImageStore {

@@ -1,4 +1,4 @@
-//! Decides which problems are alerts, and which of them a channel must still be told.
+//! Decides which problems are alerts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -82,11 +82,6 @@ impl Alerts {
     pub fn firing(&self) -> &Problems {
         &self.firing
     }
-}
-
-/// Returns the alerts that are in `these` and not in `those`.
-pub fn except(these: &Problems, those: &Problems) -> Problems {
-    these.clone().into_iter().filter(|(key, _)| !those.contains_key(key)).collect()
 }
 
 #[cfg(test)]

@@ -1,14 +1,16 @@
 //! Decides what operators see of a swarm: its overview, a day of usage, and alerts. Must not know how samples are taken
 //! or how alerts are sent.
 //!
-//! Read first: [`overview`], then [`Metrics`] and [`alerts`].
+//! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`alerts`] and [`notices`].
 
 #![forbid(unsafe_code)]
 
 pub mod alerts;
 mod history;
 mod metrics;
+pub mod notices;
 pub mod overview;
+pub mod sampling;
 
 pub use history::{Chart, History};
 pub use metrics::{Metrics, series_of};

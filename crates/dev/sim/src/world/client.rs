@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use skep_control::{IdSource, membership};
+use skep_model::access::{self, Token};
 use skep_model::cluster::JoinTokens;
 use skep_model::network::{Network, NetworkSpec};
 use skep_model::node::{Availability, NodeState, Role};
+use skep_model::resource::Resource;
 use skep_model::secret::{Secret, SecretBytes};
 use skep_model::service::{
     EndpointSpec, FailureAction, Mode, NetworkAttachmentConfig, PortConfig, Service, ServiceSpec, UpdateConfig,
@@ -88,6 +90,18 @@ pub(crate) enum Wish {
         name: String,
     },
     Rotate,
+    /// Sets a label that gives a service a route.
+    Route {
+        name: String,
+        label: &'static str,
+        value: String,
+    },
+    /// Creates or replaces an API token.
+    Token {
+        name: String,
+    },
+    /// The leader's migration, after the last host was upgraded.
+    Migrate,
     /// An attachment of a container, whose changes are decided already.
     Place,
 }
@@ -334,6 +348,22 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             let tokens = JoinTokens { worker: format!("SWMTKN-1-{tag}"), manager: format!("SWMTKN-1-m{tag}") };
             one(Change::SetJoinTokens(tokens.clone()), Evidence::Tokens { tokens })
         }
+        Wish::Route { name, label, value } => update(name, &|spec| {
+            let was_on_ingress = spec.is_on_ingress();
+            spec.labels.insert((*label).to_owned(), value.clone());
+            spec.task.force_update += u64::from(spec.is_on_ingress() && !was_on_ingress);
+        }),
+        Wish::Token { name } => {
+            let token = Token { role: access::Role::Admin, digest: tag.clone(), created_at: at, expires_at: None };
+            let stored = view.in_stored_form(Batch::new(at, vec![view.put(Resource::new(name, token))])).ok()?;
+            Some((stored, Evidence::ApiToken { digest: tag }))
+        }
+        // Readers see no difference, so the change of a secret is the evidence.
+        Wish::Migrate => {
+            let (mut batch, evidence) = make(&Wish::Secret { name: format!("migrated{tag}") }, number, view, at, ids)?;
+            batch.changes.push(Change::Migrate);
+            Some((batch, evidence))
+        }
         Wish::Leave { .. } | Wish::Place => None,
     }
 }
@@ -486,6 +516,9 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::RemoveNode { host, .. } => format!("remove {host}"),
         Wish::Secret { name } => format!("create secret {name}"),
         Wish::Rotate => "rotate join tokens".into(),
+        Wish::Route { name, label, value } => format!("give {name} the label {label}={value}"),
+        Wish::Token { name } => format!("create {name}"),
+        Wish::Migrate => "migrate the state".into(),
         Wish::Place => "a container's place".into(),
     }
 }

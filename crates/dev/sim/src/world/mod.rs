@@ -2,6 +2,7 @@
 //! due. Events with the same time come in the order in which they were planned.
 
 mod agent;
+mod chores;
 pub(crate) mod client;
 mod dispatch;
 mod engine;
@@ -28,6 +29,7 @@ use skep_model::{ClusterId, TaskId, Timestamp};
 use skep_store::{Batch, Change, Store};
 
 use self::agent::Agent;
+use self::chores::{Chore, Chores};
 use self::client::Client;
 use self::host::{Daemon, Host};
 use self::invariants::Watch;
@@ -66,6 +68,7 @@ pub(crate) enum Event {
     TryAgain { number: u64, attempt: u32 },
     Start { host: HostId },
     Place { host: HostId, life: u64, what: Due },
+    Chore { host: HostId, life: u64, chore: Chore },
 }
 
 /// Proposer of a batch.
@@ -74,6 +77,7 @@ pub(crate) enum Asker {
     Leader { host: HostId, term: u64 },
     Client { number: u64, hops: u32 },
     Roster { host: HostId },
+    Chore,
 }
 
 /// Separate dice for each part of the world.
@@ -102,6 +106,7 @@ pub(crate) struct World {
     pub(crate) client: Client,
     pub(crate) calls: Calls,
     pub(crate) storage: Storage,
+    pub(crate) chores: Chores,
     pub(crate) watch: Watch,
     pub(crate) names: crate::trace::Names,
     /// Percentage of the engine's effects that fail.
@@ -128,6 +133,8 @@ pub(crate) struct Setup {
     pub(crate) agents: usize,
     pub(crate) trace: Option<Detail>,
     pub(crate) log: LogKind,
+    /// The managers do their [`chores`], and the swarm begins in state format 1.
+    pub(crate) has_chores: bool,
 }
 
 impl World {
@@ -141,7 +148,7 @@ impl World {
             faults: dice.fork(),
         };
         let count = setup.managers + setup.agents;
-        let (first, fate, mut quartz) = (found(setup.managers, count), dice.fork(), dice.fork());
+        let (first, fate, mut quartz) = (found(setup, count), dice.fork(), dice.fork());
         let hosts: Vec<Host> = (0..count)
             .map(HostId)
             .map(|host| Host::new(host, node_id(host, 0), setup.managers, quartz.below(RATES_PPM) as u32))
@@ -171,6 +178,7 @@ impl World {
             client: Client::default(),
             calls: Calls::default(),
             storage: Storage::default(),
+            chores: Chores::new(setup.has_chores, dice.fork()),
             watch: Watch::new(),
             names: crate::trace::Names::default(),
             engine_trouble: 0,
@@ -253,6 +261,7 @@ impl World {
             | Event::AskToJoin { host, .. }
             | Event::BeginAgain { host, .. }
             | Event::Place { host, .. }
+            | Event::Chore { host, .. }
             | Event::Leave { host, .. }
             | Event::Join { host }
             | Event::CheckNodes { host, .. } => *host,
@@ -290,6 +299,7 @@ impl World {
             Event::AskToJoin { host, life } if self.lives(host, life) => self.ask_to_join_again(host),
             Event::BeginAgain { host, life } if self.lives(host, life) => self.begin_again(host),
             Event::Place { host, life, what } if self.lives(host, life) => self.place_due(host, what),
+            Event::Chore { host, life, chore } if self.lives(host, life) => self.chore_due(host, chore),
             Event::Leave { host, life } if self.lives(host, life) => self.leave(host),
             Event::Join { host } => self.join(host),
             Event::LeaseEnds { host, task } => self.lease_ends(host, &task),
@@ -304,6 +314,7 @@ impl World {
             | Event::Certificate { .. }
             | Event::AskToJoin { .. }
             | Event::Place { .. }
+            | Event::Chore { .. }
             | Event::Leave { .. }
             | Event::BeginAgain { .. } => {}
         }
@@ -322,17 +333,20 @@ impl World {
                     self.violated(violation);
                 }
                 self.leader_sees(host, Some(&events));
+                self.chores_see(host, Some(&events));
             }
             LogEvent::Resync { host, index } => {
                 let view = self.log.view(host);
                 self.watch.resync(host, index, &view);
                 self.leader_sees(host, None);
+                self.chores_see(host, None);
             }
             LogEvent::Leads { host, term, leads } => {
                 if leads && let Err(violation) = self.watch.leads(host, term) {
                     self.violated(violation);
                 }
                 self.leadership(host, term, leads);
+                self.chores_see(host, None);
             }
             LogEvent::Proposed { host, ticket, outcome } => self.proposed(host, ticket, &outcome),
             LogEvent::Changed { host, ticket, outcome } => self.members_changed(host, ticket, &outcome),
@@ -368,6 +382,7 @@ impl World {
             Some(Asker::Leader { host: asker, term }) => self.leader_wrote(asker, term, ticket, outcome),
             Some(Asker::Roster { host: asker }) => self.roster_wrote(asker, ticket, outcome),
             Some(Asker::Client { number, hops }) => self.answered(number, host, hops, outcome.clone()),
+            Some(Asker::Chore) => self.chore_wrote(host, ticket, outcome.is_ok()),
             None => {}
         }
     }
@@ -395,6 +410,7 @@ impl World {
             }
             self.tell(Detail::Story, format!("{host} starts"));
         }
+        self.begin_chores(host);
         if self.hosts[host.0].is_outside {
             return;
         }
@@ -458,12 +474,14 @@ pub(crate) const BEGIN_AGAIN: Duration = Duration::from_secs(5);
 const RATES_PPM: usize = 5_000;
 
 /// Returns the changes of `swarm init` and of the joins after it.
-fn found(managers: usize, hosts: usize) -> Batch {
+fn found(setup: &Setup, hosts: usize) -> Batch {
     let mut changes = membership::found(Cluster::new(ClusterId::from_bits(1)), &mut Dice::new(1));
-    changes.extend([Change::Migrate, storage::settings()]);
     let empty = Store::new();
+    let settings = Batch::new(Timestamp::ZERO, vec![storage::settings()]);
+    changes.extend(empty.read().in_stored_form(settings).into_iter().flat_map(|stored| stored.changes));
+    changes.extend((!setup.has_chores).then_some(Change::Migrate));
     for host in (0..hosts).map(HostId) {
-        let role = if host.0 < managers { Role::Manager } else { Role::Worker };
+        let role = if host.0 < setup.managers { Role::Manager } else { Role::Worker };
         let id = node_id(host, 0);
         let name = host.to_string();
         changes.extend(membership::admit(empty.read(), &id, role, Availability::Active, &name, Timestamp::ZERO));

@@ -93,8 +93,14 @@ pub(crate) struct Storage {
 /// The swarm's settings, for its first log entry.
 pub(crate) fn settings() -> Change {
     let mut settings = Settings::default();
-    let set = settings.set(settings::FAILOVER_DELAY.key, Some(format!("{}s", FAILOVER_DELAY.as_secs())));
-    assert_eq!(set, Ok(()), "the simulator's failover delay is a valid setting");
+    let values = [
+        (settings::FAILOVER_DELAY, format!("{}s", FAILOVER_DELAY.as_secs())),
+        (settings::ALERTS_DELAY, "2s".to_owned()),
+        (settings::ALERTS_NTFY, "http://ntfy.test/alerts".to_owned()),
+    ];
+    for (setting, value) in values {
+        assert_eq!(settings.set(setting.key, Some(value)), Ok(()), "the simulator's settings are valid");
+    }
     Change::Put(Box::new(Resource::new(ONLY, settings)))
 }
 

@@ -7,8 +7,8 @@ use skep_engine::container::{ContainerRecord, StatsSample};
 use skep_telemetry::host::{CPU_MODES, Counters, Space};
 
 use super::Page;
-use crate::observed::seconds;
 use crate::state::ServerState;
+use skep_observer::seconds;
 
 /// Only these labels of a container are shown. Others may have passwords.
 const LABELS: [(&str, &str); 8] = [

@@ -12,6 +12,7 @@ use skep_model::error::sentence;
 use skep_model::overview::Overview;
 use skep_model::usage::Sample;
 use skep_monitor::{Chart, series_of};
+use skep_observer::{HISTORY_PATH, SAMPLE_PATH, seconds};
 use skep_os::locked;
 use skep_telemetry::notify::{Channel, Message};
 use tokio::sync::mpsc;
@@ -21,8 +22,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, header};
 use crate::metrics;
-use crate::monitor::sampler;
-use crate::observed::seconds;
 use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
 use crate::stream::lines::streamed;
@@ -54,10 +53,10 @@ pub(crate) fn routes() -> Vec<Route> {
             .manual(doc("Returns this host's metrics for Prometheus.").returns_bytes("text/plain")),
         get("/skep/metrics/targets", Need::Read, targets)
             .manual(doc("Lists all nodes for Prometheus' service discovery.").returns::<Vec<ScrapeTarget>>()),
-        get("/skep/metrics/sample", Need::Admin, sample)
+        get(SAMPLE_PATH, Need::Admin, sample)
             .forward(Forward::ToNamedNode)
             .manual(doc("Returns the counters of this host and its containers. Managers call it.").returns::<Sample>()),
-        get("/skep/metrics/history", Need::Admin, history).forward(Forward::ToNamedNode).manual(
+        get(HISTORY_PATH, Need::Admin, history).forward(Forward::ToNamedNode).manual(
             doc("Returns this manager's history of usage, in an internal format. Managers call it.")
                 .returns_bytes("application/octet-stream"),
         ),
@@ -74,17 +73,17 @@ async fn watch(State(state): State<ServerState>) -> Result<Response> {
 
 /// Sends the overview and then its differences. A slow client gets fewer and larger differences.
 async fn feed(state: ServerState, sender: mpsc::Sender<Bytes>) {
-    let observed = state.observed();
+    let observer = state.observer();
     let mut changes = state.node().changes();
-    let mut sampled = observed.sampled.subscribe();
-    let mut alerts = observed.alerts.subscribe();
+    let mut sampled = observer.sampled.subscribe();
+    let mut alerts = observer.alerts.subscribe();
     let mut sent = Overview::default();
     while let Ok(place) = sender.reserve().await {
         let begun = Instant::now();
-        let Ok(overview) = observed.overview(state.node()) else { return };
+        let Ok(overview) = observer.overview() else { return };
         place.send(format!("data: {}\n\n", serde_json::to_string(&overview.since(&sent)).unwrap_or_default()).into());
         sent = overview;
-        observed.wanted.notify_one();
+        observer.wanted.notify_one();
         sleep((begun.elapsed() * 9).max(MIN_PAUSE)).await;
         tokio::select! {
             _ = changes.changed() => {}
@@ -102,15 +101,15 @@ async fn usage(State(state): State<ServerState>, query: Params) -> Result<Json<C
         ["", "", task] if !task.is_empty() => series_of(&state.node().task_inspect(task)?),
         _ => return Err(ApiError::invalid("give one of the parameters node, service and task")),
     };
-    Ok(Json(locked(&state.observed().metrics).history.chart(&series, query.flag("day"), seconds())))
+    Ok(Json(locked(&state.observer().metrics).history.chart(&series, query.flag("day"), seconds())))
 }
 
 async fn sample(State(state): State<ServerState>) -> Json<Sample> {
-    Json(sampler::sample(state).await)
+    Json(skep_observer::sample(state.observer()).await)
 }
 
 async fn history(State(state): State<ServerState>) -> Vec<u8> {
-    locked(&state.observed().metrics).history.to_bytes()
+    locked(&state.observer().metrics).history.to_bytes()
 }
 
 /// Prometheus' HTTP service discovery: every node, through this manager.
@@ -127,7 +126,7 @@ async fn targets(State(state): State<ServerState>, headers: HeaderMap) -> Result
 
 async fn alerts(State(state): State<ServerState>) -> Result<Json<Vec<Alert>>> {
     state.node().view()?;
-    let present = state.observed().alerts.borrow();
+    let present = state.observer().alerts.borrow();
     Ok(Json(present.iter().map(|(id, message)| Alert { id: id.clone(), message: message.clone() }).collect()))
 }
 

@@ -7,9 +7,11 @@ use skep_control::certificates;
 use skep_model::Timestamp;
 use skep_model::certificate::{LOCAL_ISSUER, Signer};
 use skep_proxy::Dashboard;
+use skep_store::{Batch, Change};
 
 use super::Node;
 use crate::boxed;
+use crate::clock::now;
 use crate::proxy::certificates::describe;
 
 impl Node {
@@ -49,6 +51,12 @@ impl Node {
     /// See [`Dashboard::authority`].
     pub fn local_authority(&self) -> Option<String> {
         Some(self.view().ok()?.get::<Signer>(LOCAL_ISSUER)?.spec.key.clone())
+    }
+
+    /// Writes what a loop of this manager has found out. Nobody asked for it, so it has no line in the audit log.
+    #[boxed]
+    pub async fn write_status(&self, change: Change) -> skep_cluster::Result<()> {
+        self.inner.manager()?.settle(Batch::new(now(), vec![change])).await.map(drop)
     }
 
     /// Name, start and end of the certificates whose end would break something.

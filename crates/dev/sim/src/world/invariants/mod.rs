@@ -24,6 +24,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_agent::attachments::Key;
+use skep_model::access::Token;
 use skep_model::cluster::JoinTokens;
 use skep_model::network::Network;
 use skep_model::node::Node;
@@ -161,6 +162,7 @@ pub(crate) enum Evidence {
     Network { id: NetworkId, there: bool },
     Secret { id: SecretId },
     Tokens { tokens: JoinTokens },
+    ApiToken { digest: String },
 }
 
 impl Evidence {
@@ -180,6 +182,9 @@ impl Evidence {
             (Self::Network { id, there: false }, Object::Network(Some(old), None)) => old.id == *id,
             (Self::Secret { id }, Object::Secret(None, Some(new))) => new.id == *id,
             (Self::Tokens { tokens }, Object::Cluster(_, Some(new))) => new.join_tokens == *tokens,
+            (Self::ApiToken { digest }, Object::Resource(_, Some(new))) => {
+                new.of_kind::<Token>().is_some_and(|token| token.spec.digest == *digest)
+            }
             (_, _) => false,
         })
     }
@@ -325,7 +330,8 @@ impl World {
                 .collect(),
             clock: self.hosts[0].clock(self.now),
         };
-        self.watch.settled(&settled)
+        self.watch.settled(&settled)?;
+        self.chores_settled()
     }
 }
 

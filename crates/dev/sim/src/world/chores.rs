@@ -1,0 +1,115 @@
+//! The managers' chores beside tasks: certificates for routes, samples, alerts, and the migration of the state. They
+//! run in some of the random worlds, and have dice of their own.
+
+mod certificates;
+mod monitoring;
+
+use std::time::Duration;
+
+use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
+use skep_store::{Batch, Change, Event as StoreEvent, View};
+
+use self::certificates::Certificates;
+use self::monitoring::Monitoring;
+use crate::HostId;
+use crate::dice::Dice;
+use crate::log::Ticket;
+use crate::world::client::Wish;
+use crate::world::invariants::Holds;
+use crate::world::{Asker, Event, World};
+
+/// A timer of a host's daemon.
+pub(crate) enum Chore {
+    Certificates(certificates::Due),
+    Samples,
+    Alerts,
+}
+
+pub(crate) struct Chores {
+    is_on: bool,
+    dice: Dice,
+    certificates: Certificates,
+    monitoring: Monitoring,
+}
+
+impl Chores {
+    pub(crate) fn new(is_on: bool, dice: Dice) -> Self {
+        Self { is_on, dice, certificates: Certificates::default(), monitoring: Monitoring::default() }
+    }
+
+    /// Returns a random request that concerns the chores, if they run.
+    pub(crate) fn any_wish(&mut self, view: &View) -> Option<Wish> {
+        if !self.is_on {
+            return None;
+        }
+        let names: Vec<_> = view.services().map(|service| service.spec.name.clone()).collect();
+        let name = self.dice.pick(&names).cloned();
+        let route =
+            |label, value: fn(&str) -> String| name.map(|name| Wish::Route { label, value: value(&name), name });
+        match self.dice.below(20) {
+            0..3 => route(HTTP_LABEL, |name| format!("{name}.test")),
+            3..7 => route(HTTP_LABEL, |name| format!("{name}.org")),
+            7 => route(EAST_WEST_LABEL, |_| "80".to_owned()),
+            8..11 => Some(Wish::Token { name: format!("token{}", self.dice.below(3)) }),
+            11 if !view.is_migrated() => Some(Wish::Migrate),
+            _ => None,
+        }
+    }
+}
+
+impl World {
+    fn plan_chore(&mut self, host: HostId, delay: Duration, chore: Chore) {
+        let life = self.hosts[host.0].life;
+        self.after(delay, Event::Chore { host, life, chore });
+    }
+
+    /// Starts the chores of a daemon that has just started.
+    pub(crate) fn begin_chores(&mut self, host: HostId) {
+        if self.chores.is_on {
+            self.begin_monitoring(host);
+        }
+    }
+
+    /// Tells the chores that a manager has applied entries, or has become the leader (`None`).
+    pub(crate) fn chores_see(&mut self, host: HostId, events: Option<&[StoreEvent]>) {
+        if self.chores.is_on {
+            self.certificates_see(host, events);
+            self.monitoring_sees(host);
+        }
+    }
+
+    pub(crate) fn chore_due(&mut self, host: HostId, chore: Chore) {
+        match chore {
+            Chore::Certificates(due) => self.certificates_due(host, due),
+            Chore::Samples => self.take_samples(host),
+            Chore::Alerts => self.send_alerts(host),
+        }
+    }
+
+    /// Proposes a change of a resource, which was made from this host's present view.
+    fn write_resource(&mut self, host: HostId, term: Option<u64>, change: Change) -> Option<Ticket> {
+        let batch = Batch::new(self.hosts[host.0].clock(self.now), vec![change]);
+        match self.log.view(host).in_stored_form(batch) {
+            Ok(stored) => {
+                let ticket = self.log.propose(host, term, stored);
+                self.asked.insert(ticket, Asker::Chore);
+                Some(ticket)
+            }
+            Err(refused) => {
+                self.violated(format!("{host} cannot write a change that it made from the same view: {refused}"));
+                None
+            }
+        }
+    }
+
+    /// Checks that nothing is left to do.
+    pub(crate) fn chores_settled(&mut self) -> Holds {
+        if !self.chores.is_on {
+            return Ok(());
+        }
+        let leader = self.all_hosts().into_iter().find(|host| self.leader(*host).is_some());
+        let leader = leader.ok_or("nobody leads")?;
+        self.certificates_settled(leader).map_err(|why| format!("\"every route has its certificate\": {why}"))?;
+        self.monitoring_settled(leader).map_err(|why| format!("\"operators know how the swarm is\": {why}"))
+    }
+}

@@ -1,0 +1,66 @@
+use skep_store::{Batch, Store};
+
+use super::*;
+
+struct Manager {
+    store: Store,
+    notifier: Notifier,
+    leads: bool,
+}
+
+impl Manager {
+    fn new() -> Self {
+        let mut settings = Settings::default();
+        settings.set("alerts.ntfy", Some("http://ntfy.test/topic".into())).unwrap();
+        settings.set("alerts.delay", Some("1s".into())).unwrap();
+        let mut manager = Self { store: Store::new(), notifier: Notifier::default(), leads: true };
+        manager.write(vec![Change::Migrate, manager.store.read().put(Resource::new(ONLY, settings))]);
+        manager
+    }
+
+    fn write(&mut self, changes: Vec<Change>) {
+        self.store.apply(self.store.read().index() + 1, 1, &Batch::new(Timestamp::ZERO, changes)).unwrap();
+    }
+
+    /// Takes one step each second. Returns the messages as `SECOND+STARTED` and `SECOND-RESOLVED`.
+    fn run(&mut self, seconds: std::ops::Range<i64>, problems: &[&str], arrives: bool) -> Vec<String> {
+        let present: Problems = problems.iter().map(|key| ((*key).to_owned(), String::new())).collect();
+        let mut messages = Vec::new();
+        for second in seconds {
+            let now = Timestamp::from_secs(second);
+            for notice in self.notifier.step(self.store.read(), &present, self.leads, now) {
+                messages.extend(notice.started.keys().map(|key| format!("{second}+{key}")));
+                messages.extend(notice.resolved.keys().map(|key| format!("{second}-{key}")));
+                self.notifier.sent(&notice, arrives, now);
+            }
+        }
+        messages
+    }
+}
+
+#[test]
+fn an_alert_is_sent_once_and_resolved_by_the_next_leader() {
+    let mut manager = Manager::new();
+    assert_eq!(manager.run(0..20, &["a"], true), ["1+a"], "also while the outcome is not stored");
+    assert_eq!(manager.notifier.rest(manager.store.read(), Timestamp::ZERO), RETRY_PAUSE);
+    manager.write(Vec::from_iter(manager.notifier.to_store(manager.store.read())));
+    assert_eq!(manager.notifier.rest(manager.store.read(), Timestamp::ZERO), MAX_REST);
+    manager.notifier = Notifier::default();
+    assert!(manager.run(20..30, &["a"], true).is_empty());
+    assert_eq!(manager.run(30..40, &[], true), ["31-a"]);
+}
+
+#[test]
+fn a_failed_message_is_repeated_ever_later_and_at_once_when_the_clock_goes_back() {
+    let mut manager = Manager::new();
+    assert_eq!(manager.run(1000..1040, &["a"], false), ["1001+a", "1006+a", "1016+a", "1036+a"]);
+    assert_eq!(manager.run(0..100, &["a"], true), ["0+a"]);
+}
+
+#[test]
+fn a_follower_reports_only_that_there_is_no_leader() {
+    let mut manager = Manager { leads: false, ..Manager::new() };
+    assert_eq!(manager.run(0..5, &["a", NO_LEADER], true), [format!("1+{NO_LEADER}")]);
+    assert_eq!(manager.notifier.firing().len(), 2);
+    assert!(manager.notifier.to_store(manager.store.read()).is_none());
+}

@@ -1,0 +1,111 @@
+//! Decides whom a manager asks for samples, and when it reads and writes its history.
+//!
+//! Every manager asks every node and keeps its own history, so that a change of leader loses nothing. It fills its gaps
+//! from each other manager that it reaches anew.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_model::NodeId;
+use skep_model::node::NodeState;
+use skep_model::settings::METRICS_ENABLED;
+use skep_store::View;
+
+/// Time between two rounds. It is long because a sample wakes its node about 25 times.
+pub const PERIOD: Duration = Duration::from_secs(60);
+/// Time between two rounds while somebody is watching.
+pub const SHORT_PERIOD: Duration = Duration::from_secs(5);
+/// The history is also saved when the daemon stops.
+const SAVE_PERIOD: Duration = Duration::from_mins(30);
+
+#[derive(Debug, PartialEq)]
+pub enum Round {
+    /// This host keeps no metrics.
+    Skip,
+    /// This host has stopped keeping metrics, and drops those that it has.
+    Forget,
+    /// Do this with the history's file, then ask the nodes.
+    Ask(Option<FileStep>, Vec<Question>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum FileStep {
+    Load,
+    Save,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Question {
+    pub node_id: NodeId,
+    /// Ask for that manager's history, too.
+    pub wants_history: bool,
+}
+
+#[derive(Default)]
+pub struct Sampler {
+    /// Time since boot at which the file was last read or written; `None` while no metrics are kept.
+    saved_at: Option<Duration>,
+    answering: BTreeSet<NodeId>,
+}
+
+impl Sampler {
+    /// Plans the next round. `manager` has this host's view and id, unless it is no manager.
+    pub fn round(&mut self, manager: Option<(&View, &NodeId)>, since_boot: Duration) -> Round {
+        let Some((view, own)) = manager.filter(|(view, _)| view.settings().is_on(METRICS_ENABLED)) else {
+            return if std::mem::take(self).is_on() { Round::Forget } else { Round::Skip };
+        };
+        let file = match self.saved_at {
+            None => Some(FileStep::Load),
+            Some(at) => (at + SAVE_PERIOD < since_boot).then_some(FileStep::Save),
+        };
+        if file.is_some() {
+            self.saved_at = Some(since_boot);
+        }
+        let questions = view.nodes().filter(|node| node.status.state != NodeState::Down).map(|node| Question {
+            node_id: node.id.clone(),
+            wants_history: node.manager.is_some() && node.id != *own && !self.answering.contains(&node.id),
+        });
+        Round::Ask(file, questions.collect())
+    }
+
+    /// Records which nodes have answered all that the last round asked.
+    pub fn answered(&mut self, nodes: BTreeSet<NodeId>) {
+        self.answering = nodes;
+    }
+
+    /// Whether there is a history, which must be saved when the daemon stops.
+    pub fn is_on(&self) -> bool {
+        self.saved_at.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_control::membership::admit;
+    use skep_model::Timestamp;
+    use skep_model::node::{Availability, ManagerInfo, Role};
+    use skep_store::{Batch, Change, Store};
+
+    use super::*;
+
+    #[test]
+    fn the_history_is_loaded_once_saved_now_and_then_and_filled_from_managers_that_return() {
+        let mut store = Store::new();
+        let [own, other] = [1, 2].map(NodeId::from_bits);
+        for (raft_id, node_id) in [(1, own.clone()), (2, other.clone())] {
+            let joined = admit(store.read(), &node_id, Role::Manager, Availability::Active, "a", Timestamp::ZERO);
+            let manager = Some(ManagerInfo { raft_id, address: "192.0.2.1:2377".parse().unwrap() });
+            let changes = vec![joined.unwrap(), Change::SetNodeManager { node_id, manager }];
+            store.apply(raft_id, 1, &Batch::new(Timestamp::ZERO, changes)).unwrap();
+        }
+        let mut sampler = Sampler::default();
+        let rounds = [(0, true), (1, false), (31, true), (32, true)].map(|(minute, other_answers)| {
+            let round = sampler.round(Some((store.read(), &own)), Duration::from_mins(minute));
+            let Round::Ask(file, questions) = round else { panic!("{round:?}") };
+            sampler.answered(other_answers.then(|| other.clone()).into_iter().collect());
+            (file, questions.iter().filter(|question| question.wants_history).count())
+        });
+        assert_eq!(rounds, [(Some(FileStep::Load), 1), (None, 0), (Some(FileStep::Save), 1), (None, 0)]);
+        assert_eq!([(); 2].map(|()| sampler.round(None, Duration::ZERO)), [Round::Forget, Round::Skip]);
+    }
+}

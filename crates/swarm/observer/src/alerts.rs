@@ -1,0 +1,62 @@
+//! Sends the messages that [`skep_monitor::notices`] decides on.
+
+use std::time::Duration;
+
+use skep_model::error::sentence;
+use skep_model::settings::Settings;
+use skep_monitor::alerts::problems;
+use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier};
+use skep_node::NodeError;
+use skep_os::clock::now;
+use skep_telemetry::notify::{Channel, Message};
+use tokio::time::sleep;
+
+use crate::boxed;
+use crate::observer::Observer;
+
+/// Keeps the alerts up to date and sends them. Never returns.
+#[boxed]
+pub async fn send_alerts(observer: &Observer) {
+    let mut changes = observer.node.changes();
+    let mut sampled = observer.sampled.subscribe();
+    let mut notifier = Notifier::default();
+    loop {
+        let rest = step(observer, &mut notifier).await.inspect_err(|_| notifier = Notifier::default());
+        tokio::select! {
+            _ = changes.changed() => sleep(DEBOUNCE).await,
+            _ = sampled.changed() => {}
+            () = sleep(rest.unwrap_or(MAX_REST)) => {}
+        }
+    }
+}
+
+/// Returns the time until the next step. Fails on a host that is no manager.
+async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, NodeError> {
+    let node = &observer.node;
+    let view = node.view()?;
+    let settings = view.settings();
+    let present = problems(&observer.overview()?, &node.certificates_in_use(), &settings, now());
+    let leads = node.managers().leader == node.info().node_id;
+    let notices = notifier.step(&view, &present, leads, now());
+    let firing = notifier.firing();
+    observer.alerts.send_if_modified(|shown| std::mem::replace(shown, firing.clone()) != firing);
+    for notice in notices {
+        let has_arrived = send(&settings, &notice).await;
+        notifier.sent(&notice, has_arrived, now());
+    }
+    if let Some(change) = notifier.to_store(&node.view()?)
+        && let Err(error) = node.write_status(change).await
+    {
+        tracing::debug!(%error, "cannot store which alerts were sent");
+    }
+    Ok(notifier.rest(&node.view()?, now()))
+}
+
+async fn send(settings: &Settings, notice: &Notice) -> bool {
+    let mut channels = Channel::configured(settings).into_iter();
+    let Some(channel) = channels.find(|channel| channel.setting().key == notice.channel) else { return false };
+    let message =
+        Message { sender: skep_node::hostname(), firing: notice.started.clone(), resolved: notice.resolved.clone() };
+    let sent = channel.send(settings, &message).await;
+    sent.inspect_err(|error| tracing::warn!(notice.channel, error = sentence(error), "cannot send an alert")).is_ok()
+}

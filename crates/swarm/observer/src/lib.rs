@@ -1,0 +1,18 @@
+//! The loops with which every manager watches the swarm: they take samples of usage and send alerts.
+//!
+//! Decides nothing: the crate `monitor` does. Must not know routes or roles.
+//!
+//! Read first: [`Observer`], then `sampler` and `alerts`.
+
+#![forbid(unsafe_code)]
+
+mod alerts;
+mod observer;
+mod sampler;
+
+// Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
+use async_recursion::async_recursion as boxed;
+
+pub use alerts::send_alerts;
+pub use observer::{Observer, seconds};
+pub use sampler::{Fetch, HISTORY_PATH, SAMPLE_PATH, sample, take_samples};

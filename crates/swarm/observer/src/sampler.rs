@@ -1,0 +1,142 @@
+//! Takes the samples that [`skep_monitor::sampling`] decides on, and keeps their history in a file.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use skep_model::NodeId;
+use skep_model::usage::{Sample, Usage};
+use skep_monitor::Metrics;
+use skep_monitor::sampling::{FileStep, PERIOD, Question, Round, SHORT_PERIOD, Sampler};
+use skep_os::file::{Durability, write_private};
+use skep_os::{blocking, locked};
+use skep_store::View;
+use skep_telemetry::host::{Counters, Space};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::boxed;
+use crate::observer::{Observer, seconds};
+
+/// Route at which a node serves the result of [`sample`].
+pub const SAMPLE_PATH: &str = "/skep/metrics/sample";
+/// Route at which a manager serves its history.
+pub const HISTORY_PATH: &str = "/skep/metrics/history";
+/// Name of the history's file in the data root.
+const FILE_NAME: &str = "usage-history";
+const PARALLEL_NODES: usize = 16;
+
+/// Gets a route of another node. Gives `None` if that fails.
+pub type Fetch = dyn Fn(NodeId, &'static str) -> BoxFuture<'static, Option<Bytes>> + Send + Sync;
+
+/// Takes samples until `stop`, and then saves their history.
+#[boxed]
+pub async fn take_samples(observer: &Observer, fetch: &Fetch, stop: &CancellationToken) {
+    let mut sampler = Sampler::default();
+    let rounds = async {
+        loop {
+            round(observer, fetch, &mut sampler).await;
+            if sampler.is_on() {
+                sleep(SHORT_PERIOD).await;
+            }
+            let _ = timeout(PERIOD - SHORT_PERIOD, observer.wanted.notified()).await;
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
+    if sampler.is_on() {
+        save(observer).await;
+    }
+}
+
+async fn round(observer: &Observer, fetch: &Fetch, sampler: &mut Sampler) {
+    let view = observer.node.view().ok();
+    let own = observer.node.info().node_id;
+    let manager = view.as_ref().zip(own.as_ref());
+    match (sampler.round(manager, skep_os::clock::since_boot()), manager) {
+        (Round::Ask(file, questions), Some((view, own))) => {
+            match file {
+                Some(FileStep::Load) => load(observer).await,
+                Some(FileStep::Save) => save(observer).await,
+                None => {}
+            }
+            let asked = futures_util::stream::iter(questions).map(|question| ask(observer, fetch, view, own, question));
+            let answering: BTreeSet<NodeId> =
+                asked.buffer_unordered(PARALLEL_NODES).filter_map(std::future::ready).collect().await;
+            sampler.answered(answering);
+            locked(&observer.metrics).expire(seconds());
+            observer.sampled.send_replace(());
+        }
+        (Round::Forget, _) => *locked(&observer.metrics) = Metrics::default(),
+        (Round::Skip | Round::Ask(..), _) => {}
+    }
+}
+
+/// Returns the node's id if it has answered.
+async fn ask(observer: &Observer, fetch: &Fetch, view: &View, own: &NodeId, question: Question) -> Option<NodeId> {
+    let Question { node_id, wants_history } = question;
+    let sample = match node_id == *own {
+        true => sample(observer).await,
+        false => serde_json::from_slice(&fetch(node_id.clone(), SAMPLE_PATH).await?).ok()?,
+    };
+    locked(&observer.metrics).add(view, &node_id, &sample, seconds());
+    if wants_history {
+        merge(observer, fetch(node_id.clone(), HISTORY_PATH).await?);
+    }
+    Some(node_id)
+}
+
+/// Measures this host.
+#[boxed]
+pub async fn sample(observer: &Observer) -> Sample {
+    let node = observer.node.clone();
+    let data_root = observer.data_root.clone();
+    blocking(move || {
+        let containers = node.engine().sample_all().into_iter().map(|(record, stats)| {
+            let totals = Usage {
+                cpu: stats.cpu_total as f64 / 1e9,
+                memory: stats.working_set() as f64,
+                disk: 0.0,
+                received: stats.networks.values().map(|link| link.rx_bytes as f64).sum(),
+                sent: stats.networks.values().map(|link| link.tx_bytes as f64).sum(),
+                read: stats.disk_bytes("read") as f64,
+                written: stats.disk_bytes("write") as f64,
+            };
+            (record.id.to_string(), totals)
+        });
+        let space = Space::of(&data_root);
+        Sample {
+            uptime: skep_os::clock::since_boot().as_secs_f64(),
+            host: Counters::read().totals(&space),
+            // The blocks reserved for root do not count, as in `df`.
+            disk_size: space.used() + space.available,
+            containers: containers.collect(),
+        }
+    })
+    .await
+}
+
+fn merge(observer: &Observer, history: Bytes) {
+    if locked(&observer.metrics).history.merge(&history).is_none() {
+        tracing::warn!("ignoring a damaged history of usage");
+    }
+    drop(history);
+    skep_os::memory::release_unused();
+}
+
+async fn load(observer: &Observer) {
+    match tokio::fs::read(observer.data_root.join(FILE_NAME)).await {
+        Ok(history) => merge(observer, history.into()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => tracing::warn!(%error, "cannot read the history of usage"),
+    }
+}
+
+async fn save(observer: &Observer) {
+    let path = observer.data_root.join(FILE_NAME);
+    let history = locked(&observer.metrics).history.to_bytes();
+    if let Err(error) = blocking(move || write_private(&path, &history, Durability::Synced)).await {
+        tracing::warn!(%error, "cannot save the history of usage");
+    }
+}
