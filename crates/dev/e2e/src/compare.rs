@@ -1,6 +1,12 @@
 //! Compares an API response with an earlier one. An upgrade may add to a response, but not change or drop anything.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use serde_json::Value;
+
+use crate::api::{Answer, call};
+use crate::{LATER, SOON};
 
 /// Lists the parts of `then` that `now` lacks or has changed, except under keys in `ignored`.
 pub fn changed(then: &Value, now: &Value, ignored: &[&str]) -> Vec<String> {
@@ -34,6 +40,35 @@ fn compare(path: &str, then: &Value, now: &Value, ignored: &[&str], found: &mut 
 /// Returns the identifier of an object in a list.
 fn name_of(value: &Value) -> Option<&str> {
     ["ID", "Id", "Name"].iter().find_map(|key| value.get(key)?.as_str())
+}
+
+/// Returns the answer to a GET, or a text that says why there is none.
+pub fn get(socket: &str, path: &str) -> Value {
+    match call(socket, "GET", &format!("/v1.47{path}"), &Value::Null, SOON) {
+        Answer::Given(200, body) => body,
+        other => Value::String(format!("{path}: {other:?}")),
+    }
+}
+
+/// Waits until the API returns everything in `then`, by path, again. It may return other things, too.
+#[track_caller]
+pub fn await_unchanged(socket: &str, then: &BTreeMap<String, Value>, ignored: &[&str]) {
+    let mut wrong = Vec::new();
+    let deadline = std::time::Instant::now() + LATER;
+    loop {
+        let before = std::mem::take(&mut wrong);
+        for (path, then) in then {
+            wrong.extend(changed(then, &get(socket, path), ignored).into_iter().map(|what| format!("{path} {what}")));
+        }
+        if wrong.is_empty() {
+            return;
+        }
+        assert!(std::time::Instant::now() < deadline, "read differently:\n{}", wrong.join("\n"));
+        if before != wrong {
+            eprintln!("not yet as it was: {} differences", wrong.len());
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,5 @@
+//! This build replaces released ones in a swarm, host by host. The tests need the released programs, and fail without.
+
+mod containers;
+mod hosts;
+mod resources;

@@ -1,0 +1,158 @@
+//! Accounts, tokens, sessions, settings and certificates, which released builds keep in hidden secrets and labels.
+
+use std::time::Duration;
+
+use skep_e2e::load::{self, Load};
+use skep_e2e::shell::Shell;
+use skep_e2e::{LATER, Lab, eventually};
+
+use crate::hosts::{DECEMBER, NOVEMBER, Upgrade, new_program, released};
+
+/// Makes one of everything, with the program `$MAKER`.
+const MAKE: &str = r#"skep() { "$MAKER" "$@"; }
+    echo correct-horse | skep account create ada --role admin --password-stdin
+    skep token create ci --role operator:shop >token
+    skep settings set alerts.delay=77s dashboard.port=8443
+    skep proxy set providers.swarm.exposedbydefault=false
+    docker network create -d overlay front
+    docker service create -d --no-resolve-image --name web --replicas 4 --network front -p 8080:80 \
+        -l skep.http=web.test -l skep.east-west=80 skep/whoami"#;
+
+/// Signs in twice, and ends the second session. `curl` keeps the cookies in the files `open` and `ended`.
+const SIGN_IN: &str = r#"for jar in open ended; do
+        get -f -c $jar https://localhost:8443/skep/sign-in -d '{"Name":"ada","Password":"correct-horse"}' >answer
+        cut -d'"' -f4 answer >$jar.csrf
+    done
+    get -f -b ended -H "X-Skep-CSRF: $(cat ended.csrf)" -X POST https://localhost:8443/skep/session/end"#;
+
+const FINGERPRINT: &str =
+    "openssl s_client -connect $TO:443 -servername web.test </dev/null 2>/dev/null | openssl x509 -fingerprint -noout";
+
+/// Makes everything through the first host, and returns the fingerprint of the route's certificate.
+fn make_everything(shell: &mut Shell, program: &std::path::Path) -> String {
+    shell.export("MAKER", program.to_str().expect("a plain path"));
+    shell.export("CURL_CA_BUNDLE", "ca.pem");
+    shell.sh(MAKE).ok();
+    shell.soon("skep proxy ca >ca.pem; get https://web.test", "Hostname");
+    shell.soon("skep proxy certificates", "*.web.skep");
+    shell.soon("get https://localhost:8443", "<title>skep");
+    shell.sh(SIGN_IN).ok();
+    shell.sh(&format!("TO=$NODE1; {FINGERPRINT}")).ok()
+}
+
+/// Checks that everything works through a manager.
+#[track_caller]
+fn check_everything(shell: &Shell, manager: usize, fingerprint: &str) {
+    let soon = |script: &str, text: &str| {
+        shell.soon(&format!("export TO=$NODE{manager} DOCKER_HOST=$HOST{manager}; {script}"), text);
+    };
+    let session =
+        |jar| format!(r#"get -b {jar} -H "X-Skep-CSRF: $(cat {jar}.csrf)" https://localhost:8443/skep/session"#);
+    soon(&session("open"), "account ada");
+    soon(&session("ended"), "the session has ended");
+    soon(r#"get https://localhost:8443/skep/sign-in -d '{"Name":"ada","Password":"correct-horse"}'"#, "CSRF");
+    soon("get --oauth2-bearer $(cat token) https://localhost:8443/skep/session", "operator:shop");
+    soon("skep settings ls", "77s");
+    soon("skep proxy settings", "providers.swarm.exposedbydefault");
+    soon("get https://web.test", "Hostname");
+    soon(FINGERPRINT, fingerprint);
+}
+
+fn is_migrated(lab: &Lab, manager: usize) -> bool {
+    let log = std::fs::read_to_string(lab.data_root(manager).with_file_name("daemon.log"));
+    log.expect("a daemon's log").contains("state format 2 is in use")
+}
+
+/// Checks that users see no trace of the old forms, also after more resources were written.
+#[track_caller]
+fn check_nothing_is_hidden(shell: &Shell) {
+    shell.sh("skep token create last; docker service update -d --label-add skep.http=web.test,new.test web").ok();
+    shell.soon("get https://new.test", "Hostname");
+    shell.sh("echo visible | docker secret create visible -").ok();
+    let events = "docker events --since 1h --until 0s --filter type=secret --format {{.Actor.Attributes.name}}";
+    shell.soon(events, "visible");
+    assert_eq!(shell.sh(events).ok(), "visible");
+    shell.says("curl -s --unix-socket ${HOST1#unix://} http://d/metrics", "swarm_manager_secrets_total 1\n");
+    let swarm = shell.sh("curl -sf --unix-socket ${HOST1#unix://} http://d/swarm").ok();
+    assert!(!swarm.contains("skep.proxy."), "{swarm}");
+}
+
+#[test]
+fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
+    let Some((hosts, lab)) = Upgrade::of(DECEMBER) else { return };
+    let Some(mut shell) = Shell::of(lab) else { return };
+    let fingerprint = make_everything(&mut shell, &released(DECEMBER));
+    let lab = &shell.lab;
+    lab.await_running("web", 4);
+    let ports: Vec<_> =
+        (1..=4).map(|node| format!("{}:8080", lab.address(node)).parse().expect("an address")).collect();
+    let load = Load::start(2, Duration::from_millis(20), &ports, load::get);
+
+    // The worker comes last here, so that new managers run for a while with the old forms.
+    let leader = lab.await_leader(1);
+    for node in (1..=3).filter(|node| *node != leader).chain([leader, 4]) {
+        assert!(!is_migrated(lab, 1), "migrated before node{node} was upgraded");
+        hosts.upgrade(lab, node);
+        for manager in 1..=3 {
+            check_everything(&shell, manager, &fingerprint);
+            // Each manager reads what its neighbour wrote, whichever release they run.
+            let reader = manager % 3 + 1;
+            shell.sh(&format!("skep token create t{node}-{manager} -H $HOST{manager} >newest")).ok();
+            let read =
+                format!("TO=$NODE{reader} get --oauth2-bearer $(cat newest) https://localhost:8443/skep/session");
+            shell.soon(&read, &format!("token t{node}-{manager}"));
+        }
+        // The leader orders a certificate, and the worker's proxy gets it.
+        shell.sh(&format!("docker service update -d --label-add skep.http=web.test,after{node}.test web")).ok();
+        shell.soon(&format!("TO=$NODE4 get https://after{node}.test"), "Hostname");
+    }
+    eventually(LATER, "all managers have migrated", || (1..=3).all(|manager| is_migrated(lab, manager)));
+    (1..=3).for_each(|manager| check_everything(&shell, manager, &fingerprint));
+    let (answered, lost) = load.so_far();
+    assert!(lost.is_empty() && answered > 100, "{answered} answered, lost: {lost:?}");
+    drop(load);
+    check_nothing_is_hidden(&shell);
+
+    // Only managers read resources, so a worker can still go back.
+    hosts.install(lab, 4, &released(DECEMBER));
+    shell.sh("docker service update -d --label-add skep.http=web.test,back.test web").ok();
+    shell.soon("TO=$NODE4 get https://back.test", "Hostname");
+}
+
+/// Runs one host of a released build, lets `fill` use it, and restores its backup with this build.
+fn restore(release: &str, fill: impl FnOnce(&mut Shell)) -> Option<(Shell, Upgrade)> {
+    let (hosts, lab) = Upgrade::with_size(release, 1, 0)?;
+    let mut shell = Shell::of(lab)?;
+    shell.export("OLD", released(release).to_str().expect("a plain path"));
+    fill(&mut shell);
+    shell.sh("$OLD swarm backup swarm.backup; docker swarm leave --force").ok();
+    hosts.install(&shell.lab, 1, &new_program());
+    shell.sh("skep swarm restore --advertise-addr $NODE1 swarm.backup").ok();
+    eventually(LATER, "the restored swarm is migrated", || is_migrated(&shell.lab, 1));
+    Some((shell, hosts))
+}
+
+#[test]
+fn a_backup_with_hidden_secrets_is_restored_and_migrated() {
+    let mut fingerprint = String::new();
+    let Some((shell, _hosts)) = restore(DECEMBER, |shell| fingerprint = make_everything(shell, &released(DECEMBER)))
+    else {
+        return;
+    };
+    check_everything(&shell, 1, &fingerprint);
+    check_nothing_is_hidden(&shell);
+}
+
+#[test]
+fn a_backup_of_the_first_release_is_restored_and_migrated() {
+    let fill = |shell: &mut Shell| {
+        shell.sh("echo kept | docker config create settings -").ok();
+        shell
+            .sh("docker service create -d --no-resolve-image --name web -p 8080:80 --config settings skep/whoami")
+            .ok();
+    };
+    let Some((shell, _hosts)) = restore(NOVEMBER, fill) else { return };
+    shell.soon("get http://$NODE1:8080", "Hostname");
+    shell.says("docker config inspect --pretty settings", "kept");
+    shell.says("skep token create ci >/dev/null; skep token ls", "ci");
+}
