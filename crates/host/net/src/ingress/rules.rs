@@ -7,11 +7,13 @@
 //! chain prerouting { type nat hook prerouting priority -100; fib daddr type local jump ports }
 //! chain output     { … the same, for this host's own clients }
 //! chain postrouting { type nat hook postrouting priority 100;
-//!     oifname ing ct status dnat ip saddr @endpoints masquerade                  # an address of the host's network too
-//!     oifname ing ct status dnat meta l4proto tcp ct original proto-dst @masqueraded-tcp masquerade   # asked for by label
+//!     oifname ing ct status dnat ip saddr @endpoints masquerade                  # an address of the host's network
+//! too
+//!     oifname ing ct status dnat meta l4proto tcp ct original proto-dst @masqueraded-tcp masquerade   # asked for by
+//! label
 //!     oifname ing ct status dnat fib saddr type local masquerade }        # 127.0.0.1 means nothing to a task
-//! chain refuse { type filter hook input priority 0; meta l4proto udp th dport @published-udp goto rejected }   # no backend
-//! chain guard { type filter hook prerouting priority -150; iifname ing ct state new drop }
+//! chain refuse { type filter hook input priority 0; meta l4proto udp th dport @published-udp goto rejected }   # no
+//! backend chain guard { type filter hook prerouting priority -150; iifname ing ct state new drop }
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
