@@ -5,10 +5,11 @@ use std::io::IsTerminal;
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
-use serde_json::{Value, json};
+use serde::Serialize;
+use skep_api::account::{Account, AccountUpdate, CreatedToken, NewAccount, NewToken, Token};
 use skep_model::access::{Role, check_name};
 
-use crate::api::{Api, escaped, text};
+use crate::api::{Api, decode, escaped};
 use crate::format::List;
 use crate::settings::{announce_dashboard, dashboard_url};
 use crate::{complete, time};
@@ -33,7 +34,7 @@ pub enum AccountCommand {
     Ls(List),
     /// Change a role or password; a new password ends the account's sessions
     Update {
-        #[arg(add = complete::names(ACCOUNTS, "/Name"))]
+        #[arg(add = complete::names(ACCOUNTS, |account: Account| account.name))]
         name: String,
         #[arg(long, help = ROLE_HELP, add = roles(), required_unless_present_any = ["password", "password_stdin"])]
         role: Option<Role>,
@@ -47,7 +48,7 @@ pub enum AccountCommand {
     /// Remove accounts; without any the dashboard is off
     #[command(visible_alias = "remove")]
     Rm {
-        #[arg(required = true, add = complete::names(ACCOUNTS, "/Name"))]
+        #[arg(required = true, add = complete::names(ACCOUNTS, |account: Account| account.name))]
         names: Vec<String>,
     },
 }
@@ -69,7 +70,7 @@ pub enum TokenCommand {
     /// Remove tokens, and end their streams
     #[command(visible_alias = "remove")]
     Rm {
-        #[arg(required = true, add = complete::names(TOKENS, "/Name"))]
+        #[arg(required = true, add = complete::names(TOKENS, |token: Token| token.name))]
         names: Vec<String>,
     },
 }
@@ -78,19 +79,33 @@ fn roles() -> ArgValueCandidates {
     ArgValueCandidates::new(|| ["read-only", "operator:", "admin"].map(Into::into).into())
 }
 
+/// An account or token in a list, with its times as people read them.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row<T> {
+    #[serde(flatten)]
+    item: T,
+    created: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<String>,
+}
+
 pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Result<()> {
     match command {
         AccountCommand::Create { name, role, password_stdin } => {
             check_name(&name)?;
-            api.post(ACCOUNTS, &json!({ "Name": name, "Role": role, "Password": read_password(password_stdin)? }))
-                .await?;
+            let password = read_password(password_stdin)?;
+            api.post(ACCOUNTS, &NewAccount { name: name.clone(), role, password }).await?;
             println!("{name}");
             announce_dashboard(api).await;
         }
-        AccountCommand::Ls(list) => list.print(&["Name", "Role", "Created"], rows(api, ACCOUNTS).await?)?,
+        AccountCommand::Ls(list) => {
+            let row = |item: Account| Row { created: time::relative(&item.created_at), expires: None, item };
+            list.print(&["Name", "Role", "Created"], api.get::<Vec<_>>(ACCOUNTS).await?.into_iter().map(row))?;
+        }
         AccountCommand::Update { name, role, password, password_stdin } => {
             let password = (password || password_stdin).then(|| read_password(password_stdin)).transpose()?;
-            api.post(&format!("{ACCOUNTS}/{}", escaped(&name)), &json!({ "Role": role, "Password": password })).await?;
+            api.post(&format!("{ACCOUNTS}/{}", escaped(&name)), &AccountUpdate { role, password }).await?;
             println!("{name}");
         }
         AccountCommand::Rm { names } => api.remove(ACCOUNTS, &names).await?,
@@ -101,29 +116,24 @@ pub(crate) async fn account(api: &Api, command: AccountCommand) -> anyhow::Resul
 pub(crate) async fn token(api: &Api, command: TokenCommand) -> anyhow::Result<()> {
     match command {
         TokenCommand::Create { name, role, ttl } => {
-            let created =
-                api.post(TOKENS, &json!({ "Name": name, "Role": role, "TTLSeconds": ttl.unwrap_or(0) })).await?;
-            println!("{}", text(&created["Token"]));
+            let new = NewToken { name, role, ttl_seconds: ttl.unwrap_or(0) };
+            let CreatedToken { token } = decode(&api.post(TOKENS, &new).await?)?;
+            println!("{token}");
             if let Err(error) = dashboard_url(api).await {
                 eprintln!("WARNING: the token works only on readonly.sock, because {error:#}");
             }
             Ok(())
         }
-        TokenCommand::Ls(list) => list.print(&["Name", "Role", "Created", "Expires"], rows(api, TOKENS).await?),
+        TokenCommand::Ls(list) => {
+            let row = |item: Token| Row {
+                created: time::relative(&item.created_at),
+                expires: Some(time::relative(&item.expires_at)),
+                item,
+            };
+            list.print(&["Name", "Role", "Created", "Expires"], api.get::<Vec<_>>(TOKENS).await?.into_iter().map(row))
+        }
         TokenCommand::Rm { names } => api.remove(TOKENS, &names).await,
     }
-}
-
-async fn rows(api: &Api, path: &str) -> anyhow::Result<Vec<Value>> {
-    let mut rows = api.list(path).await?;
-    for row in &mut rows {
-        for (shown, exact) in [("Created", "CreatedAt"), ("Expires", "ExpiresAt")] {
-            if let Some(time) = row.get(exact).map(time::relative) {
-                row[shown] = time;
-            }
-        }
-    }
-    Ok(rows)
 }
 
 fn read_password(from_stdin: bool) -> anyhow::Result<String> {

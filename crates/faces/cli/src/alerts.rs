@@ -2,10 +2,10 @@
 
 use anyhow::ensure;
 use clap::Subcommand;
-use serde_json::Value;
+use skep_api::monitoring::{Alert, Delivery};
 use skep_model::text::plain;
 
-use crate::api::{Api, decode, text};
+use crate::api::{Api, decode};
 use crate::format::List;
 
 #[derive(Subcommand)]
@@ -19,13 +19,12 @@ pub enum AlertCommand {
 
 pub(crate) async fn run(api: &Api, command: AlertCommand) -> anyhow::Result<()> {
     if let AlertCommand::Ls(list) = command {
-        return list.print(&["ID", "Message"], api.list("/skep/alerts").await?);
+        return list.print(&["ID", "Message"], api.get::<Vec<Alert>>("/skep/alerts").await?);
     }
-    let results: Vec<Value> = decode(api.post("/skep/alerts/test", &Value::Null).await?)?;
-    for result in &results {
-        let error = plain(text(&result["Error"]));
-        println!("{}: {}", text(&result["Channel"]), if error.is_empty() { "sent" } else { &error });
+    let deliveries: Vec<Delivery> = decode(&api.post("/skep/alerts/test", &()).await?)?;
+    for Delivery { channel, error } in &deliveries {
+        println!("{channel}: {}", if error.is_empty() { "sent".to_owned() } else { plain(error) });
     }
-    ensure!(results.iter().all(|it| it["Error"] == ""), "not every channel works");
+    ensure!(deliveries.iter().all(|delivery| delivery.error.is_empty()), "not every channel works");
     Ok(())
 }

@@ -4,12 +4,15 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use skep_client::{Body, Client};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, Lines};
 
@@ -32,36 +35,30 @@ impl Api {
         Request::builder().method(method).uri(path).header("host", host)
     }
 
-    fn request(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Request<Body>> {
-        let body = Full::from(if body.is_null() { String::new() } else { body.to_string() });
+    fn request(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Request<Body>> {
         let head = self.head(method, path).header("content-type", "application/json");
-        Ok(head.body(body.map_err(|never| match never {}).boxed_unsync())?)
+        Ok(head.body(Full::from(body).map_err(|never| match never {}).boxed_unsync())?)
     }
 
-    async fn call(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
-        let exchange =
-            async { anyhow::Ok(self.0.send(self.request(method, path, body)?).await?.collect().await?.to_bytes()) };
-        let answer = tokio::time::timeout(TIMEOUT, exchange).await.context("the daemon did not answer")??;
-        Ok(serde_json::from_slice(&answer).unwrap_or_default())
+    async fn call(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Bytes> {
+        let exchange = async { Ok(self.0.send(self.request(method, path, body)?).await?.collect().await?.to_bytes()) };
+        tokio::time::timeout(TIMEOUT, exchange).await.context("the daemon did not answer")?
     }
 
-    pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.call("GET", path, &Value::Null).await
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        decode(&self.call("GET", path, Vec::new()).await?)
     }
 
-    pub(crate) async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
-        decode(self.get(path).await?)
-    }
-
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.call("POST", path, body).await
+    /// With `&()` the request has no body. Use [`decode`] if the response has one.
+    pub(crate) async fn post(&self, path: &str, body: &impl Serialize) -> anyhow::Result<Bytes> {
+        self.call("POST", path, encode(body)?).await
     }
 
     /// Prints each name that was removed. As with docker, a failure does not stop the others.
     pub(crate) async fn remove(&self, path: &str, names: &[String]) -> anyhow::Result<()> {
         let mut errors = Vec::new();
         for name in names {
-            match self.call("DELETE", &format!("{path}/{}", escaped(name)), &Value::Null).await {
+            match self.call("DELETE", &format!("{path}/{}", escaped(name)), Vec::new()).await {
                 Ok(_) => println!("{name}"),
                 Err(error) => errors.push(format!("{error:#}")),
             }
@@ -71,13 +68,13 @@ impl Api {
     }
 
     pub(crate) async fn lines(&self, path: &str) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
-        let response = self.0.send(self.request("GET", path, &Value::Null)?).await?;
+        let response = self.0.send(self.request("GET", path, Vec::new())?).await?;
         Ok(tokio_util::io::StreamReader::new(TryStreamExt::map_err(response.into_data_stream(), io::Error::other))
             .lines())
     }
 
-    pub(crate) async fn upgrade(&self, path: &str, body: &Value) -> anyhow::Result<TokioIo<Upgraded>> {
-        let mut request = self.request("POST", path, body)?;
+    pub(crate) async fn upgrade(&self, path: &str, body: &impl Serialize) -> anyhow::Result<TokioIo<Upgraded>> {
+        let mut request = self.request("POST", path, encode(body)?)?;
         request.headers_mut().insert("connection", "Upgrade".parse()?);
         request.headers_mut().insert("upgrade", "tcp".parse()?);
         Ok(TokioIo::new(hyper::upgrade::on(self.0.send(request).await?).await?))
@@ -92,16 +89,16 @@ pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyh
     done
 }
 
-pub(crate) fn decode<T: serde::de::DeserializeOwned>(answer: Value) -> anyhow::Result<T> {
-    serde_json::from_value(answer).context("cannot parse the daemon's response")
+fn encode(body: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    serde_json::to_vec(body).map(|json| if json == b"null" { Vec::new() } else { json })
 }
 
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+pub(crate) fn decode<T: DeserializeOwned>(answer: &[u8]) -> anyhow::Result<T> {
+    serde_json::from_slice(answer).context("cannot parse the daemon's response")
 }
 
 /// Escapes any text as one segment of a path.
 pub fn escaped(text: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

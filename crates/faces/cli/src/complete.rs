@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use skep_api::node::Node;
 use skep_model::overview::{Overview, each};
 use skep_model::text::plain;
 
@@ -21,10 +22,15 @@ fn ask(names: impl AsyncFnOnce(Api) -> anyhow::Result<Vec<String>>) -> Vec<Compl
     found.into_iter().flatten().map(Into::into).collect()
 }
 
-/// The names at a JSON pointer in each item of a list.
-pub(crate) fn names(path: &'static str, pointer: &'static str) -> ArgValueCandidates {
-    let name = move |item: &Value| item.pointer(pointer)?.as_str().map(plain);
-    ArgValueCandidates::new(move || ask(async |api| Ok(api.list(path).await?.iter().filter_map(name).collect())))
+/// The name of each item of a list.
+pub(crate) fn names<T: DeserializeOwned + 'static>(path: &'static str, name: fn(T) -> String) -> ArgValueCandidates {
+    ArgValueCandidates::new(move || {
+        ask(async |api| Ok(api.get::<Vec<T>>(path).await?.into_iter().map(|item| plain(&name(item))).collect()))
+    })
+}
+
+pub(crate) fn nodes() -> ArgValueCandidates {
+    names("/nodes", |node: Node| node.description.hostname)
 }
 
 pub(crate) fn tasks() -> ArgValueCandidates {

@@ -1,13 +1,15 @@
 //! Chooses the daemon as docker does: by `--host`, `--context`, `DOCKER_HOST`, `DOCKER_CONTEXT`, or the current
 //! context.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use hyper::header::{AUTHORIZATION, HeaderName};
-use serde_json::Value;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use skep_client::Client;
 
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
@@ -31,29 +33,66 @@ fn docker_directory() -> PathBuf {
     variable("DOCKER_CONFIG").map_or_else(|| std::env::home_dir().unwrap_or_default().join(".docker"), PathBuf::from)
 }
 
-/// Null if the file is missing or invalid.
-fn read_json(path: &Path) -> Value {
-    serde_json::from_str(std::fs::read_to_string(path).unwrap_or_default().trim_start_matches('\u{feff}'))
-        .unwrap_or_default()
+/// docker's `config.json`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Config {
+    current_context: Option<String>,
+    #[serde(rename = "HttpHeaders")]
+    http_headers: BTreeMap<String, String>,
+}
+
+/// A context's `meta.json`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Meta {
+    name: String,
+    endpoints: Endpoints,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Endpoints {
+    docker: Endpoint,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Endpoint {
+    host: Option<String>,
+    #[serde(rename = "SkipTLSVerify")]
+    skip_tls_verify: bool,
+}
+
+/// Returns `None` for a missing file. Like docker, it warns of one that cannot be used, and goes on without it.
+fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let text = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+        text => text.map_err(anyhow::Error::from),
+    };
+    let parsed = text.and_then(|text| Ok(skep_api::go_json::decode(text.trim_start_matches('\u{feff}').as_bytes())?));
+    parsed.inspect_err(|error| eprintln!("WARNING: ignoring {}: {error}", path.display())).ok()
 }
 
 /// The directory of each context's certificates, and its description.
-fn contexts() -> impl Iterator<Item = (PathBuf, Value)> {
+fn contexts() -> impl Iterator<Item = (PathBuf, Meta)> {
     let store = docker_directory().join("contexts");
     let entries = std::fs::read_dir(store.join("meta")).into_iter().flatten().flatten();
-    entries
-        .map(move |it| (store.join("tls").join(it.file_name()).join("docker"), read_json(&it.path().join("meta.json"))))
+    entries.filter(|entry| entry.path().is_dir()).filter_map(move |entry| {
+        let certificates = store.join("tls").join(entry.file_name()).join("docker");
+        Some((certificates, read_json(&entry.path().join("meta.json"))?))
+    })
 }
 
 fn context_names() -> Vec<CompletionCandidate> {
-    contexts().filter_map(|(_, it)| Some(it["Name"].as_str()?.into())).collect()
+    contexts().map(|(_, meta)| meta.name.into()).collect()
 }
 
 impl Daemon {
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
-        let config = read_json(&docker_directory().join("config.json"));
+        let config: Config = read_json(&docker_directory().join("config.json")).unwrap_or_default();
         let host = self.host.clone().or(variable("DOCKER_HOST"));
-        let current = variable("DOCKER_CONTEXT").or(config["currentContext"].as_str().map(str::to_owned));
+        let current = variable("DOCKER_CONTEXT").or(config.current_context);
         let mut client = match self.context.clone().or(current.filter(|_| host.is_none())).as_deref() {
             None | Some("" | "default") => {
                 let directory = variable("DOCKER_CERT_PATH").map_or_else(docker_directory, PathBuf::from);
@@ -64,8 +103,8 @@ impl Daemon {
             }
             Some(name) => of_context(name)?,
         };
-        for (name, value) in config["HttpHeaders"].as_object().into_iter().flatten() {
-            client.headers.insert(name.parse::<HeaderName>()?, value.as_str().unwrap_or_default().parse()?);
+        for (name, value) in config.http_headers {
+            client.headers.insert(name.parse::<HeaderName>()?, value.parse()?);
         }
         if let Some(token) = variable("SKEP_TOKEN") {
             ensure!(
@@ -81,13 +120,10 @@ impl Daemon {
 }
 
 fn of_context(name: &str) -> anyhow::Result<Client> {
-    let found = contexts().find(|(_, it)| it["Name"] == name);
+    let found = contexts().find(|(_, meta)| meta.name == name);
     let (certificates, meta) = found.with_context(|| format!("context {name:?} not found: see `docker context ls`"))?;
-    let endpoint = &meta["Endpoints"]["docker"];
-    ensure!(
-        endpoint["SkipTLSVerify"] != true,
-        "context {name:?} has skip-tls-verify, which is not supported: give it a ca"
-    );
-    let host = endpoint["Host"].as_str().with_context(|| format!("context {name:?} has no host"))?;
-    Ok(Client { certificates: certificates.exists().then_some(certificates), ..Client::new(host) })
+    let endpoint = meta.endpoints.docker;
+    ensure!(!endpoint.skip_tls_verify, "context {name:?} has skip-tls-verify, which is not supported: give it a ca");
+    let host = endpoint.host.with_context(|| format!("context {name:?} has no host"))?;
+    Ok(Client { certificates: certificates.exists().then_some(certificates), ..Client::new(&host) })
 }

@@ -38,7 +38,11 @@ impl Format {
 
 impl List {
     /// `columns` are the fields of the usual table.
-    pub(crate) fn print(&self, columns: &[&str], rows: Vec<Value>) -> anyhow::Result<()> {
+    pub(crate) fn print(&self, columns: &[&str], rows: impl IntoIterator<Item: Serialize>) -> anyhow::Result<()> {
+        self.print_values(columns, rows.into_iter().map(serde_json::to_value).collect::<Result<_, _>>()?)
+    }
+
+    fn print_values(&self, columns: &[&str], rows: Vec<Value>) -> anyhow::Result<()> {
         let fields = Vec::from_iter(columns.iter().map(|name| format!("{{{{.{name}}}}}")));
         print(&match &*self.format.format {
             _ if self.quiet => render(&fields[0], rows)?,

@@ -3,10 +3,11 @@
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
+use anyhow::Context;
 use clap::Subcommand;
 use skep_model::doctor::{Diagnosis, HostChecks, PairChecks};
 
-use crate::api::{Api, decode};
+use crate::api::Api;
 use crate::format::{Format, make_plain};
 
 #[derive(Subcommand)]
@@ -23,9 +24,9 @@ pub(crate) async fn run(api: &Api, NetworkCommand::Doctor { format }: NetworkCom
     if std::io::stderr().is_terminal() {
         eprintln!("Testing the connections between all hosts...");
     }
-    let mut answer = api.get("/skep/network/doctor").await?;
+    let mut answer: serde_json::Value = api.get("/skep/network/doctor").await?;
     make_plain(&mut answer);
-    let diagnosis: Diagnosis = decode(answer.clone())?;
+    let diagnosis: Diagnosis = serde_json::from_value(answer.clone()).context("cannot parse the daemon's response")?;
     format.report(&answer, || show(&diagnosis))?;
     Ok(if diagnosis.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

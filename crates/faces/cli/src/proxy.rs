@@ -4,8 +4,9 @@ use std::io::Write;
 
 use anyhow::ensure;
 use clap::Subcommand;
-use serde_json::{Value, json};
-use skep_model::proxy::ProxyStatus;
+use serde::Serialize;
+use skep_api::settings::Changes;
+use skep_model::proxy::{CertificateStatus, ProxyStatus, RouterStatus};
 use skep_model::text::plain;
 
 use crate::api::{Api, decode};
@@ -41,27 +42,42 @@ pub enum ProxyCommand {
     Ca,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RouterRow {
+    #[serde(flatten)]
+    router: RouterStatus,
+    status: &'static str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SettingRow {
+    key: String,
+    value: String,
+}
+
 pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> {
-    let status: ProxyStatus = decode(match changes(&command) {
-        Some(changes) => api.post("/skep/proxy/update", &changes).await?,
+    let status: ProxyStatus = match changes(&command) {
+        Some(changes) => decode(&api.post("/skep/proxy/update", &changes).await?)?,
         None => api.get("/skep/proxy").await?,
-    })?;
+    };
     match command {
         ProxyCommand::Ls(list) => {
-            let mut rows = Vec::from_iter(status.routers.iter().map(|it| json!(it)));
-            for row in &mut rows {
-                row["Status"] = json!(if row["Enabled"] == true { "enabled" } else { "error" });
-            }
-            list.print(&["Name", "Service", "EntryPoint", "Protocol", "Status", "Rule"], rows)?;
+            let row =
+                |router: RouterStatus| RouterRow { status: if router.enabled { "enabled" } else { "error" }, router };
+            let columns = ["Name", "Service", "EntryPoint", "Protocol", "Status", "Rule"];
+            list.print(&columns, status.routers.into_iter().map(row))?;
         }
         ProxyCommand::Certificates(list) => {
-            let mut rows = Vec::from_iter(status.certificates.iter().map(|it| json!(it)));
-            rows.iter_mut().filter(|it| it["Expires"] == "").for_each(|it| it["Expires"] = json!("pending"));
-            list.print(&["Name", "Issuer", "Expires", "Error"], rows)?;
+            let row = |certificate: CertificateStatus| match certificate.expires.as_str() {
+                "" => CertificateStatus { expires: "pending".to_owned(), ..certificate },
+                _ => certificate,
+            };
+            list.print(&["Name", "Issuer", "Expires", "Error"], status.certificates.into_iter().map(row))?;
         }
         ProxyCommand::Settings(list) => {
-            let rows = status.settings.iter().map(|(key, value)| json!({ "Key": key, "Value": value }));
-            list.print(&["Key", "Value"], rows.collect())?;
+            list.print(&["Key", "Value"], status.settings.into_iter().map(|(key, value)| SettingRow { key, value }))?;
         }
         ProxyCommand::Ca => {
             ensure!(
@@ -77,20 +93,17 @@ pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn changes(command: &ProxyCommand) -> Option<Value> {
+fn changes(command: &ProxyCommand) -> Option<Changes> {
     match command {
-        ProxyCommand::Set { settings } => Some(
-            settings
-                .iter()
-                .map(|it| it.trim_start_matches('-'))
-                .filter(|it| !it.is_empty())
-                .map(|it| it.split_once('=').unwrap_or((it, "true")))
-                .collect(),
-        ),
-        ProxyCommand::Unset { keys } => {
-            Some(keys.iter().map(|key| (key.trim_start_matches('-'), Value::Null)).collect())
+        ProxyCommand::Set { settings } => {
+            let flags = settings.iter().map(|flag| flag.trim_start_matches('-')).filter(|flag| !flag.is_empty());
+            let pairs = flags.map(|flag| flag.split_once('=').unwrap_or((flag, "true")));
+            Some(pairs.map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect())
         }
-        ProxyCommand::Retry => Some(json!({})),
+        ProxyCommand::Unset { keys } => {
+            Some(keys.iter().map(|key| (key.trim_start_matches('-').to_owned(), None)).collect())
+        }
+        ProxyCommand::Retry => Some(Changes::new()),
         _ => None,
     }
 }

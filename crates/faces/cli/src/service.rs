@@ -3,10 +3,11 @@
 use std::io::Write;
 
 use clap::Subcommand;
+use skep_api::service::Service;
 use skep_model::explain::Explanation;
 use skep_model::text::plain;
 
-use crate::api::{Api, decode, escaped};
+use crate::api::{Api, escaped};
 use crate::complete;
 use crate::format::Format;
 
@@ -15,7 +16,7 @@ pub enum ServiceCommand {
     /// Explain why a service is not in the state that its spec asks for, and what to do
     Explain {
         /// Name or id
-        #[arg(add = complete::names("/services", "/Spec/Name"))]
+        #[arg(add = complete::names("/services", |service: Service| service.spec.name))]
         service: String,
         #[command(flatten)]
         format: Format,
@@ -28,7 +29,7 @@ pub(crate) async fn run(api: &Api, ServiceCommand::Explain { service, format }: 
 }
 
 pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanation> {
-    decode(api.get(&format!("/skep/services/{}/explain", escaped(service))).await?)
+    api.get(&format!("/skep/services/{}/explain", escaped(service))).await
 }
 
 pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {

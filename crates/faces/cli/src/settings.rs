@@ -3,10 +3,10 @@
 use anyhow::Context;
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
-use serde_json::{Value, json};
+use skep_api::settings::{Changes, Dashboard, Setting};
 use skep_model::text::plain;
 
-use crate::api::{Api, text};
+use crate::api::Api;
 use crate::format::List;
 
 const SETTINGS: &str = "/skep/settings";
@@ -40,27 +40,29 @@ fn keys(suffix: &'static str) -> ArgValueCandidates {
 }
 
 pub(crate) async fn run(api: &Api, command: SettingsCommand) -> anyhow::Result<()> {
-    let changes: serde_json::Map<_, _> = match command {
-        SettingsCommand::Ls(list) => return list.print(&["Key", "Value", "Description"], api.list(SETTINGS).await?),
+    let changes: Changes = match command {
+        SettingsCommand::Ls(list) => {
+            return list.print(&["Key", "Value", "Description"], api.get::<Vec<Setting>>(SETTINGS).await?);
+        }
         SettingsCommand::Set { settings } => settings.iter().map(|it| change(it)).collect::<Result<_, _>>()?,
-        SettingsCommand::Unset { keys } => keys.into_iter().map(|key| (key, Value::Null)).collect(),
+        SettingsCommand::Unset { keys } => keys.into_iter().map(|key| (key, None)).collect(),
     };
-    api.post(SETTINGS, &json!(changes)).await?;
+    api.post(SETTINGS, &changes).await?;
     if changes.keys().any(|key| key.starts_with("dashboard.")) {
         announce_dashboard(api).await;
     }
     Ok(())
 }
 
-fn change(argument: &str) -> anyhow::Result<(String, Value)> {
+fn change(argument: &str) -> anyhow::Result<(String, Option<String>)> {
     let (key, value) = argument.split_once('=').context("write each setting as KEY=VALUE")?;
     let read = |path| std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
     let value = value.strip_prefix('@').map_or(Ok(value.to_owned()), read)?;
-    Ok((key.to_owned(), value.trim_start_matches('\u{feff}').trim().into()))
+    Ok((key.to_owned(), Some(value.trim_start_matches('\u{feff}').trim().to_owned())))
 }
 
 pub(crate) async fn dashboard_url(api: &Api) -> anyhow::Result<String> {
-    Ok(plain(text(&api.get("/skep/dashboard").await?["URL"])))
+    Ok(plain(&api.get::<Dashboard>("/skep/dashboard").await?.url))
 }
 
 pub(crate) async fn announce_dashboard(api: &Api) {

@@ -1,10 +1,11 @@
 //! `skep swarm …`: commands that `docker swarm` lacks.
 
-use anyhow::Context;
 use clap::Subcommand;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use skep_api::join_token::{CreateRequest, Created, JoinToken};
+use skep_api::swarm::SwarmInfo;
 
-use crate::api::{Api, text};
+use crate::api::{Api, decode};
 use crate::backup::BackupCommand;
 use crate::complete;
 use crate::context::Daemon;
@@ -42,7 +43,7 @@ pub enum JoinTokenCommand {
     Ls(List),
     /// Remove tokens, so that no host can join with them any more
     Rm {
-        #[arg(required = true, add = complete::names(JOIN_TOKENS, "/ID"))]
+        #[arg(required = true, add = complete::names(JOIN_TOKENS, |token: JoinToken| token.id))]
         ids: Vec<String>,
     },
 }
@@ -62,37 +63,55 @@ pub(crate) async fn run(mut daemon: Daemon, command: SwarmCommand) -> anyhow::Re
 
 /// Hosts join at the address at which others reach this manager.
 pub(crate) async fn join_command(api: &Api, token: &str) -> anyhow::Result<String> {
-    let swarm = &api.get("/info").await?["Swarm"];
-    let own = swarm["RemoteManagers"].as_array().into_iter().flatten().find(|it| it["NodeID"] == swarm["NodeID"]);
-    Ok(format!("docker swarm join --token {token} {}", own.map_or("MANAGER:2377", |it| text(&it["Addr"]))))
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Info {
+        swarm: SwarmInfo,
+    }
+    let Info { swarm } = api.get("/info").await?;
+    let own = swarm.remote_managers.iter().flatten().find(|manager| manager.node_id == swarm.node_id);
+    Ok(format!("docker swarm join --token {token} {}", own.map_or("MANAGER:2377", |manager| &manager.addr)))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TokenRow {
+    #[serde(rename = "ID")]
+    id: String,
+    role: String,
+    used: String,
+    expires: String,
+    status: &'static str,
+}
+
+impl From<JoinToken> for TokenRow {
+    fn from(token: JoinToken) -> Self {
+        Self {
+            id: token.id,
+            role: token.role,
+            used: token.uses.map_or(token.used.to_string(), |uses| format!("{}/{uses}", token.used)),
+            expires: token.expires_at.map_or("never".to_owned(), |time| time.0.to_string()),
+            status: if token.usable { "usable" } else { "ended" },
+        }
+    }
 }
 
 async fn join_token(api: &Api, command: JoinTokenCommand) -> anyhow::Result<()> {
     match command {
         JoinTokenCommand::Create { role, ttl, uses, quiet } => {
-            let body = json!({ "Role": role, "TTLSeconds": ttl.unwrap_or(0), "Uses": uses.unwrap_or(0) });
-            let created = api.post(JOIN_TOKENS, &body).await?;
-            let token = created["Token"].as_str().context("the daemon's answer has no token")?;
+            let body = CreateRequest { role: role.clone(), ttl_seconds: ttl.unwrap_or(0), uses: uses.unwrap_or(0) };
+            let Created { token, .. } = decode(&api.post(JOIN_TOKENS, &body).await?)?;
             if quiet {
                 println!("{token}");
             } else {
-                let command = join_command(api, token).await?;
+                let command = join_command(api, &token).await?;
                 println!("To add a {role} to this swarm, run the following command:\n\n    {command}\n");
             }
             Ok(())
         }
         JoinTokenCommand::Ls(list) => {
-            let rows = api.list(JOIN_TOKENS).await?.into_iter().map(|token| {
-                let limit = token["Uses"].as_u64().map(|uses| format!("/{uses}")).unwrap_or_default();
-                json!({
-                    "ID": token["ID"],
-                    "Role": token["Role"],
-                    "Used": format!("{}{limit}", token["Used"]),
-                    "Expires": token["ExpiresAt"].as_str().unwrap_or("never"),
-                    "Status": if token["Usable"] == true { "usable" } else { "ended" },
-                })
-            });
-            list.print(&["ID", "Role", "Used", "Expires", "Status"], rows.collect())
+            let tokens: Vec<JoinToken> = api.get(JOIN_TOKENS).await?;
+            list.print(&["ID", "Role", "Used", "Expires", "Status"], tokens.into_iter().map(TokenRow::from))
         }
         JoinTokenCommand::Rm { ids } => api.remove(JOIN_TOKENS, &ids).await,
     }

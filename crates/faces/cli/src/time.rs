@@ -1,17 +1,16 @@
 //! Durations and times as people write and read them.
 
-use serde_json::Value;
 use skep_api::container::human_duration;
 use skep_model::Timestamp;
 use skep_os::clock::now;
 
 /// Turns RFC 3339 into `2 hours ago` or `in 3 days`, and no time into `never`.
-pub(crate) fn relative(time: &Value) -> Value {
-    Value::from(match time.as_str().and_then(Timestamp::parse_rfc3339) {
+pub(crate) fn relative(time: &str) -> String {
+    match Timestamp::parse_rfc3339(time) {
         Some(time) if time > now() => format!("in {}", human_duration(time.since(now())).to_lowercase()),
         Some(time) => format!("{} ago", human_duration(now().since(time))),
         None => "never".to_owned(),
-    })
+    }
 }
 
 /// Parses a duration such as `90s`, `30m`, `1h`, `7d` or `1h30m`.

@@ -8,13 +8,15 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
 use crossterm::terminal;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use skep_api::container::{CreatedExec, ExecCreate, ExecStart};
+use skep_model::container::StringOrList;
 use skep_model::text::plain;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::api::{Api, escaped, text};
+use crate::api::{Api, decode, escaped};
 use crate::complete;
 use crate::context::Daemon;
 
@@ -26,7 +28,7 @@ pub struct Shell {
     #[arg(add = complete::tasks())]
     task: String,
     /// Node of a container that is no task
-    #[arg(long, add = complete::names("/nodes", "/Description/Hostname"))]
+    #[arg(long, add = complete::nodes())]
     node: Option<String>,
 }
 
@@ -44,7 +46,7 @@ pub struct PortForward {
     #[arg(long, default_value = "127.0.0.1")]
     address: IpAddr,
     /// Node of a container that is no task
-    #[arg(long, add = complete::names("/nodes", "/Description/Hostname"))]
+    #[arg(long, add = complete::nodes())]
     node: Option<String>,
 }
 
@@ -53,24 +55,37 @@ pub(crate) fn on(node: Option<&str>) -> String {
     node.map(|node| format!("/skep/nodes/{}", escaped(node))).unwrap_or_default()
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct EndedExec {
+    exit_code: Option<i32>,
+}
+
 impl Shell {
     pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         ensure!(io::stdin().is_terminal(), "the input device is not a TTY: for scripts use `docker exec`");
         let api = Api::of(&self.daemon)?;
         let (width, height) = terminal::size()?;
-        let config = json!({
-            "Cmd": ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"],
-            "Tty": true, "AttachStdin": true, "AttachStdout": true, "ConsoleSize": [height, width],
-        });
-        let created =
-            api.post(&format!("{}/containers/{}/exec", on(self.node.as_deref()), escaped(&self.task)), &config).await?;
-        let exec = format!("/exec/{}", escaped(text(&created["Id"])));
-        let connection = api.upgrade(&format!("{exec}/start"), &json!({ "Tty": true })).await?;
+        let command = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
+        let config = ExecCreate {
+            cmd: Some(StringOrList(command.map(str::to_owned).into())),
+            tty: true,
+            attach_stdin: true,
+            attach_stdout: true,
+            console_size: Some([height, width]),
+            ..ExecCreate::default()
+        };
+        let container = format!("{}/containers/{}", on(self.node.as_deref()), escaped(&self.task));
+        let CreatedExec { id } = decode(&api.post(&format!("{container}/exec"), &config).await?)?;
+        let exec = format!("/exec/{}", escaped(&id));
+        let connection =
+            api.upgrade(&format!("{exec}/start"), &ExecStart { tty: true, ..ExecStart::default() }).await?;
         tokio::spawn(follow_size(api.clone(), exec.clone()));
         terminal::enable_raw_mode()?;
         let joined = join_stdio(connection).await;
         terminal::disable_raw_mode().and(joined)?;
-        let code = api.get(&format!("{exec}/json")).await?["ExitCode"].as_u64();
+        let EndedExec { exit_code } = api.get(&format!("{exec}/json")).await?;
+        let code = exit_code.filter(|code| *code >= 0);
         Ok(ExitCode::from(code.context("the connection to the shell was lost")? as u8))
     }
 }
@@ -79,7 +94,7 @@ async fn follow_size(api: Api, exec: String) -> anyhow::Result<()> {
     let mut changes = signal(SignalKind::window_change())?;
     while changes.recv().await.is_some() {
         let (width, height) = terminal::size()?;
-        api.post(&format!("{exec}/resize?w={width}&h={height}"), &Value::Null).await?;
+        api.post(&format!("{exec}/resize?w={width}&h={height}"), &()).await?;
     }
     Ok(())
 }
@@ -128,7 +143,7 @@ pub(crate) async fn forward(
 ) -> anyhow::Result<String> {
     let path = format!("{}/skep/containers/{}/forward?port={port}", on(node), escaped(container));
     // A wrong name, port or role shows at once.
-    api.upgrade(&path, &Value::Null).await?;
+    api.upgrade(&path, &()).await?;
     let listener =
         TcpListener::bind((address, local)).await.with_context(|| format!("cannot listen on port {local}"))?;
     let sentence = format!("Forwarding from {} -> {port}", listener.local_addr()?);
@@ -137,7 +152,7 @@ pub(crate) async fn forward(
             let (api, path, report) = (api.clone(), path.clone(), report.clone());
             let _ = client.set_nodelay(true);
             tokio::spawn(async move {
-                match api.upgrade(&path, &Value::Null).await {
+                match api.upgrade(&path, &()).await {
                     Ok(mut server) => drop(tokio::io::copy_bidirectional(&mut client, &mut server).await),
                     Err(error) => report(error),
                 }

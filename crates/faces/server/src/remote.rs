@@ -14,6 +14,7 @@ use futures_util::future::{BoxFuture, select};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use skep_api::ApiVersion;
+use skep_api::container::CreatedExec;
 use skep_model::NodeId;
 use skep_os::locked;
 
@@ -185,13 +186,13 @@ pub(crate) async fn remember_exec<T>(
     let body = axum::body::to_bytes(body, 1024)
         .await
         .map_err(|error| ApiError::internal(format!("cannot read the node's answer: {error}")))?;
-    if let Some(id) = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default()["Id"].as_str() {
-        let mut execs = locked(execs);
-        if execs.len() >= MAX_REMEMBERED_EXECS {
-            execs.pop_front();
-        }
-        execs.push_back((id.to_owned(), fact));
+    let CreatedExec { id } = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::internal(format!("the node's answer names no exec: {error}")))?;
+    let mut execs = locked(execs);
+    if execs.len() >= MAX_REMEMBERED_EXECS {
+        execs.pop_front();
     }
+    execs.push_back((id, fact));
     Ok(Response::from_parts(parts, Body::from(body)))
 }
 

@@ -305,7 +305,7 @@ pub struct TopResponse {
 }
 
 /// Body of `POST /containers/{id}/exec`.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecCreate {
     pub user: String,
@@ -322,8 +322,15 @@ pub struct ExecCreate {
     pub cmd: Option<StringOrList>,
 }
 
+/// Response to `POST /containers/{id}/exec`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CreatedExec {
+    pub id: String,
+}
+
 /// Body of `POST /exec/{id}/start`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecStart {
     pub detach: bool,

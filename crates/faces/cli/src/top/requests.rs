@@ -3,9 +3,14 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use futures_util::StreamExt;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use skep_api::ObjectVersion;
+use skep_api::node::Node;
+use skep_api::swarm::Swarm;
 use skep_model::overview::LogLine;
 use tokio::io::{AsyncBufRead, Lines};
 use tokio::sync::mpsc::Sender;
@@ -13,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::pages::{Kind, Page, Row, Target, bytes};
 use super::state::{Action, News};
-use crate::api::{Api, escaped, text};
+use crate::api::{Api, escaped};
 use crate::{service, swarm, tunnel};
 
 pub(super) const WATCH: &str = "/skep/watch";
@@ -60,10 +65,11 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
 }
 
 async fn join_commands(api: &Api) -> anyhow::Result<Vec<String>> {
-    let (tokens, mut lines) = (&api.get("/swarm").await?["JoinTokens"], Vec::new());
-    ensure!(tokens["Worker"] != "", "only an admin sees the join tokens");
-    for role in ["Worker", "Manager"] {
-        lines.extend([format!("{role}:"), swarm::join_command(api, text(&tokens[role])).await?, String::new()]);
+    let tokens = api.get::<Swarm>("/swarm").await?.join_tokens.filter(|tokens| !tokens.worker.is_empty());
+    let tokens = tokens.context("only an admin sees the join tokens")?;
+    let mut lines = Vec::new();
+    for (role, token) in [("Worker", tokens.worker), ("Manager", tokens.manager)] {
+        lines.extend([format!("{role}:"), swarm::join_command(api, &token).await?, String::new()]);
     }
     Ok(lines)
 }
@@ -80,22 +86,47 @@ async fn logs(api: &Api, of: &Target, news: &Sender<News>) -> anyhow::Result<()>
     anyhow::bail!("The log has ended.")
 }
 
-fn container(it: &Value, node: &str) -> Row {
-    let image = text(&it["Image"]).split('@').next().unwrap_or_default();
-    let cells = [text(&it["Names"][0]).trim_start_matches('/'), node, text(&it["Status"]), image];
-    Row::new(Kind::Container, text(&it["Id"]), &cells)
+/// The members of a listed container that the page shows.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Container {
+    id: String,
+    names: Vec<String>,
+    image: String,
+    status: String,
 }
 
-fn image(it: &Value, node: &str) -> Row {
-    let name = it["RepoTags"][0].as_str().or(it["RepoDigests"][0].as_str()).unwrap_or("<none>");
-    let (id, size) = (text(&it["Id"]).get(7..19).unwrap_or_default(), bytes(it["Size"].as_f64().unwrap_or(0.0)));
-    Row::new(Kind::None, id, &[name, node, &size, id])
+/// The members of a listed image that the page shows.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Image {
+    id: String,
+    repo_tags: Vec<String>,
+    repo_digests: Vec<String>,
+    size: f64,
 }
 
-async fn on_all_nodes(api: &Api, path: &str, row: fn(&Value, &str) -> Row, news: &Sender<News>) -> anyhow::Result<()> {
-    let ask = |node: Value| async move {
-        let (id, name) = (text(&node["ID"]), text(&node["Description"]["Hostname"]));
-        let listed = api.list(&(tunnel::on(Some(id)) + path)).await.with_context(|| format!("node {name}"));
+fn container(container: &Container, node: &str) -> Row {
+    let name = container.names.first().map_or("", |name| name.trim_start_matches('/'));
+    let image = container.image.split_once('@').map_or(&*container.image, |(name, _digest)| name);
+    Row::new(Kind::Container, &container.id, &[name, node, &container.status, image])
+}
+
+fn image(image: &Image, node: &str) -> Row {
+    let name = image.repo_tags.iter().chain(&image.repo_digests).next().map_or("<none>", String::as_str);
+    let short_id = image.id.get(7..19).unwrap_or(&image.id);
+    Row::new(Kind::None, short_id, &[name, node, &bytes(image.size), short_id])
+}
+
+async fn on_all_nodes<T: DeserializeOwned>(
+    api: &Api,
+    path: &str,
+    row: fn(&T, &str) -> Row,
+    news: &Sender<News>,
+) -> anyhow::Result<()> {
+    let ask = |node: Node| async move {
+        let (id, name) = (&node.id, &node.description.hostname);
+        let listed = api.get::<Vec<T>>(&(tunnel::on(Some(id)) + path)).await.with_context(|| format!("node {name}"));
         let rows = listed.map(|items| {
             let mut rows = Vec::from_iter(items.iter().map(|item| row(item, name)));
             rows.iter_mut().for_each(|row| row.target.node = Some(id.to_owned()));
@@ -103,13 +134,21 @@ async fn on_all_nodes(api: &Api, path: &str, row: fn(&Value, &str) -> Row, news:
         });
         let _ = news.send(rows.map_or_else(failure, News::Rows)).await;
     };
-    futures_util::stream::iter(api.list("/nodes").await?).for_each_concurrent(PARALLEL_NODES, ask).await;
+    futures_util::stream::iter(api.get::<Vec<Node>>("/nodes").await?).for_each_concurrent(PARALLEL_NODES, ask).await;
     Ok(())
 }
 
 pub(super) async fn act(api: Api, action: Action, target: Target, input: String, news: Sender<News>) {
     let done = perform(api, action, &target, input.trim(), news.clone()).await;
     let _ = news.send(done.map_or_else(failure, News::Notice)).await;
+}
+
+/// A node or service. Its spec stays untyped, so that members which only a newer daemon knows are sent back.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Editable {
+    version: ObjectVersion,
+    spec: Value,
 }
 
 async fn perform(api: Api, action: Action, target: &Target, input: &str, news: Sender<News>) -> anyhow::Result<String> {
@@ -120,9 +159,8 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
             .await;
     }
     let path = format!("/{}/{}", if target.kind == Kind::Node { "nodes" } else { "services" }, target.id);
-    let object = api.get(&path).await?;
-    let mut path = format!("{path}/update?version={}", object["Version"]["Index"]);
-    let mut spec = object["Spec"].clone();
+    let Editable { version, mut spec } = api.get(&path).await?;
+    let mut path = format!("{path}/update?version={}", version.index);
     match action {
         Action::Scale => {
             let replicas =

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use skep_api::ApiVersion;
 use skep_api::body::Body as _;
-use skep_api::container::{ExecCreate, ExecInspect, ExecProcess, ExecStart};
+use skep_api::container::{CreatedExec, ExecCreate, ExecInspect, ExecProcess, ExecStart};
 use skep_engine::EngineError;
 use skep_engine::container::{Attached, ExecConfig, OutputChunk, StdStream};
 
@@ -32,7 +32,7 @@ async fn create(
     State(state): State<ServerState>,
     Path(id): Path<String>,
     GoJson(body): GoJson<ExecCreate>,
-) -> Result<(StatusCode, Json<serde_json::Value>)> {
+) -> Result<(StatusCode, Json<CreatedExec>)> {
     let cmd = words(body.cmd);
     if cmd.is_empty() {
         return Err(ApiError::invalid("No exec command specified"));
@@ -52,7 +52,7 @@ async fn create(
         console_size: body.console_size,
     };
     let exec_id = state.engine().exec_create(&id, config).await?;
-    Ok((StatusCode::CREATED, Json(serde_json::json!({ "Id": exec_id }))))
+    Ok((StatusCode::CREATED, Json(CreatedExec { id: exec_id.to_string() })))
 }
 
 async fn start(
