@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use axum::response::{IntoResponse, Response};
+use skep_api::node::state_word;
 use skep_engine::container::{ListOptions, Status};
 use skep_engine::metrics::{BUCKETS, Histogram};
 use skep_proxy::Counts;
@@ -73,15 +74,11 @@ impl Page {
     }
 
     /// Counts objects by state. Every state has a sample, so that alerts can compare it with zero.
-    fn by_state(&mut self, name: &str, states: &[&str], objects: impl Iterator<Item = String>) {
-        let objects: Vec<String> = objects.collect();
+    fn by_state(&mut self, name: &str, states: &[&str], objects: impl Iterator<Item = &'static str>) {
+        let objects: Vec<&str> = objects.collect();
         self.declare(name, "gauge");
         for state in states {
-            self.sample(
-                name,
-                &[("state", state)],
-                objects.iter().filter(|own| own.eq_ignore_ascii_case(state)).count(),
-            );
+            self.sample(name, &[("state", state)], objects.iter().filter(|own| *own == state).count());
         }
     }
 
@@ -137,8 +134,8 @@ impl Page {
         self.gauge("process_open_fds", &[], host.open_files);
         let containers =
             state.engine().list(ListOptions { all: true }).into_iter().map(|record| match record.state.status {
-                Status::Running | Status::Paused => record.state.status.as_str().to_owned(),
-                _ => "stopped".to_owned(),
+                Status::Running | Status::Paused => record.state.status.as_str(),
+                _ => "stopped",
             });
         self.by_state("engine_daemon_container_states_containers", &["paused", "running", "stopped"], containers);
         let (events, listeners) = state.engine().events().counts();
@@ -169,12 +166,8 @@ impl Page {
         self.gauge("swarm_node_info", &[("node_id", node.as_str()), ("swarm_id", &info.cluster_id)], 1);
         let Ok(view) = state.node().view() else { return };
         self.gauge("swarm_manager_leader", &[], u8::from(state.node().managers().leader == Some(node)));
-        self.by_state("swarm_manager_nodes", &NODE_STATES, view.nodes().map(|node| format!("{:?}", node.status.state)));
-        self.by_state(
-            "swarm_manager_tasks_total",
-            &TASK_STATES,
-            view.tasks().map(|task| format!("{:?}", task.status.state)),
-        );
+        self.by_state("swarm_manager_nodes", &NODE_STATES, view.nodes().map(|node| state_word(node.status.state)));
+        self.by_state("swarm_manager_tasks_total", &TASK_STATES, view.tasks().map(|task| task.status.state.as_str()));
         self.gauge("swarm_manager_services_total", &[], view.services().count());
         self.gauge("swarm_manager_networks_total", &[], view.networks().count());
         self.gauge("swarm_manager_secrets_total", &[], view.secrets().count());

@@ -129,7 +129,7 @@ fn status_message(node: &model::Node) -> String {
     node.status.message.clone()
 }
 
-fn state_word(state: model::NodeState) -> &'static str {
+pub fn state_word(state: model::NodeState) -> &'static str {
     match state {
         model::NodeState::Unknown => "unknown",
         model::NodeState::Down => "down",

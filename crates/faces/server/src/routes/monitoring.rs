@@ -81,7 +81,10 @@ async fn feed(state: ServerState, sender: mpsc::Sender<Bytes>) {
     while let Ok(place) = sender.reserve().await {
         let begun = Instant::now();
         let Ok(overview) = observer.overview() else { return };
-        place.send(format!("data: {}\n\n", serde_json::to_string(&overview.since(&sent)).unwrap_or_default()).into());
+        let Ok(message) = serde_json::to_string(&overview.since(&sent)) else {
+            return tracing::error!("cannot encode the overview of the swarm");
+        };
+        place.send(format!("data: {message}\n\n").into());
         sent = overview;
         observer.wanted.notify_one();
         sleep((begun.elapsed() * 9).max(MIN_PAUSE)).await;

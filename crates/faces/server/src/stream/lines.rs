@@ -25,7 +25,10 @@ where
 
 /// Encodes a value as a line. Docker's clients read values, not lines, but people read lines.
 pub(crate) fn line<T: Serialize>(value: &T) -> Bytes {
-    let mut text = serde_json::to_vec(value).unwrap_or_default();
+    let mut text = serde_json::to_vec(value).unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot encode a line of a response");
+        Vec::new()
+    });
     text.extend_from_slice(b"\r\n");
     text.into()
 }
