@@ -1,11 +1,13 @@
-//! The steps that all requests share: the version and node in the path, the caller's role, common headers, and
-//! finishing a change whose client has disconnected.
+//! The steps that all requests share: the version and node in the path, the caller's role and limits, common
+//! headers, and finishing a change whose client has disconnected.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, Method, Request, Response, header};
 use axum::response::IntoResponse;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -19,6 +21,7 @@ use crate::auth::{Caller, Credential};
 use crate::error::{ApiError, Result};
 use crate::extract::{header, limit_body, set_path};
 use crate::listen::Connection;
+use crate::quota::{Quota, Ticket};
 use crate::remote::OnNode;
 use crate::route::{Forward, Need, Route};
 use crate::state::ServerState;
@@ -43,11 +46,12 @@ pub(crate) enum Entrance {
 pub(crate) struct App {
     pub(crate) state: ServerState,
     entrance: Entrance,
+    quota: Quota,
 }
 
 impl App {
     pub(crate) fn new(state: ServerState) -> Self {
-        Self { state, entrance: Entrance::Owner }
+        Self { state, entrance: Entrance::Owner, quota: Quota::default() }
     }
 
     pub(crate) fn at(&self, entrance: Entrance) -> Self {
@@ -121,20 +125,31 @@ impl App {
             .ok_or_else(|| ApiError::unauthorized("sign in, or send the header `Authorization: Bearer TOKEN`"))?;
         let caller = Caller::identify(self.state.node(), credential)?;
         let who = format!("{} ({peer})", caller.name);
-        let request = limit_body(route, request)?;
+        let is_limited = caller.role != Role::Admin;
+        let ticket = self.quota.admit(&caller.name, !is_limited)?;
+        let mut request = limit_body(route, request)?;
+        if route.max_body_bytes.is_some() {
+            *request.body_mut() = ticket.count_body(std::mem::take(request.body_mut()))?;
+        }
         let mut request = audit::by(who.clone(), gate::admit(&self.state, &caller, route, request)).await?;
         request.extensions_mut().insert(caller.clone());
-        let is_limited = caller.role != Role::Admin;
+        request.extensions_mut().insert(ticket.clone());
         let redaction = route.redaction.filter(|_| is_limited && request.method() == Method::GET);
         let mut response = match request.headers().contains_key(header::UPGRADE) {
-            true => self.relay(route, request, who, &caller).await?,
+            true => self.relay(route, request, who, self.lapse(caller.clone(), ticket.clone())).await?,
             false => self.serve(route, request, who).await,
         };
         if is_limited && route.creates_exec {
             response = remote::remember_exec(response, self.state.exec_owners(), caller.clone()).await?;
         }
-        let lapse = caller.lapse(self.state.node().clone());
+        ticket.release_body();
+        let lapse = self.lapse(caller, ticket);
         Ok(converted(response, redaction).await.map(|body| cut_off(body, lapse)))
+    }
+
+    /// Completes when the caller's access ends. A stream owns this future, and so counts for its caller while it is open.
+    fn lapse(&self, caller: Caller, ticket: Arc<Ticket>) -> BoxFuture<'static, ()> {
+        caller.lapse(self.state.node().clone()).map(move |()| drop(ticket)).boxed()
     }
 
     /// Serves a request that takes over its connection. The handler gets a second connection, so that this one can be
@@ -144,7 +159,7 @@ impl App {
         route: &'static Route,
         request: Request<Body>,
         who: String,
-        caller: &Caller,
+        lapse: BoxFuture<'static, ()>,
     ) -> Result<Response<Body>> {
         let app = self.clone();
         let (ours, theirs) = tokio::io::duplex(64 << 10);
@@ -157,7 +172,6 @@ impl App {
         });
         let connection = TokioIo::new(Connection::Manager(theirs));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(connection, service).with_upgrades());
-        let lapse = caller.clone().lapse(self.state.node().clone()).boxed();
         let relayed = async { remote::relay(&self.state, remote::handshake(ours).await?, request, lapse).await };
         relayed.await.map_err(|error| ApiError::internal(format!("cannot relay the request: {error}")))
     }
@@ -173,7 +187,9 @@ impl App {
             }
         }
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-        let call = route.call(request, self.state.clone());
+        // A change counts for its caller until it ends, also if the client has gone.
+        let ticket = request.extensions().get::<Arc<Ticket>>().cloned();
+        let call = route.call(request, self.state.clone()).inspect(move |_| drop(ticket));
         if reads {
             return call.await;
         }
@@ -197,19 +213,16 @@ fn without_body(response: Response<Body>) -> Response<Body> {
 }
 
 /// Ends a stream with an error when `lapse` completes.
-fn cut_off(body: Body, lapse: impl Future<Output = ()> + Send + 'static) -> Body {
+fn cut_off(body: Body, lapse: BoxFuture<'static, ()>) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }
-    Body::from_stream(stream::try_unfold(
-        (body.into_data_stream(), lapse.boxed()),
-        |(mut rest, mut lapse)| async move {
-            tokio::select! {
-                chunk = rest.next() => Ok(chunk.transpose()?.map(|chunk| (chunk, (rest, lapse)))),
-                () = &mut lapse => Err(axum::Error::new("the caller's access has ended")),
-            }
-        },
-    ))
+    Body::from_stream(stream::try_unfold((body.into_data_stream(), lapse), |(mut rest, mut lapse)| async move {
+        tokio::select! {
+            chunk = rest.next() => Ok(chunk.transpose()?.map(|chunk| (chunk, (rest, lapse)))),
+            () = &mut lapse => Err(axum::Error::new("the caller's access has ended")),
+        }
+    }))
 }
 
 async fn converted(response: Response<Body>, conversion: Option<Conversion>) -> Response<Body> {

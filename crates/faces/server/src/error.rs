@@ -12,7 +12,8 @@ use skep_model::error::{Invalid, sentence};
 use skep_net::NetError;
 use skep_node::NodeError;
 
-#[derive(Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) message: String,

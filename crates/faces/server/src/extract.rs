@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::error::Error;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -132,11 +133,16 @@ fn too_large(limit: &str) -> ApiError {
 
 /// Reads a body that has passed [`limit_body`].
 pub(crate) async fn read_body(body: Body) -> Result<bytes::Bytes> {
-    match body.collect().await.map_err(axum::Error::into_inner) {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(too_large("the size limit")),
-        Err(error) => Err(ApiError::invalid(format!("cannot read the request's body: {error}"))),
-    }
+    let error = match body.collect().await {
+        Ok(collected) => return Ok(collected.to_bytes()),
+        Err(error) => error,
+    };
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    let refusal = causes.find_map(|cause| match cause.is::<LengthLimitError>() {
+        true => Some(too_large("the size limit")),
+        false => cause.downcast_ref().cloned(),
+    });
+    Err(refusal.unwrap_or_else(|| ApiError::invalid(format!("cannot read the request's body: {error}"))))
 }
 
 /// Credentials from `X-Registry-Auth`, if there are any. As in moby, a header that cannot be read means none.
@@ -193,6 +199,16 @@ pub(crate) fn set_path(request: &mut Request, path: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_body_over_its_limit_is_refused_by_its_length_or_as_it_arrives() {
+        let route = crate::route::post("/", crate::route::Need::Admin, async || ()).body(4);
+        let limited = |body| limit_body(&route, Request::new(body)).map(Request::into_body);
+        let chunked = |text| Body::from_stream(futures_util::stream::iter([Ok::<&str, Infallible>(text)]));
+        assert_eq!(limited(Body::from("12345")).unwrap_err().status, 413);
+        assert_eq!(read_body(limited(chunked("12345")).unwrap()).await.unwrap_err().status, 413);
+        assert_eq!(read_body(limited(chunked("1234")).unwrap()).await.unwrap(), "1234");
+    }
 
     #[test]
     fn flags_as_moby_reads_them() {

@@ -23,6 +23,7 @@ mod json_schema;
 mod listen;
 mod metrics;
 mod monitor;
+mod quota;
 #[cfg(test)]
 mod reference;
 mod remote;

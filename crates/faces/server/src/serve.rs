@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -34,6 +35,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the head of a request, including the idle time before it. dockerd has the same.
 const HEAD_DEADLINE: Duration = Duration::from_secs(300);
+/// Connections on the read-only socket, also idle ones. Any container that mounts it can open them.
+const MAX_READ_ONLY_CONNECTIONS: usize = 2048;
 
 pub struct Server;
 
@@ -80,6 +83,9 @@ pub async fn serve_metrics(mut listener: TcpListener, state: ServerState) {
 }
 
 async fn accept_loop(listener: Listener, app: App, stop: CancellationToken, connections: TaskTracker) {
+    let is_limited = matches!(listener, Listener::ReadOnly(_));
+    let places = Arc::new(Semaphore::new(if is_limited { MAX_READ_ONLY_CONNECTIONS } else { Semaphore::MAX_PERMITS }));
+    let mut has_warned = false;
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
@@ -87,8 +93,18 @@ async fn accept_loop(listener: Listener, app: App, stop: CancellationToken, conn
         };
         match accepted {
             Ok(incoming) => {
+                let Ok(place) = places.clone().try_acquire_owned() else {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(
+                            limit = MAX_READ_ONLY_CONNECTIONS,
+                            "too many connections on the read-only socket"
+                        );
+                    }
+                    continue;
+                };
                 let (app, stop) = (app.clone(), stop.clone());
                 connections.spawn(async move {
+                    let _place = place;
                     match incoming.establish().await {
                         Ok(connection) => serve(connection, app, stop).await,
                         // Names the cause of a refused certificate, such as X.509 version 1.

@@ -3,7 +3,9 @@
 mod alerts;
 mod browser;
 mod commands;
+mod limits;
 mod metrics;
+mod openapi;
 mod port;
 mod roles;
 mod setup;

@@ -21,8 +21,12 @@ pub(crate) use self::manual::doc;
 use crate::error::{ApiError, Result};
 use crate::state::ServerState;
 
-/// Default size limit of a body. A config has at most 1000 KiB before base64.
-pub(crate) const JSON_BYTES: usize = 16 << 20;
+/// Default size limit of a body: the largest change that the swarm stores, if Go escapes each byte as in `\u003c`.
+/// [`skep_api::body`] also limits the number of values.
+pub(crate) const JSON_BYTES: usize = 6 * skep_model::MAX_BATCH_BYTES;
+/// Size limit of the configuration of a container or volume, which only its host stores. `docker run` with a range of
+/// all ports sends 10 MB.
+pub(crate) const HOST_JSON_BYTES: usize = 16 << 20;
 /// Size limit of a body with a few names and passwords. It is tight because signing in needs no credential.
 pub(crate) const FORM_BYTES: usize = 20 << 10;
 

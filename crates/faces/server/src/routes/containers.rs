@@ -19,13 +19,13 @@ use skep_os::clock::now;
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson};
-use crate::route::{Forward, Need, Route, delete, get, post};
+use crate::route::{Forward, HOST_JSON_BYTES, Need, Route, delete, get, post};
 use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/containers/json", Need::Read, list).forward(Forward::ToNamedNode),
-        post("/containers/create", Need::Admin, create),
+        post("/containers/create", Need::Admin, create).body(HOST_JSON_BYTES),
         post("/containers/prune", Need::Admin, prune),
         get("/containers/{id}/json", Need::Read, inspect)
             .forward(Forward::ToContainerNotTask)

@@ -20,12 +20,14 @@ use tokio::sync::mpsc;
 
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson, registry_auth};
-use crate::route::{Need, Route, get, post};
+use crate::route::{HOST_JSON_BYTES, Need, Route, get, post};
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
 /// Progress lines that are buffered for a slow client.
 const PROGRESS_BACKLOG: usize = 64;
+/// Size limit of a login. A password can be a key file or a signed token.
+const MAX_LOGIN_BYTES: usize = 256 << 10;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -34,8 +36,8 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/images/get", Need::Admin, save_many),
         get("/images/{*name}/get", Need::Admin, save_one),
         post("/images/{*name}/push", Need::Admin, push),
-        post("/commit", Need::Admin, commit),
-        post("/auth", Need::AnyStack, auth),
+        post("/commit", Need::Admin, commit).body(HOST_JSON_BYTES),
+        post("/auth", Need::AnyStack, auth).body(MAX_LOGIN_BYTES),
     ]
 }
 

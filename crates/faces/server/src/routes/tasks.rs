@@ -23,6 +23,7 @@ use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
 use crate::route::{Need, Route, get};
 use crate::state::ServerState;
+use crate::stream::array::json_array;
 use crate::stream::lines::streamed;
 use crate::stream::logs::LogStyle;
 use crate::stream::stdcopy::{self, Framing};
@@ -81,22 +82,19 @@ impl<'a> Selection<'a> {
     }
 }
 
-async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Task>>> {
+async fn list(State(state): State<ServerState>, query: Params) -> Result<Response> {
     let view = state.node().view()?;
     let filters = query.filters()?;
     filters.validate(&["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"])?;
     let selection = Selection::new(&state, &filters)?;
     // With a filter for services, look only at their tasks.
-    let tasks: Vec<Task> = match &selection.services {
-        Some(ids) => ids
-            .iter()
-            .flat_map(|id| view.tasks_of_service(id))
-            .filter(|t| selection.has(&view, t))
-            .map(|t| to_docker(&view, t))
-            .collect(),
-        None => view.tasks().filter(|t| selection.has(&view, t)).map(|t| to_docker(&view, t)).collect(),
+    let candidates: Vec<_> = match &selection.services {
+        Some(ids) => ids.iter().flat_map(|id| view.tasks_of_service(id)).collect(),
+        None => view.tasks().collect(),
     };
-    Ok(Json(tasks))
+    let tasks = Vec::from_iter(candidates.into_iter().filter(|task| selection.has(&view, task)).cloned());
+    // Tasks share their service's spec in the store, but each has a copy in the response.
+    Ok(json_array(tasks.into_iter().map(move |task| to_docker(&view, &task))))
 }
 
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<Task>> {

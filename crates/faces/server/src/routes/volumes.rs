@@ -11,13 +11,13 @@ use super::images::engine_filters;
 use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path};
-use crate::route::{Forward, Need, Route, delete, get, post, put};
+use crate::route::{Forward, HOST_JSON_BYTES, Need, Route, delete, get, post, put};
 use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/volumes", Need::Read, list).forward(Forward::ToNamedNode),
-        post("/volumes/create", Need::Admin, create),
+        post("/volumes/create", Need::Admin, create).body(HOST_JSON_BYTES),
         post("/volumes/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
         get("/volumes/{name}", Need::Read, inspect),
         delete("/volumes/{name}", Need::Admin, remove),

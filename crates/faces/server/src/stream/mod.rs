@@ -1,5 +1,6 @@
 //! Streaming responses: framed output, hijacked connections, lines of JSON.
 
+pub(crate) mod array;
 pub(crate) mod detach;
 pub(crate) mod hijack;
 pub(crate) mod lines;
