@@ -34,6 +34,7 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
         (context.on_busybox(&format!("RUN echo {version} >/version"), "").ok(), context.inspect("{{.Id}}")).1
     };
     let first = build(1);
+    lab.change(1, "node update --label-add skep.builder=true node2");
     // conformance: differs | docker service create of an image that only a node has | pinned to its id; the other nodes fetch it
     create(&lab, "app", "--replicas 0 built");
     assert_eq!(image_of(&lab, "app"), format!("built:latest@{first}"));
@@ -59,11 +60,23 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
 }
 
 #[test]
+fn a_worker_cannot_claim_a_name_while_docker_hub_does_not_answer() {
+    let Some(lab) = swarm() else { return };
+    import(&lab, 2, "claimed");
+    create(&lab, "app", "--constraint node.hostname==node3 claimed");
+    assert_eq!(image_of(&lab, "app"), "claimed:latest");
+    eventually(LATER, "node3 finds no image", || lab.docker(1, "service ps app").ok().contains("No such image"));
+    lab.change(1, "node update --label-add skep.builder=true node2");
+    lab.await_running("app", 1);
+}
+
+#[test]
 fn copies_serve_on_and_wrong_content_is_refused() {
     let Some(lab) = swarm() else { return };
     let id = import(&lab, 1, "app");
     lab.docker(2, &format!("pull app@{id}")).ok();
     lab.docker(2, &format!("tag {id} renamed")).ok();
+    lab.change(1, "node update --label-add skep.builder=true node2");
     create(&lab, "renamed", "--replicas 0 renamed");
     assert_eq!(image_of(&lab, "renamed"), format!("renamed:latest@{id}"));
     let layer = lab.docker(1, "inspect -f {{.RootFS.Layers}} app").ok();

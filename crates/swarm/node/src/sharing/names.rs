@@ -37,12 +37,43 @@ async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
     join_all(claims).await
 }
 
-fn choose<'a>(name: &Reference, claims: impl Iterator<Item = &'a Claim>) -> Option<Unpublished> {
-    let fits = |image: &Unpublished| name.digest.iter().all(|digest| digest == image.id.as_str());
-    choose_image(
-        name,
-        claims.filter_map(|claim| claim.image.clone().filter(fits).map(|it| (claim.trust, it.tagged, it))),
-    )
+/// The registry's part in the choice of an image.
+#[derive(Clone, Copy, PartialEq)]
+enum Registry {
+    /// It has answered that it has no such image for this caller.
+    LacksName,
+    /// It may have the image: it was not asked, was not reached, or failed, as under a rate limit.
+    Unknown,
+}
+
+impl Registry {
+    fn after(error: &ImageError) -> Self {
+        match error {
+            ImageError::NotFound(_) | ImageError::Unauthorized(_) => Self::LacksName,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// An ordinary worker's claim counts only if the registry lacks the name, or if a digest proves the content. Otherwise
+/// the worker could replace a public image on all nodes whenever Docker Hub fails.
+fn choose<'a>(name: &Reference, claims: impl Iterator<Item = &'a Claim>, registry: Registry) -> Option<Unpublished> {
+    let needs_trust = registry == Registry::Unknown && name.digest.is_none();
+    let credible = claims.filter(|claim| !needs_trust || claim.trust == Trust::Everything);
+    let offers = credible.filter_map(|claim| Some((claim.trust, claim.image.clone()?)));
+    let fitting = offers.filter(|(_, image)| name.digest.iter().all(|digest| digest == image.id.as_str()));
+    choose_image(name, fitting.map(|(trust, image)| (trust, image.tagged, image)))
+}
+
+/// Logs the reason if only the registry's silence keeps a worker's image from being used.
+fn warn_of_ignored(name: &Reference, claims: &[Claim]) {
+    if choose(name, claims.iter(), Registry::LacksName).is_some() {
+        tracing::warn!(
+            image = name.familiar(),
+            "ignoring a worker's image, because Docker Hub may have one of that name and does not answer; to trust the \
+             worker, run `docker node update --label-add skep.builder=true NODE`"
+        );
+    }
 }
 
 /// Returns the ids of the images that a service has now, or would have after a rollback.
@@ -76,23 +107,26 @@ impl Sharing {
         // Nobody can push such a name, so the registry cannot have a newer build.
         let is_own = name.name().starts_with("docker.io/library/")
             && self.images.unpublished(name).is_some_and(|it| it.is_built);
-        if is_own && let Some(image) = self.pin(name).await {
+        if is_own && let Some(image) = self.pin(name, Registry::Unknown).await {
             return Ok(image.into());
         }
         match self.images.distribution_inspect(&name.to_string(), auth).await {
             // A registry that the user named keeps the last word: scripts ask it whether an image has been pushed.
             Err(error) if name.domain == "docker.io" || matches!(error, ImageError::Registry(_)) => {
-                self.pin(name).await.map(Into::into).ok_or(error)
+                self.pin(name, Registry::after(&error)).await.map(Into::into).ok_or(error)
             }
             answer => answer,
         }
     }
 
     /// Returns the image to which services with this name are pinned.
-    async fn pin(&self, name: &Reference) -> Option<Unpublished> {
+    async fn pin(&self, name: &Reference, registry: Registry) -> Option<Unpublished> {
         let member = self.member()?;
         let claims = claims(&member, &member.manager()?.view(), name).await;
-        let image = choose(name, claims.iter())?;
+        let Some(image) = choose(name, claims.iter(), registry) else {
+            warn_of_ignored(name, &claims);
+            return None;
+        };
         // In these cases each node uses its own image of that name, as in Docker. One that does not answer has an older
         // release or a closed port, and could not fetch the pinned one.
         let stays_local = claims.iter().any(|claim| !claim.has_answered)
@@ -120,19 +154,25 @@ impl Sharing {
         let auth = containers.find(|container| container.image.parse().as_ref() == Ok(name))?.pull_auth.clone();
         let architecture = &view.node(node_id)?.description.architecture;
         let claims = claims(member, &view, name).await;
-        if may_pull && architecture == std::env::consts::ARCH {
-            let auth = auth.and_then(|header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).ok()?);
-            // A pull would take the name from this host's own image.
-            if self.images.unpublished(name).is_none()
-                && let Ok(id) = self
-                    .images
-                    .pull(&name.to_string(), PullOptions { auth, platform: None }, ProgressSender::silent())
-                    .await
-            {
+        let auth = auth.and_then(|header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).ok()?);
+        // A pull would take the name from this host's own image.
+        if may_pull && architecture == std::env::consts::ARCH && self.images.unpublished(name).is_none() {
+            let options = PullOptions { auth: auth.clone(), platform: None };
+            if let Ok(id) = self.images.pull(&name.to_string(), options, ProgressSender::silent()).await {
                 return Some(id);
             }
         }
-        choose(name, claims.iter().filter(|claim| claim.architecture == *architecture)).map(|image| image.id)
+        let suitable = || claims.iter().filter(|claim| claim.architecture == *architecture);
+        if let Some(image) = choose(name, suitable(), Registry::Unknown) {
+            return Some(image.id);
+        }
+        let of_worker = choose(name, suitable(), Registry::LacksName)?;
+        match self.images.distribution_inspect(&name.to_string(), auth).await {
+            Err(error) if Registry::after(&error) == Registry::LacksName => return Some(of_worker.id),
+            Err(_) => warn_of_ignored(name, &claims),
+            Ok(_) => {}
+        }
+        None
     }
 
     /// Returns the images of this host that services need and no registry has.
@@ -149,5 +189,33 @@ impl Sharing {
                 all.into_iter().filter(|it| it.repo_digests.iter().all(|name| name.ends_with(it.id.as_str())));
             has_no_registry.map(|image| image.id).collect()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_image::Digest;
+
+    use super::*;
+
+    #[test]
+    fn a_worker_names_an_image_only_if_the_registry_says_that_it_lacks_it() {
+        let id = Digest::of(b"image");
+        let is_chosen = |name: &str, trust, error: ImageError| {
+            let image = Unpublished {
+                id: id.clone(),
+                platform: Default::default(),
+                tagged: Default::default(),
+                is_built: true,
+            };
+            let claim = Claim { trust, architecture: String::new(), has_answered: true, image: Some(image) };
+            choose(&name.parse().unwrap(), [claim].iter(), Registry::after(&error)).is_some()
+        };
+        let rate_limit = || ImageError::Registry("toomanyrequests".into());
+        assert!(is_chosen("app", Trust::PlainNames, ImageError::NotFound("manifest unknown".into())));
+        assert!(is_chosen("app", Trust::PlainNames, ImageError::Unauthorized("denied".into())));
+        assert!(!is_chosen("nginx", Trust::PlainNames, rate_limit()));
+        assert!(is_chosen("nginx", Trust::Everything, rate_limit()));
+        assert!(is_chosen(&format!("nginx@{id}"), Trust::PlainNames, rate_limit()));
     }
 }
