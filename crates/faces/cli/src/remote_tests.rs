@@ -53,7 +53,7 @@ fn answer(stream: TcpStream, requests: &mpsc::Sender<String>) {
         "GET /skep/services/web/explain" => {
             r#"{"Service":"web","Summary":"1 of 1 tasks run","AsAsked":true,"Findings":[]}"#
         }
-        "POST /skep/join-tokens" => r#"{"Token":"SWMTKN-2-x"}"#,
+        "POST /skep/join-tokens" => r#"{"ID":"a","Token":"SWMTKN-2-x"}"#,
         "GET /skep/join-tokens" => "[]",
         "GET /skep/backup" => "{\"cluster_id\":\"c\",\"index\":7,\"sealed_with\":null}\n",
         "POST /skep/restore?force=false" => r#""node""#,
