@@ -25,6 +25,8 @@ mod proxy;
 mod request;
 mod table;
 mod tcp;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod upstream;
 mod workers;

@@ -1,0 +1,111 @@
+//! Limits of rates, parallel requests, sizes and times.
+
+use super::*;
+
+#[tokio::test]
+async fn a_rate_limit_counts_each_source_and_survives_a_new_plan() {
+    let task = Server::start("a");
+    let labels = format!(
+        "{APP} R.app.middlewares=m M.m.ratelimit.average=1 M.m.ratelimit.period=1h M.m.ratelimit.burst=2
+         M.m.ratelimit.sourcecriterion.requestheadername=x-key"
+    );
+    let host = Host::serving(&labels, &[&task]);
+    let get = async |key| host.send("GET", "app", &[("x-key", key)], "").await;
+    assert_eq!([get("one").await.status, get("one").await.status], [200, 200]);
+    host.deploy(&[(&labels, &[&task])]);
+    let refused = get("one").await;
+    assert_eq!(refused.status, 429);
+    assert!((3500..=3600).contains(&refused.header("retry-after").parse::<u32>().unwrap()));
+    assert_eq!(get("other").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_request_holds_its_place_in_an_in_flight_limit_until_it_is_answered() {
+    let task = Server::start("a");
+    let host = Host::serving(&format!("{APP} R.app.middlewares=m M.m.inflightreq.amount=2"), &[&task]);
+    let third = async {
+        until("two requests are in flight", async || task.request_count() == 2).await;
+        let reply = host.get("app").await;
+        task.state.release.cancel();
+        reply
+    };
+    let (first, second, third) = tokio::join!(host.get("app/hold"), host.get("app/hold"), third);
+    assert_eq!([first.status, second.status, third.status], [200, 200, 429]);
+    until("the places are free", async || host.get("app").await.status == 200).await;
+}
+
+#[tokio::test]
+async fn a_circuit_breaker_spares_a_failing_service() {
+    let task = Server::start("a");
+    let labels = format!(
+        "{APP} R.app.middlewares=m M.m.circuitbreaker.expression=ResponseCodeRatio(500,600,0,600)>0.5
+         M.m.circuitbreaker.checkperiod=0 M.m.circuitbreaker.fallbackduration=1h"
+    );
+    let host = Host::serving(&labels, &[&task]);
+    for (url, status) in [("app", 200), ("app/status/500", 500), ("app/status/500", 500), ("app", 503)] {
+        assert_eq!(host.get(url).await.status, status);
+    }
+    assert_eq!(task.request_count(), 3);
+}
+
+#[tokio::test]
+async fn a_buffered_body_arrives_whole_with_its_length_or_is_refused_as_too_large() {
+    let task = Server::start("a");
+    let limits = "M.m.buffering.maxrequestbodybytes=10 M.m.buffering.memrequestbodybytes=4";
+    let host = Host::serving(&format!("{APP} R.app.middlewares=m {limits}"), &[&task]);
+    let chunked = [("transfer-encoding", "chunked")];
+    for body in ["tiny", "0123456789"] {
+        assert_eq!(host.send("POST", "app", &chunked, body).await.status, 200);
+        let seen = task.last_request();
+        assert_eq!((seen.header("content-length"), &seen.body[..]), (&*body.len().to_string(), body.as_bytes()));
+    }
+    for headers in [&chunked[..], &[]] {
+        assert_eq!(host.send("POST", "app", headers, "0123456789+").await.status, 413);
+    }
+    assert_eq!(task.request_count(), 2);
+}
+
+#[tokio::test]
+async fn a_head_beyond_the_limit_reaches_no_task() {
+    let task = Server::start("a");
+    let host = Host::new("entrypoints.web.http.maxheaderbytes=8192");
+    host.deploy(&[(APP, &[&task])]);
+    let request =
+        |bytes| format!("GET / HTTP/1.1\r\nHost: app\r\nConnection: close\r\nX: {}\r\n\r\n", "x".repeat(bytes));
+    assert!(host.exchange(&request(4000)).await.starts_with("HTTP/1.1 200"));
+    assert!(host.exchange(&request(40_000)).await.starts_with("HTTP/1.1 431"));
+    assert_eq!(task.request_count(), 1);
+}
+
+#[tokio::test]
+async fn a_slow_task_a_stalled_body_and_an_idle_client_each_meet_their_time_limit() {
+    let task = Server::start("a");
+    let with_limit = |setting: &str| {
+        let host = Host::new(&format!("{setting}=100ms"));
+        host.deploy(&[(APP, &[&task])]);
+        host
+    };
+    // Each of the default limits is far longer than this.
+    let soon = Duration::from_secs(8);
+    let host = with_limit("serverstransport.forwardingtimeouts.responseheadertimeout");
+    assert_eq!(tokio::time::timeout(soon, host.get("app/hold")).await.unwrap().status, 504);
+
+    let host = with_limit("entrypoints.web.transport.respondingtimeouts.readtimeout");
+    let stalled = host.exchange("POST / HTTP/1.1\r\nHost: app\r\nContent-Length: 9\r\n\r\nhalf");
+    assert!(tokio::time::timeout(soon, stalled).await.unwrap().starts_with("HTTP/1.1 400"));
+
+    let host = with_limit("entrypoints.web.transport.respondingtimeouts.idletimeout");
+    assert_eq!(tokio::time::timeout(soon, host.exchange("GET / HT")).await.unwrap(), "");
+}
+
+#[tokio::test]
+async fn closing_the_proxy_lets_a_current_request_finish() {
+    let task = Server::start("a");
+    let host = Host::serving(APP, &[&task]);
+    let close = async {
+        until("the request is in flight", async || task.request_count() == 1).await;
+        tokio::join!(biased; host.proxy.close(), async { task.state.release.cancel() });
+    };
+    assert_eq!(tokio::join!(host.get("app/hold"), close).0.text(), "a");
+    assert_eq!(host.proxy.listeners(), []);
+}
