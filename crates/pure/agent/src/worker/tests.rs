@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use skep_model::assignment::{Guard, NodeRecord, Predecessor};
-use skep_model::task::Mount;
+use skep_model::task::{Mount, NetworkAttachment};
 
 use super::*;
 use crate::task::{ContainerFacts, Exit, Observation, Started};
 
+const OWN: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const PEER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
+const SECOND_PEER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 3);
 const DELAY: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(100);
 
@@ -22,8 +24,11 @@ struct Host {
     signalled: BTreeSet<TaskId>,
     has_shared_volumes: bool,
     can_remove: bool,
+    /// False while the engine fails to report on running containers.
+    can_observe: bool,
     hears_leader: bool,
-    reaches_peer: bool,
+    /// The one other host that answers probes.
+    reaches: Option<Ipv4Addr>,
     probe_rounds: usize,
 }
 
@@ -43,24 +48,27 @@ fn guard() -> Guard {
 
 impl Host {
     fn new() -> Self {
-        let peer = NodeRecord {
-            vtep: PEER,
+        let node = |vtep| NodeRecord {
+            vtep,
             ingress_address: None,
             mesh_index: None,
             weight: 1,
             link_mtu: None,
             proxy_addresses: BTreeMap::new(),
         };
+        let nodes = [("nodea", OWN), ("peer", PEER), ("second", SECOND_PEER)];
+        let nodes = nodes.map(|(name, address)| (name.parse().unwrap(), node(address))).into();
         Self {
             worker: Worker::default(),
-            set: AssignmentSet { nodes: [("peer".parse().unwrap(), peer)].into(), ..AssignmentSet::default() },
+            set: AssignmentSet { nodes, ..AssignmentSet::default() },
             since_boot: Duration::from_secs(1000),
             running: BTreeSet::new(),
             signalled: BTreeSet::new(),
             has_shared_volumes: false,
             can_remove: true,
+            can_observe: true,
             hears_leader: true,
-            reaches_peer: true,
+            reaches: Some(PEER),
             probe_rounds: 0,
         }
     }
@@ -83,9 +91,9 @@ impl Host {
         }
         call(&mut self.worker, now, &mut effects);
         if let Some(addresses) = self.worker.probes(now) {
-            assert_eq!(addresses, [PEER]);
+            assert!(!addresses.is_empty() && !addresses.contains(&OWN), "{addresses:?} are not other hosts");
             self.probe_rounds += 1;
-            self.worker.probed(self.reaches_peer.then_some(PEER), now, &mut effects);
+            self.worker.probed(self.reaches.filter(|peer| addresses.contains(peer)), now, &mut effects);
         }
         while !effects.is_empty() {
             for (task, effect) in std::mem::take(&mut effects) {
@@ -99,6 +107,9 @@ impl Host {
     fn perform(&mut self, task: &TaskId, effect: &Effect) -> Vec<TaskEvent> {
         let shared = self.has_shared_volumes.then_some(TaskEvent::HasSharedVolume).into_iter();
         match effect {
+            Effect::Observe if self.running.contains(task) && !self.can_observe => {
+                vec![TaskEvent::Observed(Observation::Unknown)]
+            }
             Effect::Observe if self.running.contains(task) => {
                 let state = ContainerFacts::Running {
                     pid: 1,
@@ -167,7 +178,8 @@ impl Host {
 
     fn cut_off(&mut self) {
         self.act(Worker::due);
-        (self.hears_leader, self.reaches_peer) = (false, false);
+        self.hears_leader = false;
+        self.reaches = None;
     }
 
     fn runs(&self) -> Vec<&str> {
@@ -280,10 +292,10 @@ fn a_daemon_that_starts_on_a_host_that_is_cut_off_stops_the_only_writer() {
 fn a_task_runs_on_unless_its_host_is_alone_and_may_stop_it() {
     let pinned = Guard { stops_when_alone: false, ..guard() };
     let local_volume = Guard { is_shared: false, ..guard() };
-    for (guard, reaches_peer) in [(guard(), true), (pinned, false), (local_volume, false)] {
+    for (guard, reaches) in [(guard(), Some(PEER)), (pinned, None), (local_volume, None)] {
         let mut host = Host::with(task("db"), Some(guard));
         host.cut_off();
-        host.reaches_peer = reaches_peer;
+        host.reaches = reaches;
         host.pass(300.0);
         assert!(host.signalled.is_empty(), "{guard:?}");
         assert_eq!(host.runs(), ["db"]);
@@ -335,4 +347,143 @@ fn a_writer_whose_replacement_runs_already_gets_no_grace_period() {
     host.pass(0.1);
     assert_eq!(host.runs(), [""; 0]);
     assert_eq!(host.worker.task(&id("db")).unwrap().status.error, REPLACED);
+}
+
+#[test]
+fn a_task_with_storage_does_not_wait_for_a_service_of_another_name() {
+    let mut host = Host::with(task("old"), None);
+    host.shut_down("old");
+    host.add(Task { service_id: "svc2".parse().unwrap(), service_name: "db".into(), ..task("new") });
+    assert_eq!(host.runs(), ["new", "old"]);
+}
+
+#[test]
+fn a_stray_container_holds_back_its_slot_and_with_storage_its_whole_service() {
+    let stateless = Task { id: id("new"), ..crate::spec::tests::task() };
+    for (stray, is_running, new, starts) in [
+        ("web.3.stray", true, stateless.clone(), false),
+        ("web.3.stray", false, stateless.clone(), true),
+        ("web.30.stray", true, stateless, true),
+        ("web.30.stray", true, task("new"), false),
+        ("webmail.3.stray", true, task("new"), true),
+    ] {
+        let worker = Worker::new(vec![Found { task_id: id("stray"), task_name: stray.to_owned(), is_running }]);
+        let mut host = Host { worker, can_remove: false, ..Host::new() };
+        host.add(new);
+        assert_eq!(host.runs() == ["new"], starts, "beside {stray}, running: {is_running}");
+    }
+}
+
+#[test]
+fn a_task_waits_for_a_container_that_still_runs_although_the_leader_has_given_it_up() {
+    let mut host = Host::with(task("old"), None);
+    host.set.tasks.get_mut(&id("old")).unwrap().status.state = TaskState::Orphaned;
+    host.add(task("new"));
+    assert_eq!(host.runs(), ["old"]);
+}
+
+#[test]
+fn a_task_waits_while_it_is_unknown_whether_its_predecessor_runs() {
+    let mut host = Host::with(task("old"), None);
+    host.shut_down("old");
+    host.set.tasks.insert(id("new"), task("new"));
+    host.can_observe = false;
+    host.restart(host.set.clone());
+    host.tell();
+    host.pass(60.0);
+    assert_eq!(host.runs(), ["old"]);
+    host.can_observe = true;
+    host.pass(60.0);
+    assert_eq!(host.runs(), ["new"]);
+}
+
+#[test]
+fn a_task_with_a_lease_does_not_start_from_the_assignments_on_disk() {
+    let mut leased = task("db");
+    leased.service_labels.insert("skep.stop-after".into(), "5s".into());
+    let mut host = Host::new();
+    host.set.tasks.insert(id("db"), leased);
+    host.restart(host.set.clone());
+    assert_eq!(host.runs(), [""; 0]);
+    host.tell();
+    assert_eq!(host.runs(), ["db"]);
+}
+
+/// Returns a host with a writer that waits for a predecessor whose node is down.
+fn waiting_for_a_lost_node() -> Host {
+    Host::with(task("db"), Some(Guard { predecessor: Predecessor::Away(Timestamp::ZERO), ..guard() }))
+}
+
+#[test]
+fn a_writer_does_not_start_while_its_host_is_out_of_touch_with_the_leader() {
+    let mut host = waiting_for_a_lost_node();
+    host.hears_leader = false;
+    host.pass(60.0);
+    host.act(Worker::due);
+    assert_eq!(host.runs(), [""; 0], "it may have been replaced meanwhile");
+    host.hears_leader = true;
+    host.pass(0.1);
+    assert_eq!(host.runs(), ["db"]);
+}
+
+#[test]
+fn the_wait_for_a_predecessor_starts_again_only_if_its_node_is_lost_again() {
+    for (lost_at, starts) in [(Timestamp::ZERO, true), (Timestamp::from_secs(20), false)] {
+        let mut host = waiting_for_a_lost_node();
+        host.pass(20.0);
+        host.set.guards.get_mut(&id("db")).unwrap().predecessor = Predecessor::Away(lost_at);
+        host.tell();
+        host.pass(10.1);
+        assert_eq!(host.runs() == ["db"], starts);
+        host.pass(20.0);
+        assert_eq!(host.runs(), ["db"]);
+    }
+}
+
+#[test]
+fn a_writer_that_is_cut_off_does_not_wait_for_other_hosts_to_stop_sending_it_clients() {
+    let mut serving = slow_to_stop("db");
+    let address = "10.0.0.7/24".parse().unwrap();
+    serving.networks = vec![NetworkAttachment { network_id: "net".parse().unwrap(), address, aliases: Vec::new() }];
+    let mut host = Host::with(serving, Some(guard()));
+    host.cut_off();
+    host.pass(25.1);
+    assert_eq!(host.runs(), [""; 0]);
+}
+
+#[test]
+fn lost_probes_stop_no_writer_unless_three_rounds_in_a_row_are_lost() {
+    let mut host = Host::with(task("db"), Some(guard()));
+    host.cut_off();
+    for _ in 0..30 {
+        host.reaches = None;
+        host.pass(2.0);
+        host.reaches = Some(PEER);
+        host.pass(1.0);
+    }
+    assert!(host.probe_rounds > 60 && host.signalled.is_empty());
+}
+
+#[test]
+fn a_host_is_not_alone_while_any_other_host_answers() {
+    let mut host = Host::with(task("db"), Some(guard()));
+    host.cut_off();
+    for peer in [PEER, SECOND_PEER] {
+        host.reaches = Some(peer);
+        host.pass(60.0);
+    }
+    assert!(host.signalled.is_empty());
+}
+
+#[test]
+fn the_only_host_of_a_swarm_never_stops_its_writer_even_after_an_earlier_cut() {
+    let mut host = Host::with(task("db"), Some(guard()));
+    host.cut_off();
+    host.pass(14.9);
+    host.hears_leader = true;
+    host.set.nodes.retain(|_, node| node.vtep == OWN);
+    host.tell();
+    host.cut_off();
+    host.pass(300.0);
+    assert!(host.signalled.is_empty());
 }
