@@ -63,8 +63,8 @@ impl Bundle {
         if !annotations.is_empty() {
             manifest["annotations"] = json!(annotations);
         }
-        let (bytes, media_type) =
-            (manifest.to_string().into_bytes(), manifest["mediaType"].as_str().unwrap_or_default());
+        let bytes = manifest.to_string().into_bytes();
+        let media_type = manifest["mediaType"].as_str().unwrap_or_default();
         let descriptor = Descriptor { platform, ..Descriptor::new(media_type, Digest::of(&bytes), bytes.len() as u64) };
         &mut self.manifests.push_mut((descriptor, bytes)).0
     }

@@ -37,7 +37,8 @@ impl ImageStore {
         };
         changes::apply(&mut file.config, &options.changes)?;
 
-        let (reader, store) = (BodyReader::new(input), self.clone());
+        let reader = BodyReader::new(input);
+        let store = self.clone();
         let (layer, _lease) =
             try_blocking(move || store.inner.layers.register_new(reader, |ids| store.lease(ids))).await?;
         file.history.push(History {

@@ -189,7 +189,9 @@ fn from_list(members: &Members, listed: Listed) -> Result<Found> {
 fn from_parents(members: &Members, name: &str, top: &str) -> Result<Found> {
     const MAX_LAYERS: usize = 127;
     let mut config: Map<String, Value> = members.json(&format!("{top}/json"))?;
-    let (mut next, mut layers, mut diff_ids) = (top.to_owned(), Vec::new(), Vec::new());
+    let mut next = top.to_owned();
+    let mut layers = Vec::new();
+    let mut diff_ids = Vec::new();
     while !next.is_empty() {
         if layers.len() == MAX_LAYERS {
             return Err(ImageError::Invalid(format!("invalid archive: {name} has more than {MAX_LAYERS} layers")));

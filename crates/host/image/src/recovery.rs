@@ -16,7 +16,8 @@ const SYNC_DELAY: Duration = Duration::from_secs(35);
 impl ImageStore {
     /// Starts the work in the background. It does not keep the store alive. Must be called on the runtime.
     pub(super) fn start_recovery(&self) {
-        let (store, added) = (Arc::downgrade(&self.inner), self.inner.layers.unsynced_added());
+        let store = Arc::downgrade(&self.inner);
+        let added = self.inner.layers.unsynced_added();
         tokio::spawn(async move {
             loop {
                 added.notified().await;

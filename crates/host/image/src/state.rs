@@ -170,7 +170,9 @@ impl State {
 
     /// Notes the pull of an image that may have been here before.
     pub(super) fn obtain_again(&mut self, id: &ImageId, now: Timestamp) {
-        if let Some(image) = self.images.get_mut(id).filter(|it| it.kept.obtained.is_some() || it.kept.received) {
+        if let Some(image) =
+            self.images.get_mut(id).filter(|image| image.kept.obtained.is_some() || image.kept.received)
+        {
             image.kept.obtained = Some(now);
         }
     }

@@ -151,7 +151,8 @@ async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Fl
         .async_io(Interest::READABLE, || {
             let mut control = nix::cmsg_space!(libc::in6_pktinfo);
             let mut parts = [IoSliceMut::new(buffer)];
-            let (fd, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
+            let fd = socket.as_raw_fd();
+            let flags = MsgFlags::MSG_DONTWAIT;
             let message = recvmsg::<SockaddrIn6>(fd, &mut parts, Some(&mut control), flags)?;
             let to = message.cmsgs()?.find_map(|control| match control {
                 ControlMessageOwned::Ipv6PacketInfo(info) => Some(info),
@@ -168,8 +169,10 @@ async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Fl
 /// Sends from the address that the client wrote to: it may accept answers from no other.
 fn answer(socket: &UdpSocket, flow: &Flow, datagram: &[u8]) -> io::Result<()> {
     let from = libc::in6_pktinfo { ipi6_addr: libc::in6_addr { s6_addr: flow.host.octets() }, ipi6_ifindex: flow.link };
-    let (parts, control) = ([IoSlice::new(datagram)], [ControlMessage::Ipv6PacketInfo(&from)]);
-    let (fd, to) = (socket.as_raw_fd(), SockaddrIn6::from(flow.client));
+    let parts = [IoSlice::new(datagram)];
+    let control = [ControlMessage::Ipv6PacketInfo(&from)];
+    let fd = socket.as_raw_fd();
+    let to = SockaddrIn6::from(flow.client);
     sendmsg(fd, &parts, &control, MsgFlags::MSG_DONTWAIT, Some(&to))?;
     Ok(())
 }

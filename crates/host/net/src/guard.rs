@@ -86,7 +86,8 @@ impl<A: Address> Policy<A> {
         }
         let mut admit = Vec::new();
         for (ifname, admitted) in &self.admitted {
-            let (chain, set) = (format!("{ADMIT}-{ifname}"), format!("{ADMIT}ted-{ifname}"));
+            let chain = format!("{ADMIT}-{ifname}");
+            let set = format!("{ADMIT}ted-{ifname}");
             table.sets.insert(set.clone(), addresses(&admitted.clients));
             let mut rules = vec![Rule::new().source_in::<A>(&set).verdict(Verdict::Accept)];
             rules.extend(admitted.outside.map(|net| Rule::new().source_outside(net).verdict(Verdict::Accept)));

@@ -61,7 +61,8 @@ impl Net {
             |error| tracing::warn!(%error, "cannot watch the host's firewall; changes are noticed within a minute"),
         );
         let mut next = Instant::now() + REPAIR_PERIOD;
-        let (mut pause, mut looked) = (SETTLING.start, Instant::now());
+        let mut pause = SETTLING.start;
+        let mut looked = Instant::now();
         loop {
             let heard = async {
                 match &watch {
@@ -181,11 +182,12 @@ impl Net {
     }
 
     fn prepare_proxy_sockets(&self, plan: &HostPlan) {
-        let (sockets, ingress) = (&self.host.proxy_sockets, plan.ingress.as_ref());
+        let sockets = &self.host.proxy_sockets;
+        let ingress = plan.ingress.as_ref();
         let published = ingress.iter().flat_map(|ingress| ingress.ports.keys());
         published.filter(|(protocol, _)| *protocol == Protocol::Tcp).for_each(|(_, port)| sockets.reclaim(*port));
         let path = |id| {
-            (ingress.and_then(|it| it.network_id.as_ref()) != Some(id))
+            (ingress.and_then(|ingress| ingress.network_id.as_ref()) != Some(id))
                 .then(|| overlay_path(&self.host.config.exec_root, id))
         };
         sockets
@@ -201,7 +203,9 @@ impl Net {
             .overlays
             .iter()
             .map(|(id, overlay)| {
-                let (name, internal, local) = (overlay.name.clone(), overlay.internal, overlay.local.clone());
+                let name = overlay.name.clone();
+                let internal = overlay.internal;
+                let local = overlay.local.clone();
                 (id.clone(), OverlayInfo { name, internal, local })
             })
             .collect();
@@ -277,7 +281,8 @@ impl Net {
     pub async fn probe(&self, request: ProbeRequest) -> ProbeReport {
         let scratch = self.host.config.exec_root.join(format!("netns/probe-{:016x}", request.token));
         let other = request.tcp.first().map(|(_, address)| *address);
-        let (local_address, hosts) = (self.host.dataplane.local_address.clone(), request.hosts.clone());
+        let local_address = self.host.dataplane.local_address.clone();
+        let hosts = request.hosts.clone();
         let advertised = hosts.get(usize::from(request.own)).copied();
         let own = blocking(move || advertised.map(|advertised| local_address.of(advertised, &hosts))).await;
         let tried = crate::probe::run(self.host.namespace.clone(), own, scratch, request);
@@ -326,7 +331,8 @@ impl Net {
     #[boxed]
     pub async fn remove_network(&self, name_or_id: &str) -> Result<NetworkId> {
         let _lock = self.host.network_lock.lock().await;
-        let (host, name) = (Arc::clone(&self.host), name_or_id.to_owned());
+        let host = Arc::clone(&self.host);
+        let name = name_or_id.to_owned();
         blocking(move || host.remove_network(&name)).await
     }
 

@@ -75,7 +75,8 @@ impl ProxySockets {
         sockopt::set_ip_freebind(&made, true)?;
         sockopt::set_socket_reuseaddr(&made, true)?;
         net::bind(&made, &address)?;
-        let (made, mut lent) = (Arc::new(made), locked(&self.lent));
+        let made = Arc::new(made);
+        let mut lent = locked(&self.lent);
         lent.retain(|(_, socket)| socket.strong_count() > 0);
         lent.extend((!on_overlay).then(|| (address.port(), Arc::downgrade(&made))));
         Ok(made)

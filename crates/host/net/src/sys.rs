@@ -28,7 +28,8 @@ pub(crate) fn attach_tap(device: &OwnedFd, name: &str) -> io::Result<()> {
     }
     request.ifr_ifru.ifru_flags = (libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR) as libc::c_short;
     let offload = libc::TUN_F_CSUM | libc::TUN_F_TSO4 | libc::TUN_F_TSO6 | libc::TUN_F_TSO_ECN;
-    let (fd, one) = (device.as_raw_fd(), 1);
+    let fd = device.as_raw_fd();
+    let one = 1;
     // SAFETY: `device` keeps the descriptor open. The calls read a structure and an integer that outlive them, and keep
     // neither.
     unsafe {

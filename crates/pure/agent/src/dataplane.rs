@@ -83,7 +83,8 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
         }
     }
     // The proxy answers for the VIPs of east-west services, by IPv4 only.
-    let (mut zone, mut proxy) = (zone(set, network, self_node), Vec::from_iter(proxy::address(set, self_node, id)));
+    let mut zone = zone(set, network, self_node);
+    let mut proxy = Vec::from_iter(proxy::address(set, self_node, id));
     for vip in set.routed.values().filter_map(|service| service.virtual_ips.get(id)) {
         zone.ipv6.remove(vip);
         if !proxy.is_empty() {

@@ -18,7 +18,9 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
     let mut all = Endpoints { own, ..Endpoints::default() };
     for ((network, _), task) in &set.endpoints {
         let is_local = task.node_id == *self_node;
-        if let Some(service) = set.routed.get(&task.service_id).filter(|it| it.network.as_ref() == Some(network)) {
+        if let Some(service) =
+            set.routed.get(&task.service_id).filter(|service| service.network.as_ref() == Some(network))
+        {
             let member = PoolMember {
                 address: task.address,
                 serving: task.serving,
@@ -28,7 +30,9 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
             all.pools.entry(service.name.clone()).or_default().push(member);
         }
         if is_local && east_west.contains(network) {
-            all.callers.extend(set.services.get(&task.service_id).map(|it| (task.address, identity_domain(&it.name))));
+            all.callers.extend(
+                set.services.get(&task.service_id).map(|service| (task.address, identity_domain(&service.name))),
+            );
         }
     }
     all

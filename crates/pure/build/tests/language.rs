@@ -102,7 +102,7 @@ fn everything_that_a_step_sees_is_in_its_key() {
     let runs =
         ["--network=none", "--security=insecure", "--mount=type=secret,id=a", "b"].map(|flag| format!("RUN {flag} a"));
     let copies = ["COPY", "ADD", "COPY --chown=1", "COPY --chmod=1", "COPY --link", "COPY --parents"]
-        .map(|it| format!("{it} a b"));
+        .map(|keyword| format!("{keyword} a b"));
     let mut keys = BTreeMap::new();
     for text in settings.iter().chain(&runs).chain(&copies) {
         let plan = planned(&format!("FROM base\n{text}")).unwrap();

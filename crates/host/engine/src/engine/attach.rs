@@ -31,7 +31,8 @@ impl Engine {
         // Subscribed before reading, so that nothing written in between is missed.
         let mut grown = container.log_grown.subscribe();
         let mut run_state = container.run_state.subscribe();
-        let (path, wanted) = (record.log_path.clone(), request.clone());
+        let path = record.log_path.clone();
+        let wanted = request.clone();
         let mut reader =
             try_blocking(move || LogReader::open(&path, wanted).map_err(EngineError::file("failed to read", path)))
                 .await?;
@@ -129,7 +130,8 @@ impl Engine {
         let config = &container.record().config;
         let closes = config.stdin_once && !config.tty;
         let on_close = closes.then(|| {
-            let (engine, container) = (self.clone(), Arc::clone(container));
+            let engine = self.clone();
+            let container = Arc::clone(container);
             let runtime = tokio::runtime::Handle::current();
             Box::new(move || {
                 container.stdin.set(StdinState::Closed);

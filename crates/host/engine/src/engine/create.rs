@@ -102,7 +102,8 @@ impl Engine {
         host: &HostConfig,
     ) -> Result<Vec<MountRecord>> {
         self.inner.images.hold(id.as_str(), image)?;
-        let (dir, storage) = (dir.to_owned(), host.storage_opt.clone());
+        let dir = dir.to_owned();
+        let storage = host.storage_opt.clone();
         try_blocking(move || {
             std::fs::create_dir_all(&dir).map_err(EngineError::file("failed to create", &dir))?;
             crate::quota::apply(&dir, &storage)

@@ -66,7 +66,8 @@ fn warn_on_error(record: &ContainerRecord, synced: io::Result<()>) {
 impl Container {
     /// Waits until the present record is on disk. The caller holds the operation lock.
     pub(super) async fn sync_record(&self) {
-        let (dir, record) = (self.dir.clone(), self.record());
+        let dir = self.dir.clone();
+        let record = self.record();
         if is_durable(&record) && !self.run_state.borrow().removed {
             blocking(move || warn_on_error(&record, keep_synced(&dir, &record))).await;
         }

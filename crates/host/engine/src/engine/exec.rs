@@ -55,7 +55,8 @@ impl Engine {
         check_running(&container.record())?;
         // Checked here, because a client that starts an exec can no longer read a status.
         if !config.user.is_empty() {
-            let (root, user) = (format!("/proc/{}/root", container.record().state.pid), config.user.clone());
+            let root = format!("/proc/{}/root", container.record().state.pid);
+            let user = config.user.clone();
             try_blocking(move || {
                 let root = RootDir::open(Path::new(&root)).map_err(EngineError::file("failed to open", &root))?;
                 super::start::resolve_user(&root, &user, &[])
@@ -152,7 +153,8 @@ impl Engine {
             return Err(EngineError::Conflict(format!("exec command {} has already run", exec.id)));
         }
         let connection = self.connection()?;
-        let (engine, job) = (self.clone(), Arc::clone(exec));
+        let engine = self.clone();
+        let job = Arc::clone(exec);
         let failed = |exit_code: i32| {
             exec.progress.send_modify(|p| p.exit_code = Some(exit_code));
             self.forget_later(&exec.id);
@@ -184,7 +186,8 @@ impl Engine {
         };
         exec.progress.send_modify(|p| p.pid = launched.pid);
         self.emit(&record, format!("exec_start: {shown}"), &[("execID", exec.id.clone())]);
-        let (engine, job) = (self.clone(), Arc::clone(exec));
+        let engine = self.clone();
+        let job = Arc::clone(exec);
         self.inner.tasks.spawn(async move {
             tokio::select! {
                 exit = connection.exited(job.container_id.as_str(), &job.id) => {
@@ -320,7 +323,8 @@ impl Engine {
                 StdStream::Stdin | StdStream::Stdout => exec.config.attach_stdout || exec.config.tty,
             };
             let read_all = futures_util::future::join_all(sources.iter().map(|(pipe, stream)| {
-                let (sender, show) = (sender.clone(), wanted(*stream));
+                let sender = sender.clone();
+                let show = wanted(*stream);
                 async move {
                     while let Some(data) = read_chunk(pipe, bytes::Bytes::copy_from_slice).await {
                         // A client that disconnects does not stop the process.

@@ -110,7 +110,9 @@ impl Engine {
     #[boxed]
     pub async fn extract(&self, key: &str, path: &str, input: ByteStream, options: ExtractOptions) -> Result<()> {
         let container = self.find(key)?;
-        let (record, path, input) = (container.record(), path.to_owned(), BodyReader::new(input));
+        let record = container.record();
+        let path = path.to_owned();
+        let input = BodyReader::new(input);
         let unpack = move |root: &RootDir| {
             let directory = resolved(root, &clean(&path));
             root.directory(&directory).map_err(|error| match error.kind() {
@@ -158,7 +160,8 @@ impl Engine {
     ) -> Result<(T, ByteStream)> {
         let (mut writer, stream) = BodyWriter::channel();
         let (chosen, answer) = oneshot::channel();
-        let (engine, container) = (self.clone(), Arc::clone(container));
+        let engine = self.clone();
+        let container = Arc::clone(container);
         self.inner.tasks.spawn(async move {
             let chosen = Arc::new(std::sync::Mutex::new(Some(chosen)));
             let told = chosen.clone();
@@ -372,7 +375,9 @@ fn resolved(root: &RootDir, path: &str) -> PathBuf {
             .map(|part| part.as_os_str().to_owned())
             .collect::<VecDeque<OsString>>()
     };
-    let (mut done, mut rest, mut links) = (PathBuf::from("/"), parts(Path::new(path)), 0);
+    let mut done = PathBuf::from("/");
+    let mut rest = parts(Path::new(path));
+    let mut links = 0;
     while let Some(part) = rest.pop_front() {
         if part == ".." {
             done.pop();

@@ -65,7 +65,8 @@ impl Engine {
         let (Some(command), Some(config)) = (command(&record.config), record.config.healthcheck.clone()) else {
             return;
         };
-        let (engine, container) = (self.clone(), Arc::clone(container));
+        let engine = self.clone();
+        let container = Arc::clone(container);
         let started = record.state.started_at;
         self.inner.tasks.spawn(async move {
             loop {

@@ -257,8 +257,10 @@ impl Engine {
         crate::spec::limits::validate(&host)?;
         let warnings = crate::spec::support::discard(&mut host, &self.inner.features.limits)?;
         if container.record().state.status.is_alive() {
-            let (cgroup, limits) = (self.cgroup(&container.record()), host.clone());
-            let (features, before) = (self.inner.features.clone(), container.record());
+            let cgroup = self.cgroup(&container.record());
+            let limits = host.clone();
+            let features = self.inner.features.clone();
+            let before = container.record();
             try_blocking(move || {
                 crate::throttle::apply(&cgroup, Some(&before.host_config), &limits)?;
                 crate::spec::limits::apply(
@@ -372,7 +374,8 @@ impl Engine {
         let idle = !self.containers().iter().any(|c| c.record().state.status.is_alive());
         if let (Some(connection), true) = (connection, idle) {
             connection.quit().await;
-            let (features, parent) = (self.inner.features.clone(), self.cgroup_parent().to_owned());
+            let features = self.inner.features.clone();
+            let parent = self.cgroup_parent().to_owned();
             let exec_root = self.inner.config.exec_root.clone();
             let _ = try_blocking(move || {
                 crate::supervisor::wait_for_end(&exec_root);

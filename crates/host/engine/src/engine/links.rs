@@ -163,7 +163,8 @@ impl Linked {
         let mut env: Vec<String> =
             ports.first().map(|port| format!("{prefix}_PORT={}", url(*port))).into_iter().collect();
         for range in ports.chunk_by(|a, b| b.0 <= a.0 + 1).filter(|range| range.len() > 2) {
-            let (first, last) = (range[0], range[range.len() - 1]);
+            let first = range[0];
+            let last = range[range.len() - 1];
             env.extend([
                 format!("{}_START={}", of(first), url(first)),
                 format!("{}_PORT_START={}", of(first), first.0),

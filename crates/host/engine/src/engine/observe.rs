@@ -145,8 +145,8 @@ fn sample_v1(cgroup: &Cgroup, sample: &mut StatsSample) {
     let text = if text.is_empty() { cgroup.read("blkio", "blkio.throttle.io_service_bytes") } else { text };
     sample.blkio = text.lines().filter_map(blkio_v1).collect();
     let text = cgroup.read("blkio", "blkio.throttle.io_serviced_recursive");
-    sample.disk_operations =
-        ["read", "write"].map(|op| text.lines().filter_map(blkio_v1).filter(|it| it.op == op).map(|it| it.value).sum());
+    sample.disk_operations = ["read", "write"]
+        .map(|op| text.lines().filter_map(blkio_v1).filter(|row| row.op == op).map(|row| row.value).sum());
 }
 
 fn sample_v2(cgroup: &Cgroup, sample: &mut StatsSample) {
@@ -167,7 +167,7 @@ fn sample_v2(cgroup: &Cgroup, sample: &mut StatsSample) {
     let text = cgroup.read("io", "io.stat");
     sample.blkio = text.lines().flat_map(blkio_v2).collect();
     sample.disk_operations = ["rios=", "wios="]
-        .map(|key| text.split_whitespace().filter_map(|it| it.strip_prefix(key)?.parse::<u64>().ok()).sum());
+        .map(|key| text.split_whitespace().filter_map(|field| field.strip_prefix(key)?.parse::<u64>().ok()).sum());
 }
 
 fn owned(text: &str) -> BTreeMap<String, u64> {

@@ -43,7 +43,8 @@ impl Engine {
         let begun = Instant::now();
         let id = container.id.clone();
         let record = container.update_or_warn(|r| r.state.status = Status::Removing);
-        let (dir, gone) = (container.dir.clone(), Arc::clone(&record));
+        let dir = container.dir.clone();
+        let gone = Arc::clone(&record);
         let removed = try_blocking(move || {
             keep(&dir);
             crate::rootfs::unmount(&dir.join("merged"));
@@ -90,7 +91,8 @@ impl Engine {
 
     /// Removes a `--rm` container after the end of its run.
     pub(super) fn remove_later(&self, container: &Arc<Container>) {
-        let (engine, container) = (self.clone(), Arc::clone(container));
+        let engine = self.clone();
+        let container = Arc::clone(container);
         self.inner.tasks.spawn(async move {
             let _operation = container.operation.lock().await;
             if container.record().state.status.is_alive() {

@@ -16,7 +16,8 @@ pub(super) const GOOD_RUN: Duration = Duration::from_secs(10);
 impl Engine {
     pub(super) fn restart_after(&self, container: &Arc<Container>, wait: Duration) {
         let token = container.renew_token();
-        let (engine, container) = (self.clone(), Arc::clone(container));
+        let engine = self.clone();
+        let container = Arc::clone(container);
         self.inner.tasks.spawn(async move {
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}

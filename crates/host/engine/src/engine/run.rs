@@ -55,7 +55,8 @@ impl Engine {
         let connection = self.connection()?;
         let token = container.renew_token();
         self.spawn_health(container, token);
-        let (engine, container) = (self.clone(), Arc::clone(container));
+        let engine = self.clone();
+        let container = Arc::clone(container);
         self.inner.tasks.spawn(async move {
             tokio::select! {
                 exit = connection.exited(container.id.as_str(), "") => {

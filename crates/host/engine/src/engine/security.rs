@@ -63,7 +63,8 @@ impl<'a> Options<'a> {
 /// filter.
 pub(super) fn security(engine: &Engine, host: &HostConfig, capabilities: u64, privileged: bool) -> Result<Security> {
     let options = Options::read(&host.security_opt)?;
-    let (filters, defaults) = (&engine.inner.filters, &engine.inner.config.containers);
+    let filters = &engine.inner.filters;
+    let defaults = &engine.inner.config.containers;
     let asked = options.seccomp.unwrap_or(match &defaults.seccomp {
         SeccompDefault::Builtin => Seccomp::Builtin,
         SeccompDefault::Unconfined => Seccomp::Unconfined,

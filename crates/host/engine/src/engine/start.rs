@@ -112,7 +112,9 @@ impl Engine {
             let _ = unmounting.await;
         }
         let mounting = {
-            let (graph, durability, overlay) = (graph.clone(), super::durability(record), self.inner.overlay);
+            let graph = graph.clone();
+            let durability = super::durability(record);
+            let overlay = self.inner.overlay;
             try_blocking(move || {
                 let root = overlay.mount(&graph, durability).and_then(|()| RootDir::open(&graph.merged));
                 root.map(|root| root.add_docker_files()).map_err(EngineError::file("failed to mount", &graph.merged))

@@ -71,7 +71,8 @@ impl Workspace {
 
 impl Drop for Workspace {
     fn drop(&mut self) {
-        let (directory, token) = (std::mem::take(&mut self.directory), self.token.clone());
+        let directory = std::mem::take(&mut self.directory);
+        let token = self.token.clone();
         let removal = move || {
             remove(&directory);
             drop(token);

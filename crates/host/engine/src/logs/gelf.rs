@@ -114,7 +114,8 @@ impl Gelf {
         message["timestamp"] = json!((now.0 / 1_000_000) as f64 / 1000.0);
         // Syslog's severities `err` and `info`.
         message["level"] = json!(if stream == StdStream::Stderr { 3 } else { 6 });
-        let (plain, mut body) = (message.to_string().into_bytes(), Vec::new());
+        let plain = message.to_string().into_bytes();
+        let mut body = Vec::new();
         // Writes to memory do not fail, and an encoder finishes when it is dropped.
         match self.encoding {
             Encoding::Delimited => return vec![[plain, vec![0]].concat()],

@@ -179,7 +179,8 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
         let tag = tag::expand(template, record)?;
         // Without the option `tag`, only remote logs have one.
         let remote_tag = if template.is_empty() { record.id.short() } else { &tag };
-        let (mut delivery, mut buffer_bytes) = (Delivery::default(), BUFFER_BYTES);
+        let mut delivery = Delivery::default();
+        let mut buffer_bytes = BUFFER_BYTES;
         let (address, format) = match driver {
             Driver::Gelf => {
                 let (address, encoding, retries) = gelf::parse(options)?;

@@ -51,7 +51,8 @@ pub(crate) struct LogReader {
 
 impl LogReader {
     pub(crate) fn open(path: &Path, request: LogsRequest) -> std::io::Result<Self> {
-        let (older, mut newest) = (rotated(path), open_existing(path)?);
+        let older = rotated(path);
+        let mut newest = open_existing(path)?;
         let mut complete: VecDeque<Box<dyn Read + Send>> = VecDeque::new();
         let mut missing = request.tail;
         if let Some(file) = &mut newest {
@@ -122,7 +123,8 @@ fn seek_tail(file: &mut File, missing: &mut Option<usize>, request: &LogsRequest
     let end = file.metadata()?.len();
     let Some(missing) = missing else { return Ok(end) };
     // `bytes` has the file from `start` to the first line that was counted.
-    let (mut start, mut bytes) = (end, Vec::new());
+    let mut start = end;
+    let mut bytes = Vec::new();
     while *missing > 0 && (start > 0 || !bytes.is_empty()) {
         let newline = bytes[..bytes.len().saturating_sub(1)].iter().rposition(|b| *b == b'\n');
         if newline.is_some() || start == 0 {

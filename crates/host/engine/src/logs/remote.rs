@@ -217,7 +217,8 @@ impl Delivery {
 }
 
 async fn read_acknowledgement(stream: impl AsyncRead + Unpin, message: &[u8]) -> Result<(), String> {
-    let (mut stream, mut answer) = (stream.take(256), Vec::new());
+    let mut stream = stream.take(256);
+    let mut answer = Vec::new();
     while !answer.ends_with(&message[message.len().saturating_sub(ACK_BYTES)..]) {
         if stream.read_buf(&mut answer).await.map_err(|e| error_text(&e))? == 0 {
             return Err("the server did not acknowledge the message".to_owned());

@@ -38,7 +38,8 @@ impl Syslog {
         let severity = if stream == StdStream::Stderr { 3 } else { 6 };
         let priority = self.facility * 8 + severity;
         let text = local.to_string();
-        let (date, time) = (text.get(..10).unwrap_or_default(), text.get(11..19).unwrap_or_default());
+        let date = text.get(..10).unwrap_or_default();
+        let time = text.get(11..19).unwrap_or_default();
         let Self { tag, hostname, .. } = self;
         let pid = std::process::id();
         let zone = match offset {

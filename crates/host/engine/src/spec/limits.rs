@@ -233,7 +233,8 @@ pub(crate) fn apply(
         set("pids", "pids.max", &if limit < 0 { "max".to_owned() } else { limit.to_string() })?;
     }
     if host.memory > 0 {
-        let (limit, both) = (host.memory.to_string(), memory_and_swap(host).to_string());
+        let limit = host.memory.to_string();
+        let both = memory_and_swap(host).to_string();
         // The memory limit must not exceed the limit for memory and swap. If one order of the writes is refused, the
         // other works.
         if features.limits.contains(&Limit::Swap) && set("memory", "memory.memsw.limit_in_bytes", &both).is_err() {

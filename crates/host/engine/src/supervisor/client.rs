@@ -113,7 +113,8 @@ impl Connection {
         let reader = tokio::spawn(read_packets(Arc::clone(&shared), known_tx));
         let mut connection = Self { shared, supervisor_pid: 0 };
         connection.supervisor_pid = connection.hello().await?;
-        let (pid, parent) = (connection.supervisor_pid, config.cgroup_parent.clone());
+        let pid = connection.supervisor_pid;
+        let parent = config.cgroup_parent.clone();
         let _ = tokio::task::spawn_blocking(move || super::placement::leave_daemon_cgroup(pid, &parent)).await;
         let mut known = Vec::new();
         while let Ok(one) = known_rx.try_recv() {

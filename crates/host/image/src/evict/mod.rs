@@ -24,7 +24,8 @@ impl ImageStore {
             let names = state.names_of(&image.id).map(|name| name.digest.clone().unwrap_or_else(|| name.familiar()));
             names.chain(image.kept.public.iter().map(ToString::to_string)).collect()
         };
-        state.images().filter(|it| state.obtained(it).is_some()).map(|it| (it.id.clone(), names(it))).collect()
+        let obtained = state.images().filter(|image| state.obtained(image).is_some());
+        obtained.map(|image| (image.id.clone(), names(image))).collect()
     }
 
     /// Returns the images to evict for `wanted_bytes`, in order. An image without an entry in `demands` stays.

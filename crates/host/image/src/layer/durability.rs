@@ -74,7 +74,8 @@ impl Layers {
     pub(crate) fn paths_to_sync(&self, diff_ids: &[DiffId]) -> Result<Vec<PathBuf>, ImageError> {
         let mut paths = Vec::new();
         for diff_id in diff_ids.iter().filter(|diff_id| !self.is_marked(diff_id)) {
-            let (layer, dir) = (self.need(diff_id)?, self.dir(diff_id));
+            let layer = self.need(diff_id)?;
+            let dir = self.dir(diff_id);
             paths.extend([self.source_path(&layer), dir.join("layer.json"), dir]);
             paths.extend(matches!(layer.source, Source::SingleFile { .. }).then(|| self.diff_dir(diff_id)));
         }

@@ -110,7 +110,8 @@ impl Transfer<'_> {
         self.file.flush().await.map_err(ImageError::io("write", self.path))?;
         // A transfer that started again may be shorter than the data written before.
         self.file.get_ref().set_len(self.received).await.map_err(ImageError::io("write", self.path))?;
-        let (expected, actual) = (&self.descriptor.digest, Digest::from_hasher(self.hasher));
+        let expected = &self.descriptor.digest;
+        let actual = Digest::from_hasher(self.hasher);
         if actual != *expected {
             return Err(ImageError::DigestMismatch { expected: expected.to_string(), actual: actual.to_string() });
         }

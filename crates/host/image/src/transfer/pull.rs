@@ -247,7 +247,9 @@ impl ImageStore {
         progress: ProgressSender,
     ) -> Result<()> {
         let store = self.clone();
-        let (digest, size, diff_id) = (descriptor.digest.clone(), descriptor.size, diff_id.clone());
+        let digest = descriptor.digest.clone();
+        let size = descriptor.size;
+        let diff_id = diff_id.clone();
         let work = move || {
             let short = digest.short().to_owned();
             let path = scratch.join("blob");

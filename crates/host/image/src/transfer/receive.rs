@@ -98,7 +98,8 @@ impl ImageStore {
     }
 
     fn unpack_checked(&self, id: DiffId, blob: Option<Digest>, spool: &Scratch) -> Result<()> {
-        let (layers, file) = (&self.inner.layers, &spool.join(BLOB));
+        let layers = &self.inner.layers;
+        let file = &spool.join(BLOB);
         // A registry's blob is kept as it is, so that a push of the image has the same digest.
         if let Some(blob) = blob {
             let received = digest_of(file)?;

@@ -68,7 +68,8 @@ impl ImageStore {
     pub async fn send_layer(&self, id: DiffId) -> Result<ByteStream> {
         let store = self.clone();
         let file = try_blocking(move || {
-            let (layers, path) = (&store.inner.layers, store.inner.layers.blob_path(&id));
+            let layers = &store.inner.layers;
+            let path = store.inner.layers.blob_path(&id);
             if let Source::SingleFile { .. } = layers.need(&id)?.source {
                 layers.blob(&id)?;
             }
@@ -113,7 +114,8 @@ fn check_chain(digest: &Digest, manifests: &[Vec<u8>], config: &[u8]) -> Result<
         actual if actual == *expected => Ok(()),
         actual => Err(ImageError::DigestMismatch { expected: expected.to_string(), actual: actual.to_string() }),
     };
-    let (mut next, mut layers) = (digest.clone(), Vec::new());
+    let mut next = digest.clone();
+    let mut layers = Vec::new();
     for bytes in manifests {
         check(&next, bytes)?;
         match Document::parse(bytes)? {

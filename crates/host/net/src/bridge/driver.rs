@@ -165,7 +165,8 @@ fn prepare_port(host: &Namespace, stored: &Stored, near: u32, mac: [u8; 6]) -> i
 
 /// Attaches a container's port to its bridge again. Returns false if it is attached, or does not exist.
 pub(crate) fn ensure_port(host: &Namespace, stored: &Stored, host_end: &str, mac: [u8; 6]) -> io::Result<bool> {
-    let (links, bridge) = (host.links(), host.links().index(&stored.link)?);
+    let links = host.links();
+    let bridge = host.links().index(&stored.link)?;
     let Some(near) = links.find(host_end)?.filter(|link| link.master != Some(bridge) || !link.up) else {
         return Ok(false);
     };

@@ -15,7 +15,8 @@ use crate::link::{Namespace, Veth, VethEnd};
 
 /// Makes sure that the parent interface exists; returns true if it was created.
 pub(crate) fn ensure_parent(host: &Namespace, stored: &Stored) -> Result<bool> {
-    let (links, parent) = (host.links(), stored.link.as_str());
+    let links = host.links();
+    let parent = stored.link.as_str();
     let failed = || format!("look up interface {parent}");
     if links.find(parent).context(failed)?.is_some() {
         return Ok(false);

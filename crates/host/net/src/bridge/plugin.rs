@@ -89,7 +89,8 @@ pub(crate) fn connect(
     (endpoint.gateway, endpoint.gateway6) = (parsed(&joined["Gateway"]), parsed(&joined["GatewayIPv6"]));
     let source = joined["InterfaceName"]["SrcName"].as_str().unwrap_or_default();
     let configure = || {
-        let (inside, index) = (Namespace::open(sandbox)?, host.links().index(source)?);
+        let inside = Namespace::open(sandbox)?;
+        let index = host.links().index(source)?;
         host.links().move_and_rename(index, inside.fd().as_fd(), port.name)?;
         let index = inside.links().index(port.name)?;
         inside.links().set_mac(index, port.mac)?;

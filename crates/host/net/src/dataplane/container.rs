@@ -190,7 +190,8 @@ impl Container {
         let connection = self.connections.get(network)?;
         let overlay = plan.overlays.get(network)?;
         let (gateway, subnet) = (overlay.gateway?, overlay.subnet?);
-        let (nodes, by_routes) = (node_macs(ingress), mode == SourceMode::PreserveByRoutes);
+        let nodes = node_macs(ingress);
+        let by_routes = mode == SourceMode::PreserveByRoutes;
         Some(Mesh { ifname: connection.ifname.clone(), gateway, subnet, nodes, by_routes })
     }
 

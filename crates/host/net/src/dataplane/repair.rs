@@ -57,7 +57,8 @@ impl State {
             let before = report.changes;
             for (network_id, Connection { address, ifname }) in &container.connections {
                 let Some(overlay) = self.overlays.get(network_id) else { continue };
-                let (namespace, address) = (&container.namespace, *address);
+                let namespace = &container.namespace;
+                let address = *address;
                 let attached = overlay.attach(&Endpoint { key: id.short(), namespace, ifname, address });
                 report.note(attached, || format!("connect container {} again", id.short()));
             }

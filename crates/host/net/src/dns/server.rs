@@ -151,7 +151,8 @@ impl Service {
             match self.step(&buffer[..length], false) {
                 Step::Reply(bytes) => self.send(&bytes, client).await,
                 Step::Forward(asked) => {
-                    let (service, query) = (self.clone(), buffer[..length].to_vec());
+                    let service = self.clone();
+                    let query = buffer[..length].to_vec();
                     self.tracker.spawn(async move {
                         let reply = service.forward(&query, &asked, false).await;
                         if let Some(reply) = reply {

@@ -117,7 +117,8 @@ impl ParsedQuery {
             reply.answers = answers[..count].to_vec();
             fitting(&reply)
         };
-        let (mut least, mut most) = (0, answers.len());
+        let mut least = 0;
+        let mut most = answers.len();
         while least < most {
             let middle = (least + most).div_ceil(2);
             if with(middle).is_some() { least = middle } else { most = middle - 1 }

@@ -56,7 +56,9 @@ impl fmt::Display for Obstacle {
             Direction::In => "connections to published ports",
         };
         let by = self.handle.map_or("its policy".to_owned(), |handle| format!("the rule with handle {handle}"));
-        let (family, table, chain) = (self.family.name(), &self.table, &self.chain);
+        let family = self.family.name();
+        let table = &self.table;
+        let chain = &self.chain;
         write!(f, "chain {chain} of nftables' table {family} {table} drops {what} ({by})")
     }
 }
@@ -170,7 +172,8 @@ pub(super) fn default_paths(host: &Namespace) -> io::Result<Vec<PacketPath>> {
     let address = host.links().addresses()?.into_iter().find(|(holder, _)| *holder == index);
     let container = address.map_or(Some(Ipv4Addr::new(172, 17, 0, 2)), |(_, subnet)| subnet.hosts().nth(1));
     let path = |direction| {
-        let (link, uplink) = ((DEFAULT_BRIDGE.to_owned(), index), uplink.clone());
+        let link = (DEFAULT_BRIDGE.to_owned(), index);
+        let uplink = uplink.clone();
         PacketPath { direction, link, uplink, container }
     };
     Ok([Direction::Out, Direction::In].map(path).into())

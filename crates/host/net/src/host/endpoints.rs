@@ -109,7 +109,9 @@ impl Host {
         request: &EndpointRequest,
         endpoint: Endpoint,
     ) -> Result<()> {
-        let (host, request, path) = (Arc::clone(self), request.clone(), self.netns_path(record.container()));
+        let host = Arc::clone(self);
+        let request = request.clone();
+        let path = self.netns_path(record.container());
         let mut info = endpoint.info.clone();
         let info = blocking(move || {
             plugin::connect(&host.namespace, &path, &endpoint.port(), &request, &mut info).map(|()| info)
@@ -216,7 +218,8 @@ impl Host {
         stored: Stored,
         endpoint: Endpoint,
     ) -> Result<()> {
-        let (host, inside) = (Arc::clone(self), namespace.clone());
+        let host = Arc::clone(self);
+        let inside = namespace.clone();
         let name = record.request.container_name.clone();
         blocking(move || {
             let connect = if stored.has_parent() { macvlan::connect } else { driver::connect };
@@ -248,7 +251,8 @@ impl Host {
             return Err(NetError::NotImplemented(text));
         }
         if record.endpoints.iter().any(|endpoint| endpoint.info.network_id == id) {
-            let (container, network) = (record.request.container_name.clone(), info.name.clone());
+            let container = record.request.container_name.clone();
+            let network = info.name.clone();
             return Err(NetError::AlreadyConnected { container, network });
         }
         let endpoint = EndpointInfo {

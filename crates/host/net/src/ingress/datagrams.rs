@@ -63,7 +63,8 @@ impl Relays {
         let wanted: BTreeMap<u16, Ring<Backend>> = wanted.collect();
         let before = self.ports.len();
         self.ports.retain(|port, _| wanted.contains_key(port));
-        let (mut changes, mut failures) = (before - self.ports.len(), Vec::new());
+        let mut changes = before - self.ports.len();
+        let mut failures = Vec::new();
         for (port, ring) in wanted {
             if let Some(relay) = self.ports.get(&port) {
                 relay.ring.send_if_modified(|now| {

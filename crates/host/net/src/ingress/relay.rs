@@ -99,7 +99,8 @@ impl Relays {
         let taken = wanted.filter(|(_, plan)| !plan.ring.backends.is_empty());
         let differences = differences(now, taken).into_iter();
         let differences: Vec<_> = differences.map(|(port, _, plan)| (port, plan.cloned())).collect();
-        let (mut changes, mut failures) = (0, Vec::new());
+        let mut changes = 0;
+        let mut failures = Vec::new();
         for (port, plan) in differences {
             match (plan, self.ports.get_mut(&port)) {
                 (None, _) => {

@@ -339,7 +339,8 @@ impl<'a> Encoder<'a> {
                 ids.push(id);
             }
         }
-        let (mut ids, family) = (ids.into_iter(), self.family);
+        let mut ids = ids.into_iter();
+        let family = self.family;
         self.begin(NEW_RULE, if place == Place::First { NLM_F_CREATE } else { NLM_F_CREATE | NLM_F_APPEND });
         self.writer.text(1, self.table);
         self.writer.text(2, chain);

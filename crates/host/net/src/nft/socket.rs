@@ -181,7 +181,8 @@ impl NftSocket {
     /// Returns whether the kernel has the table, and nobody has added to it or removed from it. A table that only this
     /// socket may change just has to exist.
     pub fn has(&mut self, table: &Table) -> Result<bool, NftError> {
-        let (family, name) = (table.family, table.name.as_str());
+        let family = table.family;
+        let name = table.name.as_str();
         if !self.tables(family, name)?.iter().any(|there| there == name) {
             return Ok(false);
         }

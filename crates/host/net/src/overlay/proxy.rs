@@ -38,13 +38,14 @@ impl Overlay {
         }
         let mut changes = self.attach(&Endpoint { key: NAME, namespace: &self.namespace, ifname: NAME, address })?;
         let links = self.namespace.links();
-        let (link, present) = (links.index(NAME)?, links.addresses()?);
-        for (_, stale) in
-            present.iter().filter(|(on, it)| *on == link && it.addr() != address && !virtual_ips.contains(&it.addr()))
-        {
+        let link = links.index(NAME)?;
+        let present = links.addresses()?;
+        let is_wanted = |ip: Ipv4Addr| ip == address || virtual_ips.contains(&ip);
+        for (_, stale) in present.iter().filter(|(on, network)| *on == link && !is_wanted(network.addr())) {
             changes += links.delete_address(link, *stale).map(|()| 1)?;
         }
-        for missing in virtual_ips.iter().map(|it| Ipv4Net::from(*it)).filter(|it| !present.contains(&(link, *it))) {
+        let wanted = virtual_ips.iter().copied().map(Ipv4Net::from);
+        for missing in wanted.filter(|network| !present.contains(&(link, *network))) {
             changes += links.add_address(link, missing).map(|()| 1)?;
         }
         Ok(changes)

@@ -39,7 +39,8 @@ impl Place<'_> {
     }
 
     fn entries(self, address: Ipv4Addr, vtep: Ipv4Addr) -> impl Iterator<Item = Entry> {
-        let (link, mac) = (self.link, mac_of(address));
+        let link = self.link;
+        let mac = mac_of(address);
         let six = self.dual_stack.map(|dual| IpAddr::from(dual.ipv6(address)));
         let neighbours = [IpAddr::from(address)].into_iter().chain(six);
         let neighbours = neighbours.map(move |address| Entry::Neighbour { link, address, mac });

@@ -180,7 +180,8 @@ impl Ports {
         host_ip: IpAddr,
         port: u16,
     ) -> std::result::Result<Key, String> {
-        let (least, most) = (Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::from(u128::MAX).into());
+        let least = Ipv4Addr::UNSPECIFIED.into();
+        let most = Ipv6Addr::from(u128::MAX).into();
         let of_port = (request.protocol, port, least)..=(request.protocol, port, most);
         let clash = |other: &IpAddr| {
             other.is_ipv4() == host_ip.is_ipv4()

@@ -50,7 +50,8 @@ impl Channel {
 
     /// Returns whether a hello may be sent now, and counts it as sent.
     pub(super) fn may_send_hello(&self) -> bool {
-        let (mut hellos_sent, now) = (locked(&self.hellos_sent), Instant::now());
+        let mut hellos_sent = locked(&self.hellos_sent);
+        let now = Instant::now();
         if now.duration_since(hellos_sent.0) >= HELLOS_PERIOD {
             *hellos_sent = (now, 0);
         }

@@ -176,7 +176,8 @@ impl Tunnel {
         }
         if kept.is_none() {
             self.readers.remove(&vni);
-            let (shared, tap) = (self.shared.clone(), tap.clone());
+            let shared = self.shared.clone();
+            let tap = tap.clone();
             let reader = Worker::start("sealed-send", move |stop| shared.forward_all(vni, &tap, stop))?;
             self.readers.insert(vni, reader);
         }

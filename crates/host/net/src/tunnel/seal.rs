@@ -99,7 +99,9 @@ impl Sender {
 
     fn append(&mut self, kind: Kind, to: u64, position: [u8; POSITION], fragment: &[u8], out: &mut Vec<u8>) -> bool {
         let Some((NetworkKey { generation, .. }, key)) = &self.key else { return false };
-        let (vni, from, counter) = (self.direction.vni, self.association, self.counter);
+        let vni = self.direction.vni;
+        let from = self.association;
+        let counter = self.counter;
         let header = Header { kind, vni, generation: *generation, from, to, counter }.bytes();
         self.counter += 1;
         let start = out.len();

@@ -72,7 +72,8 @@ fn find<'a>(zones: &[&'a Zone], name: &str) -> Option<(&'a Zone, &'a str, &'a [I
         return Some(found);
     }
     name.match_indices('.').find_map(|(dot, _)| {
-        let (host, network) = (&name[..dot], &name[dot + 1..]);
+        let host = &name[..dot];
+        let network = &name[dot + 1..];
         zones.iter().filter(|zone| zone.network_name.eq_ignore_ascii_case(network)).find_map(|zone| of(zone, host))
     })
 }

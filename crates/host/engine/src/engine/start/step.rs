@@ -93,7 +93,8 @@ impl Engine {
     }
 
     async fn launch_step(&self, launch: Launch, output: Output<'_>, cancel: &CancellationToken) -> Result<i32> {
-        let (connection, id) = (self.connection()?, launch.id.clone());
+        let connection = self.connection()?;
+        let id = launch.id.clone();
         let launched = connection.launch(launch).await?;
         let stdio = launched
             .map_err(|failure| EngineError::StartFailed { message: failure.message, exit_code: failure.exit_code })?

@@ -59,7 +59,8 @@ impl Server {
         let pending_hello = self.pending_hello.map(|(_, until)| until.saturating_duration_since(Instant::now()));
         let pending_hello = pending_hello.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(RETRY_MS));
         let wait = idle.into_iter().chain(lease).chain(pending_hello).min()?;
-        let (seconds, millis) = (wait / 1000, wait % 1000);
+        let seconds = wait / 1000;
+        let millis = wait % 1000;
         Some(rustix::event::Timespec {
             tv_sec: i64::try_from(seconds).unwrap_or(i64::MAX),
             tv_nsec: i64::try_from(millis * 1_000_000).unwrap_or(0),
