@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package, PackageId};
 
+mod circles;
 mod fields;
 mod futures;
 mod modules;
