@@ -25,7 +25,7 @@ use crate::dice::Dice;
 use crate::log::Failure;
 use crate::node_ids::node_of;
 use crate::trace::Detail;
-use crate::world::invariants::Evidence;
+use crate::world::invariants::{Evidence, TAG};
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
 use crate::world::storage::{give_storage, most_replicas};
 use crate::world::{Asker, Event, World};
@@ -35,8 +35,6 @@ use crate::world::{Asker, Event, World};
 const WRITE_DEADLINE: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 const GONE: Duration = Duration::from_millis(1_500);
-/// Label with the number of the request that last wrote an object.
-pub(crate) const TAG: &str = "op";
 
 /// A user's request, before it is turned into changes of existing objects.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ServiceId, TaskId};
 use skep_store::{Change, View};
 
-use super::filter::Requirements;
 use super::node_loads::Load;
+use super::requirements::Requirements;
 use crate::claim::Claim;
 use crate::plan::Plan;
 

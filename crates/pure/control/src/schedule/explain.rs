@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::filter::{Refusal, Requirements};
+use super::filter::Refusal;
 use super::node_loads::{NodeLoads, ServicePlacement};
+use super::requirements::Requirements;
 
 impl Refusal {
     fn phrase(self) -> &'static str {

@@ -1,17 +1,12 @@
-//! A task's requirements, and the first that a node does not meet, in swarmkit's order of filters.
+//! Finds the first of a task's requirements that a node does not meet, in swarmkit's order of filters.
 
-use std::collections::BTreeSet;
-
-use skep_model::constraint::Constraint;
-use skep_model::generic::GenericResource;
 use skep_model::kernel;
 use skep_model::node::Node;
-use skep_model::service::{PortConfig, Protocol, PublishMode};
-use skep_model::task::{Mount, Platform, Resources, Task, TaskSpec};
-use skep_store::View;
+use skep_model::task::Platform;
 
-use super::constraint::{Check, normal_architecture};
+use super::constraint::normal_architecture;
 use super::node_loads::Load;
+use super::requirements::Requirements;
 
 /// Why a node does not fit, in the order of the filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,52 +23,7 @@ pub(crate) enum Refusal {
     Disk,
 }
 
-/// Requirements of each task of a template.
-#[derive(Clone, Debug)]
-pub(super) struct Requirements {
-    pub(super) reserved: Resources,
-    pub(super) generic: Vec<GenericResource>,
-    /// Volume drivers other than `local`.
-    volume_drivers: BTreeSet<String>,
-    constraints: Vec<Check>,
-    platforms: Vec<Platform>,
-    /// Kernel features without a fallback.
-    kernel: BTreeSet<&'static str>,
-    pub(super) host_ports: BTreeSet<(Protocol, u16)>,
-    max_replicas: u64,
-    pub(super) preferences: Vec<String>,
-}
-
 impl Requirements {
-    /// Includes what the task's networks need.
-    pub(super) fn of_task(view: &View, task: &Task) -> Result<Self, String> {
-        let mut requirements = Self::of(&task.spec, &task.ports)?;
-        let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
-        for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
-            requirements.kernel.insert(kernel::VXLAN);
-            requirements.kernel.extend(spec.is_encrypted().then_some(kernel::TUN));
-        }
-        Ok(requirements)
-    }
-
-    pub(super) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Result<Self, String> {
-        let placement = spec.placement.clone().unwrap_or_default();
-        let parsed = placement.constraints.iter().map(|text| text.parse::<Constraint>().map(Check::from));
-        let driver = |mount: &Mount| mount.volume.as_ref()?.driver.as_ref().map(|(name, _)| name.clone());
-        let drivers = spec.container.mounts.iter().filter_map(driver);
-        Ok(Self {
-            reserved: spec.resources.as_ref().and_then(|r| r.reservations).unwrap_or_default(),
-            generic: spec.resources.as_ref().map(|r| r.generic.clone()).unwrap_or_default(),
-            volume_drivers: drivers.filter(|d| !d.is_empty() && d != "local").collect(),
-            constraints: parsed.collect::<Result<_, _>>()?,
-            platforms: placement.platforms,
-            kernel: BTreeSet::new(),
-            host_ports: host_ports(ports),
-            max_replicas: placement.max_replicas,
-            preferences: placement.preferences,
-        })
-    }
-
     /// Checks the filters that depend on the node alone, not on its tasks.
     pub(super) fn fits_node(&self, node: &Node) -> bool {
         self.constraints_hold(node) && self.runs_on(node)
@@ -127,10 +77,4 @@ impl Requirements {
 fn has_plugin(node: &Node, kind: &str, name: &str) -> bool {
     let named = |plugin: &str| plugin == name || plugin.strip_suffix(":latest") == Some(name);
     node.description.plugins.iter().any(|(k, n)| k == kind && named(n))
-}
-
-/// Ports that a task occupies on its host.
-pub(super) fn host_ports(ports: &[PortConfig]) -> BTreeSet<(Protocol, u16)> {
-    let taken = ports.iter().filter(|p| p.mode == PublishMode::Host && p.published_port != 0);
-    taken.map(|p| (p.protocol, p.published_port)).collect()
 }

@@ -10,8 +10,9 @@ use skep_model::NodeId;
 use skep_model::task::{MountKind, Task, TaskState};
 use skep_store::{SlotKey, View};
 
-use super::filter::{Refusal, Requirements};
+use super::filter::Refusal;
 use super::node_loads::{NodeLoads, ServicePlacement};
+use super::requirements::Requirements;
 
 /// Position of a nearly full node on which a task may run, because its slot is there.
 #[derive(Clone, Copy)]

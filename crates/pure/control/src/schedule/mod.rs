@@ -9,6 +9,7 @@ mod explain;
 mod filter;
 mod full_disk;
 mod node_loads;
+mod requirements;
 mod spread;
 mod vacancies;
 
@@ -26,9 +27,9 @@ use skep_store::{Change, View};
 
 pub(crate) use enforce::enforce_requirements;
 pub(crate) use filter::Refusal;
-use filter::Requirements;
 use full_disk::Home;
 use node_loads::{NodeLoads, ServicePlacement};
+use requirements::Requirements;
 use spread::Candidates;
 pub(crate) use vacancies::{Vacancies, may_move};
 

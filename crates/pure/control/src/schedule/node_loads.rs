@@ -11,7 +11,7 @@ use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::{FailureRecord, View};
 
-use super::filter::{Requirements, host_ports};
+use super::requirements::{Requirements, host_ports};
 
 /// A node with this many failures of one service within the window is chosen last (swarmkit's `maxFailures`).
 const MAX_FAILURES: usize = 5;

@@ -8,8 +8,8 @@ use skep_model::service::Service;
 use skep_model::task::Task;
 use skep_store::View;
 
-use super::filter::Requirements;
 use super::node_loads::{NodeLoads, ServicePlacement};
+use super::requirements::Requirements;
 
 /// Room on the nodes that are up, for the tasks of those that are down.
 pub(crate) struct Vacancies {

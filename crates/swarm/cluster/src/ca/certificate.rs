@@ -13,6 +13,13 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::error::{NodeError, Result};
 
+/// swarmkit's `CertBackdate`: clocks of joining hosts may be behind.
+pub(super) const BACKDATE: Duration = Duration::from_secs(3_600);
+
+pub(super) fn hex_of(bytes: &[u8]) -> String {
+    bytes.iter().map(|b| format!("{b:02x}")).collect()
+}
+
 fn malformed(error: impl std::fmt::Display) -> NodeError {
     NodeError::Certificate(error.to_string())
 }

@@ -2,7 +2,6 @@
 //! a crash leaves either the old or the new one. While managers are to be locked, private keys are sealed (`lock.rs`).
 
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,10 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use skep_model::cluster::UnlockKey;
 use skep_model::node::Role;
-use skep_os::file::Durability;
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
+use super::disk::{read_if_there, remove_if_there, write_durable, write_private};
 use super::lock::{Held, Lock, Secret, parse_unlock_key};
 use super::root::NodeKey;
 use super::seal;
@@ -35,41 +34,6 @@ pub struct CertificateFiles {
     directory: PathBuf,
     lock: Lock,
     exposed: Arc<Notify>,
-}
-
-/// Writes a file atomically, readable only by root.
-pub fn write_private(path: &Path, contents: &[u8]) -> Result<()> {
-    write(path, contents, Durability::Whole)
-}
-
-/// Like [`write_private`], but later steps can rely on the file even after a power failure.
-pub fn write_durable(path: &Path, contents: &[u8]) -> Result<()> {
-    write(path, contents, Durability::Synced)
-}
-
-fn write(path: &Path, contents: &[u8], durability: Durability) -> Result<()> {
-    let write = || {
-        if let Some(parent) = path.parent() {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-        }
-        skep_os::file::write_private(path, contents, durability)
-    };
-    write().map_err(NodeError::file("write", path))
-}
-
-pub(super) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(NodeError::file("read", path)(error)),
-    }
-}
-
-pub(super) fn remove_if_there(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(NodeError::file("remove", path)(error)),
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 impl CertificateFiles {

@@ -56,13 +56,13 @@ impl Identity {
                 .map_err(|_| bad("cluster id"))?,
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
-            certificate: super::root::hex_of(&Sha256::digest(der)),
+            certificate: super::certificate::hex_of(&Sha256::digest(der)),
         })
     }
 
     /// Returns the time of signing in seconds since 1970. The certificate is valid from a little earlier.
     pub fn issued_at(&self) -> i64 {
-        self.not_before.saturating_add(super::root::BACKDATE.as_secs().cast_signed())
+        self.not_before.saturating_add(super::certificate::BACKDATE.as_secs().cast_signed())
     }
 
     pub fn has_expired(&self, now: Timestamp) -> bool {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use skep_model::cluster::UnlockKey;
 use zeroize::Zeroizing;
 
-use super::files::{read_if_there, remove_if_there, write_durable};
+use super::disk::{read_if_there, remove_if_there, write_durable};
 use super::seal;
 use crate::error::{NodeError, Result};
 

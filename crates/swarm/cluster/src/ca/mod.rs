@@ -5,6 +5,7 @@
 //! not know about sockets.
 
 mod certificate;
+mod disk;
 mod external;
 mod files;
 mod identity;
@@ -15,8 +16,9 @@ pub mod seal;
 mod token;
 
 pub use certificate::{Issuer, check_chain, issuer_of};
+pub use disk::{write_durable, write_private};
 pub use external::{external_signers, one_is_reachable, sign_elsewhere};
-pub use files::{CertificateFiles, write_durable, write_private};
+pub use files::CertificateFiles;
 pub use identity::Identity;
 pub use lock::{new_unlock_key, parse_unlock_key};
 pub use root::{NodeKey, Signer, root_digest};

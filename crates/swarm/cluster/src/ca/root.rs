@@ -11,15 +11,13 @@ use skep_model::cluster::RootCa;
 use skep_model::node::Role;
 use skep_model::{ClusterId, NodeId};
 
-use super::certificate::CaCertificate;
+use super::certificate::{BACKDATE, CaCertificate, hex_of};
 use super::identity::role_ou;
 use crate::error::{NodeError, Result};
 
 /// swarmkit's `rootCN` and `RootCAExpiration`.
 const ROOT_CN: &str = "swarm-ca";
 const ROOT_LIFE: Duration = Duration::from_secs(630_720_000);
-/// swarmkit's `CertBackdate`: clocks of joining hosts may be behind.
-pub(super) const BACKDATE: Duration = Duration::from_secs(3_600);
 
 impl From<rcgen::Error> for NodeError {
     fn from(error: rcgen::Error) -> Self {
@@ -30,10 +28,6 @@ impl From<rcgen::Error> for NodeError {
 /// Returns `sha256:<hex>` of a root certificate's PEM, which is in join tokens.
 pub fn root_digest(cert_pem: &str) -> String {
     format!("sha256:{}", hex_of(&Sha256::digest(cert_pem.trim().as_bytes())))
-}
-
-pub(super) fn hex_of(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 fn set_validity(params: &mut CertificateParams, life: Duration) {

@@ -27,7 +27,7 @@ impl JoinToken {
             return Err(NodeError::InvalidToken);
         }
         let bytes = from_base36(digest).ok_or(NodeError::InvalidToken)?;
-        Ok(Self { root_digest: format!("sha256:{}", super::root::hex_of(&bytes)) })
+        Ok(Self { root_digest: format!("sha256:{}", super::certificate::hex_of(&bytes)) })
     }
 
     /// Returns the role that a token grants. Compares it with the swarm's two tokens in constant time.
@@ -45,7 +45,7 @@ impl JoinToken {
 /// Returns the digest that the swarm stores instead of a token's secret.
 pub fn secret_digest(token: &str) -> String {
     let secret = token.rsplit('-').next().unwrap_or_default();
-    super::root::hex_of(&Sha256::digest(secret.as_bytes()))
+    super::certificate::hex_of(&Sha256::digest(secret.as_bytes()))
 }
 
 pub fn new_token(root_digest: &str) -> Result<String> {

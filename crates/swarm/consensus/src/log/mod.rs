@@ -6,6 +6,7 @@
 
 mod cache;
 mod disk;
+mod shared;
 mod store;
 #[cfg(test)]
 mod tests;

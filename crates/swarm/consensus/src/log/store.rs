@@ -4,17 +4,17 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::errors::Fatal;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 use super::cache::Cache;
 use super::disk::Disk;
+use super::shared::Shared;
 use super::writer::{self, Write};
 use crate::config::Config;
 use crate::error::Error;
@@ -36,48 +36,6 @@ pub(crate) struct LogStore {
     work: Work,
 }
 
-/// State shared by the handles and the writer thread.
-pub(super) struct Shared {
-    path: PathBuf,
-    cache: Mutex<Cache>,
-    disk: Mutex<Option<Arc<Disk>>>,
-    failure: Mutex<Option<String>>,
-    /// Start of the writer's current group, if any.
-    writing: Mutex<Option<Instant>>,
-}
-
-/// Ignores poisoning: critical sections only move whole values, so a panic leaves none half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Shared {
-    pub(super) fn cache(&self) -> MutexGuard<'_, Cache> {
-        lock(&self.cache)
-    }
-
-    pub(super) fn why_failed(&self) -> Option<String> {
-        lock(&self.failure).clone()
-    }
-
-    pub(super) fn fail(&self, why: &str) {
-        lock(&self.failure).get_or_insert_with(|| why.to_owned());
-    }
-
-    pub(super) fn set_writing(&self, since: Option<Instant>) {
-        *lock(&self.writing) = since;
-    }
-
-    pub(super) fn take_dirty_committed(&self) -> Option<LogId> {
-        let mut cache = self.cache();
-        std::mem::take(&mut cache.committed_dirty).then_some(cache.committed).flatten()
-    }
-
-    pub(super) fn forget_disk(&self) {
-        lock(&self.disk).take();
-    }
-}
-
 impl LogStore {
     /// Opens the file and starts its writer, which ends with the last handle.
     pub(crate) async fn open(config: &Config) -> Result<Self, Error> {
@@ -85,13 +43,7 @@ impl LogStore {
         let (disk, recovered) = Disk::open(config, &work).await?;
         let cache = Cache::new(recovered);
         let disk = Arc::new(disk);
-        let shared = Arc::new(Shared {
-            path: disk.path().to_owned(),
-            cache: Mutex::new(cache),
-            disk: Mutex::new(Some(disk.clone())),
-            failure: Mutex::new(None),
-            writing: Mutex::new(None),
-        });
+        let shared = Arc::new(Shared::new(disk.clone(), cache));
         let (queue, receiver) = mpsc::channel(QUEUE);
         let for_writer = shared.clone();
         if work.is_inline() {
@@ -124,7 +76,7 @@ impl LogStore {
 
     /// Returns the file and the duration of the current write, if that is longer than on a healthy disk.
     pub(crate) fn stalled(&self) -> Option<(PathBuf, Duration)> {
-        let stalled = (*lock(&self.shared.writing))?.elapsed();
+        let stalled = self.shared.writing_since()?.elapsed();
         (stalled > STALLED).then(|| (self.shared.path.clone(), stalled))
     }
 
@@ -153,7 +105,7 @@ impl LogStore {
         if on_disk.is_empty() {
             return Ok(newer);
         }
-        let disk = lock(&self.shared.disk).clone().ok_or_else(|| self.closed())?;
+        let disk = self.shared.disk().ok_or_else(|| self.closed())?;
         let expected = on_disk.end - on_disk.start;
         let first = on_disk.start;
         let read = self.work.run(move || disk.read(on_disk)).await.map_err(io::Error::other)?;

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::disk::{COMMITTED, Disk, PURGED, VOTE};
-use super::store::Shared;
+use super::shared::Shared;
 use crate::error::Error;
 use crate::types::{Entry, LogId, Types, Vote};
 use crate::work::Work;

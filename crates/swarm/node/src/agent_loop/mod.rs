@@ -22,7 +22,7 @@ pub(crate) use engine_executor::EngineExecutor;
 pub(crate) use executor::Executor;
 #[cfg(test)]
 pub(crate) use executor::{LogLine, LogLines, TaskContext};
-pub(crate) use plane::{InForce, run as run_plane};
+pub(crate) use plane::run as run_plane;
 pub(crate) use reports::SharedReports;
-pub(crate) use session::{Assignments, LEADER_HEADER, REMOVED, SessionLoop};
+pub(crate) use session::{Assignments, InForce, LEADER_HEADER, REMOVED, SessionLoop};
 pub(crate) use worker::WorkerLoop;

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_model::{NodeId, SessionId};
+use skep_model::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::Executor;
-use super::session::Assignments;
+use super::session::{Assignments, InForce};
 use crate::state::StateFiles;
 
 /// Pause that joins a burst of changes into one write to disk. During a longer burst, [`SAVE_PERIOD`] separates the
@@ -20,9 +20,6 @@ const SAVE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Delay before a plan that could not be applied is retried.
 const RETRY: Duration = Duration::from_secs(1);
-
-/// The newest assignments that new connections on this host follow, by session and number.
-pub(crate) type InForce = Option<(SessionId, u64)>;
 
 pub(crate) async fn run(
     node_id: NodeId,

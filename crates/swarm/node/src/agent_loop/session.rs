@@ -28,7 +28,6 @@ use tonic::Code;
 
 use super::executor::Executor;
 use super::log_feed;
-use super::plane::InForce;
 use super::reached::ReverseConnections;
 use super::reports::SharedReports;
 use crate::address;
@@ -54,6 +53,9 @@ pub(crate) struct Assignments {
     /// Session and number of the message that led to this state; absent if it is not from a session.
     pub(crate) word: Option<(SessionId, u64)>,
 }
+
+/// The newest assignments that new connections on this host follow, by session and number.
+pub(crate) type InForce = Option<(SessionId, u64)>;
 
 /// State that the session shares with the rest of the member.
 pub(crate) struct SessionLoop {

@@ -30,7 +30,6 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 
 use super::formats::Formats;
-use super::leader::Input;
 use crate::clock::now;
 use crate::config::Timing;
 use crate::runtimes::computing;
@@ -38,6 +37,9 @@ use pending::PendingRequests;
 pub(crate) use pending::TunnelEnds;
 pub(super) use pending::{LogSink, Reached};
 use session::Session;
+
+/// Input for the log from sessions, with the sender to notify once it is written.
+pub(super) type Input = skep_control::Input<oneshot::Sender<()>>;
 
 pub(super) type DownStream = mpsc::Receiver<Result<Envelope, Status>>;
 

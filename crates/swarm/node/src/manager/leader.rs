@@ -11,16 +11,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::dispatcher::{Dispatcher, DispatcherTask};
+use super::dispatcher::{Dispatcher, DispatcherTask, Input};
 use super::roles::{self, Roster};
 use super::{ManagerConfig, migration, root};
 use crate::clock::{SteadyClock, now};
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
 const INBOX: usize = 1024;
-
-/// Input for the log from sessions, with the sender to notify once it is written.
-pub(super) type Input = skep_control::Input<oneshot::Sender<()>>;
 
 pub(super) struct Leader {
     pub(super) dispatcher: Dispatcher,

@@ -35,7 +35,6 @@ use skep_store::{Event, Object, View};
 
 use crate::HostId;
 use crate::world::World;
-use crate::world::client::TAG;
 use crate::world::engine::Place;
 use crate::world::storage::Writer;
 
@@ -149,6 +148,9 @@ impl State {
         }
     }
 }
+
+/// Label with the number of the request that last wrote an object.
+pub(crate) const TAG: &str = "op";
 
 /// The effect that an acknowledged entry must have had.
 #[derive(Clone, Debug, PartialEq)]

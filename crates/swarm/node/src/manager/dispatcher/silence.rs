@@ -9,9 +9,9 @@ use skep_control::dispatch::due_keys;
 use skep_model::node::NodeState;
 use skep_store::Change;
 
+use super::Input;
 use super::{Command, State};
 use crate::clock::now;
-use crate::manager::leader::Input;
 use crate::manager::new_network_key;
 
 /// Limit of simultaneous probes. If that many nodes fall silent together, the fault is not theirs.

@@ -1,0 +1,65 @@
+//! The requirements that a task has of its node, read from its spec.
+
+use std::collections::BTreeSet;
+
+use skep_model::constraint::Constraint;
+use skep_model::generic::GenericResource;
+use skep_model::kernel;
+use skep_model::service::{PortConfig, Protocol, PublishMode};
+use skep_model::task::{Mount, Platform, Resources, Task, TaskSpec};
+use skep_store::View;
+
+use super::constraint::Check;
+
+/// Requirements of each task of a template.
+#[derive(Clone, Debug)]
+pub(super) struct Requirements {
+    pub(super) reserved: Resources,
+    pub(super) generic: Vec<GenericResource>,
+    /// Volume drivers other than `local`.
+    pub(super) volume_drivers: BTreeSet<String>,
+    pub(super) constraints: Vec<Check>,
+    pub(super) platforms: Vec<Platform>,
+    /// Kernel features without a fallback.
+    pub(super) kernel: BTreeSet<&'static str>,
+    pub(super) host_ports: BTreeSet<(Protocol, u16)>,
+    pub(super) max_replicas: u64,
+    pub(super) preferences: Vec<String>,
+}
+
+impl Requirements {
+    /// Includes what the task's networks need.
+    pub(super) fn of_task(view: &View, task: &Task) -> Result<Self, String> {
+        let mut requirements = Self::of(&task.spec, &task.ports)?;
+        let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
+        for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
+            requirements.kernel.insert(kernel::VXLAN);
+            requirements.kernel.extend(spec.is_encrypted().then_some(kernel::TUN));
+        }
+        Ok(requirements)
+    }
+
+    pub(super) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Result<Self, String> {
+        let placement = spec.placement.clone().unwrap_or_default();
+        let parsed = placement.constraints.iter().map(|text| text.parse::<Constraint>().map(Check::from));
+        let driver = |mount: &Mount| mount.volume.as_ref()?.driver.as_ref().map(|(name, _)| name.clone());
+        let drivers = spec.container.mounts.iter().filter_map(driver);
+        Ok(Self {
+            reserved: spec.resources.as_ref().and_then(|r| r.reservations).unwrap_or_default(),
+            generic: spec.resources.as_ref().map(|r| r.generic.clone()).unwrap_or_default(),
+            volume_drivers: drivers.filter(|d| !d.is_empty() && d != "local").collect(),
+            constraints: parsed.collect::<Result<_, _>>()?,
+            platforms: placement.platforms,
+            kernel: BTreeSet::new(),
+            host_ports: host_ports(ports),
+            max_replicas: placement.max_replicas,
+            preferences: placement.preferences,
+        })
+    }
+}
+
+/// Ports that a task occupies on its host.
+pub(super) fn host_ports(ports: &[PortConfig]) -> BTreeSet<(Protocol, u16)> {
+    let taken = ports.iter().filter(|p| p.mode == PublishMode::Host && p.published_port != 0);
+    taken.map(|p| (p.protocol, p.published_port)).collect()
+}

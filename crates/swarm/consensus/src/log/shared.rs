@@ -1,0 +1,70 @@
+//! State that the log's handles and its writer thread share.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::time::Instant;
+
+use super::cache::Cache;
+use super::disk::Disk;
+use crate::types::LogId;
+
+pub(super) struct Shared {
+    pub(super) path: PathBuf,
+    cache: Mutex<Cache>,
+    disk: Mutex<Option<Arc<Disk>>>,
+    failure: Mutex<Option<String>>,
+    /// Start of the writer's current group, if any.
+    writing: Mutex<Option<Instant>>,
+}
+
+/// Ignores poisoning: critical sections only move whole values, so a panic leaves none half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    pub(super) fn new(disk: Arc<Disk>, cache: Cache) -> Self {
+        Self {
+            path: disk.path().to_owned(),
+            cache: Mutex::new(cache),
+            disk: Mutex::new(Some(disk)),
+            failure: Mutex::new(None),
+            writing: Mutex::new(None),
+        }
+    }
+
+    /// Returns the file, unless the writer has closed it.
+    pub(super) fn disk(&self) -> Option<Arc<Disk>> {
+        lock(&self.disk).clone()
+    }
+
+    pub(super) fn writing_since(&self) -> Option<Instant> {
+        *lock(&self.writing)
+    }
+
+    pub(super) fn cache(&self) -> MutexGuard<'_, Cache> {
+        lock(&self.cache)
+    }
+
+    pub(super) fn why_failed(&self) -> Option<String> {
+        lock(&self.failure).clone()
+    }
+
+    pub(super) fn fail(&self, why: &str) {
+        lock(&self.failure).get_or_insert_with(|| why.to_owned());
+    }
+
+    pub(super) fn set_writing(&self, since: Option<Instant>) {
+        *lock(&self.writing) = since;
+    }
+
+    pub(super) fn take_dirty_committed(&self) -> Option<LogId> {
+        let mut cache = self.cache();
+        std::mem::take(&mut cache.committed_dirty).then_some(cache.committed).flatten()
+    }
+
+    pub(super) fn forget_disk(&self) {
+        lock(&self.disk).take();
+    }
+}
