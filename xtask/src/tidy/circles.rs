@@ -1,7 +1,8 @@
 //! Finds modules that use each other in a circle, at every depth of a crate.
 //!
 //! Only siblings are compared, each with everything below it. A module and its own submodules may use each other: they
-//! are one thing in several files. A name that a module imports counts as a use of the module that defines it.
+//! are one thing in several files. A name that a module imports counts as a use of the module that defines it,
+//! and of each module that re-exports it on the way.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -71,7 +72,7 @@ impl<'a> Crate<'a> {
     fn uses(&self) -> Uses<'a> {
         let mut uses = Uses::new();
         for (user, module) in &self.0 {
-            for used in module.paths.iter().filter_map(|path| self.resolve(user, path, MAX_IMPORTS)) {
+            for used in module.paths.iter().flat_map(|path| self.resolve(user, path, MAX_IMPORTS)) {
                 // There is no difference if one of the two contains the other.
                 if let Some(depth) = user.iter().zip(&used).position(|(own, other)| own != other) {
                     uses.entry(user[..=depth].to_vec()).or_default().insert(used[..=depth].to_vec());
@@ -81,8 +82,9 @@ impl<'a> Crate<'a> {
         uses
     }
 
-    /// Returns the module that defines what `path` names in the module `from`, or `None` if that is in another crate.
-    fn resolve(&self, from: &[&'a str], path: &[&'a str], imports_left: usize) -> Option<Segments<'a>> {
+    /// Returns the modules that `path` leads to from the module `from`: those that re-export the name, and the one that
+    /// defines it. Modules of other crates are left out.
+    fn resolve(&self, from: &[&'a str], path: &[&'a str], imports_left: usize) -> Vec<Segments<'a>> {
         let mut current = from.to_vec();
         for (position, &name) in path.iter().enumerate() {
             let child = [current.as_slice(), &[name]].concat();
@@ -92,15 +94,17 @@ impl<'a> Crate<'a> {
                 ("super", _) => _ = current.pop(),
                 ("self", _) => {}
                 _ if self.0.contains_key(&child) => current = child,
-                (_, Some(import)) => {
+                (_, Some(import)) if imports_left > 0 => {
                     let whole = [import.as_slice(), &path[position + 1..]].concat();
-                    return self.resolve(&current, &whole, imports_left.checked_sub(1)?);
+                    let mut modules = self.resolve(&current, &whole, imports_left - 1);
+                    modules.push(current);
+                    return modules;
                 }
-                (_, None) if position == 0 => return None,
-                (_, None) => break,
+                // The name is defined here, or is that of another crate.
+                _ => break,
             }
         }
-        Some(current)
+        vec![current]
     }
 }
 
