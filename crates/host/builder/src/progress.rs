@@ -33,7 +33,7 @@ pub(crate) enum Change {
         data: Bytes,
         is_stderr: bool,
     },
-    /// A line of a pull or push.
+    /// Progress of one layer in a pull or push.
     Layer(Box<skep_image::Progress>),
     Transfer {
         name: String,

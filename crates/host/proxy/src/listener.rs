@@ -109,7 +109,7 @@ impl Listener {
         }
     }
 
-    /// Returns when the host has shut the socket down.
+    /// Accepts connections until the socket is shut down, which happens when a container needs the port.
     async fn accept(&self, socket: &TcpListener, threads: &[Handle]) {
         for thread in threads.iter().cycle() {
             let stream = match socket.accept().await.and_then(|(stream, _)| stream.into_std()) {

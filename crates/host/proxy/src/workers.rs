@@ -15,7 +15,7 @@ pub(crate) static COUNT: LazyLock<usize> =
     LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16)));
 
 thread_local! {
-    /// The number of this thread, below [`COUNT`].
+    /// Index of the current thread among the proxy's [`COUNT`] threads.
     pub(crate) static CURRENT: Cell<usize> = const { Cell::new(0) };
 }
 

@@ -4,7 +4,7 @@ use reqwest::StatusCode;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request could not be sent, or its response not be read.
+    /// The request could not be sent, or its response could not be read.
     #[error(transparent)]
     Http(reqwest::Error),
     /// `reason` is the member `error` of the response, if it has one.
@@ -24,7 +24,7 @@ pub enum Error {
     Certificate { path: String, error: std::io::Error },
 }
 
-/// Drops the URL, which may be a password: that of a webhook is.
+/// Removes the URL from the error, because a webhook's URL is a secret.
 impl From<reqwest::Error> for Error {
     fn from(error: reqwest::Error) -> Self {
         Self::Http(error.without_url())

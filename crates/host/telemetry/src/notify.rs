@@ -14,7 +14,7 @@ use skep_model::text::plain;
 
 use crate::{Error, boxed, http};
 
-/// ntfy turns a longer text into an attachment.
+/// Size limit of a message to ntfy, which would turn a longer text into an attachment.
 const NTFY_MAX_BYTES: usize = 4000;
 
 #[derive(Clone, Copy)]

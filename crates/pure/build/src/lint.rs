@@ -11,7 +11,7 @@ use crate::word::{Scope, split};
 
 const SECRET_WORDS: [&str; 10] =
     ["apikey", "auth", "credential", "credentials", "key", "password", "pword", "passwd", "secret", "token"];
-/// Words that make a name such as `PUBLIC_KEY` harmless.
+/// Words that show that a variable holds no secret, as in `PUBLIC_KEY` or `TOKEN_FILE`.
 const HARMLESS_WORDS: [&str; 3] = ["public", "file", "version"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]

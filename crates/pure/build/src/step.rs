@@ -53,7 +53,7 @@ impl Action {
         }
     }
 
-    /// Returns whether the layer is the same whatever is below it.
+    /// Returns whether the action's layer does not depend on the layers below it, as with `COPY --link`.
     pub fn is_independent(&self) -> bool {
         matches!(self, Self::Copy(Copy { is_linked: true, .. }))
     }

@@ -78,7 +78,7 @@ pub struct Match {
 pub struct Item {
     /// Path in the tree.
     pub path: PathBuf,
-    /// Path below the match.
+    /// Path relative to the selected file or directory.
     pub relative: PathBuf,
     pub entry: Entry,
 }

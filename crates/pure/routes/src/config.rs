@@ -63,7 +63,7 @@ pub struct Router {
     pub rule: Arc<Rule>,
     pub rule_text: String,
     pub priority: i64,
-    /// A key of [`Settings::tls_options`].
+    /// Name of the router's TLS options in [`Settings::tls_options`].
     pub tls_options: String,
     /// True if the proxy forwards TLS undecrypted, for the task to terminate.
     pub passthrough: bool,

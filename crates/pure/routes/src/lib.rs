@@ -25,7 +25,7 @@ mod options;
 
 pub use compile::{check_labels, compile};
 
-/// Contents of the secrets that options name in place of files.
+/// Contents of secrets, by name. Where Traefik's options name a file, skep reads the secret of that name.
 pub type Files = std::collections::BTreeMap<String, String>;
 
 /// The error is a sentence for the author of the labels.

@@ -128,7 +128,7 @@ impl Options {
         Ok(self.choice(key, &[("true", true), ("false", false), ("1", true), ("0", false)])?.unwrap_or(default))
     }
 
-    /// A number without a unit means seconds.
+    /// Reads a duration in Go's syntax. A number without a unit means seconds.
     pub(crate) fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
         self.with(key, |text| {
             let nanos = parse_go_duration(text).or_else(|| parse_go_duration(&format!("{text}s")));

@@ -54,7 +54,7 @@ enum Matcher {
 enum Pattern {
     Exact(String),
     Prefix(String),
-    /// `*.example.com`.
+    /// A name such as `*.example.com`, in which `*` stands for one label.
     Wildcard(String),
     Regex(Regex),
 }

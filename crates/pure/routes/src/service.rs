@@ -45,7 +45,7 @@ pub struct Server {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Location {
-    /// A key of [`skep_model::proxy::Endpoints::pools`].
+    /// All tasks of a swarm service, by its name in [`skep_model::proxy::Endpoints::pools`].
     Pool(String),
     /// A name or an address outside the swarm.
     Host(String),

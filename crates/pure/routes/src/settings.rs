@@ -62,7 +62,7 @@ pub struct Listen {
     /// Clients whose PROXY header is believed.
     pub trusted_proxies: Vec<IpNet>,
     pub idle_timeout: Duration,
-    /// Longest pause in a request's body.
+    /// Time limit for the client to send the next part of a request's body.
     pub read_timeout: Duration,
     pub max_header_bytes: usize,
     pub(crate) is_default: bool,

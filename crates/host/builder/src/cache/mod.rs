@@ -77,7 +77,7 @@ struct Entry {
 pub(crate) struct Slot {
     directory: PathBuf,
     entry: Mutex<Option<Entry>>,
-    /// Take this before reading or changing the entry.
+    /// Builds hold this lock while they use the entry: exclusively, except for a shared cache mount.
     pub(crate) lock: Arc<RwLock<()>>,
 }
 

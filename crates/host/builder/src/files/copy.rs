@@ -19,7 +19,7 @@ const THREADS: usize = 4;
 /// Least number of files for which another thread is started.
 const FILES_PER_THREAD: usize = 64;
 
-/// The files that an input names.
+/// The files that one source path of a `COPY`, an `ADD` or a mount selects.
 #[derive(Clone)]
 pub(crate) struct Selected {
     pub(crate) files: Arc<dyn Files>,

@@ -15,7 +15,7 @@ use crate::error::{Result, invalid, unsupported};
 use crate::progress::Task;
 use crate::wire::proto::Location;
 
-/// Members of an image config that images built on it keep.
+/// Members of a base image's config that the built image inherits.
 const INHERITED: [&str; 8] = ["architecture", "os", "os.version", "variant", "author", "config", "created", "history"];
 
 impl Job {

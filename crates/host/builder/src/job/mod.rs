@@ -42,7 +42,7 @@ pub struct BuilderConfig {
     pub cache_limit: CacheLimit,
     pub allows_insecure: bool,
     pub forbids_host_network: bool,
-    /// Addresses behind `host-gateway` in `--add-host`.
+    /// Addresses that the word `host-gateway` in `--add-host` stands for.
     pub host_gateways: Vec<std::net::IpAddr>,
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Listing {
     /// Entries by path, each with the names of its children. A file's inode number is the position in the transfer of
     /// the first of its hard links.
     entries: HashMap<PathBuf, (Entry, BTreeSet<OsString>)>,
-    /// Digests by inode.
+    /// Digest of each file's content, by the file's inode number.
     pub(super) contents: HashMap<u64, String>,
     pub(super) store: PathBuf,
     /// Keeps `store` from being removed.

@@ -51,7 +51,7 @@ pub(crate) fn tune(socket: &impl std::os::fd::AsFd) -> io::Result<()> {
 
 pub(crate) struct Backend {
     pub(crate) server: Server,
-    /// `None` for a server outside the swarm.
+    /// The task behind this backend; `None` for a server outside the swarm.
     pub(crate) task: Option<PoolMember>,
     /// Host and port.
     pub(crate) authority: String,

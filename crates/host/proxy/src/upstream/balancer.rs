@@ -119,7 +119,7 @@ impl Balancer {
         self.backends.load().iter().any(|backend| backend.is_up() && backend.server.weight > 0)
     }
 
-    /// Whether a task is about to take requests.
+    /// Whether a backend is expected soon: a new task is still starting, or the last one has just left to be replaced.
     pub(crate) fn is_worth_waiting_for(&self) -> bool {
         let gap = locked(&self.gap);
         (gap.has_tasks && gap.since.is_some_and(|since| since.elapsed() < HOLD))

@@ -12,7 +12,7 @@ use crate::word::Scope;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A stage while its instructions are read.
+/// A stage that is being planned, with the state that its next instruction needs.
 #[derive(Default)]
 struct Draft {
     stage: Stage,
