@@ -1,4 +1,5 @@
-//! Links `skep` statically where cargo does not read `.cargo/config.toml`, as in `cargo install --git`.
+//! Links `skep` statically where cargo does not read `.cargo/config.toml`, as in `cargo install --git`, and passes the
+//! linker the options that make the program smaller.
 //!
 //! Containers run this program, too (`--init`, the built-in image), and their file systems do not have its libraries.
 
@@ -9,9 +10,17 @@ use std::{env, fs};
 /// Libraries that the standard library and libseccomp request from the linker. Since glibc 2.34 some of them are empty.
 const LIBRARIES: [&str; 7] = ["c", "m", "dl", "pthread", "rt", "util", "seccomp"];
 
+/// The first keeps one copy of functions with the same code, and needs lld or mold. The second needs glibc 2.36.
+const SHRINKING_OPTIONS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-z,pack-relative-relocs"];
+
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    let setting = |name: &str| env::var(name).unwrap_or_default();
+    // The profile dev keeps every function, so that backtraces name the right ones.
+    if !cfg!(debug_assertions) {
+        for option in SHRINKING_OPTIONS.into_iter().filter(|option| works_here(option)) {
+            println!("cargo::rustc-link-arg-bins={option}");
+        }
+    }
     let is_static = setting("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static");
     if is_static || setting("CARGO_CFG_TARGET_OS") != "linux" || setting("CARGO_CFG_TARGET_ENV") != "gnu" {
         return;
@@ -27,6 +36,24 @@ fn main() {
              skep/whoami will not work. Install it (Debian: libc6-dev and libseccomp-dev) and build again."
         ),
     }
+}
+
+/// Returns a variable that cargo sets for build scripts, or nothing if it is not set.
+fn setting(name: &str) -> String {
+    env::var(name).unwrap_or_default()
+}
+
+/// Links an empty program with the option, and runs it: an older glibc crashes on packed relocations only at the start.
+fn works_here(option: &str) -> bool {
+    let program = Path::new(&setting("OUT_DIR")).join("probe");
+    let source = program.with_extension("rs");
+    let mut rustc = Command::new(setting("RUSTC"));
+    rustc.arg(&source).arg("-o").arg(&program).args(["--target", &setting("TARGET")]);
+    rustc.args(setting("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    rustc.arg(format!("-Clink-arg={option}"));
+    let succeeds = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
+    fs::write(&source, "fn main() {}").is_ok() && succeeds(&mut rustc) && succeeds(&mut Command::new(&program))
 }
 
 /// The compiler requests shared libraries by name and looks in this folder first. Each file here is a linker script
