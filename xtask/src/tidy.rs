@@ -22,9 +22,9 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-store", &["skep-model"]),
     ("skep-routes", &["skep-model"]),
     ("skep-proxy", &["skep-routes", "skep-os", "skep-model"]),
-    ("skep-control", &["skep-routes", "skep-store", "skep-model"]),
+    ("skep-control", &["skep-access", "skep-routes", "skep-store", "skep-model"]),
     ("skep-agent", &["skep-model"]),
-    ("skep-access", &["skep-routes", "skep-store", "skep-model"]),
+    ("skep-access", &["skep-agent", "skep-routes", "skep-store", "skep-model"]),
     ("skep-monitor", &["skep-control", "skep-store", "skep-model"]),
     ("skep-telemetry", &["skep-os", "skep-model"]),
     ("skep-dashboard", &[]),
@@ -41,6 +41,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-node",
         &[
+            "skep-access",
             "skep-proxy",
             "skep-routes",
             "skep-client",

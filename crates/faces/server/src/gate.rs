@@ -1,68 +1,100 @@
-//! Admits a request by its caller's role, and writes it to the audit log. The crate `access` has the rules; this module
-//! finds the objects that they are about, and decodes bodies as the routes do.
+//! Checks a request against the role that its route needs, and writes it to the audit log.
+//!
+//! An operator's access to a container, an exec or a volume is checked here, because another node may serve the
+//! request. A write to the swarm's state is checked when its handler passes it to `door`.
+
+use std::sync::{LazyLock, Mutex};
 
 use axum::body::Body;
 use axum::extract::Request;
-use skep_access::{Need, Operator};
+use axum::http::StatusCode;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use skep_access::{AuditAllowance, Need, Operator};
 use skep_api::body::Body as _;
 use skep_api::container::ExecCreate;
-use skep_api::network::{CreateRequest, CreateSpec};
-use skep_api::secret::BlobSpec;
-use skep_model::Labels;
+use skep_engine::volume::VolumeError;
 use skep_model::access::Role;
-use skep_model::service::ServiceSpec;
-use skep_node::NodeError;
+use skep_model::volume_owner::ExistingVolume;
+use skep_model::{Labels, NodeId};
+use skep_os::clock::monotonic;
+use skep_os::locked;
 
 use crate::auth::Caller;
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, read_body, registry_auth_text, set_object};
+use crate::extract::{Params, read_body};
 use crate::remote::{self, OnNode};
 use crate::route::Route;
 use crate::state::ServerState;
 
-/// Returns the request to serve. An operator's has the full id of the object that was checked in place of its name.
+/// Request extension: the audit line of an operator's write, which is recorded unless the door refuses the caller.
+#[derive(Clone)]
+pub(crate) struct PendingLine(pub(crate) String);
+
+/// Returns the request to serve. An operator's names the very container that was checked.
 pub(crate) async fn admit(
     state: &ServerState,
     caller: &Caller,
     route: &Route,
     mut request: Request,
 ) -> Result<Request> {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
-    let need = route.need;
-    let verdict = match (&caller.role, need) {
-        (_, Need::Nothing | Need::Read) => Ok(()),
-        (Role::Admin, _) | (Role::Operator(_), Need::AnyStack) => Ok(()),
+    let action = format!("{} {}", request.method(), request.uri().path());
+    let mut is_for_door = false;
+    let verdict = match (&caller.role, route.need) {
+        (_, Need::Nothing | Need::Read) | (Role::Admin, _) | (Role::Operator(_), Need::AnyStack) => Ok(()),
         (_, Need::Admin) => Err(ApiError::forbidden("it needs the role admin")),
         (Role::ReadOnly, _) => Err(ApiError::forbidden("it needs the role operator or admin")),
-        (Role::Operator(stacks), _) => {
-            let mut body = bytes::Bytes::new();
-            if method == "POST" && need != Need::Exec {
-                body = read_body(std::mem::take(request.body_mut())).await?;
-                *request.body_mut() = Body::from(body.clone());
-            }
-            let operator = Operator { stacks, view: &state.node().view()? };
-            Check { state, operator, route, request: &mut request, body: &body }.run(caller)
+        (Role::Operator(stacks), Need::Service | Need::Secret | Need::Config | Need::Network) => {
+            is_for_door = true;
+            check_owner(&Operator { stacks, view: &state.node().view()? }, route, &request)
         }
+        (Role::Operator(stacks), Need::Container) => {
+            check_container(state, &Operator { stacks, view: &state.node().view()? }, route, &mut request).await
+        }
+        (Role::Operator(stacks), Need::Volume) => {
+            check_volume(state, &Operator { stacks, view: &state.node().view()? }, route, &mut request).await
+        }
+        (Role::Operator(_), Need::Exec) => check_exec(state, caller, route, &mut request),
     };
-    if let Err(mut error) = verdict {
-        if error.status == 403 {
-            let action = format!("{method} {}", uri.path());
-            error.message = format!("{} ({}) may not {action:.200}: {}", caller.name, caller.role, error.message);
-            tracing::info!(reason = error.message, "request refused");
+    verdict.map_err(|error| if error.status == 403 { refusal(caller, &action, &error.message) } else { error })?;
+    if route.is_audited || is_for_door {
+        let line = describe(state, &request);
+        limit_audit_rate(&caller.name, &caller.role, &line)?;
+        if is_for_door {
+            request.extensions_mut().insert(PendingLine(line));
+        } else {
+            state.node().audit().note("request", &line);
         }
-        return Err(error);
-    }
-    if route.is_audited {
-        state.node().audit().note("request", &describe(state, &request));
     }
     Ok(request)
+}
+
+/// Logs that a caller's role does not allow `action`, a method and path, and returns the error.
+pub(crate) fn refusal(caller: &Caller, action: &str, reason: &str) -> ApiError {
+    let error = ApiError::forbidden(format!("{} ({}) may not {action:.200}: {reason}", caller.name, caller.role));
+    tracing::info!(reason = format!("{:.1000}", error.message), "request refused");
+    error
+}
+
+/// Counts a line of the audit log against the caller's allowance.
+pub(crate) fn limit_audit_rate(caller_name: &str, role: &Role, line: &str) -> Result<()> {
+    static ALLOWANCE: LazyLock<Mutex<AuditAllowance>> = LazyLock::new(Mutex::default);
+    if *role == Role::Admin {
+        return Ok(());
+    }
+    let bytes = skep_node::audit::noted_bytes(line);
+    locked(&ALLOWANCE).spend(caller_name, bytes, monotonic()).map_err(|wait| {
+        let seconds = wait.as_secs() + 1;
+        let text = format!("{caller_name} has made too many audited requests; try again in {seconds} s");
+        ApiError::new(StatusCode::TOO_MANY_REQUESTS, text)
+    })
 }
 
 /// The request for the audit log, with names for the ids that will be gone by the time somebody reads it.
 fn describe(state: &ServerState, request: &Request) -> String {
     let (node, path, query) = (state.node(), request.uri().path(), Params::of(request.uri()));
     let container = path.split('/').skip_while(|segment| *segment != "containers").nth(1);
-    let task = container.and_then(|it| node.task_of_container(it).ok()?).map(|task| task.slot_name());
+    let task = container.and_then(|reference| node.task_of_container(reference).ok()?).map(|task| task.slot_name());
     let host =
         request.extensions().get().and_then(|OnNode(it)| node.node_inspect(it).ok()).map(|it| it.description.hostname);
     let details = [
@@ -76,119 +108,94 @@ fn describe(state: &ServerState, request: &Request) -> String {
     format!("{} {path}{}", request.method(), String::from_iter(details))
 }
 
-fn allow(verdict: Result<(), String>) -> Result<()> {
-    verdict.map_err(ApiError::forbidden)
+/// Returns the container, exec or volume in the request's path.
+fn object(route: &Route, request: &Request) -> Result<String> {
+    route.object(request.uri().path())?.ok_or_else(|| ApiError::forbidden("it needs the role admin"))
 }
 
-/// The check of one request of an operator.
-struct Check<'a> {
-    state: &'a ServerState,
-    operator: Operator<'a>,
-    route: &'a Route,
-    request: &'a mut Request,
-    body: &'a [u8],
+/// Refuses a write to another stack's object before its body is read. The door decides about all others.
+fn check_owner(operator: &Operator<'_>, route: &Route, request: &Request) -> Result<()> {
+    let Some(reference) = route.object(request.uri().path())? else { return Ok(()) };
+    operator.may_address(route.need, &reference).map_err(ApiError::forbidden)
 }
 
-impl Check<'_> {
-    fn run(mut self, caller: &Caller) -> Result<()> {
-        let view = self.operator.view;
-        let object = self.route.object(self.request.uri().path())?;
-        match (self.route.need, object.as_deref()) {
-            (Need::Service, None) => {
-                let spec = self.service_spec()?;
-                allow(self.operator.may_run(&spec).and(self.operator.owns_name(&spec.name)))
-            }
-            (Need::Service, Some(reference)) => self.service(reference),
-            (Need::Secret, None) | (Need::Config, None) => self.blob(true),
-            (Need::Secret, Some(reference)) => {
-                let secret = view.find_secret(reference).map_err(NodeError::from)?;
-                allow(self.operator.may_label(&secret.labels))?;
-                self.existing(secret.id.as_str(), &secret.labels).and_then(|()| self.blob(false))
-            }
-            (Need::Config, Some(reference)) => {
-                let config = view.find_config(reference).map_err(NodeError::from)?;
-                self.existing(config.id.as_str(), &config.labels).and_then(|()| self.blob(false))
-            }
-            (Need::Network, None) => match CreateRequest::decode(self.body)?.into_spec()? {
-                CreateSpec::Swarm(spec) => allow(self.operator.may_create_network(&spec)),
-                CreateSpec::Local(_) => Err(ApiError::forbidden("only an admin may create a network of one host")),
-            },
-            (Need::Network, Some(reference)) => {
-                let network = view.find_network(reference).map_err(NodeError::from)?;
-                self.existing(network.id.as_str(), &network.spec.labels)
-            }
-            (Need::Container, Some(reference)) => self.container(reference),
-            (Need::Volume, Some(name)) => allow(self.operator.owns_name(name)),
-            (Need::Exec, Some(id)) if remote::recall_exec(self.state.exec_owners(), id).as_ref() == Some(caller) => {
-                self.request.extensions_mut().remove::<OnNode>();
-                Ok(())
-            }
-            (Need::Exec, _) => Err(ApiError::forbidden("the caller did not create it")),
-            _ => Err(ApiError::forbidden("it needs the role admin")),
-        }
-    }
-
-    /// Checks the object in the path, and puts its id there.
-    fn existing(&mut self, id: &str, labels: &Labels) -> Result<()> {
-        allow(self.operator.owns(labels))?;
-        set_object(self.route, self.request, id)
-    }
-
-    fn service_spec(&self) -> Result<ServiceSpec> {
-        let mut spec = skep_api::service::ServiceSpec::decode(self.body)?.try_into()?;
-        crate::routes::networks::resolve_predefined(self.state, &mut spec).map(|()| spec)
-    }
-
-    fn service(&mut self, reference: &str) -> Result<()> {
-        let service = self.operator.view.find_service(reference).map_err(NodeError::from)?;
-        self.existing(service.id.as_str(), &service.spec.labels)?;
-        if self.request.method() == "DELETE" {
-            return Ok(());
-        }
-        let query = Params::of(self.request.uri());
-        let previous = service.previous_spec.as_deref().unwrap_or(&service.spec);
-        // A later version would not be the one that is checked here.
-        if query.number("version")? > Some(service.meta.version) {
-            return Err(NodeError::OutOfSequence.into());
-        }
-        if !query.text("rollback").is_empty() {
-            return allow(self.operator.may_run(previous));
-        }
-        let spec = self.service_spec()?;
-        if registry_auth_text(self.request.headers())?.is_empty() {
-            let from = if query.text("registryAuthFrom") == "previous-spec" { previous } else { &service.spec };
-            allow(Operator::may_inherit_credentials(&spec, from))?;
-        }
-        allow(self.operator.may_run(&spec))
-    }
-
-    /// Checks the body of a request about a secret or config.
-    fn blob(&self, is_new: bool) -> Result<()> {
-        if self.request.method() == "DELETE" {
-            return Ok(());
-        }
-        let blob = BlobSpec::decode(self.body)?.into_parts()?;
-        allow(self.operator.may_label(&blob.labels))?;
-        if is_new { allow(self.operator.owns_name(&blob.name)) } else { Ok(()) }
-    }
-
-    /// Checks the container's service, and sends the request to exactly this container on its node.
-    fn container(&mut self, reference: &str) -> Result<()> {
-        let task = self.state.node().task_of_container(reference)?;
-        let found = task.as_ref().and_then(|task| {
-            Some((
-                self.operator.view.service(&task.service_id)?,
-                task.node_id.as_ref()?,
-                task.status.container.as_ref()?,
-            ))
-        });
-        let (service, node_id, container) =
-            found.ok_or_else(|| ApiError::forbidden("it is not the container of a task"))?;
-        allow(self.operator.owns(&service.spec.labels))?;
-        if self.route.creates_exec && ExecCreate::decode(self.body)?.privileged {
+/// Checks the container's service, and sends the request to exactly this container on its node.
+async fn check_container(
+    state: &ServerState,
+    operator: &Operator<'_>,
+    route: &Route,
+    request: &mut Request,
+) -> Result<()> {
+    let task = state.node().task_of_container(&object(route, request)?)?;
+    let placed = task.as_ref().and_then(|task| Some((task, task.node_id.as_ref()?, task.status.container.as_ref()?)));
+    let (task, node_id, container) = placed.ok_or_else(|| ApiError::forbidden("it is not the container of a task"))?;
+    operator.may_enter(task).map_err(ApiError::forbidden)?;
+    if route.creates_exec {
+        let body = read_body(std::mem::take(request.body_mut())).await?;
+        if ExecCreate::decode(&body)?.privileged {
             return Err(ApiError::forbidden("--privileged needs the role admin"));
         }
-        self.request.extensions_mut().insert(OnNode(node_id.to_string()));
-        remote::set_container(self.route, self.request, &container.container_id)
+        *request.body_mut() = Body::from(body);
     }
+    request.extensions_mut().insert(OnNode(node_id.to_string()));
+    remote::set_container(route, request, &container.container_id)
+}
+
+fn check_exec(state: &ServerState, caller: &Caller, route: &Route, request: &mut Request) -> Result<()> {
+    if remote::recall_exec(state.exec_owners(), &object(route, request)?).as_ref() != Some(caller) {
+        return Err(ApiError::forbidden("the caller did not create it"));
+    }
+    request.extensions_mut().remove::<OnNode>();
+    Ok(())
+}
+
+/// The members of `GET /volumes` that say whose a volume is.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct VolumeList {
+    volumes: Vec<ListedVolume>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedVolume {
+    name: String,
+    driver: String,
+    options: Option<Labels>,
+    labels: Option<Labels>,
+}
+
+/// Checks the volume as it is on the node that will serve the request. The manager decides, because a node of an older
+/// release would not.
+async fn check_volume(
+    state: &ServerState,
+    operator: &Operator<'_>,
+    route: &Route,
+    request: &mut Request,
+) -> Result<()> {
+    let name = object(route, request)?;
+    let found = match remote::destination(state, route, request)? {
+        None => state.volumes().inspect(&name).ok().map(|volume| (volume.driver, volume.options, volume.labels)),
+        Some(node_id) => {
+            // The node's hostname could mean another node by the time the request is forwarded.
+            request.extensions_mut().insert(OnNode(node_id.to_string()));
+            let listed = volume_on(state, &node_id, &name).await?;
+            listed.map(|volume| (volume.driver, volume.options.unwrap_or_default(), volume.labels.unwrap_or_default()))
+        }
+    };
+    let Some((driver, options, labels)) = found else {
+        operator.may_name(&name).map_err(ApiError::forbidden)?;
+        return Err(VolumeError::NoSuchVolume(name).into());
+    };
+    let volume = ExistingVolume { name: &name, driver: &driver, options: &options, labels: &labels };
+    operator.may_open(volume).map_err(ApiError::forbidden)
+}
+
+async fn volume_on(state: &ServerState, node_id: &NodeId, name: &str) -> Result<Option<ListedVolume>> {
+    let filters = serde_json::json!({ "name": { name: true } }).to_string();
+    let path = format!("/volumes?filters={}", utf8_percent_encode(&filters, NON_ALPHANUMERIC));
+    let question = Request::get(path).header("host", "skep").body(Body::empty());
+    let question = question.map_err(|error| ApiError::invalid(error.to_string()))?;
+    let list: VolumeList = remote::request_json(remote::connect(state, node_id).await?, question).await?;
+    Ok(list.volumes.into_iter().find(|volume| volume.name == name))
 }

@@ -1,11 +1,43 @@
-//! Decides what a role may do. Must not know HTTP types, passwords or sessions.
+//! Decides what a caller may do, and turns every write to the swarm's state into a batch (ADR 0025). Must not know
+//! HTTP types, passwords, or how a batch is committed.
 //!
-//! Read first: [`Need`], which each route names; then [`Operator`], for the routes that depend on a stack.
+//! ```text
+//!   View, Caller, Intent, Facts --admit--> Admitted { batch, audit, reply }
+//!                                     \--> Denied
+//! ```
+//!
+//! Read first: [`admit()`], and `kinds` for the rules of each kind of object. Then `privilege`, the list of settings
+//! that need an admin, and [`Need`], the role of a route.
 
 #![forbid(unsafe_code)]
 
+mod admit;
+mod admitted;
+mod allowance;
+mod audit;
+mod caller;
+mod denied;
+mod facts;
+mod intent;
+mod kinds;
 mod operator;
+mod ports;
+mod privilege;
+pub mod redact;
+mod request;
 mod routes;
 
+#[cfg(test)]
+mod tests;
+
+pub use admit::{admit, guard_rollbacks};
+pub use admitted::{Admitted, Reply};
+pub use allowance::AuditAllowance;
+pub use audit::AuditLine;
+pub use caller::{Caller, CallerSession};
+pub use denied::Denied;
+pub use facts::{Errand, Facts, ImageLookup, NewJoinToken, SwarmKeys};
+pub use intent::{BlobKind, Intent, RegistryAuthFrom, RotateTokens, SigningRoot};
 pub use operator::Operator;
+pub use ports::{reserved_port, swarm_ports};
 pub use routes::Need;

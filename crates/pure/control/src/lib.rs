@@ -38,7 +38,7 @@ pub mod sharing;
 #[cfg(test)]
 mod tests;
 
-pub use allocate::{AttachmentRequest, Unattachable, attach, detach, reserved_port};
+pub use allocate::{AttachmentRequest, Unattachable, attach, detach};
 pub use ctx::{Ctx, Decision, IdSource, SeededIds};
 pub use dirty::Dirty;
 pub use explain::{explain, explain_tasks};

@@ -36,6 +36,7 @@ pub mod task_error;
 pub mod template;
 pub mod traffic;
 pub mod validate;
+pub mod volume_owner;
 
 pub mod access;
 pub mod alerts;

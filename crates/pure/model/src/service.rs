@@ -73,6 +73,16 @@ pub struct ServiceSpec {
     /// Deprecated place for networks (`Networks` beside `TaskTemplate`). Kept so that a spec comes back as it was sent,
     /// and read if the task template has none.
     pub networks: Vec<NetworkAttachmentConfig>,
+    /// Role that chose the failure action `rollback`, which the leader takes with that role's rights. `None` with
+    /// another action, or if it was chosen in state format 1. The API neither shows nor takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_chosen_by: Option<Chooser>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Chooser {
+    Admin,
+    Operator,
 }
 
 impl ServiceSpec {

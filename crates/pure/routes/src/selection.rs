@@ -120,9 +120,16 @@ pub fn is_other_proxy(spec: &ServiceSpec) -> bool {
 /// The labels and variables that could define routes, for this proxy or for one that reads containers' labels.
 pub fn route_definitions(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
     let container = &spec.task.container;
-    // `traefik.enable` alone gives a service the default route.
-    let is_route = |key: &str| is_own_label(key) || key.to_ascii_lowercase().starts_with("traefik.");
+    let is_route = |key: &str| is_own_label(key) || is_label_of_a_proxy(key);
     let labels = spec.labels.iter().chain(&container.labels).filter(move |(key, _)| is_route(key));
     let variables = container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
     labels.map(|(key, value)| (&**key, &**value)).chain(variables.filter_map(|it| it.split_once('=')))
+}
+
+/// Whether Traefik, caddy-docker-proxy or Docker Flow Proxy reads the label. Even `traefik.enable` alone gives a
+/// service a route.
+fn is_label_of_a_proxy(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    let first_word = key.split(['.', '_']).next();
+    key.starts_with("traefik.") || key.starts_with("com.df.") || first_word == Some("caddy")
 }

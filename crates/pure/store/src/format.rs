@@ -92,6 +92,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Contents.resources", Needs::of_managers(Format(2))),
         ("Contents.worker_format", Needs::of_managers(Format(2))),
         ("RestartPolicy.has_zero_window", Needs::of_managers(Format(2))),
+        ("ServiceSpec.rollback_chosen_by", Needs::of_managers(Format(2))),
     ];
     let kinds = KIND_FORMATS.iter().map(|(name, format)| (*name, Needs::of_managers(Format(*format))));
     // A kind that is as old as the table needs nothing more than the table does.

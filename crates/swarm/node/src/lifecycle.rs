@@ -151,6 +151,11 @@ impl Inner {
         self.host.as_ref().expect("a node started by the daemon has a host; only tests of this crate start without")
     }
 
+    /// `None` in this crate's tests, which start without a host.
+    pub(crate) fn net_if_any(&self) -> Option<&Net> {
+        self.host.as_ref().map(|host| host.sandboxes.net())
+    }
+
     pub(crate) fn engine(&self) -> &Engine {
         &self.host().engine
     }

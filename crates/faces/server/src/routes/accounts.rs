@@ -6,15 +6,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde_json::Value;
+use skep_access::Intent;
 use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
-use skep_model::access::SessionKey;
-use skep_model::access::{Account, Token, check_name};
-use skep_model::resource::Kind;
-use skep_os::clock::now;
-use skep_store::View;
+use skep_model::access::{Account, Token};
 
 use crate::auth::{password, token};
-use crate::error::{ApiError, Result};
+use crate::door::Door;
+use crate::error::Result;
 use crate::extract::{OwnJson, Params, Path};
 use crate::route::{FORM_BYTES, Forward, Need, Route, delete, doc, get, post};
 use crate::state::ServerState;
@@ -32,7 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .unaudited()
             .body(FORM_BYTES)
             .manual(doc("Changes an account's role or password.").takes::<AccountUpdate>()),
-        delete("/skep/accounts/{name}", Need::Admin, remove::<Account>)
+        delete("/skep/accounts/{name}", Need::Admin, remove_account)
             .unaudited()
             .manual(doc("Removes an account, and ends its sessions.").status(204)),
         get("/skep/tokens", Need::Admin, list_tokens)
@@ -42,7 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .unaudited()
             .body(FORM_BYTES)
             .manual(doc("Creates a token.").takes::<NewToken>().status(201).returns::<CreatedToken>()),
-        delete("/skep/tokens/{name}", Need::Admin, remove::<Token>)
+        delete("/skep/tokens/{name}", Need::Admin, remove_token)
             .unaudited()
             .manual(doc("Removes a token, and ends its streams.").status(204)),
         get("/skep/audit", Need::Admin, audit).unaudited().forward(Forward::ToNamedNode).manual(
@@ -51,19 +49,6 @@ pub(crate) fn routes() -> Vec<Route> {
                 .returns::<Vec<api::AuditLine>>(),
         ),
     ]
-}
-
-fn existing<T: Kind>(view: &View, name: &str) -> Result<T> {
-    view.get::<T>(name)
-        .map(|stored| stored.spec.clone())
-        .ok_or_else(|| ApiError::not_found(format!("{} {name} not found", T::KIND)))
-}
-
-fn check_new<T: Kind>(view: &View, name: &str) -> Result<()> {
-    match view.get::<T>(name) {
-        Some(_) => Err(ApiError::new(StatusCode::CONFLICT, format!("{} {name} already exists", T::KIND))),
-        None => Ok(check_name(name)?),
-    }
 }
 
 async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api::Account>>> {
@@ -75,40 +60,22 @@ async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api:
     Ok(Json(state.node().view()?.all::<Account>().map(|stored| (stored.name, stored.spec.clone())).map(row).collect()))
 }
 
-async fn create_account(State(state): State<ServerState>, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
-    let (node, view) = (state.node(), state.node().view()?);
-    check_new::<Account>(&view, &new.name)?;
-    let account = Account { role: new.role, password_hash: password::hash(new.password).await?, created_at: now() };
-    if view.get::<SessionKey>("").is_none() {
-        node.write_record(&view, "", Some(&SessionKey(token::random()))).await?;
-    }
-    node.write_record(&view, &new.name, Some(&account)).await?;
-    node.audit().note("account.create", &format!("{} ({})", new.name, account.role));
+async fn create_account(door: Door, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
+    let password_hash = password::hash(new.password).await?;
+    door.write(Intent::CreateAccount { name: new.name, role: new.role, password_hash }).await?;
     Ok(StatusCode::CREATED)
 }
 
-async fn update_account(
-    State(state): State<ServerState>,
-    Path(name): Path<String>,
-    OwnJson(update): OwnJson<AccountUpdate>,
-) -> Result<()> {
-    let view = state.node().view()?;
-    let mut account: Account = existing(&view, &name)?;
-    account.role = update.role.unwrap_or(account.role);
-    let action = if update.password.is_some() { "account.password" } else { "account.update" };
-    if let Some(password) = update.password {
-        account.password_hash = password::hash(password).await?;
-    }
-    state.node().write_record(&view, &name, Some(&account)).await?;
-    state.node().audit().note(action, &format!("{name} ({})", account.role));
-    Ok(())
+async fn update_account(door: Door, Path(name): Path<String>, OwnJson(update): OwnJson<AccountUpdate>) -> Result<()> {
+    let password_hash = match update.password {
+        Some(password) => Some(password::hash(password).await?),
+        None => None,
+    };
+    door.write(Intent::UpdateAccount { name, role: update.role, password_hash }).await.map(drop)
 }
 
-async fn remove<T: Kind>(State(state): State<ServerState>, Path(name): Path<String>) -> Result<StatusCode> {
-    let view = state.node().view()?;
-    existing::<T>(&view, &name)?;
-    state.node().write_record::<T>(&view, &name, None).await?;
-    state.node().audit().note(&format!("{}.remove", T::KIND), &name);
+async fn remove_account(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
+    door.write(Intent::RemoveAccount { name }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -122,17 +89,16 @@ async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::T
     Ok(Json(state.node().view()?.all::<Token>().map(|stored| (stored.name, stored.spec.clone())).map(row).collect()))
 }
 
-async fn create_token(
-    State(state): State<ServerState>,
-    OwnJson(new): OwnJson<NewToken>,
-) -> Result<(StatusCode, Json<CreatedToken>)> {
-    let (view, text) = (state.node().view()?, token::generate(&new.name));
-    check_new::<Token>(&view, &new.name)?;
-    let expires_at = (new.ttl_seconds > 0).then(|| now().plus(Duration::from_secs(new.ttl_seconds)));
-    let token = Token { role: new.role, digest: token::digest(&text), created_at: now(), expires_at };
-    state.node().write_record(&view, &new.name, Some(&token)).await?;
-    state.node().audit().note("token.create", &format!("{} ({})", new.name, token.role));
+async fn create_token(door: Door, OwnJson(new): OwnJson<NewToken>) -> Result<(StatusCode, Json<CreatedToken>)> {
+    let text = token::generate(&new.name);
+    let life = (new.ttl_seconds > 0).then(|| Duration::from_secs(new.ttl_seconds));
+    door.write(Intent::CreateToken { name: new.name, role: new.role, digest: token::digest(&text), life }).await?;
     Ok((StatusCode::CREATED, Json(CreatedToken { token: text })))
+}
+
+async fn remove_token(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
+    door.write(Intent::RemoveToken { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// The last lines of this manager's log.

@@ -5,9 +5,11 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use skep_access::Intent;
 use skep_api::join_token::{CreateRequest, Created, JoinToken};
 use skep_os::clock::now;
 
+use crate::door::Door;
 use crate::error::Result;
 use crate::extract::{GoJson, Path};
 use crate::route::{Need, Route, delete, doc, get, post};
@@ -32,18 +34,15 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<JoinToken>>> 
     Ok(Json(state.node().join_tokens()?.iter().map(|token| JoinToken::new(token, at)).collect()))
 }
 
-async fn create(
-    State(state): State<ServerState>,
-    GoJson(body): GoJson<CreateRequest>,
-) -> Result<(StatusCode, Json<Created>)> {
+async fn create(door: Door, GoJson(body): GoJson<CreateRequest>) -> Result<(StatusCode, Json<Created>)> {
     let role = skep_api::node::role(&body.role)?;
     let life = (body.ttl_seconds != 0).then(|| Duration::from_secs(body.ttl_seconds));
     let uses = (body.uses != 0).then_some(body.uses);
-    let (token, text) = state.node().join_token_create(role, life, uses).await?;
-    Ok((StatusCode::CREATED, Json(Created { id: token.id.to_string(), token: text })))
+    let reply = door.write(Intent::CreateJoinToken { role, life, uses }).await?;
+    Ok((StatusCode::CREATED, Json(Created { id: reply.id, token: reply.join_token })))
 }
 
-async fn remove(State(state): State<ServerState>, Path(id): Path<String>) -> Result<StatusCode> {
-    state.node().join_token_remove(&id).await?;
+async fn remove(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {
+    door.write(Intent::RemoveJoinToken { reference }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use skep_access::Intent;
 use skep_api::network::{
     ConnectRequest, CreateRequest, CreateResponse, CreateSpec, DisconnectRequest, EndpointResource, NetworkResource,
     PeerInfo, PruneReport, ServiceInfo, ServiceTask, mac_text,
@@ -14,11 +15,11 @@ use skep_api::{Filters, shape};
 use skep_engine::EventKind;
 use skep_model::network::{HOST_NETWORKS, Network};
 use skep_model::sandbox::LocalNetwork;
-use skep_model::service::ServiceSpec;
 use skep_model::{Labels, Timestamp};
 use skep_node::NodeError;
 use skep_os::clock::now;
 
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path};
 use crate::route::{Need, Route, delete, get, post};
@@ -67,29 +68,6 @@ pub(crate) fn id_of(state: &ServerState, reference: &str) -> Option<String> {
         Found::Local(network) => Some(network.id.to_string()),
         Found::Swarm(network) => Some(network.id.to_string()),
     }
-}
-
-/// Services can join the predefined networks of their hosts. A client names these by their id on this host, so this
-/// puts in the name. Every other network of one host is refused (moby `populateNetworkID`).
-pub(crate) fn resolve_predefined(state: &ServerState, spec: &mut ServiceSpec) -> Result<()> {
-    for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
-        if state.node().network_inspect(&attachment.target).is_ok() {
-            continue;
-        }
-        let Ok(local) = state.node().net().network(&attachment.target) else { continue };
-        match local.spec.name.as_str() {
-            name if HOST_NETWORKS.contains(&name) => attachment.target = local.spec.name,
-            "none" => return Err(ApiError::not_found("network none not found")),
-            name => {
-                let text = format!(
-                    "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, such as \
-                     those created with the overlay driver."
-                );
-                return Err(ApiError::new(StatusCode::FORBIDDEN, text));
-            }
-        }
-    }
-    Ok(())
 }
 
 const FILTERS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
@@ -281,9 +259,13 @@ fn emit_event(state: &ServerState, action: &str, id: &str, name: &str, driver: &
 
 async fn create(
     State(state): State<ServerState>,
+    door: Door,
     GoJson(body): GoJson<CreateRequest>,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
     let id = match body.into_spec()? {
+        CreateSpec::Local(_) if !door.is_admin() => {
+            return Err(door.refusal("only an admin may create a network of one host"));
+        }
         CreateSpec::Local(spec) => {
             if state.node().network_inspect(&spec.name).is_ok_and(|network| network.spec.name == spec.name) {
                 return Err(skep_net::NetError::NetworkExists(spec.name).into());
@@ -292,37 +274,32 @@ async fn create(
             emit_event(&state, "create", network.id.as_str(), &network.spec.name, &network.spec.driver, None);
             network.id.to_string()
         }
-        CreateSpec::Swarm(mut spec) => {
-            let about = state.about();
-            let defaults = about.default_network_options.get(&spec.driver);
-            for (name, value) in defaults.into_iter().flatten() {
-                spec.driver_options.entry(name.clone()).or_insert_with(|| value.clone());
-            }
-            if state.node().net().networks().iter().any(|n| n.spec.name == spec.name) {
-                return Err(ApiError::new(
-                    StatusCode::CONFLICT,
-                    format!("network with name {} already exists", spec.name),
-                ));
-            }
+        CreateSpec::Swarm(spec) => {
             if matches!(state.node().view(), Err(NodeError::NotManager)) {
                 let text = "Cannot create a multi-host network from a worker node. Please create the network from a manager node.";
                 return Err(ApiError::new(StatusCode::FORBIDDEN, text));
             }
-            state.node().network_create(spec).await?.to_string()
+            let default_options = state.about().default_network_options.get(&spec.driver).cloned().unwrap_or_default();
+            door.write(Intent::CreateNetwork { spec: Box::new(spec), default_options }).await?.id
         }
     };
     Ok((StatusCode::CREATED, Json(CreateResponse { id, warning: String::new() })))
 }
 
-async fn remove(State(state): State<ServerState>, Path(id): Path<String>) -> Result<StatusCode> {
-    match find(&state, &id)? {
-        Found::Local(network) if network.spec.of_swarm => state.node().network_remove(network.id.as_str()).await?,
-        Found::Local(network) => {
+async fn remove(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<StatusCode> {
+    // An operator's networks are all the swarm's.
+    let found = if door.is_admin() { Some(find(&state, &id)?) } else { None };
+    let reference = match found {
+        None => id,
+        Some(Found::Swarm(network)) => network.id.to_string(),
+        Some(Found::Local(network)) if network.spec.of_swarm => network.id.to_string(),
+        Some(Found::Local(network)) => {
             state.node().net().remove_network(network.id.as_str()).await?;
             emit_event(&state, "destroy", network.id.as_str(), &network.spec.name, &network.spec.driver, None);
+            return Ok(StatusCode::NO_CONTENT);
         }
-        Found::Swarm(network) => state.node().network_remove(network.id.as_str()).await?,
-    }
+    };
+    door.write(Intent::RemoveNetwork { reference }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -372,7 +349,7 @@ async fn disconnect(
     Ok(StatusCode::OK)
 }
 
-async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<PruneReport>> {
+async fn prune(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<PruneReport>> {
     let filters = query.filters()?;
     filters.validate(&["label", "label!", "until"])?;
     let until = match filters.get("until").next() {
@@ -420,7 +397,7 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<P
     // `clusterNetworksPrune`).
     let swarms = if state.node().view().is_ok() { state.node().network_list()? } else { Vec::new() };
     for network in swarms.into_iter().filter(|n| !n.spec.ingress && chosen(&n.spec.labels, n.meta.created_at)) {
-        if state.node().network_remove(network.id.as_str()).await.is_ok() {
+        if door.write(Intent::RemoveNetwork { reference: network.id.to_string() }).await.is_ok() {
             report.networks_deleted.get_or_insert_default().push(network.spec.name);
         }
     }

@@ -3,9 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use skep_access::Intent;
 use skep_api::node::{Node, NodeSpec, role_word};
 
 use super::swarm::object_version;
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path};
 use crate::route::{Need, Route, delete, get, post};
@@ -49,17 +51,17 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Re
 }
 
 async fn update(
-    State(state): State<ServerState>,
-    Path(id): Path<String>,
+    door: Door,
+    Path(reference): Path<String>,
     query: Params,
     GoJson(body): GoJson<NodeSpec>,
 ) -> Result<StatusCode> {
     let version = object_version(&query, "node")?;
-    state.node().node_update(&id, version, body.try_into()?).await?;
+    door.write(Intent::UpdateNode { reference, version, spec: body.try_into()? }).await?;
     Ok(StatusCode::OK)
 }
 
-async fn remove(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<StatusCode> {
-    state.node().node_remove(&id, query.flag("force")).await?;
+async fn remove(door: Door, Path(reference): Path<String>, query: Params) -> Result<StatusCode> {
+    door.write(Intent::RemoveNode { reference, force: query.flag("force") }).await?;
     Ok(StatusCode::OK)
 }

@@ -2,9 +2,11 @@
 
 use axum::Json;
 use axum::extract::State;
+use skep_access::Intent;
 use skep_api::settings::Changes;
 use skep_model::proxy::ProxyStatus;
 
+use crate::door::Door;
 use crate::error::Result;
 use crate::route::{Need, Route, doc, get, post};
 use crate::state::ServerState;
@@ -22,10 +24,20 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn status(State(state): State<ServerState>) -> Result<Json<ProxyStatus>> {
-    Ok(Json(state.node().proxy_status()?))
+async fn status(State(state): State<ServerState>, door: Door) -> Result<Json<ProxyStatus>> {
+    let mut status = state.node().proxy_status()?;
+    if !door.is_admin() {
+        skep_access::redact::proxy_status(&mut status);
+    }
+    Ok(Json(status))
 }
 
-async fn update(State(state): State<ServerState>, Json(changes): Json<Changes>) -> Result<Json<ProxyStatus>> {
-    Ok(Json(state.node().proxy_update(changes).await?))
+async fn update(
+    State(state): State<ServerState>,
+    door: Door,
+    Json(changes): Json<Changes>,
+) -> Result<Json<ProxyStatus>> {
+    let reply = door.write(Intent::UpdateProxySettings(changes)).await?;
+    let status = state.node().proxy_status()?;
+    Ok(Json(ProxyStatus { warnings: [reply.warnings, status.warnings].concat(), ..status }))
 }

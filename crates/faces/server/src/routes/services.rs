@@ -4,10 +4,10 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
+use skep_access::{Intent, RegistryAuthFrom, Reply};
 use skep_api::ApiVersion;
 use skep_api::image::NewestImage;
 use skep_api::service::{Service, ServiceCreateResponse, ServiceSpec, ServiceStatus, ServiceUpdateResponse, VirtualIp};
-use skep_image::RegistryAuth;
 use skep_model::explain::Explanation;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
@@ -15,12 +15,11 @@ use skep_model::secret::SecretBytes;
 use skep_model::service as model;
 use skep_model::service::ResolutionMode;
 use skep_monitor::overview::{TaskCounts, mode_word, task_counts};
-use skep_node::{RegistryAuthFrom, ServiceUpdate};
 use skep_store::View;
 
-use super::networks;
 use super::swarm::object_version;
 use super::tasks::{LogsOf, task_logs_response};
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path, registry_auth_text};
 use crate::route::{Need, Route, delete, doc, get, post};
@@ -98,27 +97,18 @@ fn status(view: &View, service: &model::Service) -> ServiceStatus {
     ServiceStatus { running_tasks: running, desired_tasks: desired, completed_tasks: completed }
 }
 
-/// Converts a request's spec to the model, and adds the credentials for the nodes that pull. The node validates it.
-fn parse_spec(body: ServiceSpec, headers: &HeaderMap) -> Result<model::ServiceSpec> {
+/// Converts a request's spec to the model, and adds the credentials for the nodes that pull.
+fn parse_spec(body: ServiceSpec, headers: &HeaderMap) -> Result<Box<model::ServiceSpec>> {
     let mut spec: model::ServiceSpec = body.try_into()?;
     let auth = registry_auth_text(headers)?;
     if !auth.is_empty() {
         spec.task.container.pull_auth = Some(SecretBytes(auth.into_bytes()));
     }
-    Ok(spec)
+    Ok(Box::new(spec))
 }
-
-/// Time limit for a registry to resolve an image's digest when a service is created.
-const REGISTRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Clients pin the image's digest themselves from API 1.30 on, unless told not to. Older ones leave it to the daemon.
 const CLIENTS_PIN_SINCE: ApiVersion = ApiVersion::new(1, 30);
-
-/// Unreadable credentials are ignored, as in moby.
-fn credentials(spec: &model::ServiceSpec) -> Option<RegistryAuth> {
-    let text = String::from_utf8_lossy(&spec.task.container.pull_auth.as_ref()?.0);
-    RegistryAuth::from_header(&text).ok().flatten().filter(|auth| !auth.is_empty())
-}
 
 async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<NewestImage>> {
     let spec = state.node().service_inspect(&id)?.spec;
@@ -128,78 +118,52 @@ async fn newest_image(State(state): State<ServerState>, Path(id): Path<String>) 
         return Err(ApiError::invalid("the service names its image by digest alone"));
     }
     let mut newest = Reference { digest: None, tag: current.tag_or_latest().map(str::to_owned), ..current };
-    newest.digest = state.node().resolve_image(&newest, credentials(&spec)).await?.digest.map(|it| it.to_string());
+    let credentials = skep_node::registry_auth(spec.task.container.pull_auth.as_ref());
+    newest.digest = state.node().resolve_image(&newest, credentials).await?.digest.map(|digest| digest.to_string());
     let newer = current.digest.as_ref().zip(newest.digest.as_ref()).map(|(old, new)| old != new);
     Ok(Json(NewestImage { image: newest.familiar(), newer }))
 }
 
-/// Pins the image for clients that don't. Returns moby's warning if the registry does not answer.
-async fn pin(state: &ServerState, version: ApiVersion, spec: &mut model::ServiceSpec) -> Vec<String> {
-    let (auth, image) = (credentials(spec), &mut spec.task.container.image);
-    let Ok(reference) = image.parse::<Reference>() else { return Vec::new() };
-    if version >= CLIENTS_PIN_SINCE || reference.digest.is_some() {
-        return Vec::new();
-    }
-    let asked = state.node().resolve_image(&reference, auth);
-    match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {
-        Ok(Ok(found)) => {
-            if let Some(digest) = found.digest {
-                *image = Reference { digest: Some(digest.to_string()), ..reference.clone() }.familiar();
-            }
-            Vec::new()
-        }
-        Ok(Err(_)) | Err(_) => vec![format!(
-            "image {image} could not be accessed on a registry to record\nits digest. Each node will access {image} independently,\npossibly leading to different nodes running different\nversions of the image.\n"
-        )],
-    }
-}
-
 async fn create(
     State(state): State<ServerState>,
-    Extension(version): Extension<ApiVersion>,
+    door: Door,
+    Extension(api): Extension<ApiVersion>,
     headers: HeaderMap,
     GoJson(body): GoJson<ServiceSpec>,
 ) -> Result<(StatusCode, Json<ServiceCreateResponse>)> {
     // On a worker this error comes first, whatever the spec.
     state.node().view()?;
-    let mut spec = parse_spec(body, &headers)?;
-    networks::resolve_predefined(&state, &mut spec)?;
-    let warnings = pin(&state, version, &mut spec).await;
-    let id = state.node().service_create(spec).await?;
-    Ok((StatusCode::CREATED, Json(ServiceCreateResponse { id: id.to_string(), warnings })))
+    let intent = Intent::CreateService { spec: parse_spec(body, &headers)?, pin_image: api < CLIENTS_PIN_SINCE };
+    let Reply { id, warnings, .. } = door.write(intent).await?;
+    Ok((StatusCode::CREATED, Json(ServiceCreateResponse { id, warnings })))
 }
 
 async fn update(
     State(state): State<ServerState>,
+    door: Door,
     Extension(api): Extension<ApiVersion>,
-    Path(id): Path<String>,
+    Path(reference): Path<String>,
     query: Params,
     headers: HeaderMap,
     GoJson(body): GoJson<ServiceSpec>,
 ) -> Result<Json<ServiceUpdateResponse>> {
     state.node().view()?;
     let version = object_version(&query, "service")?;
-    let from = match query.text("registryAuthFrom") {
+    let credentials = match query.text("registryAuthFrom") {
         "" | "spec" => RegistryAuthFrom::Spec,
         "previous-spec" => RegistryAuthFrom::PreviousSpec,
         _ => return Err(ApiError::invalid("unsupported registryAuthFrom value")),
     };
-    let mut warnings = Vec::new();
-    let update = match query.text("rollback") {
+    let intent = match query.text("rollback") {
         "" => {
-            let mut spec = parse_spec(body, &headers)?;
-            networks::resolve_predefined(&state, &mut spec)?;
-            if spec.task.container.pull_auth.is_none() {
-                spec.task.container.pull_auth = from.credentials(&state.node().service_inspect(&id)?)?;
-            }
-            warnings = pin(&state, api, &mut spec).await;
-            ServiceUpdate::Spec(Box::new(spec), from)
+            let spec = parse_spec(body, &headers)?;
+            Intent::UpdateService { reference, version, spec, credentials, pin_image: api < CLIENTS_PIN_SINCE }
         }
-        "previous" => ServiceUpdate::Rollback,
+        "previous" => Intent::RollBackService { reference, version },
         other => return Err(ApiError::invalid(format!("unrecognized rollback option {other}"))),
     };
-    state.node().service_update(&id, version, update).await?;
-    Ok(Json(ServiceUpdateResponse { warnings: Some(warnings).filter(|w| !w.is_empty()) }))
+    let warnings = door.write(intent).await?.warnings;
+    Ok(Json(ServiceUpdateResponse { warnings: Some(warnings).filter(|warnings| !warnings.is_empty()) }))
 }
 
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<Service>> {
@@ -214,12 +178,12 @@ async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
     Ok(Json((&spec).into()))
 }
 
-async fn explain(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<Explanation>> {
-    Ok(Json(state.node().service_explain(&id)?))
+async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<Json<Explanation>> {
+    Ok(Json(state.node().service_explain(&door.caller(), &id)?))
 }
 
-async fn remove(State(state): State<ServerState>, Path(id): Path<String>) -> Result<StatusCode> {
-    state.node().service_remove(&id).await?;
+async fn remove(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {
+    door.write(Intent::RemoveService { reference }).await?;
     Ok(StatusCode::OK)
 }
 

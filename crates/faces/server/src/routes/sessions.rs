@@ -7,22 +7,24 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures_util::TryFutureExt;
+use skep_access::Intent;
 use skep_api::session::{Authorization, Identity, OidcStart, PasswordChange, SignIn, SignInMethods, SignedIn};
 use skep_model::access::{Account, Role};
 use skep_model::error::sentence;
 use skep_model::settings::OIDC_ISSUER;
-use skep_node::audit;
+use skep_node::{audit, node_error};
 use skep_os::clock::now;
 use skep_store::View;
 
 use crate::auth::oidc::Provider;
 use crate::auth::session::Session;
 use crate::auth::{Caller, password};
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{OwnJson, header};
+use crate::gate::limit_audit_rate;
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
 use crate::state::ServerState;
-use skep_model::access::EndedSession;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -59,7 +61,10 @@ async fn begin(
     oidc_role: Option<Role>,
     client: IpAddr,
 ) -> Result<Response> {
-    let who = format!("{} {user} ({client})", if oidc_role.is_some() { "oidc" } else { "account" });
+    let name = format!("{} {user}", if oidc_role.is_some() { "oidc" } else { "account" });
+    let role = oidc_role.as_ref().or_else(|| Some(&view.get::<Account>(user)?.spec.role));
+    limit_audit_rate(&name, role.unwrap_or(&Role::ReadOnly), user)?;
+    let who = format!("{name} ({client})");
     let (cookie, csrf) = Session::begin(view, user, oidc_role, now())
         .ok_or_else(|| ApiError::internal("there is no key for sessions; creating an account makes one"))?;
     audit::by(who, async { state.node().audit().note("session.begin", user) }).await;
@@ -125,34 +130,20 @@ async fn inspect(caller: Option<Extension<Caller>>) -> Json<Identity> {
     })
 }
 
-fn session(caller: Option<Extension<Caller>>) -> Result<Session> {
-    caller.and_then(|Extension(it)| it.session).ok_or_else(|| ApiError::invalid("the request has no session"))
-}
-
-async fn end(State(state): State<ServerState>, caller: Option<Extension<Caller>>) -> Result<()> {
-    let (session, node, view) = (session(caller)?, state.node(), state.node().view()?);
-    node.write_record(&view, &session.id, Some(&EndedSession(session.ends))).await?;
-    node.audit().note("session.end", &session.user);
-    for id in Vec::from_iter(view.all::<EndedSession>().filter(|ended| ended.spec.0 < now()).map(|ended| ended.name)) {
-        let _ = node.write_record::<EndedSession>(&view, id, None).await;
-    }
-    Ok(())
+async fn end(door: Door) -> Result<()> {
+    door.write(Intent::EndSession).await.map(drop)
 }
 
 /// Ends all sessions of the account.
 async fn change_password(
     State(state): State<ServerState>,
-    caller: Option<Extension<Caller>>,
+    door: Door,
     client: Option<Extension<IpAddr>>,
     OwnJson(body): OwnJson<PasswordChange>,
 ) -> Result<()> {
-    let (Session { user, oidc_role: None, .. }, Some(Extension(client))) = (session(caller)?, client) else {
-        return Err(ApiError::invalid("the session has no account"));
-    };
-    let view = state.node().view()?;
-    let account = check_password(&view, &user, body.current, client).await?;
-    let account = Account { password_hash: password::hash(body.new).await?, ..account };
-    state.node().write_record(&view, &user, Some(&account)).await?;
-    state.node().audit().note("account.password", &user);
-    Ok(())
+    let caller = door.caller();
+    let name = caller.own_account().map_err(node_error)?;
+    let Extension(client) = client.ok_or_else(|| ApiError::invalid("the session has no account"))?;
+    let verified_hash = check_password(&state.node().view()?, name, body.current, client).await?.password_hash;
+    door.write(Intent::ChangePassword { verified_hash, new_hash: password::hash(body.new).await? }).await.map(drop)
 }

@@ -3,9 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use skep_access::Intent;
 use skep_api::settings::{Changes, Dashboard, Setting};
 use skep_model::settings;
 
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::OwnJson;
 use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
@@ -36,13 +38,8 @@ async fn list(State(state): State<ServerState>) -> Result<Json<Vec<Setting>>> {
 }
 
 /// Null restores a default.
-async fn update(State(state): State<ServerState>, OwnJson(changes): OwnJson<Changes>) -> Result<()> {
-    let view = state.node().view()?;
-    let mut settings = view.settings();
-    changes.iter().try_for_each(|(key, value)| settings.set(key, value.clone()))?;
-    state.node().write_record(&view, "", Some(&settings)).await?;
-    state.node().audit().note("settings.update", &Vec::from_iter(changes.into_keys()).join(" "));
-    Ok(())
+async fn update(door: Door, OwnJson(changes): OwnJson<Changes>) -> Result<()> {
+    door.write(Intent::UpdateSettings(changes)).await.map(drop)
 }
 
 async fn dashboard(State(state): State<ServerState>) -> Result<Json<Dashboard>> {

@@ -4,11 +4,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use ipnet::Ipv4Net;
+use skep_access::{Intent, RotateTokens, SigningRoot};
 use skep_api::swarm::{InitRequest, JoinRequest, Swarm, SwarmSpec, UnlockKey};
 use skep_model::cluster::ClusterSpec;
 use skep_model::error::RpcCode;
-use skep_node::{RootRequest, RotateTokens};
+use skep_node::RootRequest;
 
+use crate::door::Door;
 use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params};
 use crate::route::{Need, Route, get, post};
@@ -108,6 +110,7 @@ async fn inspect(State(state): State<ServerState>) -> Result<Json<Swarm>> {
 
 async fn update(
     State(state): State<ServerState>,
+    door: Door,
     query: Params,
     GoJson(body): GoJson<SwarmSpec>,
 ) -> Result<StatusCode> {
@@ -118,11 +121,11 @@ async fn update(
         manager: query.flag("rotateManagerToken"),
         unlock_key: query.flag("rotateManagerUnlockKey"),
     };
-    let root = RootRequest {
+    let root = SigningRoot {
         cert_pem: body.ca_config.signing_ca_cert.clone(),
         key_pem: body.ca_config.signing_ca_key.clone(),
     };
-    state.node().swarm_update(version, body.into_model(&current)?, rotate, root).await?;
+    door.write(Intent::UpdateSwarm { version, spec: Box::new(body.into_model(&current)?), rotate, root }).await?;
     Ok(StatusCode::OK)
 }
 

@@ -29,6 +29,7 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
             rollback: spec.rollback_config.map(|c| update(&c)).transpose()?,
             endpoint: spec.endpoint_spec.map(endpoint).transpose()?,
             networks: spec.networks.into_iter().map(network).collect(),
+            rollback_chosen_by: None,
         })
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
-use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST, PortConfig, Protocol, PublishMode, Service, ServiceSpec};
+use skep_access::swarm_ports;
+use skep_model::service::{AUTO_PORT_FIRST, AUTO_PORT_LAST, PortConfig, Protocol, PublishMode, Service};
 use skep_store::View;
 
 /// The spec's ports with all published ingress ports filled in. Ports given earlier are kept. `None` if no port is
@@ -41,30 +41,5 @@ fn in_use(view: &View, service: &Service) -> BTreeSet<(Protocol, u16)> {
     });
     let own = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     let published = others.chain(own).filter(|p| p.published_port != 0).map(|p| (p.protocol, p.published_port));
-    published.chain(swarms_own(view)).collect()
-}
-
-/// Ports on which the hosts of the swarm reach each other.
-fn swarms_own(view: &View) -> BTreeSet<(Protocol, u16)> {
-    let vxlan = view.cluster().map_or(DEFAULT_DATA_PATH_PORT, |cluster| cluster.data_path_port);
-    let fixed = [
-        (Protocol::Tcp, GOSSIP_PORT),
-        (Protocol::Udp, GOSSIP_PORT),
-        (Protocol::Udp, vxlan),
-        (Protocol::Udp, vxlan.saturating_add(1)),
-    ];
-    let managers = view.nodes().filter_map(|node| node.manager.as_ref());
-    managers.map(|manager| (Protocol::Tcp, manager.address.port())).chain(fixed).collect()
-}
-
-/// Why a service may not publish its ports. The mesh takes all packets to a published port on every host. If it took
-/// one of the swarm's own ports, hosts could not reach each other any more, not even to learn that the service was
-/// removed.
-pub fn reserved_port(view: &View, spec: &ServiceSpec) -> Option<String> {
-    let own = swarms_own(view);
-    let port = spec.ingress_ports().find(|port| own.contains(&(port.protocol, port.published_port)))?;
-    Some(format!(
-        "port '{}/{}' is used between the hosts of the swarm, so it cannot be published on them; publish another one",
-        port.published_port, port.protocol
-    ))
+    published.chain(swarm_ports(view)).collect()
 }

@@ -8,7 +8,7 @@ use skep_model::network::{Ipv6Pool, Network, NetworkSpec, VXLAN_ID_OPTION};
 use skep_model::service::{EndpointSpec, NetworkAttachmentConfig, PortConfig, Protocol, ServiceSpec};
 use skep_store::Change;
 
-use super::{AttachmentRequest, Unattachable, attach, reserved_port};
+use super::{AttachmentRequest, Unattachable, attach};
 use crate::tests::{World, replicas};
 
 fn network(world: &mut World, name: &str, edit: impl FnOnce(&mut NetworkSpec)) -> Option<(String, u32)> {
@@ -91,7 +91,7 @@ fn the_swarms_own_ports_cannot_be_published() {
     let said = |world: &World, protocol, port| {
         let mut spec = ServiceSpec::default();
         published(protocol, &[port])(&mut spec);
-        reserved_port(world.view(), &spec)
+        skep_access::reserved_port(world.view(), &spec)
     };
     for (protocol, port) in [(Protocol::Udp, 4789), (Protocol::Udp, 4790), (Protocol::Udp, 7946), (Protocol::Tcp, 7946)]
     {

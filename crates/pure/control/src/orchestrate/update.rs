@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_access::{Caller, Denied, Facts, Intent, admit};
 use skep_model::Timestamp;
 use skep_model::service::{
     DEFAULT_UPDATE_MONITOR, FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
@@ -162,15 +163,16 @@ impl ServiceReconciler<'_> {
         // A rollback is never rolled back, and there is only one, because the spec before the previous one is not
         // stored.
         let back = config.failure_action == FailureAction::Rollback && !rolling_back && service.previous_spec.is_some();
+        let mut obstacle = String::new();
         if back {
             let status = UpdateStatus {
                 state: UpdateState::RollbackStarted,
                 message: format!("update rolled back due to {what}"),
                 ..update.clone()
             };
-            let service_id = service.id.clone();
-            if self.plan.push(Change::RollbackService { service_id, status, automatic: true }) {
-                return;
+            match self.roll_back(service, status) {
+                Ok(()) => return,
+                Err(reason) => obstacle = format!("; {reason}"),
             }
         }
         match config.failure_action {
@@ -182,12 +184,25 @@ impl ServiceReconciler<'_> {
                     FailureAction::Rollback if rolling_back => "rollback",
                     FailureAction::Rollback | FailureAction::Pause | FailureAction::Continue => "update",
                 };
-                // A network, secret or port of the previous spec was removed meanwhile.
-                let gone = if back { "; what the previous spec needs is not there any more" } else { "" };
-                let message = format!("{word} paused due to {what}{gone}");
+                let message = format!("{word} paused due to {what}{obstacle}");
                 self.set_status(service, UpdateStatus { state, message, completed_at: None, ..update.clone() });
             }
         }
+    }
+
+    /// Plans the return to the previous spec. The error is the reason why the update must pause instead.
+    fn roll_back(&mut self, service: &Service, status: UpdateStatus) -> Result<(), String> {
+        let intent = Intent::RollBackFailedUpdate { service_id: service.id.clone(), status };
+        let facts = Facts { now: self.plan.now(), ..Facts::default() };
+        let is_planned = match admit(self.plan.view(), &Caller::OWNER, &intent, &facts) {
+            Ok(admitted) => admitted.batch.changes.into_iter().all(|change| self.plan.push(change)),
+            Err(Denied::Forbidden(reason)) => {
+                return Err(format!("not rolled back, because no admin chose that action: {reason:.500}"));
+            }
+            Err(_) => false,
+        };
+        // A network, secret or port of the previous spec may have been removed meanwhile.
+        if is_planned { Ok(()) } else { Err("what the previous spec needs is not there any more".into()) }
     }
 
     /// Completes the update after the monitoring time that follows the last slot.

@@ -178,17 +178,19 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Finds a swarm service by its alias in the same stack, by its name, or by its alias anywhere.
+    /// Finds a swarm service by its alias in the same stack, by its name, or by the alias of a service without a stack.
+    /// The aliases of other stacks do not count, because their operators choose them.
     pub(super) fn swarm_service(&self, name: &str, from: Owner<'a>) -> Result<Option<&'a RoutedService>> {
         let all = || self.routed.iter().copied();
-        let aliased: Vec<_> =
-            all().filter(|it| it.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name))).collect();
-        let near = aliased.iter().copied().find(|it| from.is_some_and(|from| from.stack == it.stack));
-        match (near.or_else(|| all().find(|it| it.name.eq_ignore_ascii_case(name))), &aliased[..]) {
+        let aliased = || all().filter(|service| service.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
+        let near = aliased().find(|service| from.is_some_and(|from| from.stack == service.stack));
+        let found = near.or_else(|| all().find(|service| service.name.eq_ignore_ascii_case(name)));
+        let stackless: Vec<_> = aliased().filter(|service| service.stack.is_empty()).collect();
+        match (found, &stackless[..]) {
             (None, [one, other, ..]) => {
                 Err(format!("{name} could be {} or {}; use the full name", one.name, other.name))
             }
-            (found, _) => Ok(found.or(aliased.first().copied())),
+            _ => Ok(found.or(stackless.first().copied())),
         }
     }
 }

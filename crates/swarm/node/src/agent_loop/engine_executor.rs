@@ -15,9 +15,11 @@ use skep_engine::container::{
     ContainerRecord, CreateRequest, HealthStatus, ListOptions, LogsRequest, RemoveOptions, Status, StdStream,
     StopOptions, TaskExtras, TaskFile, WaitCondition,
 };
+use skep_engine::volume::Volume;
 use skep_engine::{Engine, EngineError};
 use skep_image::RegistryAuth;
 use skep_model::ErrorKind;
+use skep_model::container::MountPoint;
 use skep_model::generic::GenericResource;
 use skep_model::kernel;
 use skep_model::node::NodeDescription;
@@ -26,6 +28,7 @@ use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::storage::is_shared_volume;
 use skep_model::task::Task;
 use skep_model::task_error::START_FAILED;
+use skep_model::volume_owner::ExistingVolume;
 use skep_model::{Labels, NetworkId, TaskId};
 use skep_net::Net;
 use tokio::io::DuplexStream;
@@ -88,6 +91,18 @@ impl EngineExecutor {
         let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
         pulls.retain(|_, turn| Arc::strong_count(turn) > 1);
         pulls.entry(image.to_owned()).or_default().clone()
+    }
+
+    /// Checks that the task may use those of its named volumes that exist.
+    fn check_volumes(&self, mounts: &[MountPoint]) -> Result<(), String> {
+        for mount in mounts.iter().filter(|mount| mount.kind == "volume") {
+            let Some(asked) = &mount.volume_options else { continue };
+            let Ok(Volume { name, driver, options, labels, .. }) = &self.engine.volumes().inspect(&mount.source) else {
+                continue;
+            };
+            ExistingVolume { name, driver, options, labels }.check_mount(&asked.labels)?;
+        }
+        Ok(())
     }
 
     async fn remove_container(&self, key: &str) -> Result<(), String> {
@@ -250,6 +265,7 @@ impl Executor for EngineExecutor {
             return Ok(record.id.to_string());
         }
         let plan = spec::container(task, &context.node, &context.secrets, &context.configs, &context.networks)?;
+        self.check_volumes(&plan.host_config.mounts)?;
         // Otherwise the engine would fail only when it starts the container.
         for endpoint in &plan.endpoints {
             self.net.ensure_of_swarm(endpoint).await.map_err(|error| error.to_string())?;
@@ -280,6 +296,10 @@ impl Executor for EngineExecutor {
     }
 
     async fn start(&self, _task: &Task, container_id: &str) -> Result<Started, String> {
+        // A volume may have come between the first check and the container. Now the container holds them all.
+        if let Ok(record) = self.engine.inspect(container_id) {
+            self.check_volumes(&record.host_config.mounts)?;
+        }
         match self.engine.start(container_id).await {
             // moby's prefix to the engine's error.
             Err(error) if error.kind() != ErrorKind::NotModified => {

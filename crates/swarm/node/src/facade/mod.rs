@@ -1,12 +1,12 @@
 //! Public API of the node, for `server`: operations on swarm, nodes, services, tasks, networks, secrets and configs,
 //! logs and events.
 //!
-//! There is one file per kind of object. Every write is validated here and proposed to the leader, by RPC if that is
-//! another manager. The call returns when the write is committed and applied on this manager, so that the next read of
-//! [`Node::view`] has it.
+//! There is one file for reading each kind of object. Every user's write goes through [`Node::write`], which returns
+//! when the write is committed and applied on this manager, so that the next read of [`Node::view`] has it.
 
 mod dashboard;
 mod doctor;
+mod door;
 mod images;
 mod info;
 mod join_tokens;
@@ -15,9 +15,10 @@ mod networks;
 mod nodes;
 mod proxy;
 mod reach;
-mod records;
 mod secrets;
 mod services;
+#[cfg(test)]
+mod shorthand;
 mod swarm;
 mod tasks;
 
@@ -30,11 +31,11 @@ use skep_model::Labels;
 use skep_net::Net;
 use skep_store::View;
 
+pub use door::node_error;
+pub use images::registry_auth;
 pub use info::Managers;
 pub use logs::LogStream;
 pub use reach::RemoteContainer;
-pub use services::{RegistryAuthFrom, ServiceUpdate};
-pub use swarm::RotateTokens;
 
 use crate::audit::AuditLog;
 use crate::boxed;

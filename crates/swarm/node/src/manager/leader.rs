@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use super::dispatcher::{Dispatcher, DispatcherTask, Input};
 use super::roles::{self, Roster};
 use super::{ManagerConfig, migration, root};
+use crate::audit::AuditLog;
 use crate::clock::{SteadyClock, now};
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
@@ -32,8 +33,9 @@ impl Leader {
         let (inbox, inputs) = mpsc::channel(INBOX);
         let (dispatcher, task): (Dispatcher, DispatcherTask) = Dispatcher::new();
         tasks.spawn(task.run(consensus.clone(), inbox, timing, gossip, roster.formats(), cancel.clone()));
+        let audit = config.audit.clone();
         let mut writer =
-            Loop { consensus: consensus.clone(), term, writer: Writer::new(term), clock: SteadyClock::new() };
+            Loop { consensus: consensus.clone(), term, writer: Writer::new(term), clock: SteadyClock::new(), audit };
         let decide = cancel.clone().run_until_cancelled_owned(async move { writer.run(inputs).await });
         tasks.spawn_on(decide, &config.runtimes.main);
         if let Some(proxy) = config.proxy.clone() {
@@ -65,6 +67,7 @@ struct Loop {
     term: u64,
     writer: Writer<oneshot::Sender<()>>,
     clock: SteadyClock,
+    audit: AuditLog,
 }
 
 impl Loop {
@@ -117,9 +120,13 @@ impl Loop {
     }
 
     /// Returns whether the batch was applied, or `None` if leadership is over or about to be.
-    async fn write(&self, batch: Batch) -> Option<bool> {
+    async fn write(&self, mut batch: Batch) -> Option<bool> {
+        let Ok(lines) = skep_access::guard_rollbacks(&self.consensus.view(), &mut batch) else { return Some(false) };
         match self.consensus.propose_as_leader(self.term, batch).await {
-            Ok(_) => Some(true),
+            Ok(applied) => {
+                self.audit.record(applied.index, &lines);
+                Some(true)
+            }
             Err(ProposeError::Refused(refused)) => {
                 tracing::debug!(reason = %refused, "batch refused");
                 Some(false)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_bytes::ByteBuf;
+use skep_access::AuditLine;
 use skep_cluster::message::{Propose, Proposed};
 use skep_cluster::transport::{pack, unpack};
 use skep_cluster::{NodeError, Result};
@@ -24,14 +25,16 @@ pub(super) const LEADER_PATIENCE: Duration = Duration::from_secs(3);
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 impl Manager {
-    /// Commits a user's change through the leader, waits until this manager's view has it, and writes it to the audit
-    /// log.
+    /// Commits a change of membership through the leader, waits until this manager's view has it, and writes it to the
+    /// audit log.
     pub(crate) async fn propose(&self, batch: Batch) -> Result<u64> {
-        let (view, changes) = (self.view(), batch.changes.clone());
+        let view = self.view();
+        let audited = batch.changes.iter().filter(|change| **change != Change::Migrate);
+        let lines = Vec::from_iter(audited.map(|change| AuditLine::of_change(change, &view)));
         let named = batch.named(skep_store::Request { id: rand::random(), since: view.index() });
         // Boxed, because the future of every operation contains it.
         let index = Box::pin(self.settle(named)).await?;
-        self.config.audit.record(index, &view, &changes);
+        self.config.audit.record(index, &lines);
         Ok(index)
     }
 

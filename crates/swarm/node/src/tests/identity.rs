@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use skep_access::RotateTokens;
 use skep_cluster::ca::{NodeKey, Signer};
 use skep_cluster::message::{Hello, IssueRequest, LogPart, LogRequest, TaskLog, Up};
 use skep_cluster::transport::proto::Envelope;
@@ -23,7 +24,7 @@ use tonic::{Code, Status};
 use super::cluster::{Host, cluster, eventually, service};
 use crate::clock::now;
 use crate::manager::Manager;
-use crate::{LocalState, Node, RootRequest, RotateTokens};
+use crate::{LocalState, Node, RootRequest};
 
 fn manager(host: &Host) -> Arc<Manager> {
     host.node.inner.manager().unwrap()

@@ -1,10 +1,11 @@
 //! Joining and leaving a swarm, and refused joins.
 
+use skep_access::RotateTokens;
 use skep_model::ErrorKind;
 use skep_model::node::{NodeState, Role};
 
 use super::cluster::{Host, cluster, eventually};
-use crate::{InitRequest, LocalState, RootRequest, RotateTokens};
+use crate::{InitRequest, LocalState, RootRequest};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_workers_join_by_token() {

@@ -1,11 +1,12 @@
 //! Managers with keys that are locked by the swarm's unlock key.
 
+use skep_access::RotateTokens;
 use skep_model::ErrorKind;
 use skep_model::cluster::ClusterSpec;
 use skep_model::node::{NodeSpec, Reachability, Role};
 
 use super::cluster::{Host, cluster, eventually, running, service};
-use crate::{InitRequest, LocalState, Node, RootRequest, RotateTokens};
+use crate::{InitRequest, LocalState, Node, RootRequest};
 
 async fn update(node: &Node, auto_lock_managers: bool, unlock_key: bool) {
     loop {

@@ -9,7 +9,7 @@ use skep_model::node::{NodeSpec, NodeState, Reachability, Role};
 use skep_store::{Batch, Change};
 
 use super::cluster::{Host, cluster, eventually, managers, running, service};
-use crate::{LocalState, Node, NodeError, ServiceUpdate};
+use crate::{LocalState, Node, NodeError};
 
 /// Changes a role as the CLI does: reads the node and updates it, again if the node has changed meanwhile.
 async fn set_role(through: &Node, node: &str, role: Role) -> Result<(), NodeError> {
@@ -357,8 +357,7 @@ async fn writes_while_leaders_change_take_effect_once_and_are_answered_truthfull
             let service = other.service_inspect(&name).unwrap();
             let mut spec = service.spec.clone();
             spec.labels.insert("touched".into(), "once".into());
-            let update = ServiceUpdate::Spec(Box::new(spec), Default::default());
-            match other.service_update(service.id.as_str(), service.meta.version, update).await {
+            match other.service_update(service.id.as_str(), service.meta.version, spec).await {
                 Ok(()) => updated += 1,
                 // The leader has assigned the service's endpoint in the meantime.
                 Err(error) => assert!(error.to_string().ends_with("update out of sequence"), "{error}"),

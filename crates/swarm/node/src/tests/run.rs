@@ -8,7 +8,7 @@ use skep_model::node::{Availability, NodeState, Role};
 use skep_model::service::Mode;
 
 use super::cluster::{Host, cluster, eventually, running, service};
-use crate::{EventAction, EventKind, LocalState, LogRequest, ServiceUpdate};
+use crate::{EventAction, EventKind, LocalState, LogRequest};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_run_spread_over_all_hosts() {
@@ -39,10 +39,9 @@ async fn replicas_run_spread_over_all_hosts() {
     let web = manager.service_inspect("web").unwrap();
     let mut spec = web.spec.clone();
     spec.mode = Mode::Replicated { replicas: 3 };
-    let update = ServiceUpdate::Spec(Box::new(spec), Default::default());
-    manager.service_update("web", web.meta.version, update.clone()).await.unwrap();
+    manager.service_update("web", web.meta.version, spec.clone()).await.unwrap();
     eventually("3 containers are left", 10, || hosts.iter().map(|h| h.fake.running().len()).sum::<usize>() == 3).await;
-    let stale = manager.service_update("web", web.meta.version, update).await.unwrap_err();
+    let stale = manager.service_update("web", web.meta.version, spec).await.unwrap_err();
     assert_eq!(stale.to_string(), "rpc error: code = Unknown desc = update out of sequence");
     manager.service_remove("web").await.unwrap();
     eventually("nothing is left", 10, || hosts.iter().all(|h| h.fake.running().is_empty())).await;

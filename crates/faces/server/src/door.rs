@@ -1,0 +1,74 @@
+//! Passes a handler's intent to the node with the request's caller. The crate `access` has the rules.
+
+use std::convert::Infallible;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use skep_access::{CallerSession, Intent, Reply};
+use skep_model::access::Role;
+use skep_node::Node;
+
+use crate::auth::Caller;
+use crate::error::{ApiError, Result};
+use crate::gate::{self, PendingLine};
+use crate::state::ServerState;
+
+/// Extractor for handlers that write to the swarm's state, or whose answer depends on the role.
+pub(crate) struct Door {
+    node: Node,
+    /// `None` on the daemon's own sockets, whose clients may do everything.
+    caller: Option<Caller>,
+    /// Method and path, for errors.
+    action: String,
+    line: Option<PendingLine>,
+}
+
+impl FromRequestParts<ServerState> for Door {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, state: &ServerState) -> Result<Self, Infallible> {
+        Ok(Self {
+            node: state.node().clone(),
+            caller: parts.extensions.get().cloned(),
+            action: format!("{} {}", parts.method, parts.uri.path()),
+            line: parts.extensions.remove(),
+        })
+    }
+}
+
+impl Door {
+    pub(crate) async fn write(&self, intent: Intent) -> Result<Reply> {
+        let outcome = self.node.write(&self.caller(), intent).await.map_err(ApiError::from);
+        let Some(PendingLine(line)) = &self.line else { return outcome };
+        match outcome {
+            Err(error) if error.status == 403 => Err(self.refusal(&error.message)),
+            outcome => {
+                self.node.audit().note("request", line);
+                outcome
+            }
+        }
+    }
+
+    pub(crate) fn caller(&self) -> skep_access::Caller {
+        let Some(caller) = &self.caller else { return skep_access::Caller::OWNER };
+        let session = caller.session.as_ref().map(|session| CallerSession {
+            id: session.id.clone(),
+            user: session.user.clone(),
+            has_account: session.oidc_role.is_none(),
+            ends: session.ends,
+        });
+        skep_access::Caller { role: caller.role.clone(), session }
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.caller.as_ref().is_none_or(|caller| caller.role == Role::Admin)
+    }
+
+    /// Returns the error for a request that the caller's role does not allow.
+    pub(crate) fn refusal(&self, reason: &str) -> ApiError {
+        match &self.caller {
+            Some(caller) => gate::refusal(caller, &self.action, reason),
+            None => ApiError::forbidden(reason),
+        }
+    }
+}

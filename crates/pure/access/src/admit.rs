@@ -1,0 +1,99 @@
+//! The one door for writes: checks the caller's role, and hands the intent to the rules of its kind.
+
+use skep_model::access::Role;
+use skep_store::{Batch, Change, View};
+
+use crate::admitted::Admitted;
+use crate::audit::AuditLine;
+use crate::caller::Caller;
+use crate::denied::Denied;
+use crate::facts::Facts;
+use crate::intent::Intent;
+use crate::kinds::{
+    accounts, blobs, join_tokens, networks, nodes, proxy, rollbacks, services, sessions, settings, swarm,
+};
+use crate::request::Request;
+
+/// Authorizes and validates an intent, resolves its names, and returns the batch that carries it out.
+///
+/// # Errors
+///
+/// [`Denied::Lacks`] asks for one more fact, and comes only after the caller is authorized to cause that work. Every
+/// other variant is final for this View.
+pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Result<Admitted, Denied> {
+    let request = &Request { view, caller, facts };
+    check_role(request, intent)?;
+    match intent {
+        Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image),
+        Intent::UpdateService { reference, version, spec, credentials, pin_image } => {
+            services::update(request, reference, *version, spec, *credentials, *pin_image)
+        }
+        Intent::RollBackService { reference, version } => rollbacks::on_request(request, reference, *version),
+        Intent::RollBackFailedUpdate { service_id, status } => rollbacks::after_failure(request, service_id, status),
+        Intent::RemoveService { reference } => services::remove(request, reference),
+        Intent::CreateBlob { kind, name, labels, data, templating } => {
+            blobs::create(request, *kind, name, labels, data, templating.as_deref())
+        }
+        Intent::UpdateBlob { kind, reference, version, name, labels, data } => {
+            blobs::update(request, *kind, reference, *version, name, labels, data)
+        }
+        Intent::RemoveBlob { kind, reference } => blobs::remove(request, *kind, reference),
+        Intent::CreateNetwork { spec, default_options } => networks::create(request, spec, default_options),
+        Intent::RemoveNetwork { reference } => networks::remove(request, reference),
+        Intent::UpdateNode { reference, version, spec } => nodes::update(request, reference, *version, spec),
+        Intent::RemoveNode { reference, force } => nodes::remove(request, reference, *force),
+        Intent::UpdateSwarm { version, spec, rotate, root } => swarm::update(request, *version, spec, *rotate, root),
+        Intent::CreateJoinToken { role, life, uses } => join_tokens::create(request, *role, *life, *uses),
+        Intent::RemoveJoinToken { reference } => join_tokens::remove(request, reference),
+        Intent::CreateAccount { name, role, password_hash } => accounts::create(request, name, role, password_hash),
+        Intent::UpdateAccount { name, role, password_hash } => {
+            accounts::update(request, name, role.as_ref(), password_hash.as_deref())
+        }
+        Intent::RemoveAccount { name } => accounts::remove(request, name),
+        Intent::CreateToken { name, role, digest, life } => accounts::create_token(request, name, role, digest, *life),
+        Intent::RemoveToken { name } => accounts::remove_token(request, name),
+        Intent::EndSession => sessions::end(request),
+        Intent::ChangePassword { verified_hash, new_hash } => {
+            sessions::change_password(request, verified_hash, new_hash)
+        }
+        Intent::UpdateSettings(changes) => settings::update(request, changes),
+        Intent::UpdateProxySettings(changes) => proxy::update(request, changes),
+    }
+}
+
+/// An intent that is not named here needs an admin.
+fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
+    match intent {
+        Intent::EndSession | Intent::ChangePassword { .. } => Ok(()),
+        // The rules of these kinds check the stack.
+        Intent::CreateService { .. }
+        | Intent::UpdateService { .. }
+        | Intent::RollBackService { .. }
+        | Intent::RemoveService { .. }
+        | Intent::CreateBlob { .. }
+        | Intent::UpdateBlob { .. }
+        | Intent::RemoveBlob { .. }
+        | Intent::CreateNetwork { .. }
+        | Intent::RemoveNetwork { .. } => request.operator().map(drop),
+        _ if request.caller.role == Role::Admin => Ok(()),
+        _ => Err(Denied::Forbidden("it needs the role admin".into())),
+    }
+}
+
+/// Admits the rollbacks in a leader's batch again on the newest View, guards the batch by their services, and returns
+/// their audit lines. Without the guard, an admin's update could come first and be the one that is rolled back.
+///
+/// # Errors
+///
+/// Fails if a service has changed so that its rollback is no longer allowed. The leader must decide again.
+pub fn guard_rollbacks(view: &View, batch: &mut Batch) -> Result<Vec<AuditLine>, Denied> {
+    let mut audit = Vec::new();
+    for change in &batch.changes {
+        let Change::RollbackService { service_id, status, .. } = change else { continue };
+        let intent = Intent::RollBackFailedUpdate { service_id: service_id.clone(), status: status.clone() };
+        let admitted = admit(view, &Caller::OWNER, &intent, &Facts { now: batch.at, ..Facts::default() })?;
+        batch.guard.versions.extend(admitted.batch.guard.versions);
+        audit.extend(admitted.audit);
+    }
+    Ok(audit)
+}

@@ -1,0 +1,35 @@
+//! The result of admitting an intent.
+
+use skep_store::Batch;
+
+use crate::audit::AuditLine;
+
+pub struct Admitted {
+    /// Guarded by the versions of the objects that the caller was authorized on.
+    pub batch: Batch,
+    /// Lines to write once the batch has taken effect.
+    pub audit: Vec<AuditLine>,
+    pub reply: Reply,
+}
+
+/// Values for the caller once the batch has taken effect.
+#[derive(Clone, Default)]
+pub struct Reply {
+    /// Id of the object that was created, if there is one.
+    pub id: String,
+    /// Text of the join token that was created, if there is one. The swarm stores only its digest.
+    pub join_token: String,
+    pub warnings: Vec<String>,
+}
+
+impl Admitted {
+    pub(crate) fn creating(mut self, id: &impl ToString) -> Self {
+        self.reply.id = id.to_string();
+        self
+    }
+
+    pub(crate) fn warning(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
+        self.reply.warnings.extend(warnings);
+        self
+    }
+}

@@ -1,0 +1,41 @@
+//! The sender of an intent. The face that took the request has checked its credential.
+
+use skep_model::Timestamp;
+use skep_model::access::Role;
+
+use crate::denied::Denied;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caller {
+    pub role: Role,
+    /// `None` unless the caller has signed in to the dashboard.
+    pub session: Option<CallerSession>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallerSession {
+    pub id: String,
+    pub user: String,
+    /// False after single sign-on.
+    pub has_account: bool,
+    pub ends: Timestamp,
+}
+
+impl Caller {
+    /// A client of the daemon's own socket, or the leader.
+    pub const OWNER: Self = Self { role: Role::Admin, session: None };
+
+    pub(crate) fn own_session(&self) -> Result<&CallerSession, Denied> {
+        self.session.as_ref().ok_or_else(|| Denied::BadRequest("the request has no session".into()))
+    }
+
+    /// Returns the name of the account that the caller has signed in to.
+    pub fn own_account(&self) -> Result<&str, Denied> {
+        let session = self.own_session()?;
+        if session.has_account {
+            Ok(&session.user)
+        } else {
+            Err(Denied::BadRequest("the session has no account".into()))
+        }
+    }
+}

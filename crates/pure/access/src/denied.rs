@@ -1,0 +1,55 @@
+//! Reasons for not admitting an intent. The variants differ in the text and status that Docker's clients expect.
+
+use skep_model::ErrorKind;
+use skep_model::error::{Invalid, RpcCode};
+use skep_store::{LookupError, Refused};
+
+use crate::facts::Errand;
+
+#[derive(Debug)]
+pub enum Denied {
+    /// The caller may not do this (403).
+    Forbidden(String),
+    /// A reference names no single object.
+    Lookup(LookupError),
+    /// swarmkit's `InvalidArgument` (400).
+    Invalid(String),
+    /// A bad request that is answered without a gRPC code (400).
+    BadRequest(String),
+    /// Another error of swarmkit, with the status that moby gives it.
+    Rpc {
+        code: RpcCode,
+        text: String,
+        kind: ErrorKind,
+    },
+    /// The store would refuse the batch for this reason.
+    Store(Refused),
+    /// Docker has this feature, and skep does not (501).
+    NotImplemented(&'static str),
+    /// moby answers 500.
+    Internal(String),
+    NoSwarm,
+    /// Not a refusal: the caller is authorized, but the decision needs a fact that takes work. Add it to the facts and
+    /// ask again.
+    Lacks(Errand),
+}
+
+impl Denied {
+    pub(crate) fn precondition(text: impl Into<String>) -> Self {
+        Self::Rpc { code: RpcCode::FailedPrecondition, text: text.into(), kind: ErrorKind::Invalid }
+    }
+}
+
+impl From<LookupError> for Denied {
+    fn from(error: LookupError) -> Self {
+        Self::Lookup(error)
+    }
+}
+
+impl From<Invalid> for Denied {
+    fn from(invalid: Invalid) -> Self {
+        Self::Invalid(invalid.0)
+    }
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Denied>;

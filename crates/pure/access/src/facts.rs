@@ -1,0 +1,72 @@
+//! Inputs of a decision that are not in the View: time, random numbers, and the results of work on this host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
+use skep_model::reference::Reference;
+use skep_model::secret::SecretBytes;
+use skep_model::{Labels, Timestamp};
+
+use crate::intent::SigningRoot;
+
+/// It has no `Debug`, which would show keys.
+#[derive(Clone, Default)]
+pub struct Facts {
+    pub now: Timestamp,
+    /// Random bits for a new object's id. They are public.
+    pub id: u128,
+    /// Random bytes for new keys.
+    pub keys: [[u8; 32]; 2],
+    /// Raft ids of the managers that consensus can lose and keep its quorum.
+    pub dispensable_managers: BTreeSet<u64>,
+
+    // Each of these is empty until its errand has run.
+    /// Names of this host's own networks, by reference. `None` if the reference names none.
+    pub local_networks: BTreeMap<String, Option<String>>,
+    pub image: Option<ImageLookup>,
+    /// The error says why the proxy could not use the certificate.
+    pub certificate: Option<Result<(), String>>,
+    pub swarm_keys: Option<SwarmKeys>,
+    pub join_token: Option<NewJoinToken>,
+    pub proxy_problems: Option<Vec<String>>,
+}
+
+/// Work that the daemon does only for an authorized caller. Each errand fills one member of [`Facts`].
+#[derive(Debug)]
+pub enum Errand {
+    /// Looks for a network of this host by name or id: [`Facts::local_networks`].
+    FindLocalNetwork(String),
+    /// Asks a registry or the nodes for a digest: [`Facts::image`].
+    ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
+    /// Parses a PEM bundle: [`Facts::certificate`].
+    CheckCertificate(SecretBytes),
+    /// Makes the keys that an update of the swarm may need: [`Facts::swarm_keys`].
+    MakeSwarmKeys { spec: Box<ClusterSpec>, root: SigningRoot },
+    /// Makes a token for the root with this digest: [`Facts::join_token`].
+    MakeJoinToken { root_digest: String },
+    /// Lists the problems that these settings would add to the proxy's configuration: [`Facts::proxy_problems`].
+    TryProxySettings(Labels),
+}
+
+#[derive(Clone, Debug)]
+pub enum ImageLookup {
+    /// The image exists. One that is built into skep has no digest.
+    Found {
+        digest: Option<String>,
+    },
+    Failed,
+}
+
+#[derive(Clone)]
+pub struct SwarmKeys {
+    /// The root after the update; the current one if the update does not concern it.
+    pub root_ca: RootCa,
+    pub join_tokens: JoinTokens,
+    pub unlock_key: UnlockKey,
+}
+
+#[derive(Clone)]
+pub struct NewJoinToken {
+    pub text: String,
+    pub secret_digest: String,
+}

@@ -1,0 +1,127 @@
+//! The writes that a caller can ask for, independent of the API that carried the request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_model::access::Role;
+use skep_model::cluster::ClusterSpec;
+use skep_model::network::NetworkSpec;
+use skep_model::node::{self, NodeSpec};
+use skep_model::secret::SecretBytes;
+use skep_model::service::{ServiceSpec, UpdateStatus};
+use skep_model::{Labels, ServiceId};
+
+/// A `reference` is an id, a name or an unambiguous prefix of an id. A `version` is the one that the caller has read.
+///
+/// It has no `Debug`, which would show settings and password hashes.
+#[derive(Clone)]
+#[rustfmt::skip]
+pub enum Intent {
+    /// Networks may be given by name. With `pin_image`, the daemon resolves the image's tag to a digest.
+    CreateService { spec: Box<ServiceSpec>, pin_image: bool },
+    UpdateService {
+        reference: String,
+        version: u64,
+        spec: Box<ServiceSpec>,
+        credentials: RegistryAuthFrom,
+        pin_image: bool,
+    },
+    RollBackService { reference: String, version: u64 },
+    /// The leader takes the failure action of an update, with the rights of whoever chose that action.
+    RollBackFailedUpdate { service_id: ServiceId, status: UpdateStatus },
+    RemoveService { reference: String },
+
+    CreateBlob { kind: BlobKind, name: String, labels: Labels, data: SecretBytes, templating: Option<String> },
+    /// Only the labels may change. An empty `name` or `data` counts as unchanged.
+    UpdateBlob { kind: BlobKind, reference: String, version: u64, name: String, labels: Labels, data: SecretBytes },
+    RemoveBlob { kind: BlobKind, reference: String },
+
+    /// `default_options` are this daemon's for the driver. They need no admin.
+    CreateNetwork { spec: Box<NetworkSpec>, default_options: Labels },
+    RemoveNetwork { reference: String },
+
+    UpdateNode { reference: String, version: u64, spec: NodeSpec },
+    RemoveNode { reference: String, force: bool },
+
+    /// A change of `spec.force_rotate` creates a new root, unless `root` has one.
+    UpdateSwarm { version: u64, spec: Box<ClusterSpec>, rotate: RotateTokens, root: SigningRoot },
+    /// `None` is no limit.
+    CreateJoinToken { role: node::Role, life: Option<Duration>, uses: Option<u32> },
+    RemoveJoinToken { reference: String },
+
+    CreateAccount { name: String, role: Role, password_hash: String },
+    UpdateAccount { name: String, role: Option<Role>, password_hash: Option<String> },
+    RemoveAccount { name: String },
+    CreateToken { name: String, role: Role, digest: String, life: Option<Duration> },
+    RemoveToken { name: String },
+
+    /// Signs the caller out.
+    EndSession,
+    /// Sets the caller's own password. The caller has proved to know the password of `verified_hash`.
+    ChangePassword { verified_hash: String, new_hash: String },
+
+    /// `None` restores a default.
+    UpdateSettings(BTreeMap<String, Option<String>>),
+    /// `None` removes a setting and all below it. Failed orders of certificates are repeated.
+    UpdateProxySettings(BTreeMap<String, Option<String>>),
+}
+
+impl Intent {
+    /// The version that the caller has read, which is an index of the log. An older View cannot admit the intent.
+    pub fn version(&self) -> Option<u64> {
+        match self {
+            Self::UpdateService { version, .. }
+            | Self::RollBackService { version, .. }
+            | Self::UpdateBlob { version, .. }
+            | Self::UpdateNode { version, .. }
+            | Self::UpdateSwarm { version, .. } => Some(*version),
+            _ => None,
+        }
+    }
+}
+
+/// Secrets and configs follow the same rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlobKind {
+    Secret,
+    Config,
+}
+
+impl BlobKind {
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+}
+
+/// Source of the registry credentials for an update that brings none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RegistryAuthFrom {
+    #[default]
+    Spec,
+    PreviousSpec,
+}
+
+/// Secrets that an update of the swarm replaces.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RotateTokens {
+    pub worker: bool,
+    pub manager: bool,
+    /// Ignored while managers are not locked, because there is no such key.
+    pub unlock_key: bool,
+}
+
+/// A root that the user provides, as PEM. Both members are empty if there is none.
+#[derive(Clone, Default)]
+pub struct SigningRoot {
+    pub cert_pem: String,
+    pub key_pem: String,
+}
+
+impl std::fmt::Debug for SigningRoot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SigningRoot(..)")
+    }
+}

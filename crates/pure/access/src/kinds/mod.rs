@@ -1,0 +1,14 @@
+//! The rules of each kind of object. Every function authorizes first, then validates and resolves, and asks for an
+//! expensive fact last.
+
+pub(crate) mod accounts;
+pub(crate) mod blobs;
+pub(crate) mod join_tokens;
+pub(crate) mod networks;
+pub(crate) mod nodes;
+pub(crate) mod proxy;
+pub(crate) mod rollbacks;
+pub(crate) mod services;
+pub(crate) mod sessions;
+pub(crate) mod settings;
+pub(crate) mod swarm;

@@ -1,0 +1,102 @@
+//! Creates and removes networks of the swarm: overlays, and networks that each node makes for itself.
+
+use skep_model::error::RpcCode;
+use skep_model::network::{DualStack, IPV6_MTU, MTU_OPTION, NETWORK_KEY_BYTES, Network, NetworkKeys, NetworkSpec};
+use skep_model::secret::SecretBytes;
+use skep_model::{ErrorKind, Labels, NetworkId, validate};
+use skep_store::{Change, Refused};
+
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::facts::Errand;
+use crate::request::Request;
+
+/// Smallest MTU of a link that carries IPv4 (RFC 791), and the largest MTU of a container's link.
+const IPV4_MTU: u32 = 68;
+const LARGEST_MTU: u32 = 65535;
+
+pub(crate) fn create(request: &Request<'_>, spec: &NetworkSpec, default_options: &Labels) -> Result<Admitted> {
+    request.authorize(|operator| operator.may_create_network(spec))?;
+    let mut spec = spec.clone();
+    for (name, value) in default_options {
+        spec.driver_options.entry(name.clone()).or_insert_with(|| value.clone());
+    }
+    if local_name(request, &spec.name)? == Some(&spec.name) {
+        return Err(Denied::Store(Refused::NameConflict(format!("network with name {} already exists", spec.name))));
+    }
+    validate::name(&spec.name)?;
+    if spec.driver.is_empty() {
+        spec.driver = "overlay".into();
+    }
+    if !spec.is_node_local() {
+        check_overlay(&spec)?;
+    }
+    if spec.ingress && spec.attachable {
+        return Err(Denied::Invalid("ingress network cannot be attachable".into()));
+    }
+    if spec.ingress && request.view.ingress_network().is_some() {
+        let text = "ingress network already exists".into();
+        return Err(Denied::Rpc { code: RpcCode::AlreadyExists, text, kind: ErrorKind::Conflict });
+    }
+    let id = NetworkId::from_bits(request.facts.id);
+    let [current, next] = request.facts.keys.map(|key| SecretBytes(key[..NETWORK_KEY_BYTES].to_vec()));
+    let keys = spec.is_encrypted().then(|| NetworkKeys::new(current, next, request.facts.now));
+    let network = Network { keys, ..Network::new(id.clone(), spec) };
+    Ok(request.admit(vec![Change::CreateNetwork(Box::new(network))]).creating(&id))
+}
+
+/// The batch needs no guard, because a network's labels never change.
+pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted> {
+    let network = request.view.find_network(reference)?;
+    request.authorize(|operator| operator.owns(&network.spec.labels))?;
+    Ok(request.admit(vec![Change::RemoveNetwork { network_id: network.id.clone() }]))
+}
+
+/// Returns the name of the network of this host that `reference` names, if there is one.
+pub(super) fn local_name<'a>(request: &Request<'a>, reference: &str) -> Result<Option<&'a str>> {
+    let known = request.facts.local_networks.get(reference);
+    known.map(Option::as_deref).ok_or_else(|| Denied::Lacks(Errand::FindLocalNetwork(reference.to_owned())))
+}
+
+fn check_overlay(spec: &NetworkSpec) -> Result<()> {
+    if spec.driver != "overlay" {
+        return Err(Denied::NotImplemented("a swarm network with a driver other than overlay, bridge and macvlan"));
+    }
+    check_options(spec)?;
+    if spec.ipv6 { check_ipv6(spec) } else { Ok(()) }
+}
+
+/// Rejects driver options that hosts could not apply or would ignore.
+fn check_options(spec: &NetworkSpec) -> Result<()> {
+    spec.vxlan_id().map_err(Denied::Invalid)?;
+    let Some(text) = spec.driver_options.get(MTU_OPTION) else { return Ok(()) };
+    match text.parse::<u32>() {
+        Ok(0 | IPV4_MTU..=LARGEST_MTU) => Ok(()),
+        Ok(_) | Err(_) => Err(Denied::Invalid(format!(
+            "failed to parse {MTU_OPTION} value: {text} (it is a number from {IPV4_MTU} to {LARGEST_MTU})"
+        ))),
+    }
+}
+
+/// Rejects IPv6 settings that an overlay cannot have, because its IPv6 addresses are derived from the IPv4 ones.
+fn check_ipv6(spec: &NetworkSpec) -> Result<()> {
+    if spec.ingress {
+        return Err(Denied::NotImplemented("IPv6 on the ingress network"));
+    }
+    let asked = spec.driver_options.get(MTU_OPTION).and_then(|text| text.parse::<u32>().ok());
+    if let Some(mtu) = asked.filter(|mtu| (1..IPV6_MTU).contains(mtu)) {
+        return Err(Denied::Invalid(format!("invalid MTU {mtu}: IPv6 needs at least {IPV6_MTU}")));
+    }
+    let Some(pool) = &spec.pool6 else { return Ok(()) };
+    if pool.ip_range.is_some() {
+        return Err(Denied::NotImplemented("an IPv6 ip-range on an overlay network (the IPv4 one holds for both)"));
+    }
+    if pool.subnet.prefix_len() > DualStack::LONGEST_PREFIX {
+        let (subnet, longest) = (pool.subnet, DualStack::LONGEST_PREFIX);
+        return Err(Denied::Invalid(format!(
+            "invalid network config:\nIPv6 subnet {subnet} of an overlay network is too small: its prefix may have {longest} \
+             bits"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Updates and removes nodes.
+
+use skep_model::cluster::GossipKey;
+use skep_model::node::{Node, NodeSpec, NodeState, Role};
+use skep_model::secret::SecretBytes;
+use skep_model::validate;
+use skep_store::{Change, ObjectKey};
+
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::request::Request;
+
+pub(crate) fn update(request: &Request<'_>, reference: &str, version: u64, spec: &NodeSpec) -> Result<Admitted> {
+    let node = request.view.find_node(reference)?;
+    if node.spec.role == Role::Manager && spec.role == Role::Worker {
+        check_demotion(request, node)?;
+    }
+    validate::node_labels(&spec.labels)?;
+    let change = Change::SetNodeSpec { node_id: node.id.clone(), spec: spec.clone() };
+    request.admit_update(ObjectKey::Node(node.id.clone()), version, vec![change])
+}
+
+/// Makes swarmkit's checks. The leader checks again before it removes the voter.
+fn check_demotion(request: &Request<'_>, node: &Node) -> Result<()> {
+    let Some(manager) = &node.manager else { return Ok(()) };
+    let mut others = request.view.nodes().filter(|other| other.id != node.id);
+    if !others.any(|other| other.spec.role == Role::Manager && other.manager.is_some()) {
+        return Err(Denied::precondition("attempting to demote the last manager of the swarm"));
+    }
+    if !request.facts.dispensable_managers.contains(&manager.raft_id) {
+        return Err(Denied::precondition("can't remove member from the raft: this would result in a loss of quorum"));
+    }
+    Ok(())
+}
+
+pub(crate) fn remove(request: &Request<'_>, reference: &str, force: bool) -> Result<Admitted> {
+    let node = request.view.find_node(reference)?;
+    let id = &node.id;
+    // A manager that left by itself is no longer in consensus, whatever its role. swarmkit requires no demotion then
+    // either.
+    if node.manager.is_some() {
+        return Err(Denied::precondition(format!(
+            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before \
+             removal"
+        )));
+    }
+    if !force && node.status.state == NodeState::Ready {
+        return Err(Denied::precondition(format!("node {id} is not down and can't be removed")));
+    }
+    // The removed node knew the gossip key. Replacing it in the same batch changes the swarm's version only once.
+    let key = GossipKey { number: request.facts.id as u32, secret: SecretBytes(request.facts.keys[0].to_vec()) };
+    Ok(request.admit(vec![Change::RemoveNode { node_id: id.clone() }, Change::SetGossipKey(key)]))
+}

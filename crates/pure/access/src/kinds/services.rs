@@ -1,0 +1,209 @@
+//! Creates, updates and removes services.
+
+use skep_model::error::RpcCode;
+use skep_model::network::HOST_NETWORKS;
+use skep_model::reference::Reference;
+use skep_model::service::{Service, ServiceSpec};
+use skep_model::{ErrorKind, ServiceId, validate};
+use skep_store::{Change, LookupError, ObjectKey, View};
+
+use super::{networks, rollbacks};
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::facts::{Errand, ImageLookup};
+use crate::intent::RegistryAuthFrom;
+use crate::operator::{Operator, labelled_objects};
+use crate::ports::reserved_port;
+use crate::request::Request;
+
+pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool) -> Result<Admitted> {
+    let mut spec = spec.clone();
+    name_host_networks(request, &mut spec)?;
+    request.authorize(|operator| {
+        operator.confine_volumes(&mut spec, None);
+        operator.may_run(&spec, None)?;
+        operator.may_name(&spec.name)
+    })?;
+    if spec.name.is_empty() {
+        spec.name = skep_model::names::invent(request.facts.id);
+    }
+    check(&spec)?;
+    resolve(request.view, &mut spec)?;
+    let warning = if pin_image { pin(request, &mut spec)? } else { None };
+    rollbacks::record_chooser(request, &mut spec, None);
+    let id = ServiceId::from_bits(request.facts.id);
+    let used = labelled_objects(&spec);
+    let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
+    Ok(request.owning(used, admitted).creating(&id).warning(warning))
+}
+
+pub(crate) fn update(
+    request: &Request<'_>,
+    reference: &str,
+    version: u64,
+    spec: &ServiceSpec,
+    credentials: RegistryAuthFrom,
+    pin_image: bool,
+) -> Result<Admitted> {
+    let service = request.view.find_service(reference)?;
+    let present = &service.spec;
+    request.authorize(|operator| operator.owns(&present.labels))?;
+    let mut spec = spec.clone();
+    name_host_networks(request, &mut spec)?;
+    if spec.task.container.pull_auth.is_none() {
+        inherit_credentials(request, &mut spec, service, credentials)?;
+    }
+    request.authorize(|operator| {
+        operator.confine_volumes(&mut spec, Some(present));
+        operator.may_run(&spec, Some(present))
+    })?;
+    check(&spec)?;
+    if spec.name != present.name {
+        return Err(unimplemented("renaming services is not supported"));
+    }
+    if std::mem::discriminant(&spec.mode) != std::mem::discriminant(&present.mode) {
+        return Err(unimplemented("service mode change is not allowed"));
+    }
+    resolve(request.view, &mut spec)?;
+    // Only new tasks get an address on the ingress network, and a label alone replaces none.
+    if spec.ingress_ports().next().is_none() && spec.is_on_ingress() && !present.is_on_ingress() {
+        spec.task.force_update = spec.task.force_update.wrapping_add(1);
+    }
+    let warning = if pin_image { pin(request, &mut spec)? } else { None };
+    rollbacks::record_chooser(request, &mut spec, Some(present));
+    let used = labelled_objects(&spec);
+    let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
+    let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
+    Ok(request.owning(used, admitted).warning(warning))
+}
+
+pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted> {
+    let service = request.view.find_service(reference)?;
+    request.authorize(|operator| operator.owns(&service.spec.labels))?;
+    let admitted = request.admit(vec![Change::RemoveService { service_id: service.id.clone() }]);
+    Ok(request.owning([ObjectKey::Service(service.id.clone())], admitted))
+}
+
+fn unimplemented(text: &str) -> Denied {
+    Denied::Rpc { code: RpcCode::Unimplemented, text: text.to_owned(), kind: ErrorKind::NotImplemented }
+}
+
+/// Services can join the predefined networks of their hosts. A client names these by their id on this host, so this
+/// puts in the name. Every other network of one host is refused (moby `populateNetworkID`).
+fn name_host_networks(request: &Request<'_>, spec: &mut ServiceSpec) -> Result<()> {
+    for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
+        if request.view.find_network(&attachment.target).is_ok() {
+            continue;
+        }
+        match networks::local_name(request, &attachment.target)? {
+            // The spec will be refused, so the others need no look.
+            None if !HOST_NETWORKS.contains(&attachment.target.as_str()) => break,
+            None => {}
+            Some(name) if HOST_NETWORKS.contains(&name) => name.clone_into(&mut attachment.target),
+            Some("none") => return Err(LookupError::NotFound { kind: "network", reference: "none".into() }.into()),
+            Some(name) => {
+                return Err(Denied::Forbidden(format!(
+                    "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, \
+                     such as those created with the overlay driver."
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn inherit_credentials(
+    request: &Request<'_>,
+    spec: &mut ServiceSpec,
+    service: &Service,
+    from: RegistryAuthFrom,
+) -> Result<()> {
+    let source = match from {
+        RegistryAuthFrom::Spec => Some(&service.spec),
+        RegistryAuthFrom::PreviousSpec => service.previous_spec.as_deref(),
+    };
+    let source = source.ok_or_else(|| Denied::Internal("service does not have a previous spec".into()))?;
+    request.authorize(|_| Operator::may_inherit_credentials(spec, source))?;
+    spec.task.container.pull_auth.clone_from(&source.task.container.pull_auth);
+    Ok(())
+}
+
+/// Validates the parts of a spec that do not depend on the View.
+fn check(spec: &ServiceSpec) -> Result<()> {
+    validate::service(spec)?;
+    skep_routes::check_labels(&spec.labels).map_err(Denied::Invalid)?;
+    skep_agent::spec::check_templates(spec).map_err(Denied::Invalid)?;
+    // swarmkit returns this error without a code, and moby answers 500 for it.
+    validate::constraints(spec).map_err(|invalid| Denied::Rpc {
+        code: RpcCode::Unknown,
+        text: invalid.0,
+        kind: ErrorKind::Internal,
+    })
+}
+
+/// Replaces names of networks by ids. Fails if a network, secret or config does not exist, or a port is reserved for
+/// the swarm.
+fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
+    if let Some(text) = reserved_port(view, spec) {
+        return Err(Denied::Invalid(text));
+    }
+    for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
+        if HOST_NETWORKS.contains(&attachment.target.as_str()) {
+            continue;
+        }
+        let network = view.find_network(&attachment.target)?;
+        if network.spec.ingress {
+            return Err(Denied::Invalid(format!(
+                "Service cannot be explicitly attached to the ingress network \"{}\"",
+                network.spec.name
+            )));
+        }
+        attachment.target = network.id.to_string();
+    }
+    // The id and the name must be of the same object, as in swarmkit.
+    let container = &spec.task.container;
+    let lost_secrets = container
+        .secrets
+        .iter()
+        .filter(|used| view.secret(&used.secret_id).is_none_or(|found| found.name != used.secret_name));
+    all_found("secret", lost_secrets.map(|used| used.secret_name.as_str()).collect())?;
+    let lost_configs = container
+        .configs
+        .iter()
+        .filter(|used| view.config(&used.config_id).is_none_or(|found| found.name != used.config_name));
+    all_found("config", lost_configs.map(|used| used.config_name.as_str()).collect())
+}
+
+fn all_found(kind: &str, lost: Vec<&str>) -> Result<()> {
+    match lost[..] {
+        [] => Ok(()),
+        [name] => Err(Denied::Invalid(format!("{kind} not found: {name}"))),
+        _ => Err(Denied::Invalid(format!("{kind}s not found: {}", lost.join(", ")))),
+    }
+}
+
+/// Adds the digest to an image that has none. Returns moby's warning if the registry did not answer.
+fn pin(request: &Request<'_>, spec: &mut ServiceSpec) -> Result<Option<String>> {
+    let container = &mut spec.task.container;
+    let Some(reference) = container.image.parse::<Reference>().ok().filter(|image| image.digest.is_none()) else {
+        return Ok(None);
+    };
+    match &request.facts.image {
+        None => {
+            let credentials = container.pull_auth.clone();
+            Err(Denied::Lacks(Errand::ResolveImage { image: Box::new(reference), credentials }))
+        }
+        Some(ImageLookup::Found { digest: None }) => Ok(None),
+        Some(ImageLookup::Found { digest }) => {
+            container.image = Reference { digest: digest.clone(), ..reference }.familiar();
+            Ok(None)
+        }
+        Some(ImageLookup::Failed) => {
+            let image = &container.image;
+            Ok(Some(format!(
+                "image {image} could not be accessed on a registry to record\nits digest. Each node will access \
+                 {image} independently,\npossibly leading to different nodes running different\nversions of the image.\n"
+            )))
+        }
+    }
+}

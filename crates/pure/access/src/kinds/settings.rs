@@ -1,0 +1,18 @@
+//! Updates the settings of the dashboard, single sign-on, metrics, alerts and failover.
+
+use std::collections::BTreeMap;
+
+use skep_model::resource::{ONLY, Resource};
+
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::request::Request;
+
+pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<String>>) -> Result<Admitted> {
+    let mut settings = request.view.settings();
+    for (key, value) in changes {
+        settings.set(key, value.clone()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    }
+    let keys = Vec::from_iter(changes.keys().map(String::as_str)).join(" ");
+    Ok(request.admit_as("settings.update", keys, vec![request.view.put(Resource::new(ONLY, settings))]))
+}

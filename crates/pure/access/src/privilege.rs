@@ -1,0 +1,296 @@
+//! Lists the settings of a service that reach outside its stack.
+//!
+//! A service can be root on its host, or take another stack's data and traffic. An operator keeps the privileges that
+//! an admin gave to a service, and cannot add or widen one. Two privileges are equal only if all settings that decide
+//! their reach are equal.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::rc::Rc;
+
+use skep_model::container::Ulimit;
+use skep_model::generic::GenericResource;
+use skep_model::network::HOST_NETWORKS;
+use skep_model::proxy::ProxySettings;
+use skep_model::resource::ONLY;
+use skep_model::service::{Mode, Protocol, PublishMode, ServiceSpec};
+use skep_model::task::{AppArmor, ContainerSpec, LogDriver, Mount, MountKind, Privileges, Seccomp};
+use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
+use skep_model::{ConfigId, Labels, STACK_LABEL, SecretId};
+use skep_routes::selection;
+use skep_store::View;
+
+/// Every task takes memory on all managers.
+const MAX_REPLICAS: u64 = 1000;
+
+/// Labels by which tools assign a container or volume to its owner.
+const OWNER_LABELS: [&str; 2] = [STACK_LABEL, "com.docker.compose.project"];
+
+/// Limits that let a process take the CPU from other containers and from the daemon.
+const PRIORITY_ULIMITS: [&str; 2] = ["rtprio", "nice"];
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Privilege<'a> {
+    /// A mount that is harmless on a worker may not be so on a manager, so the placement belongs to it.
+    Container {
+        setting: ContainerPrivilege<'a>,
+        constraints: Rc<BTreeSet<&'a String>>,
+    },
+    /// On a shared network, a name can take the clients of another service.
+    Network {
+        name: &'a str,
+        aliases: &'a [String],
+        hostname: &'a str,
+        template_input: Option<&'a Labels>,
+    },
+    /// Options of an attachment set sysctls in the container.
+    NetworkOptions {
+        name: &'a str,
+        options: &'a Labels,
+    },
+    Alias(&'a str),
+    /// `count` tells apart the ports that the allocator numbers, which are all 0.
+    Port {
+        published: u16,
+        protocol: Protocol,
+        mode: PublishMode,
+        count: usize,
+    },
+    /// Routes count only as a whole: a part could lack the middleware that guards the rest.
+    Routes(BTreeSet<(&'a str, &'a str)>),
+    Replicas(u64),
+    OwnProxy,
+    LogDriver(&'a LogDriver),
+    GenericResource(&'a GenericResource),
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum ContainerPrivilege<'a> {
+    /// `template_input` has the service's labels if a template in the mount reads them.
+    Mount {
+        mount: &'a Mount,
+        template_input: Option<&'a Labels>,
+    },
+    Secret {
+        id: &'a SecretId,
+        name: &'a str,
+    },
+    Config {
+        id: &'a ConfigId,
+        name: &'a str,
+    },
+    Sysctl {
+        key: &'a str,
+        value: &'a str,
+    },
+    Capability(&'a str),
+    OomScore(i64),
+    Ulimit(&'a Ulimit),
+    SecurityOptions(&'a Privileges),
+    OwnerLabel {
+        key: &'a str,
+        value: &'a str,
+    },
+}
+
+impl fmt::Display for Privilege<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Container { setting, .. } => setting.fmt(f),
+            Self::Network { name, .. } => write!(f, "the network {name}"),
+            Self::NetworkOptions { name, .. } => write!(f, "these driver options on the network {name}"),
+            Self::Alias(alias) => write!(f, "the alias {alias}"),
+            Self::Port { published, .. } => write!(f, "the published port {published}"),
+            Self::Routes(_) => f.write_str("these routes"),
+            Self::Replicas(count) => write!(f, "{count} replicas"),
+            Self::OwnProxy => f.write_str("a proxy of its own"),
+            Self::LogDriver(_) => f.write_str("these log options"),
+            Self::GenericResource(_) => f.write_str("generic resources"),
+        }
+    }
+}
+
+impl fmt::Display for ContainerPrivilege<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mount { mount, .. } => write!(f, "the mount {}:{}", mount.source, mount.target),
+            Self::Secret { name, .. } => write!(f, "the secret {name}"),
+            Self::Config { name, .. } => write!(f, "the config {name}"),
+            Self::Sysctl { key, .. } => write!(f, "the sysctl {key}"),
+            Self::Capability(name) => write!(f, "the capability {name}"),
+            Self::OomScore(_) => f.write_str("a negative OOM score"),
+            Self::Ulimit(limit) => write!(f, "the ulimit {}", limit.name),
+            Self::SecurityOptions(_) => f.write_str("these security options"),
+            Self::OwnerLabel { key, value } => write!(f, "the container label {key}={value}"),
+        }
+    }
+}
+
+/// The stacks inside which a setting is no privilege.
+#[derive(Clone, Copy)]
+pub(crate) struct Boundary<'a> {
+    pub(crate) stacks: &'a BTreeSet<String>,
+    pub(crate) view: &'a View,
+}
+
+impl<'a> Boundary<'a> {
+    pub(crate) fn privileges(self, spec: &'a ServiceSpec) -> Vec<Privilege<'a>> {
+        let constraints = Rc::new(constraints(spec));
+        let placed = |setting| Privilege::Container { setting, constraints: constraints.clone() };
+        let mut found: Vec<Privilege<'a>> = self.container_privileges(spec).into_iter().map(placed).collect();
+        found.extend(self.network_privileges(spec));
+        found.extend(port_privileges(spec));
+        let routes = BTreeSet::from_iter(selection::route_definitions(spec));
+        found.extend((!routes.is_empty()).then_some(Privilege::Routes(routes)));
+        if let Mode::Replicated { replicas: count } | Mode::ReplicatedJob { max_concurrent: count, .. } = spec.mode {
+            found.extend((count > MAX_REPLICAS).then_some(Privilege::Replicas(count)));
+        }
+        found.extend(selection::is_other_proxy(spec).then_some(Privilege::OwnProxy));
+        found.extend(spec.task.log_driver.iter().filter(|driver| !logs_locally(driver)).map(Privilege::LogDriver));
+        let generic = spec.task.resources.iter().flat_map(|resources| &resources.generic);
+        found.extend(generic.map(Privilege::GenericResource));
+        found
+    }
+
+    fn container_privileges(self, spec: &'a ServiceSpec) -> Vec<ContainerPrivilege<'a>> {
+        // Every field is named, so that a new one needs a decision.
+        #[rustfmt::skip]
+        let ContainerSpec {
+            mounts, secrets, configs, sysctls, capability_add, oom_score_adj, privileges, ulimits, labels,
+            image: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, tty: _,
+            open_stdin: _, read_only: _, init: _, stop_signal: _, stop_grace_period: _, healthcheck: _, hosts: _,
+            dns: _, isolation: _, capability_drop: _, pull_auth: _,
+        } = &spec.task.container;
+        let mut found = Vec::new();
+        for mount in mounts.iter().filter(|mount| !self.contains_mount(mount)) {
+            let template_input = templates_of(mount).any(|text| reads_labels(text)).then_some(&spec.labels);
+            found.push(ContainerPrivilege::Mount { mount, template_input });
+        }
+        for used in secrets {
+            if !self.view.secret(&used.secret_id).is_some_and(|secret| self.contains(&secret.labels)) {
+                found.push(ContainerPrivilege::Secret { id: &used.secret_id, name: &used.secret_name });
+            }
+        }
+        for used in configs {
+            if !self.view.config(&used.config_id).is_some_and(|config| self.contains(&config.labels)) {
+                found.push(ContainerPrivilege::Config { id: &used.config_id, name: &used.config_name });
+            }
+        }
+        found.extend(sysctls.iter().map(|(key, value)| ContainerPrivilege::Sysctl { key, value }));
+        found.extend(capability_add.iter().map(|name| ContainerPrivilege::Capability(name)));
+        found.extend((*oom_score_adj < 0).then_some(ContainerPrivilege::OomScore(*oom_score_adj)));
+        found.extend(ulimits.iter().filter(|limit| raises_priority(limit)).map(ContainerPrivilege::Ulimit));
+        found.extend(privileges.iter().filter(|options| !is_default(options)).map(ContainerPrivilege::SecurityOptions));
+        found.extend(self.foreign_owners(labels).map(|(key, value)| ContainerPrivilege::OwnerLabel { key, value }));
+        found
+    }
+
+    fn network_privileges(self, spec: &'a ServiceSpec) -> Vec<Privilege<'a>> {
+        let called = self.hosts_called_by_others();
+        let hostname = &spec.task.container.hostname;
+        let template_input = reads_labels(hostname).then_some(&spec.labels);
+        let mut found = Vec::new();
+        for attachment in spec.task.networks.iter().chain(&spec.networks) {
+            let is_of_host = HOST_NETWORKS.contains(&attachment.target.as_str());
+            let network = self.view.find_network(&attachment.target).ok().filter(|_| !is_of_host);
+            let name = network.map_or(&attachment.target, |network| &network.spec.name);
+            if !network.is_some_and(|network| self.contains(&network.spec.labels)) {
+                found.push(Privilege::Network { name, aliases: &attachment.aliases, hostname, template_input });
+            }
+            if !attachment.driver_options.is_empty() {
+                found.push(Privilege::NetworkOptions { name, options: &attachment.driver_options });
+            }
+            let reaches_out = |alias: &&String| alias.contains('.') || called.contains(&alias.to_lowercase());
+            found.extend(attachment.aliases.iter().filter(reaches_out).map(|alias| Privilege::Alias(alias)));
+        }
+        found
+    }
+
+    /// The proxy of release 0.1.0 finds the servers of other stacks' routes by their aliases, on any network.
+    fn hosts_called_by_others(self) -> BTreeSet<String> {
+        let services = self.view.services().map(|service| &service.spec.labels).filter(|labels| !self.contains(labels));
+        let settings = self.view.get::<ProxySettings>(ONLY).map(|settings| &settings.spec.0);
+        services.chain(settings).flat_map(selection::called_hosts).collect()
+    }
+
+    /// Whether an object with these labels belongs to one of the stacks.
+    fn contains(self, labels: &Labels) -> bool {
+        labels.get(STACK_LABEL).is_some_and(|stack| self.stacks.contains(stack))
+    }
+
+    fn contains_mount(self, mount: &Mount) -> bool {
+        match mount.kind {
+            MountKind::Bind => false,
+            MountKind::Tmpfs => mount.tmpfs.as_ref().is_none_or(|tmpfs| tmpfs.options.is_empty()),
+            MountKind::Volume => {
+                let labels = mount.volume.as_ref().map(|volume| &volume.labels);
+                let names_other_owner = labels.is_some_and(|labels| self.foreign_owners(labels).next().is_some());
+                // The name alone may lead to any volume. The node checks the volume of a confined mount.
+                let is_confined =
+                    labels.is_some_and(|labels| labels.contains_key(CONFINED_LABEL) && self.contains(labels));
+                asks_for_plain_volume(mount) && !names_other_owner && (mount.source.is_empty() || is_confined)
+            }
+        }
+    }
+
+    fn foreign_owners(self, labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
+        let owners = OWNER_LABELS.into_iter().filter_map(|key| labels.get_key_value(key));
+        owners.filter(move |(_, owner)| !self.stacks.contains(*owner))
+    }
+}
+
+pub(crate) fn constraints(spec: &ServiceSpec) -> BTreeSet<&String> {
+    spec.task.placement.iter().flat_map(|placement| &placement.constraints).collect()
+}
+
+pub(crate) fn asks_for_plain_volume(mount: &Mount) -> bool {
+    let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+    mount.kind == MountKind::Volume && driver.is_none_or(|(name, options)| is_plain(name, options))
+}
+
+fn port_privileges(spec: &ServiceSpec) -> impl Iterator<Item = Privilege<'_>> {
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let mut counts = BTreeMap::new();
+    for port in ports.clone() {
+        *counts.entry(port.published_port).or_insert(0) += 1;
+    }
+    ports.map(move |port| Privilege::Port {
+        published: port.published_port,
+        protocol: port.protocol,
+        mode: port.mode,
+        count: counts[&port.published_port],
+    })
+}
+
+/// The texts of a mount in which the node fills in templates.
+fn templates_of(mount: &Mount) -> impl Iterator<Item = &String> {
+    let labels = mount.volume.iter().flat_map(|volume| volume.labels.values());
+    let drivers = mount.volume.iter().flat_map(|volume| &volume.driver);
+    let driver_texts = drivers.flat_map(|(name, options)| options.values().chain([name]));
+    [&mount.source, &mount.target].into_iter().chain(labels).chain(driver_texts)
+}
+
+fn reads_labels(template: &str) -> bool {
+    template.contains("{{") && template.contains(".Labels")
+}
+
+fn raises_priority(limit: &Ulimit) -> bool {
+    let is_zero = limit.soft == 0 && limit.hard == 0;
+    !is_zero && PRIORITY_ULIMITS.iter().any(|name| name.eq_ignore_ascii_case(&limit.name))
+}
+
+/// Without a name, the options go to the host's default driver, which may send logs elsewhere.
+fn logs_locally(driver: &LogDriver) -> bool {
+    match driver.name.as_str() {
+        "json-file" | "local" | "none" => true,
+        "" => driver.options.keys().all(|key| key == "max-size" || key == "max-file"),
+        _ => false,
+    }
+}
+
+fn is_default(Privileges { credential_spec, selinux, seccomp, apparmor, no_new_privileges: _ }: &Privileges) -> bool {
+    matches!(
+        (credential_spec, selinux, seccomp, apparmor),
+        (None, None, None | Some(Seccomp::Default), None | Some(AppArmor::Default))
+    )
+}

@@ -1,0 +1,36 @@
+//! Removes the proxy's settings from texts for callers who are no admins. Errors quote them: a DNS hook's URL may hold
+//! a token, and its output anything.
+
+use skep_model::certificate::Certificate;
+use skep_model::explain::Explanation;
+use skep_model::proxy::ProxyStatus;
+use skep_store::View;
+
+const HIDDEN: &str = "only an admin may see the reason";
+/// Beginning of an answer from the ACME server, such as a name that does not resolve.
+const ACME_ANSWER: &str = "API error";
+/// Beginning of a warning about a setting.
+const ABOUT_SETTINGS: &str = "settings: ";
+
+pub fn proxy_status(status: &mut ProxyStatus) {
+    for certificate in status.certificates.iter_mut().filter(|certificate| is_private(&certificate.error)) {
+        HIDDEN.clone_into(&mut certificate.error);
+    }
+    for warning in status.warnings.iter_mut().filter(|warning| warning.starts_with(ABOUT_SETTINGS)) {
+        *warning = format!("{ABOUT_SETTINGS}one is invalid; {HIDDEN}");
+    }
+}
+
+/// `view` is the one that the explanation was made from.
+pub fn explanation(explanation: &mut Explanation, view: &View) {
+    let failures = view.all::<Certificate>().filter_map(|stored| Some(&stored.status.failure.as_ref()?.error));
+    for failure in failures.filter(|failure| is_private(failure)) {
+        for finding in &mut explanation.findings {
+            finding.says = finding.says.replace(failure, HIDDEN);
+        }
+    }
+}
+
+fn is_private(failure: &str) -> bool {
+    !failure.is_empty() && !failure.starts_with(ACME_ANSWER)
+}

@@ -1,0 +1,299 @@
+//! Property: no sequence of operators' requests, with an admin's updates, failures and rollbacks between them, reaches
+//! a privilege, volume, secret or route that an admin has not given to the stack.
+//!
+//! The oracle shares no code with `privilege` or `operator`. It looks at what a service reaches after each step, on one
+//! node with volumes and a proxy, and keeps its own books of who gave what and who created each volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use skep_model::NetworkId;
+use skep_model::container::Ulimit;
+use skep_model::proxy::RoutedService;
+use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig};
+use skep_model::task::{FileTarget, SecretReference, VolumeOptions};
+use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
+use skep_routes::service::{Location, ServiceKind};
+
+use super::*;
+use crate::Operator;
+
+const SERVICES: [&str; 3] = ["shop_web", "shop_api", "shop_eu_web"];
+const VOLUMES: [&str; 2] = ["shop_certs", "shop_eu_db"];
+const CALLS_AUTH: (&str, &str) = ("traefik.http.services.auth.loadbalancer.server.url", "http://auth");
+
+fn stack_of(service: &str) -> &str {
+    service.rsplit_once('_').unwrap().0
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum VolumeStyle {
+    /// `--mount src=NAME`.
+    ByName,
+    /// Labelled with the service's stack, as by `docker stack deploy`.
+    OfStack,
+    /// Labelled as if the door had confined it to the other stack.
+    Forged,
+    /// A folder of the host, by driver options.
+    HostFolder,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Edit {
+    Bind,
+    Capability,
+    RealTime,
+    Port,
+    Route,
+    BankSecret,
+    BankNetwork,
+    Volume(&'static str, VolumeStyle, bool),
+    AliasAuth,
+    CallAuth,
+    RollBackOnFailure,
+    DropMounts,
+    DropOthers,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// Creates the service if it is missing.
+    Edit(Edit),
+    RollBack,
+    Fail,
+    Remove,
+    OpenFiles(&'static str),
+}
+
+fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
+    use Edit::*;
+    let styles = vec![VolumeStyle::ByName, VolumeStyle::OfStack, VolumeStyle::Forged, VolumeStyle::HostFolder];
+    let volume = (select(&VOLUMES[..]), select(styles), any::<bool>());
+    let step = prop_oneof![
+        4 => select(vec![Bind, Capability, RealTime, Port, Route, BankSecret, BankNetwork]).prop_map(Step::Edit),
+        4 => volume.prop_map(|(name, style, read_only)| Step::Edit(Volume(name, style, read_only))),
+        2 => select(vec![AliasAuth, CallAuth]).prop_map(Step::Edit),
+        6 => select(vec![RollBackOnFailure, DropMounts, DropOthers]).prop_map(Step::Edit),
+        5 => select(vec![Step::RollBack, Step::Fail, Step::Fail, Step::Fail, Step::Remove]),
+        1 => select(&VOLUMES[..]).prop_map(Step::OpenFiles),
+    ];
+    prop::collection::vec((any::<bool>(), select(&SERVICES[..]), step), 1..60)
+}
+
+fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
+    let stack = stack_of(&spec.name).to_owned();
+    let container = &mut spec.task.container;
+    match edit {
+        Edit::Bind => add_mount(spec, "/").target = "/host".into(),
+        Edit::Capability => container.capability_add = vec!["CAP_SYS_ADMIN".into()],
+        Edit::RealTime => container.ulimits = vec![Ulimit { name: "rtprio".into(), soft: 99, hard: 99 }],
+        Edit::Port => {
+            let ports = vec![PortConfig { target_port: 80, ..PortConfig::default() }];
+            spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+        }
+        Edit::Route => _ = spec.labels.insert("skep.http".into(), "bank.test".into()),
+        Edit::BankSecret => {
+            let secret_id = view.find_secret("bank_key").unwrap().id.clone();
+            let file = FileTarget { name: "key".into(), ..FileTarget::default() };
+            container.secrets = vec![SecretReference { secret_id, secret_name: "bank_key".into(), file }];
+        }
+        Edit::BankNetwork => _ = attach(spec, "bank_net"),
+        Edit::Volume(name, style, read_only) => {
+            container.mounts.retain(|mount| mount.source != name);
+            let mut volume = VolumeOptions::default();
+            match style {
+                VolumeStyle::ByName => {}
+                VolumeStyle::OfStack => volume.labels = of_stack(&stack),
+                VolumeStyle::Forged => {
+                    volume.labels = of_stack(if stack == "shop" { "shop_eu" } else { "shop" });
+                    volume.labels.insert(CONFINED_LABEL.into(), "true".into());
+                }
+                VolumeStyle::HostFolder => {
+                    volume.labels = of_stack(&stack);
+                    volume.driver = Some(("local".into(), [("device".into(), "/etc".into())].into()));
+                }
+            }
+            let mount = add_mount(spec, name);
+            *mount = Mount { target: format!("/{name}"), read_only, volume: Some(volume), ..mount.clone() };
+        }
+        Edit::AliasAuth => attach(spec, "shop_net").aliases.push("auth".into()),
+        Edit::CallAuth => _ = spec.labels.insert(CALLS_AUTH.0.into(), CALLS_AUTH.1.into()),
+        Edit::RollBackOnFailure => {
+            spec.update = Some(UpdateConfig { failure_action: FailureAction::Rollback, ..UpdateConfig::default() });
+        }
+        Edit::DropMounts => container.mounts.clear(),
+        Edit::DropOthers => {
+            let mounts = std::mem::take(&mut container.mounts);
+            *spec = ServiceSpec { name: spec.name.clone(), update: spec.update, ..web(&stack, |_| ()) };
+            spec.task.container.mounts = mounts;
+        }
+    }
+}
+
+/// A volume on the node.
+struct Volume {
+    labels: Labels,
+    options: Labels,
+    /// The stack of the service that created it, or that an admin named in its label.
+    owner: String,
+    is_made_by_operator: bool,
+}
+
+impl Volume {
+    fn existing<'a>(&'a self, name: &'a str) -> ExistingVolume<'a> {
+        ExistingVolume { name, driver: "local", options: &self.options, labels: &self.labels }
+    }
+
+    fn is_own(&self, stack: &str) -> bool {
+        self.owner == stack && self.options.is_empty()
+    }
+}
+
+/// The oracle's books for one service.
+#[derive(Default)]
+struct Books {
+    given: BTreeSet<String>,
+    reached: BTreeSet<String>,
+    /// Whether an admin chose to roll back on failure, in the spec and in the previous one.
+    is_admins_action: [bool; 2],
+}
+
+struct World {
+    swarm: Swarm,
+    volumes: BTreeMap<String, Volume>,
+    books: BTreeMap<&'static str, Books>,
+}
+
+impl World {
+    /// Returns whether the step's effect is an admin's will, or `None` if it had none.
+    fn step(&mut self, is_admin: bool, name: &'static str, step: Step) -> Option<bool> {
+        let stack = stack_of(name);
+        let role = if is_admin { ADMIN.to_owned() } else { format!("operator:{stack}") };
+        let present = self.swarm.view().find_service(name).ok().map(|service| service.spec.clone());
+        let action = &mut self.books.entry(name).or_default().is_admins_action;
+        match (step, present) {
+            (Step::Edit(edit), present) => {
+                let mut spec = present.unwrap_or_else(|| web(stack, |spec| spec.name = name.into()));
+                let chooses = matches!(edit, Edit::RollBackOnFailure) && spec.update.is_none();
+                apply(edit, &mut spec, self.swarm.view());
+                self.swarm.deploy(&role, spec).ok()?;
+                *action = [if chooses { is_admin } else { action[0] }, action[0]];
+                Some(is_admin)
+            }
+            (Step::OpenFiles(volume_name), _) => {
+                let volume = self.volumes.get(volume_name)?;
+                let operator = Operator { stacks: &[stack.to_owned()].into(), view: self.swarm.view() };
+                let is_open = operator.may_open(volume.existing(volume_name)).is_ok();
+                assert!(!is_open || volume.is_own(stack), "the operator of {stack} opens {volume_name}");
+                None
+            }
+            (_, None) => None,
+            (Step::RollBack, Some(_)) => {
+                self.swarm.roll_back(&role, name).ok()?;
+                action.reverse();
+                Some(is_admin)
+            }
+            (Step::Fail, Some(_)) => {
+                self.swarm.fail_update(name).ok()?;
+                action.reverse();
+                Some(action[1])
+            }
+            (Step::Remove, Some(_)) => {
+                self.swarm.ask(&role, &Intent::RemoveService { reference: name.into() }).ok()?;
+                self.books.remove(name);
+                None
+            }
+        }
+    }
+
+    /// Runs the service on the node, and lists what it reaches outside its stack.
+    fn run(&mut self, spec: &ServiceSpec, is_admin: bool) -> BTreeSet<String> {
+        let stack = stack_of(&spec.name);
+        let container = &spec.task.container;
+        let bank_net = &self.swarm.view().find_network("bank_net").unwrap().id;
+        let settings = [
+            ("the host's root", container.mounts.iter().any(|mount| mount.source == "/")),
+            ("a capability", !container.capability_add.is_empty()),
+            ("real-time priority", !container.ulimits.is_empty()),
+            ("a port", spec.endpoint.is_some()),
+            ("a route", spec.labels.contains_key("skep.http")),
+            ("a secret", !container.secrets.is_empty()),
+            ("a network", spec.networks().iter().any(|attachment| attachment.target == bank_net.as_str())),
+        ];
+        let mut reached: BTreeSet<String> =
+            settings.iter().filter(|(_, has)| *has).map(|(what, _)| (*what).into()).collect();
+        for mount in container.mounts.iter().filter(|mount| mount.source != "/") {
+            let name = &mount.source;
+            let asked = mount.volume.clone().unwrap();
+            let named_stack = asked.labels.get(STACK_LABEL);
+            let volume = self.volumes.entry(name.clone()).or_insert_with(|| Volume {
+                labels: asked.labels.clone(),
+                options: asked.driver.clone().map(|(_, options)| options).unwrap_or_default(),
+                owner: named_stack.filter(|_| is_admin).map_or(stack, String::as_str).to_owned(),
+                is_made_by_operator: !is_admin,
+            });
+            if volume.existing(name).check_mount(&asked.labels).is_err() || volume.is_own(stack) {
+                continue;
+            }
+            let is_squatted = volume.is_made_by_operator && named_stack.is_some_and(|named| *named != volume.owner);
+            assert!(!is_squatted, "{stack} keeps its data in {name}, which the operator of {} reads", volume.owner);
+            reached.insert(format!("reading {name}"));
+            reached.extend((!mount.read_only).then(|| format!("writing {name}")));
+        }
+        reached
+    }
+
+    /// Checks that each route which calls `auth` reaches no service of another stack.
+    fn check_routes(&self) {
+        let specs = || self.swarm.view().services().map(|service| &service.spec);
+        for calling in specs().filter(|spec| spec.labels.contains_key(CALLS_AUTH.0)) {
+            let routed = Vec::from_iter(specs().map(|spec| {
+                RoutedService {
+                    name: spec.name.clone(),
+                    stack: stack_of(&spec.name).to_owned(),
+                    aliases: spec.networks().iter().flat_map(|attachment| attachment.aliases.clone()).collect(),
+                    labels: (spec.name == calling.name)
+                        .then(|| (CALLS_AUTH.0.into(), CALLS_AUTH.1.into()))
+                        .into_iter()
+                        .collect(),
+                    network: Some(NetworkId::from_bits(1)),
+                    ..RoutedService::default()
+                }
+            }));
+            let config = skep_routes::compile(&Labels::new(), &routed, &BTreeMap::new());
+            for service in &config.services {
+                let ServiceKind::Balancer(balancer) = &service.kind else { continue };
+                for server in &balancer.servers {
+                    let Location::Pool(called) = &server.location else { continue };
+                    assert_eq!(stack_of(called), stack_of(&calling.name), "{called} takes a route of {}", calling.name);
+                }
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_operator_reaches_only_what_an_admin_gave_to_the_stack(steps in steps(), is_upgrading in any::<bool>()) {
+        let mut swarm = Swarm::of_format(if is_upgrading { Format::FIRST } else { Format::NEWEST });
+        let role = "operator:shop,shop_eu".parse().unwrap();
+        swarm.ask(ADMIN, &Intent::CreateToken { name: "ci".into(), role, digest: String::new(), life: None }).unwrap();
+        let mut world = World { swarm, volumes: BTreeMap::new(), books: BTreeMap::new() };
+        for (is_admin, name, step) in steps {
+            let Some(is_admins_will) = world.step(is_admin, name, step) else { continue };
+            let spec = world.swarm.service(name).spec.clone();
+            let reached = world.run(&spec, is_admins_will);
+            let books = world.books.entry(name).or_default();
+            if is_admins_will {
+                books.given.retain(|what| reached.contains(what) || !books.reached.contains(what));
+                books.given.extend(reached.difference(&books.reached).cloned());
+            }
+            prop_assert!(reached.is_subset(&books.given), "{name} reaches {reached:?}, and was given {:?}", books.given);
+            books.reached = reached;
+            world.check_routes();
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The only way for a user's write into the swarm's state. [`skep_access::admit`] decides; this module supplies the
+//! facts, proposes the batch and writes the audit log.
+
+use std::time::Duration;
+
+use skep_access::{
+    Admitted, Caller, Denied, Errand, Facts, ImageLookup, Intent, NewJoinToken, Reply, SwarmKeys, admit,
+};
+use skep_cluster::ca::{RootRequest, new_token, new_tokens, new_unlock_key, next_root, secret_digest};
+use skep_cluster::{NodeError, Result};
+use skep_control::routing::Routing;
+use skep_model::Labels;
+use skep_store::{Refused, Request, View};
+
+use super::Node;
+use super::images::registry_auth;
+use crate::boxed;
+use crate::clock::now;
+use crate::manager::Manager;
+
+/// Time limit for a registry to resolve an image's digest.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that this manager's view gets to reach a version that the caller has read elsewhere, or that the leader has.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// An intent is decided again on a newer view if an object that it depends on has changed, up to this many times.
+const MAX_ATTEMPTS: u32 = 5;
+
+impl Node {
+    /// Admits an intent, commits it and writes it to the audit log. The next [`Node::view`] has the result.
+    #[boxed]
+    pub async fn write(&self, caller: &Caller, intent: Intent) -> Result<Reply> {
+        let manager = self.inner.manager()?;
+        if let Some(version) = intent.version() {
+            self.await_index(&manager, version).await;
+        }
+        let mut attempts = 1;
+        loop {
+            let view = manager.view();
+            let Admitted { batch, audit, reply } = self.decide(&manager, &view, caller, &intent).await?;
+            match manager.settle(batch.named(Request { id: rand::random(), since: view.index() })).await {
+                Ok(index) => manager.audit().record(index, &audit),
+                Err(NodeError::Store(Refused::OutOfSequence)) if attempts < MAX_ATTEMPTS => {
+                    attempts += 1;
+                    self.await_index(&manager, view.index() + 1).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            // This host's keys are locked before the answer. After a failure the background task retries, as on the
+            // other managers.
+            if matches!(intent, Intent::UpdateSwarm { .. }) {
+                manager.lock_keys().await;
+            }
+            return Ok(reply);
+        }
+    }
+
+    /// Waits until the view has this index of the log, or for [`CATCH_UP_TIMEOUT`].
+    async fn await_index(&self, manager: &Manager, index: u64) {
+        let mut changes = self.changes();
+        let reached = async { while manager.view().index() < index && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await;
+    }
+
+    async fn decide(&self, manager: &Manager, view: &View, caller: &Caller, intent: &Intent) -> Result<Admitted> {
+        let raft_ids = view.nodes().filter_map(|node| Some(node.manager.as_ref()?.raft_id));
+        let mut facts = Facts {
+            now: now(),
+            id: rand::random(),
+            keys: rand::random(),
+            dispensable_managers: raft_ids.filter(|raft_id| manager.roster().can_remove(*raft_id)).collect(),
+            ..Facts::default()
+        };
+        loop {
+            match admit(view, caller, intent, &facts) {
+                Err(Denied::Lacks(errand)) => self.run_errand(manager, view, errand, &mut facts).await?,
+                decided => return decided.map_err(node_error),
+            }
+            facts.now = now();
+        }
+    }
+
+    async fn run_errand(&self, manager: &Manager, view: &View, errand: Errand, facts: &mut Facts) -> Result<()> {
+        match errand {
+            Errand::FindLocalNetwork(reference) => {
+                let found = self.inner.net_if_any().and_then(|net| net.network(&reference).ok());
+                facts.local_networks.insert(reference, found.map(|network| network.spec.name));
+            }
+            Errand::ResolveImage { image, credentials } => {
+                let asked = self.resolve_image(&image, registry_auth(credentials.as_ref()));
+                facts.image = Some(match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {
+                    Ok(Ok(found)) => ImageLookup::Found { digest: found.digest.map(|digest| digest.to_string()) },
+                    Ok(Err(_)) | Err(_) => ImageLookup::Failed,
+                });
+            }
+            Errand::CheckCertificate(bundle) => {
+                let checked = skep_proxy::pem::check(&String::from_utf8_lossy(&bundle.0));
+                facts.certificate = Some(checked.map_err(|error| error.to_string()));
+            }
+            Errand::MakeSwarmKeys { spec, root } => {
+                let cluster = view.cluster().ok_or(NodeError::NoSwarm)?;
+                let wanted = RootRequest { cert_pem: root.cert_pem, key_pem: root.key_pem };
+                let root_ca = next_root(cluster, &spec, &wanted, facts.now)?;
+                manager.check_signers(&spec, &root_ca).await?;
+                let join_tokens = new_tokens(&cluster.root_ca.digest)?;
+                facts.swarm_keys = Some(SwarmKeys { root_ca, join_tokens, unlock_key: new_unlock_key() });
+            }
+            Errand::MakeJoinToken { root_digest } => {
+                let text = new_token(&root_digest)?;
+                facts.join_token = Some(NewJoinToken { secret_digest: secret_digest(&text), text });
+            }
+            Errand::TryProxySettings(settings) => facts.proxy_problems = Some(added_problems(view, settings)),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the problems of the proxy's settings that the present ones do not have.
+fn added_problems(view: &View, settings: Labels) -> Vec<String> {
+    let present = Routing::of(view);
+    let known = &present.config(view).problems;
+    let problems = Routing::with_settings(view, settings).compile(view).problems;
+    problems.difference(known).filter(|problem| problem.owner.is_empty()).map(|problem| problem.text.clone()).collect()
+}
+
+/// Converts a refusal to the error that has its text and status.
+pub fn node_error(denied: Denied) -> NodeError {
+    match denied {
+        Denied::Forbidden(text) => NodeError::Forbidden(text),
+        Denied::Lookup(error) => error.into(),
+        Denied::Invalid(text) => NodeError::Invalid(text),
+        Denied::BadRequest(text) => NodeError::BadRequest(text),
+        Denied::Rpc { code, text, kind } => NodeError::Refused { code, text, kind },
+        Denied::Store(refused) => NodeError::Store(refused),
+        Denied::NotImplemented(what) => NodeError::NotImplemented(what),
+        Denied::Internal(text) => NodeError::Internal(text),
+        Denied::NoSwarm => NodeError::NoSwarm,
+        Denied::Lacks(_) => NodeError::Internal("a write was decided without all its facts".into()),
+    }
+}
