@@ -66,6 +66,7 @@ pub(crate) async fn join_command(api: &Api, token: &str) -> anyhow::Result<Strin
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Info {
+        #[serde(default)]
         swarm: SwarmInfo,
     }
     let Info { swarm } = api.get("/info").await?;
