@@ -18,6 +18,31 @@ use crate::overlay::Endpoint;
 
 impl State {
     pub(super) fn connect(&mut self, attachment: &Attachment) -> Result<Attached, DataplaneError> {
+        let attached = self.attach(attachment)?;
+        let action = format!("balance the services of network {}", attached.network_name);
+        self.update_rules(&attachment.container_id, action).map(|()| attached)
+    }
+
+    /// Connects one container to several overlays, and returns the failures.
+    pub(super) fn connect_all(&mut self, attachments: &[Attachment]) -> Vec<DataplaneError> {
+        let mut failures: Vec<_> = attachments.iter().filter_map(|attachment| self.attach(attachment).err()).collect();
+        if let Some(Attachment { container_id, .. }) = attachments.first() {
+            let action = format!("balance the services of container {}", container_id.short());
+            failures.extend(self.update_rules(container_id, action).err());
+        }
+        failures
+    }
+
+    fn update_rules(&mut self, container_id: &ContainerId, action: String) -> Result<(), DataplaneError> {
+        let Some(container) = self.containers.get_mut(container_id) else { return Ok(()) };
+        match container.update(&self.plan, self.config.source_mode).failures.into_iter().next() {
+            None => Ok(()),
+            Some(failure) => Err(DataplaneError::Kernel { action, source: io::Error::other(failure) }),
+        }
+    }
+
+    /// Gives the container its interface, and leaves its rules as they are.
+    fn attach(&mut self, attachment: &Attachment) -> Result<Attached, DataplaneError> {
         let id = &attachment.network_id;
         let Some(plan) = self.plan.overlays.get(id) else { return Err(DataplaneError::NoSuchNetwork(id.clone())) };
         let key = attachment.container_id.short();
@@ -56,11 +81,7 @@ impl State {
         };
         let connection = Connection { address: attachment.address, ifname: attachment.ifname.clone() };
         container.connections.insert(id.clone(), connection);
-        let outcome = container.update(&self.plan, self.config.source_mode);
-        match outcome.failures.into_iter().next() {
-            None => Ok(attached),
-            Some(failure) => Err(kernel("balance the services of", io::Error::other(failure))),
-        }
+        Ok(attached)
     }
 
     pub(super) fn routed(&mut self, container_id: &ContainerId) {

@@ -160,6 +160,13 @@ impl Dataplane {
         self.blocking(move |state| state.connect(&attachment)).await
     }
 
+    /// Connects one container to all its overlays, and returns the failures. Its rules are written once, after the last
+    /// overlay: they replace those of an earlier daemon, and no network may be without its rules in between.
+    #[boxed]
+    pub async fn connect_all(&self, attachments: Vec<Attachment>) -> Vec<DataplaneError> {
+        self.blocking(move |state| state.connect_all(&attachments)).await
+    }
+
     /// Tells that the container has a new default route, by which it answers datagrams of the mesh. The kernel decides
     /// only once where a flow goes, so one that starts before this call would never be answered.
     #[boxed]

@@ -502,13 +502,15 @@ impl Host {
         let mut failures = Vec::new();
         for (container_id, places) in waiting {
             let Ok(namespace) = Namespace::open(&self.netns_path(&container_id)) else { continue };
-            for (network_id, address, ifname) in places {
-                let (container_id, namespace) = (container_id.clone(), namespace.clone());
-                let attachment = Attachment { container_id, network_id, namespace, address, ifname };
-                if let Err(error) = self.dataplane.connect(&attachment).await {
-                    failures.push(skep_model::error::sentence(&error));
-                }
-            }
+            let attachments = places.into_iter().map(|(network_id, address, ifname)| Attachment {
+                container_id: container_id.clone(),
+                network_id,
+                namespace: namespace.clone(),
+                address,
+                ifname,
+            });
+            let errors = self.dataplane.connect_all(attachments.collect()).await;
+            failures.extend(errors.iter().map(|error| skep_model::error::sentence(error)));
         }
         failures
     }

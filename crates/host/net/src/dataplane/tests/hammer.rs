@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use skep_model::plan::{Backend, MeshPort};
+use skep_model::plan::{Backend, MeshPort, OverlayPlan};
 use skep_model::service::Protocol;
 
 use super::world::*;
+use crate::dataplane::Attachment;
 use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 
@@ -108,6 +109,39 @@ fn no_connection_fails_while_daemons_are_restarted() {
         for task in tasks.iter().chain([&client]) {
             world.connect(&restarted, task);
         }
+        host = Some(restarted);
+    });
+}
+
+#[test]
+fn no_connection_to_a_task_on_two_networks_fails_while_daemons_are_restarted() {
+    let world = World::new();
+    let a = world.host(1, SourceMode::Preserve);
+    let outside = world.outside(9);
+    let mut plan = plan(&[&a], 0, true);
+    let port = MeshPort { ring: vec![Backend { address: on_overlay(11), port: 80 }].into(), ..MeshPort::default() };
+    plan.ingress.as_mut().unwrap().ports = [((Protocol::Tcp, 8080), port)].into();
+    let address = Ipv4Addr::new(10, 0, 2, 11);
+    let back = OverlayPlan {
+        name: "back".to_owned(),
+        vni: 4098,
+        subnet: "10.0.2.0/24".parse().ok(),
+        gateway: Some(Ipv4Addr::new(10, 0, 2, 1)),
+        ..overlay_of(&mut plan).clone()
+    };
+    let network_id = skep_model::NetworkId::from_bits(u128::MAX);
+    plan.overlays.insert(network_id.clone(), back);
+    world.apply(&a, &plan);
+    let task = world.task(&a, 11);
+    let both = [Attachment { network_id, address, ifname: "eth1".to_owned(), ..attachment(&task) }, attachment(&task)];
+    let _server = Server::start(&task.namespace, 80, "task");
+    let underlay = a.underlay;
+    let mut host = Some(a);
+    hammer(&outside, (underlay, 8080), |_| {
+        let restarted = host.take().unwrap().restarted();
+        world.apply(&restarted, &plan);
+        let failures = world.block_on(restarted.dataplane.connect_all(both.to_vec()));
+        assert!(failures.is_empty(), "{failures:?}");
         host = Some(restarted);
     });
 }
