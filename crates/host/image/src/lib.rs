@@ -91,7 +91,7 @@ pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,
     ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem, Unpublished,
 };
-pub use unpack::{Placement, files as unpack_files};
+pub use unpack::{Placement, files as unpack_files, set_mode_unless_link};
 pub use xattr::{is_acl, is_image_xattr, xattrs};
 
 type Result<T, E = ImageError> = std::result::Result<T, E>;

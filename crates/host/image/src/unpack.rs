@@ -226,7 +226,7 @@ impl Unpacker {
             // The directory was removed and is created again, so nothing from lower layers may be visible.
             set_xattr(parent, name, "trusted.overlay.opaque", b"y")?;
         }
-        set_attributes(parent, name, member)
+        set_attributes(parent, name, member, self.placement.is_some())
     }
 
     fn other(
@@ -254,7 +254,7 @@ impl Unpacker {
                 return Ok(());
             }
         }
-        set_attributes(parent, name, member)
+        set_attributes(parent, name, member, self.placement.is_some())
     }
 
     fn hard_link(&self, parent: BorrowedFd<'_>, name: &[u8], member: &Member) -> Result<(), Failure> {
@@ -348,18 +348,31 @@ fn times(member: &Member) -> Timestamps {
     Timestamps { last_access: member.modified, last_modification: member.modified }
 }
 
-/// Sets the owner first, because changing it clears set-id bits and file capabilities.
-fn set_attributes(parent: BorrowedFd<'_>, name: &[u8], member: &Member) -> Result<(), Failure> {
+/// Sets the owner first, because changing it clears set-id bits and file capabilities. `is_shared` says that a
+/// container may be writing to the directory.
+fn set_attributes(parent: BorrowedFd<'_>, name: &[u8], member: &Member, is_shared: bool) -> Result<(), Failure> {
     chownat(parent, name, Some(Uid::from_raw(member.uid)), Some(Gid::from_raw(member.gid)), AtFlags::SYMLINK_NOFOLLOW)?;
     for (key, value) in member.xattrs.iter().filter(|(key, _)| !is_of_overlayfs(key)) {
         set_xattr(parent, name, key, value)?;
     }
-    if !member.kind.is_symlink() {
-        // The lines above exclude symlinks, and nobody else writes to this directory.
-        chmodat(parent, name, Mode::from_raw_mode(member.mode), AtFlags::empty())?;
+    let mode = Mode::from_raw_mode(member.mode);
+    match (member.kind.is_symlink(), is_shared) {
+        (true, _) => {}
+        (false, true) => set_mode_unless_link(parent, name, mode)?,
+        (false, false) => chmodat(parent, name, mode, AtFlags::empty())?,
     }
     utimensat(parent, name, &times(member), AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(())
+}
+
+/// Sets the mode of a file, and fails if it is a symlink. `chmod` follows symlinks, and a running container can replace
+/// a new file with a link to one of the host's.
+pub fn set_mode_unless_link(directory: impl AsFd, name: impl rustix::path::Arg, mode: Mode) -> Result<(), Errno> {
+    let file = openat(directory, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+    if FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) == FileType::Symlink {
+        return Err(Errno::LOOP);
+    }
+    rustix::fs::chmod(format!("/proc/self/fd/{}", file.as_raw_fd()), mode)
 }
 
 fn set_xattr(parent: BorrowedFd<'_>, name: &[u8], key: &str, value: &[u8]) -> Result<(), Errno> {

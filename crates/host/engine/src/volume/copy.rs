@@ -1,12 +1,16 @@
 //! Copy-up: an empty volume gets the files that the image has at the mount's target.
+//!
+//! Another container may be running on the volume, and may replace what was just created with a link to the host's
+//! files. So every file is created through the descriptor of its directory, and no link is followed.
 
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, XattrFlags, mknodat, openat2, utimensat,
@@ -14,8 +18,8 @@ use rustix::fs::{
 
 use super::Populate;
 
-/// Path of the copy of each file that has several names, by device and inode.
-type FirstCopies = HashMap<(u64, u64), PathBuf>;
+/// Path of the copy of each file that has several names, by device and inode, with the descriptor that it names.
+type FirstCopies = HashMap<(u64, u64), (PathBuf, Rc<OwnedFd>)>;
 
 /// Copies into the empty directory `to`, with the owner and mode of the source directory. Returns `Ok(false)` if there
 /// is no source.
@@ -37,6 +41,9 @@ pub(super) fn populate(from: &Populate, to: &Path) -> io::Result<bool> {
 }
 
 fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Result<()> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let opened = Rc::new(rustix::fs::open(to, flags, Mode::empty())?);
+    let to = PathBuf::from(format!("/proc/self/fd/{}/.", opened.as_raw_fd()));
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
@@ -48,7 +55,8 @@ fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Resu
         }
         let meta = fs::symlink_metadata(&from)?;
         if meta.nlink() > 1 {
-            let first = first_copies.entry((meta.dev(), meta.ino())).or_insert_with(|| to.clone());
+            let (first, _) =
+                first_copies.entry((meta.dev(), meta.ino())).or_insert_with(|| (to.clone(), opened.clone()));
             // A file system without hard links, as some network shares are, gets another copy.
             if *first != to && fs::hard_link(first, &to).is_ok() {
                 continue;
@@ -57,7 +65,7 @@ fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Resu
         if kind.is_symlink() {
             std::os::unix::fs::symlink(fs::read_link(&from)?, &to)?;
         } else if kind.is_file() {
-            skep_image::copy_content(&File::open(&from)?, &File::create(&to)?)?;
+            skep_image::copy_content(&File::open(&from)?, &File::create_new(&to)?)?;
         } else {
             let node = match () {
                 () if kind.is_fifo() => FileType::Fifo,
@@ -69,7 +77,7 @@ fn directory(from: &Path, to: &Path, first_copies: &mut FirstCopies) -> io::Resu
         }
         attributes(&from, &to, &meta)?;
     }
-    attributes(from, to, &fs::symlink_metadata(from)?)
+    attributes(from, &to, &fs::symlink_metadata(from)?)
 }
 
 /// Copies owner, xattrs, mode and times, in an order in which none undoes another.
@@ -77,7 +85,7 @@ fn attributes(from: &Path, to: &Path, meta: &fs::Metadata) -> io::Result<()> {
     std::os::unix::fs::lchown(to, Some(meta.uid()), Some(meta.gid()))?;
     xattrs(from, to);
     if !meta.file_type().is_symlink() {
-        fs::set_permissions(to, fs::Permissions::from_mode(meta.mode() & 0o7777))?;
+        skep_image::set_mode_unless_link(CWD, to, Mode::from_raw_mode(meta.mode() & 0o7777))?;
     }
     let times = Timestamps {
         last_access: Timespec { tv_sec: meta.atime(), tv_nsec: meta.atime_nsec() },
@@ -130,4 +138,23 @@ pub(super) fn size(root: &Path) -> io::Result<u64> {
 
 pub(super) fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(dir)?.next().is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_in_place_of_a_new_file_or_directory_leads_nowhere() {
+        let [image, volume, host] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        fs::write(image.path().join("file"), "the image's").unwrap();
+        fs::write(host.path().join("file"), "the host's").unwrap();
+        std::os::unix::fs::symlink(host.path(), volume.path().join("draft")).unwrap();
+        std::os::unix::fs::symlink(host.path().join("file"), volume.path().join("file")).unwrap();
+        let from = Populate { rootfs: image.path().to_owned(), target: "/".into() };
+        for to in [volume.path().join("draft"), volume.path().to_owned()] {
+            assert!(populate(&from, &to).is_err());
+            assert_eq!(fs::read_to_string(host.path().join("file")).unwrap(), "the host's");
+        }
+    }
 }

@@ -43,7 +43,7 @@ fn make_finished(populate: &Populate, data: &Path) -> io::Result<()> {
     if RootDir::open(&populate.rootfs)?.is_vacant(&populate.target) {
         // There is at most an owner and a mode to copy, and the volume may be read-only.
         remove_drafts(data);
-        let has_copied = copy::is_empty(data)? && copy::populate(populate, data)?;
+        let has_copied = copy::is_empty(data)? && copy::populate(populate, &data.join("."))?;
         return if has_copied { skep_os::sync::tree(data) } else { Ok(()) };
     }
     let draft = data.join(format!("{DRAFT}{:016x}", rand::random::<u64>()));

@@ -270,3 +270,30 @@ fn files_do_not_inherit_the_default_acl_of_their_directory() {
     assert_eq!(names("layer/shared"), [DEFAULT_ACL]);
     assert_eq!(names("layer/shared/private"), [""; 0]);
 }
+
+/// Replaces the file that is being unpacked with a symlink, as a running container could.
+struct Swapping<'a> {
+    tar: &'a [u8],
+    file: PathBuf,
+    target: &'a Path,
+}
+
+impl Read for Swapping<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if fs::symlink_metadata(&self.file).is_ok_and(|found| found.is_file()) {
+            fs::remove_file(&self.file)?;
+            std::os::unix::fs::symlink(self.target, &self.file)?;
+        }
+        self.tar.read(buffer)
+    }
+}
+
+#[test]
+fn a_file_that_becomes_a_link_during_a_copy_changes_no_mode_outside() {
+    let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let tar = Tar::new().file("large", &"x".repeat(1 << 20)).done();
+    let swapping = Swapping { tar: &tar, file: root.path().join("large"), target: outside.path() };
+    let outcome = files(swapping, fs::File::open(root.path()).unwrap().into(), Placement::default());
+    assert_eq!(fs::metadata(outside.path()).unwrap().mode() & 0o777, 0o600);
+    assert!(outcome.is_err());
+}
