@@ -147,7 +147,8 @@ impl App {
         Ok(converted(response, redaction).await.map(|body| cut_off(body, lapse)))
     }
 
-    /// Completes when the caller's access ends. A stream owns this future, and so counts for its caller while it is open.
+    /// Completes when the caller's access ends. A stream owns this future, and so counts for its caller until it
+    /// ends.
     fn lapse(&self, caller: Caller, ticket: Arc<Ticket>) -> BoxFuture<'static, ()> {
         caller.lapse(self.state.node().clone()).map(move |()| drop(ticket)).boxed()
     }
