@@ -66,3 +66,24 @@ fn problems_of_a_service_are_explained() {
     let (well, said) = explain(&lab, 2, &["fine"]);
     assert!(!well && said.contains("This node is not a swarm manager."), "{said}");
 }
+
+#[test]
+fn a_label_without_effect_is_named_with_the_nearest_known_one() {
+    let lab = Lab::swarm(1, 0);
+    if lab.is_dockerd() {
+        return;
+    }
+    let warns = |line: &str, warning: &str| {
+        let ran = lab.docker(1, line);
+        assert!(ran.code == 0 && ran.stderr.contains(warning), "docker {line}: {}", ran.stderr);
+    };
+    let misspelt = "unknown label skep.stop-afer: the nearest known one is skep.stop-after";
+    let misplaced = "label skep.mesh.policy has no effect on a container: it belongs on a service";
+    let create = "service create --detach --replicas 0 --name web";
+
+    lab.docker(1, &format!("{create} --label skep.stop-afer=5s skep/whoami")).fails(misspelt);
+    warns(&format!("{create} --container-label skep.stop-afer=5s skep/whoami"), misspelt);
+    warns("service update --detach --container-label-add skep.mesh.policy=local web", misplaced);
+    await_words(&lab, "web", &[misspelt, misplaced]);
+    warns("create --label skep.stop-afer=5s skep/whoami", misspelt);
+}

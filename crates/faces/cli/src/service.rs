@@ -34,7 +34,7 @@ pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanat
 
 pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
     let mut lines = vec![plain(&explanation.summary)];
-    let verdict = match explanation.risks.is_empty() {
+    let verdict = match explanation.risks.is_empty() && explanation.warnings.is_empty() {
         true => "Nothing is wrong, and nothing is left to do.",
         false => "Nothing is wrong at the moment.",
     };
@@ -44,6 +44,9 @@ pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
     for (says, finding) in findings.chain(risks) {
         lines.extend([""].into_iter().chain(says.lines()).map(plain));
         lines.extend(finding.advice.lines().map(|line| format!("  {}", plain(line))));
+    }
+    for warning in &explanation.warnings {
+        lines.extend([String::new(), plain(&format!("Warning: {warning}."))]);
     }
     lines
 }

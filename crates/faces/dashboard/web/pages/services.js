@@ -72,7 +72,7 @@ export function ServiceTable({ rows }) {
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
   const { id, Name, Stack } = service;
-  /** @type {{ Findings: Finding[], Risks?: Finding[] } | undefined} */
+  /** @type {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[] } | undefined} */
   const explanation = useGet(`/skep/services/${id}/explain`, swarm.Index).data;
   const explained = explanation?.Findings ?? [];
   const risks = (explanation?.Risks ?? []).map((risk) => `Risk to its data: ${risk.Says} ${risk.Advice ?? ""}`);
@@ -95,5 +95,6 @@ function Service({ service, view }) {
     </p>
     ${sentences.length > 0 && html`<p class=${service.Failing ? "note bad" : "note"}>${sentences.join("\n")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
+    ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}
     ${tabs(url`#/services/${id}`, view, views)}`;
 }

@@ -13,6 +13,7 @@ use skep_api::network::parse_mac;
 use skep_api::version::ApiVersion;
 use skep_engine::container::{ContainerRecord, CreateRequest, ListOptions, RemoveOptions, Status, UpdateRequest};
 use skep_model::Timestamp;
+use skep_model::labels::{self, Object};
 use skep_model::sandbox::EndpointRequest;
 use skep_os::clock::now;
 
@@ -84,8 +85,10 @@ async fn create(
         task: None,
         platform: query.text("platform").to_owned(),
     };
+    let mut warnings = labels::warnings(Object::Container, &request.config.labels);
     let created = state.engine().create(request).await?;
-    Ok((StatusCode::CREATED, Json(CreateResponse { id: created.id.to_string(), warnings: created.warnings })))
+    warnings.extend(created.warnings);
+    Ok((StatusCode::CREATED, Json(CreateResponse { id: created.id.to_string(), warnings })))
 }
 
 /// `default` stands for the network in the mode. Only the swarm knows the names of its networks, so they stay as they

@@ -1,6 +1,7 @@
 //! Creates, updates and removes services.
 
 use skep_model::error::RpcCode;
+use skep_model::labels::{self, Object};
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
 use skep_model::service::{Service, ServiceSpec};
@@ -32,9 +33,10 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
+    let ignored_labels = labels::warnings(Object::Container, &spec.task.container.labels);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
-    Ok(request.owning(used, admitted).creating(&id).warning(warning))
+    Ok(request.owning(used, admitted).creating(&id).warning(warning).warning(ignored_labels))
 }
 
 pub(crate) fn update(
@@ -71,10 +73,11 @@ pub(crate) fn update(
     }
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, Some(present));
+    let ignored_labels = labels::warnings(Object::Container, &spec.task.container.labels);
     let used = labelled_objects(&spec);
     let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
-    Ok(request.owning(used, admitted).warning(warning))
+    Ok(request.owning(used, admitted).warning(warning).warning(ignored_labels))
 }
 
 pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted> {

@@ -88,3 +88,14 @@ fn an_update_is_admitted_only_on_the_version_that_it_names() {
         assert!(is_out_of_sequence(&swarm.admit(&caller(SHOP), &intent)));
     }
 }
+
+#[test]
+fn a_skep_label_of_a_services_containers_gets_a_warning() {
+    let mut swarm = Swarm::new();
+    let spec = web("shop", |spec| _ = spec.task.container.labels.insert("skep.htp".into(), "shop.test".into()));
+    for write in ["create", "update"] {
+        let warnings = swarm.deploy(ADMIN, spec.clone()).unwrap().reply.warnings;
+        let [warning] = &warnings[..] else { panic!("{write}: {warnings:?}") };
+        assert!(warning.starts_with("unknown label skep.htp: the nearest known one is skep.http,"), "{warning}");
+    }
+}
