@@ -22,6 +22,7 @@ pub enum Object {
     /// A node's engine. Its labels are in `docker node inspect`, and constraints can use them.
     Engine,
     Image,
+    Volume,
     Swarm,
 }
 
@@ -35,6 +36,7 @@ impl Object {
             Self::Container => "a container",
             Self::Engine => "a node's engine",
             Self::Image => "an image",
+            Self::Volume => "a volume",
             Self::Swarm => "the swarm",
         }
     }
@@ -187,6 +189,13 @@ pub const ALL: &[Label] = &[
     by_skep("skep.kernel.*", Object::Engine, "`missing`", "The node's kernel lacks this feature"),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
     by_skep(
+        "skep.confined",
+        Object::Volume,
+        "any",
+        "[An operator](../howto/access.md) added the mount that made the volume. Such a mount takes only a plain volume \
+         of its own stack",
+    ),
+    by_skep(
         "skep.proxy.subject",
         Object::Secret,
         "a name",
@@ -197,6 +206,12 @@ pub const ALL: &[Label] = &[
         Object::Secret,
         "text",
         "Issuer or number of failed orders on a hidden secret of the proxy, in state format 1",
+    ),
+    by_skep(
+        "skep.proxy.issuer",
+        Object::Secret,
+        "text",
+        "Issuer of a failed order on a hidden secret of the proxy, in state format 1",
     ),
     by_skep("skep.proxy.*", Object::Swarm, "the setting's value", "A setting of the proxy, in state format 1"),
 ];
