@@ -30,9 +30,12 @@ impl Api {
     }
 
     /// The dashboard's port may be shared, so `Host` must be the real one.
+    pub(crate) fn host(&self) -> &str {
+        self.0.host.strip_prefix("tcp://").map_or("skep", |address| address.trim_end_matches('/'))
+    }
+
     pub(crate) fn head(&self, method: &str, path: &str) -> hyper::http::request::Builder {
-        let host = self.0.host.strip_prefix("tcp://").map_or("skep", |it| it.trim_end_matches('/'));
-        Request::builder().method(method).uri(path).header("host", host)
+        Request::builder().method(method).uri(path).header("host", self.host())
     }
 
     fn request(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Request<Body>> {

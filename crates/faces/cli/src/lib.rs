@@ -20,6 +20,7 @@ mod swarm;
 mod time;
 mod top;
 mod tunnel;
+mod with_token;
 
 #[cfg(test)]
 mod remote_tests;
@@ -60,6 +61,11 @@ pub enum Command {
     Shell(tunnel::Shell),
     /// Forward local ports to a task on any node
     PortForward(tunnel::PortForward),
+    /// Run a program that cannot send a token, such as `docker buildx`, with your token
+    ///
+    /// The program's DOCKER_HOST is a private socket that passes its requests on, with the token from SKEP_TOKEN or
+    /// config.json.
+    WithToken(with_token::WithToken),
     /// Commands for swarms that `docker swarm` lacks
     Swarm(Group<swarm::SwarmCommand>),
     /// Commands for services that `docker service` lacks
@@ -90,6 +96,7 @@ impl Command {
             Self::Alert(it) => alerts::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::Shell(it) => return it.run().await,
             Self::PortForward(it) => it.run().await?,
+            Self::WithToken(command) => return command.run().await,
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
             Self::Service(it) => service::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,

@@ -32,6 +32,7 @@ mod route;
 mod router;
 mod routes;
 mod serve;
+mod stack_images;
 mod state;
 mod stream;
 mod sys;

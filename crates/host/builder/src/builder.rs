@@ -1,6 +1,7 @@
 //! The builder's public API.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -13,6 +14,7 @@ use crate::classic::{Builds, ClassicRequest};
 use crate::error::Result;
 use crate::grpc::Service;
 use crate::job::{BuilderConfig, Host};
+use crate::tenant::{ImageRules, Tenant};
 
 /// Delay between the end of a build and the trimming of the cache. Trimming reads the whole cache, and would slow down
 /// the next build, which often follows at once.
@@ -24,6 +26,8 @@ pub struct Builder {
     host: Arc<Host>,
     grpc: Arc<Service>,
     classic: Arc<Builds>,
+    /// The builders of tenants, by name.
+    tenants: Arc<Mutex<BTreeMap<String, Builder>>>,
 }
 
 impl Builder {
@@ -40,9 +44,36 @@ impl Builder {
             peers: OnceLock::new(),
             build_ended: Default::default(),
             trimming: Default::default(),
+            tenant: None,
         });
         tokio::spawn(keep_trimmed(host.clone()));
-        Self { grpc: Arc::new(Service::new(host.clone())), classic: Arc::default(), host }
+        Self::of(host)
+    }
+
+    fn of(host: Arc<Host>) -> Self {
+        Self { grpc: Arc::new(Service::new(host.clone())), classic: Arc::default(), tenants: Arc::default(), host }
+    }
+
+    /// Returns the builder for a caller who is not trusted with the host. Calls with one `name` share sessions and
+    /// cache entries, and must bring the same rules.
+    #[must_use]
+    pub fn for_tenant(&self, name: &str, rules: Box<dyn ImageRules>) -> Self {
+        let mut tenants = skep_os::locked(&self.tenants);
+        // An idle builder's host is held only by the builder and its service.
+        tenants.retain(|_, builder| Arc::strong_count(&builder.host) > 2 || Arc::strong_count(&builder.grpc) > 1);
+        let new = || {
+            Self::of(Arc::new(Host {
+                config: self.host.config.clone(),
+                engine: self.host.engine.clone(),
+                cache: self.host.cache.clone(),
+                sessions: Default::default(),
+                peers: OnceLock::new(),
+                build_ended: self.host.build_ended.clone(),
+                trimming: self.host.trimming.clone(),
+                tenant: Some(Tenant { name: name.to_owned(), rules }),
+            }))
+        };
+        tenants.entry(name.to_owned()).or_insert_with(new).clone()
     }
 
     /// Starts the build of a `POST /build`. Returns the stream of response lines once the Dockerfile has been read.

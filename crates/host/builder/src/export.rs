@@ -18,6 +18,7 @@ use crate::error::{Result, invalid, unsupported};
 use crate::files::{Destination, Disk, Selected};
 use crate::job::{Job, Snapshot};
 use crate::progress::Task;
+use crate::tenant::{Tenant, forbidden, needs_admin};
 use crate::wire::proto::Location;
 
 pub(crate) const IMAGE_ID: &str = "containerimage.config.digest";
@@ -69,7 +70,23 @@ impl Outputs {
         }
     }
 
+    /// Refuses the outputs that a tenant may not have. A push would come from the host, which a registry may trust.
+    pub(crate) fn authorize(&self, tenant: Option<&Tenant>) -> Result<()> {
+        let Some(tenant) = tenant else { return Ok(()) };
+        let pushes = self.results.iter().any(|output| output.switch("push") == Some(true));
+        if pushes || self.caches.iter().any(|cache| cache.kind != "inline") {
+            return Err(needs_admin("pushing to a registry"));
+        }
+        let goes_to_client = |output: &Location| ["local", "tar", "oci", "docker"].contains(&output.kind.as_str());
+        for output in self.results.iter().filter(|output| !goes_to_client(output)) {
+            names(output, "name")?.iter().try_for_each(|name| tenant.rules.may_name(name)).map_err(forbidden)?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn write(&self, job: &Arc<Job>, mut images: Vec<Snapshot>) -> Result<Exported> {
+        // Another stack may have begun to use a name during the build.
+        self.authorize(job.host.tenant.as_ref())?;
         let is_inline = matches!(job.request.get("build-arg:BUILDKIT_INLINE_CACHE"), "1" | "true");
         if is_inline || self.caches.iter().any(|cache| cache.kind == "inline") {
             images.iter_mut().for_each(|image| embed_records(job, &mut image.image));

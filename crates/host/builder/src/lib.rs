@@ -22,6 +22,7 @@ mod job;
 mod progress;
 mod request;
 mod session;
+mod tenant;
 mod wire;
 
 pub use builder::Builder;
@@ -29,3 +30,4 @@ pub use cache::{CacheLimit, CachePeers, CacheSearch, Prune, Record, Usage};
 pub use classic::ClassicRequest;
 pub use error::BuildError;
 pub use job::BuilderConfig;
+pub use tenant::ImageRules;

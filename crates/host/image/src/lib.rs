@@ -81,6 +81,7 @@ pub use evict::Demand;
 pub use filter::{Filter, parse_instant};
 pub use holes::{SparseWriter, copy_content};
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
+pub use load::NameCheck;
 pub use pack::{Subtree, is_incomplete};
 pub use peers::{Attempt, LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};

@@ -1,6 +1,6 @@
 //! `docker load`: reads images from a `docker save` archive or an OCI layout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::StreamExt;
@@ -41,6 +41,9 @@ struct Found {
     manifest: Option<Vec<u8>>,
 }
 
+/// Returns the reason why an image may not get a name.
+pub type NameCheck = dyn Fn(&Reference) -> Result<(), String> + Send + Sync;
+
 impl ImageStore {
     /// Reads a `docker save` tar or an OCI layout, which may be compressed. If `platforms` has any, images of other
     /// platforms are skipped.
@@ -51,6 +54,19 @@ impl ImageStore {
         platforms: Vec<Platform>,
         progress: ProgressSender,
     ) -> Result<Vec<ImageId>> {
+        self.load_checked(input, platforms, None, progress).await
+    }
+
+    /// With `check`, the sender is not trusted. Nothing is loaded unless all names pass, and layers that the store has
+    /// are read, too: otherwise an archive could claim another image's layers by their ids.
+    #[boxed]
+    pub async fn load_checked(
+        &self,
+        input: ByteStream,
+        platforms: Vec<Platform>,
+        check: Option<Box<NameCheck>>,
+        progress: ProgressSender,
+    ) -> Result<Vec<ImageId>> {
         let reader = BodyReader::new(input);
         let scratch = self.inner.layers.scratch()?;
         let members = Arc::new(try_blocking(move || Members::read(reader, scratch)).await?);
@@ -58,9 +74,13 @@ impl ImageStore {
             let members = members.clone();
             try_blocking(move || of_platforms(find_images(&members, &platforms)?, &platforms)).await?
         };
+        if let Some(check) = &check {
+            found.iter().flat_map(|image| &image.names).try_for_each(check).map_err(ImageError::Unauthorized)?;
+        }
+        let mut proven = check.map(|_| BTreeSet::new());
         let mut ids = Vec::new();
         for image in found {
-            let outcome = self.load_one(&members, image, &progress).await;
+            let outcome = self.load_one(&members, image, &mut proven, &progress).await;
             if outcome.is_err() {
                 self.drop_incomplete_images().await?;
                 self.collect_garbage().await?;
@@ -70,8 +90,15 @@ impl ImageStore {
         Ok(ids)
     }
 
-    async fn load_one(&self, members: &Arc<Members>, image: Found, progress: &ProgressSender) -> Result<ImageId> {
-        let _lease = self.register_all(members.clone(), &image, progress.clone()).await?;
+    /// `proven` has the layers that an untrusted archive has shown so far.
+    async fn load_one(
+        &self,
+        members: &Arc<Members>,
+        image: Found,
+        proven: &mut Option<BTreeSet<DiffId>>,
+        progress: &ProgressSender,
+    ) -> Result<ImageId> {
+        let _lease = self.register_all(members.clone(), &image, proven, progress.clone()).await?;
         let id = self.add_image(image.config, Kept::default(), image.manifest.into_iter().collect()).await?;
         self.emit("load", id.as_str(), &id, id.as_str());
         for name in &image.names {
@@ -92,7 +119,13 @@ impl ImageStore {
         Ok(id)
     }
 
-    async fn register_all(&self, members: Arc<Members>, image: &Found, progress: ProgressSender) -> Result<Lease> {
+    async fn register_all(
+        &self,
+        members: Arc<Members>,
+        image: &Found,
+        proven: &mut Option<BTreeSet<DiffId>>,
+        progress: ProgressSender,
+    ) -> Result<Lease> {
         let diff_ids = parse_config(&image.config)?.rootfs.diff_ids;
         if diff_ids.len() != image.layers.len() {
             return Err(ImageError::Invalid(format!(
@@ -106,7 +139,10 @@ impl ImageStore {
         self.check_layers(diff_ids.clone()).await?;
         // An image may have a layer twice.
         let mut work: BTreeMap<_, _> = diff_ids.into_iter().zip(image.layers.iter().cloned()).collect();
-        work.retain(|diff_id, _| self.inner.layers.get(diff_id).is_none());
+        work.retain(|diff_id, _| match proven {
+            Some(proven) => proven.insert(diff_id.clone()),
+            None => self.inner.layers.get(diff_id).is_none(),
+        });
         let store = self.clone();
         let register = move |(diff_id, (name, digest)): (DiffId, (String, _))| {
             let (store, members, progress) = (store.clone(), members.clone(), progress.clone());

@@ -4,6 +4,7 @@ mod alerts;
 mod boundaries;
 mod browser;
 mod commands;
+mod images;
 mod limits;
 mod metrics;
 mod openapi;

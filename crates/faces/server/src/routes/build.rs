@@ -14,16 +14,17 @@ use super::image_transfer::body_stream;
 use crate::error::{ApiError, Result};
 use crate::extract::Params;
 use crate::route::{Forward, Need, Route, post};
+use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        post("/build", Need::Admin, build).upload(),
-        post("/build/cancel", Need::Admin, cancel),
+        post("/build", Need::AnyStack, build).upload(),
+        post("/build/cancel", Need::AnyStack, cancel),
         post("/build/prune", Need::Admin, prune).forward(Forward::ToNamedNode),
-        post("/grpc", Need::Admin, grpc),
-        post("/session", Need::Admin, session),
+        post("/grpc", Need::AnyStack, grpc),
+        post("/session", Need::AnyStack, session),
     ]
 }
 
@@ -31,26 +32,31 @@ fn header_text(request: &Request, name: &str) -> String {
     request.headers().get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
 }
 
-async fn build(State(state): State<ServerState>, Params(query): Params, request: Request) -> Result<Response> {
+async fn build(
+    State(state): State<ServerState>,
+    caller: ImageCaller,
+    Params(query): Params,
+    request: Request,
+) -> Result<Response> {
     let logins = header_text(&request, "x-registry-config");
     let lines =
-        state.builder().build(ClassicRequest { query, logins, context: body_stream(request.into_body()) }).await?;
+        caller.builder().build(ClassicRequest { query, logins, context: body_stream(request.into_body()) }).await?;
     Ok(streamed("application/json", lines.map(|value| line(&value)), state.stop()))
 }
 
-async fn cancel(State(state): State<ServerState>, query: Params) {
-    state.builder().cancel(query.text("id"));
+async fn cancel(caller: ImageCaller, query: Params) {
+    caller.builder().cancel(query.text("id"));
 }
 
-async fn grpc(State(state): State<ServerState>, request: Request) -> Result<Response> {
-    let builder = state.builder().clone();
+async fn grpc(State(state): State<ServerState>, caller: ImageCaller, request: Request) -> Result<Response> {
+    let builder = caller.builder();
     upgrade(&state, request, |connection| builder.serve_grpc(connection))
 }
 
-async fn session(State(state): State<ServerState>, request: Request) -> Result<Response> {
+async fn session(State(state): State<ServerState>, caller: ImageCaller, request: Request) -> Result<Response> {
     let [id, shared_key] =
         ["uuid", "sharedkey"].map(|name| header_text(&request, &format!("x-docker-expose-session-{name}")));
-    let builder = state.builder().clone();
+    let builder = caller.builder();
     if builder.has_session(&id) {
         return Err(ApiError::invalid(format!("session {id} already exists")));
     }
@@ -66,17 +72,20 @@ fn upgrade<F>(
 where
     F: Future<Output = hyper::Result<()>> + Send,
 {
-    match header_text(&request, "upgrade").as_str() {
-        "h2c" => {}
+    let protocol = match header_text(&request, "upgrade").as_str() {
+        "h2c" => "h2c",
+        // The dashboard's port passes no upgrade to h2c, so `skep with-token` asks for this one.
+        "tcp" => "tcp",
         "" => return Err(ApiError::invalid("no upgrade proto in request")),
         other => return Err(ApiError::invalid(format!("protocol {other} not supported"))),
-    }
+    };
     state.work().spawn(state.stop().clone().run_until_cancelled_owned(async move {
         if let Err(error) = async { serve(hyper::upgrade::on(request).await?).await }.await {
             tracing::debug!(%error, "a connection of a build ended");
         }
     }));
-    Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "h2c")]).into_response())
+    Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, protocol)])
+        .into_response())
 }
 
 async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<Value>> {

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson, registry_auth};
 use crate::route::{HOST_JSON_BYTES, Need, Route, get, post};
+use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
@@ -32,7 +33,7 @@ const MAX_LOGIN_BYTES: usize = 256 << 10;
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         post("/images/create", Need::Admin, create).upload(),
-        post("/images/load", Need::Admin, load).upload(),
+        post("/images/load", Need::AnyStack, load).upload(),
         get("/images/get", Need::Admin, save_many),
         get("/images/{*name}/get", Need::Admin, save_one),
         post("/images/{*name}/push", Need::Admin, push),
@@ -172,12 +173,17 @@ async fn push(
 
 /// The status is always 200, and errors are in the body, as in moby. Without `quiet=0` the response comes when the load
 /// is done, so that a client need not read it.
-async fn load(State(state): State<ServerState>, query: Params, request: Request) -> Result<Response> {
+async fn load(
+    State(state): State<ServerState>,
+    caller: ImageCaller,
+    query: Params,
+    request: Request,
+) -> Result<Response> {
     let images = state.images().clone();
     let input = body_stream(request.into_body());
     let (sender, mut lines) = channel();
     let platforms = super::images::platforms(&query)?;
-    let transfer = async move { images.load(input, platforms, sender).await.map(|_| ()) };
+    let transfer = async move { images.load_checked(input, platforms, caller.name_check(), sender).await.map(|_| ()) };
     if !query.flag_or("quiet", true) {
         let running = Running { transfer: Some(Box::pin(transfer)), failed: None, lines };
         return Ok(streamed("application/json", running.stream(), state.stop()));

@@ -13,6 +13,7 @@ use crate::convert;
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, registry_auth};
 use crate::route::{Forward, Need, Route, delete, get, post};
+use crate::stack_images::ImageCaller;
 use crate::state::ServerState;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -22,8 +23,8 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/images/{*name}/json", Need::Read, inspect).shape(skep_api::shape::image),
         get("/images/{*name}/history", Need::Read, history),
         get("/images/{*name}/attestations", Need::Admin, attestations),
-        post("/images/{*name}/tag", Need::Admin, tag),
-        delete("/images/{*name}", Need::Admin, remove),
+        post("/images/{*name}/tag", Need::AnyStack, tag),
+        delete("/images/{*name}", Need::AnyStack, remove),
         get("/distribution/{*name}/json", Need::AnyStack, distribution).unaudited(),
     ]
 }
@@ -120,12 +121,19 @@ async fn attestations(
     Ok(Json([]))
 }
 
-async fn tag(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<StatusCode> {
+async fn tag(
+    State(state): State<ServerState>,
+    caller: ImageCaller,
+    Path(name): Path<String>,
+    query: Params,
+) -> Result<StatusCode> {
     let target = match (query.text("repo"), query.text("tag")) {
         ("", _) => return Err(ApiError::invalid("invalid reference format")),
         (repo, "") => repo.to_owned(),
         (repo, tag) => format!("{repo}:{tag}"),
     };
+    caller.may_read(&name)?;
+    caller.may_name(&target)?;
     state.images().tag(&name, &target).await?;
     Ok(StatusCode::CREATED)
 }
@@ -136,7 +144,13 @@ fn containers_using(state: &ServerState) -> impl Fn(&ImageId) -> Vec<ContainerUs
     move |image| engine.containers_of_image(image.as_str())
 }
 
-async fn remove(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
+async fn remove(
+    State(state): State<ServerState>,
+    caller: ImageCaller,
+    Path(name): Path<String>,
+    query: Params,
+) -> Result<Response> {
+    caller.may_name(&name)?;
     let options = RemoveOptions { force: query.flag("force"), no_prune: query.flag("noprune") };
     let items = state.images().remove(&name, options, containers_using(&state)).await?;
     Ok(Json(items.iter().map(convert::image::removed).collect::<Vec<_>>()).into_response())

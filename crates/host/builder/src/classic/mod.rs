@@ -82,6 +82,7 @@ impl Builds {
         let job = Job::new(host.clone(), query.request(&request.logins)?, progress, workspaces.clone());
         let outputs = query.outputs()?;
         outputs.check()?;
+        outputs.authorize(host.tenant.as_ref())?;
         let definition = match query.text("remote") {
             UPLOAD => job.read_upload(self.await_context(query.text("buildid")).await?).boxed().await,
             "" => job.read_upload(request.context).boxed().await,

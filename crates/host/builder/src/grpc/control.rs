@@ -81,6 +81,7 @@ impl Service {
     }
 
     pub(super) async fn usage(&self, request: proto::UsageRequest) -> Result<proto::UsageResponse, Status> {
+        self.host.require_admin("listing the build cache")?;
         let cache = self.host.cache.clone();
         let wanted = selection(&request.filters, request.unused_nanos);
         let mut records = Vec::new();
@@ -91,6 +92,7 @@ impl Service {
     }
 
     pub(super) async fn prune(&self, request: proto::PruneRequest) -> Result<Replies, Status> {
+        self.host.require_admin("pruning the build cache")?;
         let proto::PruneRequest { filters, all, unused_nanos, reserved_bytes, max_bytes, min_free_bytes } = request;
         let prune = Prune { all, reserved_bytes, max_bytes, min_free_bytes, ..selection(&filters, unused_nanos) };
         let removed = self.host.cache.clone().prune(prune).await?;

@@ -37,6 +37,7 @@ impl Service {
             return Err(unsupported("a source policy"));
         }
         outer.outputs().check()?;
+        outer.outputs().authorize(self.host.tenant.as_ref())?;
         let inputs = asked.inputs.iter().map(|(name, definition)| Ok((name.clone(), llb::source(definition)?)));
         let imports = outer.cache.iter().flat_map(|cache| cache.imports.clone()).collect();
         let request = Request {

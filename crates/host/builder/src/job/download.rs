@@ -36,6 +36,8 @@ struct Version {
 impl Job {
     /// Downloads `url`, and returns a directory that has it as the file `name`.
     pub(super) async fn download(self: &Arc<Self>, url: &str, name: &str, checksum: &str, task: &Task) -> Result<Disk> {
+        // The daemon would fetch it from the host's own network.
+        self.host.require_admin("a URL as a source").map_err(|error| error.hint("download it with RUN"))?;
         if !checksum.is_empty() {
             checksum.parse::<skep_image::Digest>().map_err(invalid)?;
         }

@@ -108,6 +108,8 @@ impl Repository {
 
 impl Job {
     pub(super) async fn clone_repository(self: &Arc<Self>, source: &Git, task: &Task) -> Result<Disk> {
+        // git would run as root in the host's own network.
+        self.host.require_admin("a git repository as a source").map_err(|error| error.hint("send a checkout"))?;
         let mut files = Disk::from(self.scratch()?);
         let proxies = self.images().proxies();
         let mut environment =

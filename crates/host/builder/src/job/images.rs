@@ -13,6 +13,7 @@ use super::{Job, Snapshot};
 use crate::cache::{Record, inline};
 use crate::error::{Result, invalid, unsupported};
 use crate::progress::Task;
+use crate::tenant::{Tenant, forbidden};
 use crate::wire::proto::Location;
 
 /// Members of a base image's config that the built image inherits.
@@ -44,7 +45,28 @@ impl Job {
         Ok(self.images().raw_config(&self.images().resolve(name)?)?)
     }
 
+    /// Returns the config of an image that a tenant reads. Other stored images may have been pulled with somebody
+    /// else's login, so their registry must serve them again.
+    async fn tenants_config(
+        self: &Arc<Self>,
+        tenant: &Tenant,
+        name: &str,
+        platform: &str,
+        task: &Task,
+    ) -> Result<Vec<u8>> {
+        let reference: Reference = name.parse().map_err(invalid)?;
+        if tenant.rules.may_read_stored(&reference).map_err(forbidden)? {
+            return self.stored_config(&reference.to_string(), platform);
+        }
+        let pulled = self.pull_into_cache(name, platform, task).await;
+        let context = || format!("an operator's build takes {name} from its registry, never from this host");
+        pulled.map(|(config, _layers)| config).map_err(|error| error.context(context()))
+    }
+
     pub(super) async fn base_image(self: &Arc<Self>, name: &str, platform: &str, task: &Task) -> Result<Snapshot> {
+        if let Some(tenant) = &self.host.tenant {
+            return self.snapshot(&self.tenants_config(tenant, name, platform, task).await?);
+        }
         if self.request.get("image-resolve-mode") != "pull"
             && let Ok(config) = self.stored_config(name, platform)
         {
@@ -67,11 +89,17 @@ impl Job {
     async fn pull_into_cache(self: &Arc<Self>, name: &str, platform: &str, task: &Task) -> Result<(Vec<u8>, Lease)> {
         let reference = name.parse().map_err(invalid)?;
         let options = PullOptions { auth: self.login(&reference).await?, platform: Some(platform.to_owned()) };
+        // A tenant's registry could name any layer of this host, so the tenant must have downloaded it once.
+        let host = self.host.clone();
+        let may_reuse = Box::new(move |layer: &DiffId| {
+            host.tenant.is_none() || host.cache.record(&host.scoped(key::hash(layer))).is_some()
+        });
         let (config, layers) =
-            task.transfer(|progress| self.images().pull_layers(&reference, options, progress)).await?;
+            task.transfer(|progress| self.images().pull_layers(&reference, options, may_reuse, progress)).await?;
         self.blocking(move |job| {
             for layer in layers.layers().iter().cloned() {
-                let record = Record { key: key::hash(&layer), layer, created: Timestamp::ZERO, is_private: true };
+                let key = job.host.scoped(key::hash(&layer));
+                let record = Record { key, layer, created: Timestamp::ZERO, is_private: true };
                 let slot = job.host.cache.slot(&record.key);
                 job.host.cache.keep_record(&slot, &format!("pulled from {reference}"), &record)?;
             }
@@ -98,9 +126,12 @@ impl Job {
         }
         let name = import.get("ref");
         let platform = self.request.get("platform").split(',').next().unwrap_or_default();
-        let config = match self.stored_config(name, "") {
-            Err(_) if !self.request.is_classic => self.pull_into_cache(name, platform, task).await?.0,
-            stored => stored?,
+        let config = match &self.host.tenant {
+            Some(tenant) => self.tenants_config(tenant, name, platform, task).await?,
+            None => match self.stored_config(name, "") {
+                Err(_) if !self.request.is_classic => self.pull_into_cache(name, platform, task).await?.0,
+                stored => stored?,
+            },
         };
         let own = self.snapshot(&config)?.layers;
         let image: Value = serde_json::from_slice(&config).map_err(invalid)?;

@@ -33,6 +33,7 @@ use crate::files::Files;
 use crate::progress::{Change, Progress, Task};
 use crate::request::Request;
 use crate::session::{Session, Sessions};
+use crate::tenant::{self, Tenant};
 
 /// Longest time that a build's error is held back while its files are removed.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(30);
@@ -54,12 +55,24 @@ pub(crate) struct Host {
     pub(crate) sessions: Sessions,
     pub(crate) peers: OnceLock<Arc<dyn CachePeers>>,
     /// Notified at the end of every build.
-    pub(crate) build_ended: Notify,
+    pub(crate) build_ended: Arc<Notify>,
     /// Held while the cache is trimmed. A second trim at the same time would take the first one's entries for in use.
-    pub(crate) trimming: tokio::sync::Mutex<()>,
+    pub(crate) trimming: Arc<tokio::sync::Mutex<()>>,
+    /// `None` for the builds of the host's owner and of admins.
+    pub(crate) tenant: Option<Tenant>,
 }
 
 impl Host {
+    /// Returns the id of a cache entry, which no other tenant gets for the same key.
+    pub(crate) fn scoped(&self, key: String) -> String {
+        tenant::scoped(self.tenant.as_ref(), key)
+    }
+
+    /// Refuses `what` to a tenant.
+    pub(crate) fn require_admin(&self, what: &str) -> Result<()> {
+        if self.tenant.is_some() { Err(tenant::needs_admin(what)) } else { Ok(()) }
+    }
+
     pub(crate) async fn trim_cache(&self) {
         let _alone = self.trimming.lock().await;
         if let Err(error) = self.cache.clone().trim(self.config.cache_limit).await {

@@ -54,7 +54,11 @@ impl Job {
         let files = match source {
             Source::Stage(_) => return Err(invalid("a stage cannot be fetched")),
             Source::Scratch => return self.snapshot(b"{}").map(Content::Layers),
-            Source::Built(config) => return self.snapshot(config.as_bytes()).map(Content::Layers),
+            Source::Built(config) => {
+                // The client sends the config, which could name any layers of this host.
+                self.host.require_admin("another target as a context")?;
+                return self.snapshot(config.as_bytes()).map(Content::Layers);
+            }
             Source::Image { name, platform } => {
                 return self.base_image(name, platform, task).await.map(Content::Layers);
             }
@@ -179,7 +183,8 @@ impl Job {
         }
         let session = self.session_of(name).await?;
         let task = task.clone();
-        let slot = self.host.cache.slot(&skep_build::key::hash(&(cache::CONTEXT, &session.shared_key, name, &paths)));
+        let key = skep_build::key::hash(&(cache::CONTEXT, &session.shared_key, name, &paths));
+        let slot = self.host.cache.slot(&self.host.scoped(key));
         let alone = slot.lock.clone().write_owned().await;
         let wanted = Wanted { name: name.to_owned(), paths, excludes };
         self.blocking(move |job| {

@@ -37,6 +37,9 @@ impl Job {
     ) -> Result<Done> {
         let mut chain = below.chain.clone();
         if let Action::Run(run) = action {
+            if self.host.tenant.is_some() {
+                crate::tenant::check_run(run, &self.request)?;
+            }
             entitlements::check(run, &self.host.config, &self.request.entitlements)?;
             chain += self.request.get("add-hosts");
         }
@@ -45,7 +48,7 @@ impl Job {
             Content::Files(_) => None,
         };
         let by_layers = contents.iter().map(layers_of).collect::<Option<Vec<_>>>().filter(|_| !contents.is_empty());
-        let quick_key = by_layers.map(|layers| key::of_step(&chain, action, &layers));
+        let quick_key = by_layers.map(|layers| self.host.scoped(key::of_step(&chain, action, &layers)));
         if let Some(key) = quick_key.as_ref().filter(|_| !stage.ignores_cache)
             && let Some(done) = self.look_up(key).await
         {
@@ -54,7 +57,7 @@ impl Job {
         let inputs: Vec<_> = action.inputs().into_iter().cloned().zip(contents.clone()).collect();
         let read = move |job: &Self| inputs.iter().map(|(input, content)| job.select(input, content)).collect();
         let (selected, digests): (Vec<_>, Vec<_>) = self.blocking(read).await?;
-        let key = key::of_step(&chain, action, &digests);
+        let key = self.host.scoped(key::of_step(&chain, action, &digests));
         let keys = quick_key.into_iter().chain([key.clone()]).collect();
         // Builds that reach the same step together run it once.
         let slot = self.host.cache.slot(&key);

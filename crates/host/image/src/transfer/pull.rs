@@ -34,6 +34,9 @@ use crate::{ImageError, ImageStore, Result};
 /// Few layers unpack to more than this many times their compressed size.
 const LIKELY_MAX_EXPANSION: u64 = 20;
 
+/// Says whether a layer that the store has may be used without downloading it.
+type MayReuse = dyn Fn(&DiffId) -> bool + Send + Sync;
+
 impl ImageStore {
     /// Pulls an image. An error before the first progress message becomes the status of the response, a later one the
     /// last line of the stream. Concurrent pulls of the same reference download it only once. If the future is dropped,
@@ -93,7 +96,7 @@ impl ImageStore {
         // If the registry lacks an image that another host has, its answer would hide why the image is not here.
         let (session, top) = connect().await.map_err(|error| failure.unwrap_or(error))?;
         progress.send(heading).await;
-        let outcome = self.fetch(session, reference, top, wanted, progress).await;
+        let outcome = self.fetch(session, reference, top, wanted, &|_| true, progress).await;
         if outcome.is_err() {
             self.collect_garbage().await?;
         }
@@ -125,13 +128,14 @@ impl ImageStore {
         &self,
         reference: &Reference,
         options: PullOptions,
+        may_reuse: Box<MayReuse>,
         progress: ProgressSender,
     ) -> Result<(Vec<u8>, Lease)> {
         let wanted = parse_platform(options.platform.as_deref())?;
         let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
         let (session, top) =
             Session::find(&self.inner.registries.settings(), reference, options.auth.as_ref(), by).await?;
-        let (config, _, lease) = self.fetch(&session, reference, &top, &wanted, &progress).await?;
+        let (config, _, lease) = self.fetch(&session, reference, &top, &wanted, &*may_reuse, &progress).await?;
         Ok((config, lease))
     }
 
@@ -153,6 +157,7 @@ impl ImageStore {
         reference: &Reference,
         top: &Fetched,
         wanted: &Platform,
+        may_reuse: &MayReuse,
         progress: &ProgressSender,
     ) -> Result<(Vec<u8>, Vec<u8>, Lease)> {
         let (manifest, bytes) = choose(session, reference, top, wanted).await?;
@@ -182,7 +187,7 @@ impl ImageStore {
         let lease = self.lease(diff_ids);
         let mut missing = Vec::new();
         for (descriptor, diff_id) in manifest.layers.iter().zip(diff_ids) {
-            if self.inner.layers.get(diff_id).is_some() {
+            if self.inner.layers.get(diff_id).is_some() && may_reuse(diff_id) {
                 progress.send(Progress::update(descriptor.digest.short(), "Already exists")).await;
             } else {
                 progress.send(Progress::update(descriptor.digest.short(), "Pulling fs layer")).await;
@@ -191,7 +196,7 @@ impl ImageStore {
         }
         let mut transfers: FuturesUnordered<_> = missing
             .into_iter()
-            .map(|(descriptor, diff_id)| Box::pin(self.layer(session, descriptor, diff_id, progress)))
+            .map(|(descriptor, diff_id)| Box::pin(self.layer(session, descriptor, diff_id, may_reuse, progress)))
             .collect();
         while let Some(outcome) = transfers.next().await {
             outcome?;
@@ -204,6 +209,7 @@ impl ImageStore {
         session: &Session,
         descriptor: &Descriptor,
         diff_id: &DiffId,
+        may_reuse: &MayReuse,
         progress: &ProgressSender,
     ) -> Result<()> {
         let short = descriptor.digest.short();
@@ -217,7 +223,7 @@ impl ImageStore {
                 semaphore.acquire().await.map_err(|_| ImageError::Canceled)?
             }
         };
-        if self.inner.layers.get(diff_id).is_some() {
+        if self.inner.layers.get(diff_id).is_some() && may_reuse(diff_id) {
             progress.send(Progress::update(short, "Already exists")).await;
             return Ok(());
         }

@@ -16,11 +16,16 @@ use crate::job::{Content, Job};
 /// A cache, its mount, and the files that fill it when it is new.
 type CacheUse<'a> = (&'a CacheMount, &'a Mount, Option<(Content, Selected)>);
 
-fn description(cache: &CacheMount) -> String {
-    format!("cache mount {}", cache.id.trim_start_matches('/'))
-}
-
 impl Job {
+    /// `--no-cache` finds the entries of a cache mount by this text, so a tenant's begins differently from any other.
+    fn description(&self, cache: &CacheMount) -> String {
+        let id = cache.id.trim_start_matches('/');
+        match &self.host.tenant {
+            Some(tenant) => format!("{:?}: cache mount {id}", tenant.name),
+            None => format!("cache mount {id}"),
+        }
+    }
+
     /// Removes the cache mounts of the stages that `--no-cache` covers. Blocks.
     pub(in crate::job) fn empty_cache_mounts(&self) -> Result<()> {
         let stages = self.plans.get().into_iter().flatten().flat_map(|plan| &plan.stages);
@@ -28,7 +33,7 @@ impl Job {
             let Some(Action::Run(run)) = &step.action else { continue };
             for mount in &run.mounts {
                 if let MountKind::Cache(cache) = &mount.kind {
-                    self.host.cache.remove_matching(&|entry, _| entry == description(cache));
+                    self.host.cache.remove_matching(&|entry, _| entry == self.description(cache));
                 }
             }
         }
@@ -46,7 +51,7 @@ impl Job {
                 _ => &[],
             };
             let identity = key::hash(&(cache::MOUNT, &cache.id, cache.permissions, &cache.seed, seed_layers));
-            let slot = self.lock_cache(setup, &identity, cache.sharing).await;
+            let slot = self.lock_cache(setup, &self.host.scoped(identity), cache.sharing).await;
             uses.iter().for_each(|(cache, mount, _)| setup.bind(mount, &slot.data(), &cache.subpath));
             let prepare = move |job: &Self| {
                 let fill = || {
@@ -58,7 +63,10 @@ impl Job {
                     std::os::unix::fs::chown(slot.data(), Some(uid), Some(gid))?;
                     Ok(std::fs::set_permissions(slot.data(), PermissionsExt::from_mode(mode))?)
                 };
-                job.host.cache.keep_directory(&slot, cache::MOUNT, &description(&cache), &fill).map(|()| slot.clone())
+                job.host
+                    .cache
+                    .keep_directory(&slot, cache::MOUNT, &job.description(&cache), &fill)
+                    .map(|()| slot.clone())
             };
             setup.held.push(Box::new(self.blocking(prepare).await?));
         }

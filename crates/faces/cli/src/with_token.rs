@@ -1,0 +1,102 @@
+//! `skep with-token`: lends the caller's token to a program that cannot send one. buildx ignores the `HttpHeaders` of
+//! docker's `config.json`.
+
+use std::convert::Infallible;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Args;
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{HeaderValue, UPGRADE};
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use skep_api::ErrorResponse;
+use tokio::net::UnixListener;
+
+use crate::api::Api;
+use crate::context::Daemon;
+
+#[derive(Args)]
+pub struct WithToken {
+    #[command(flatten)]
+    daemon: Daemon,
+    /// The program and its arguments
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    command: Vec<String>,
+}
+
+impl WithToken {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        let api = Api::of(&self.daemon)?;
+        let (program, arguments) = self.command.split_first().context("name a program")?;
+        let directory = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
+        let directory = directory.context("cannot create a directory for the socket")?;
+        let socket = directory.path().join("docker.sock");
+        tokio::spawn(serve(UnixListener::bind(&socket).context("cannot create the socket")?, api));
+        let mut command = tokio::process::Command::new(program);
+        command.args(arguments).env("DOCKER_HOST", format!("unix://{}", socket.display()));
+        for variable in ["DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH", "SKEP_TOKEN"] {
+            command.env_remove(variable);
+        }
+        // Ctrl-C also reaches the program, which needs the socket until it has ended.
+        let _interrupts = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
+        let status = command.status().await.with_context(|| format!("cannot run {program}"))?;
+        let code = status.code().or(status.signal().map(|signal| 128 + signal));
+        Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
+    }
+}
+
+async fn serve(listener: UnixListener, api: Api) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let api = api.clone();
+        let service = hyper::service::service_fn(move |request| {
+            let api = api.clone();
+            async move { Ok::<_, Infallible>(pass_on(&api, request).await) }
+        });
+        let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        tokio::spawn(connection.with_upgrades());
+    }
+}
+
+async fn pass_on(api: &Api, mut request: Request<Incoming>) -> Response<Either<Incoming, Full<Bytes>>> {
+    let client = hyper::upgrade::on(&mut request);
+    if let Ok(host) = api.host().parse() {
+        request.headers_mut().insert("host", host);
+    }
+    // The dashboard's port passes no upgrade to h2c. The daemon's routes for builds take this one in its place.
+    let protocol = request.headers().get(UPGRADE).cloned();
+    if protocol.as_ref().is_some_and(|protocol| protocol == "h2c") {
+        request.headers_mut().insert(UPGRADE, HeaderValue::from_static("tcp"));
+    }
+    let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
+    let mut response = match api.0.send(request).await {
+        Ok(response) => response,
+        Err(error) => return refusal(error).map(Either::Right),
+    };
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        if let Some(protocol) = protocol {
+            response.headers_mut().insert(UPGRADE, protocol);
+        }
+        let daemon = hyper::upgrade::on(&mut response);
+        tokio::spawn(async move {
+            let (client, daemon) = tokio::try_join!(client, daemon).ok()?;
+            tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(daemon)).await.ok()
+        });
+    }
+    response.map(Either::Left)
+}
+
+fn refusal(error: skep_client::Error) -> Response<Full<Bytes>> {
+    let (status, message) = match error {
+        skep_client::Error::Refused { status, message } => (status, message),
+        skep_client::Error::UnknownRequest(_) => (StatusCode::NOT_FOUND, "page not found".to_owned()),
+        other => (StatusCode::BAD_GATEWAY, format!("{:#}", anyhow::Error::new(other))),
+    };
+    let mut response = Response::new(Full::from(serde_json::json!(ErrorResponse { message }).to_string()));
+    *response.status_mut() = status;
+    response.headers_mut().insert("content-type", HeaderValue::from_static("application/json"));
+    response
+}

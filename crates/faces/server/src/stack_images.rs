@@ -1,0 +1,98 @@
+//! Applies an operator's rights to requests that build, load, tag or remove images. [`ImageRights`] has the rules.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use skep_access::ImageRights;
+use skep_builder::{Builder, ImageRules};
+use skep_image::NameCheck;
+use skep_model::access::Role;
+use skep_model::reference::Reference;
+use skep_node::Node;
+
+use crate::auth::Caller;
+use crate::error::{ApiError, Result};
+use crate::state::ServerState;
+
+/// The caller of a route for images that is open to operators. Its handler must reach images only through this.
+pub(crate) struct ImageCaller {
+    state: ServerState,
+    /// `None` for an admin or the host's owner, who may do everything.
+    operator: Option<Operator>,
+}
+
+#[derive(Clone)]
+struct Operator {
+    /// The caller's name and role. A caller whose role changes does not keep its build cache.
+    identity: String,
+    stacks: BTreeSet<String>,
+    node: Node,
+}
+
+impl FromRequestParts<ServerState> for ImageCaller {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, state: &ServerState) -> Result<Self, Infallible> {
+        let operator = parts.extensions.get::<Caller>().and_then(|Caller { name, role, .. }| {
+            let stacks = match role {
+                Role::Admin => return None,
+                Role::Operator(stacks) => stacks.clone(),
+                Role::ReadOnly => BTreeSet::new(),
+            };
+            Some(Operator { identity: format!("{name} ({role})"), stacks, node: state.node().clone() })
+        });
+        Ok(Self { state: state.clone(), operator })
+    }
+}
+
+impl ImageCaller {
+    pub(crate) fn builder(&self) -> Builder {
+        match &self.operator {
+            Some(operator) => self.state.builder().for_tenant(&operator.identity, Box::new(operator.clone())),
+            None => self.state.builder().clone(),
+        }
+    }
+
+    /// Returns the check of the names in an archive.
+    pub(crate) fn name_check(self) -> Option<Box<NameCheck>> {
+        let operator = self.operator?;
+        Some(Box::new(move |name| operator.may_name(name)))
+    }
+
+    /// Checks a name that the request gives to an image, or takes from it.
+    pub(crate) fn may_name(&self, name: &str) -> Result<()> {
+        self.check(name, |rights, name| rights.may_name(name))
+    }
+
+    /// Checks the name of a stored image that the request reads.
+    pub(crate) fn may_read(&self, name: &str) -> Result<()> {
+        self.check(name, |rights, name| rights.owns(name))
+    }
+
+    fn check(&self, name: &str, rule: fn(&ImageRights<'_>, &Reference) -> Result<(), String>) -> Result<()> {
+        let Some(operator) = &self.operator else { return Ok(()) };
+        let name = name.parse::<Reference>().map_err(|error| ApiError::invalid(error.to_string()))?;
+        let verdict = operator.ask(|rights| rule(rights, &name));
+        verdict.map_err(|reason| ApiError::forbidden(format!("{} may not do this: {reason}", operator.identity)))
+    }
+}
+
+impl Operator {
+    /// Uses the swarm's present state, since a build can take long.
+    fn ask<T>(&self, question: impl FnOnce(&ImageRights<'_>) -> Result<T, String>) -> Result<T, String> {
+        let view = self.node.view().map_err(|error| error.to_string())?;
+        question(&ImageRights { stacks: &self.stacks, view: &view })
+    }
+}
+
+impl ImageRules for Operator {
+    fn may_name(&self, name: &Reference) -> Result<(), String> {
+        self.ask(|rights| rights.may_name(name))
+    }
+
+    fn may_read_stored(&self, name: &Reference) -> Result<bool, String> {
+        self.ask(|rights| rights.may_read_stored(name))
+    }
+}
