@@ -23,7 +23,6 @@ fn overlays_the_mesh_images_and_the_doctor_work_with_a_manager_and_a_worker_behi
     let lab = &shell.lab;
     // Only a worker behind NAT has the image.
     lab.docker_with_input(2, &["import", "-", "box"], &busybox_tar()).ok();
-    lab.change(1, "node update --label-add skep.builder=true node2");
     shell
         .sh("docker network create -d overlay plain; docker network create -d overlay --opt encrypted sealed
             create() { name=$1; shift; docker service create -d --stop-signal KILL --name $name \"$@\"; }

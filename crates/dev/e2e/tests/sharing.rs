@@ -34,8 +34,8 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
         (context.on_busybox(&format!("RUN echo {version} >/version"), "").ok(), context.inspect("{{.Id}}")).1
     };
     let first = build(1);
-    lab.change(1, "node update --label-add skep.builder=true node2");
-    // conformance: differs | docker service create of an image that only a node has | pinned to its id; the other nodes fetch it
+    // conformance: differs | docker service create of an image that only a node has | pinned to its id; the other nodes
+    // fetch it
     create(&lab, "app", "--replicas 0 built");
     assert_eq!(image_of(&lab, "app"), format!("built:latest@{first}"));
     let unused = build(2);
@@ -61,7 +61,13 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
 
 #[test]
 fn a_worker_cannot_claim_a_name_while_docker_hub_does_not_answer() {
-    let Some(lab) = swarm() else { return };
+    let lab = Lab::up(&["--managers", "1", "--workers", "2", "--", "--registry-mirror", "http://127.0.0.1:8080"]);
+    if lab.is_dockerd() {
+        return;
+    }
+    // A mirror that answers, but not as a registry does, stands for a Docker Hub with an outage.
+    lab.docker(1, "run -d -p 8080:80 skep/whoami").ok();
+    eventually(LATER, "the mirror answers", || lab.curl(&format!("http://{}:8080", lab.address(1))).code == 0);
     import(&lab, 2, "claimed");
     create(&lab, "app", "--constraint node.hostname==node3 claimed");
     assert_eq!(image_of(&lab, "app"), "claimed:latest");
@@ -76,7 +82,6 @@ fn copies_serve_on_and_wrong_content_is_refused() {
     let id = import(&lab, 1, "app");
     lab.docker(2, &format!("pull app@{id}")).ok();
     lab.docker(2, &format!("tag {id} renamed")).ok();
-    lab.change(1, "node update --label-add skep.builder=true node2");
     create(&lab, "renamed", "--replicas 0 renamed");
     assert_eq!(image_of(&lab, "renamed"), format!("renamed:latest@{id}"));
     let layer = lab.docker(1, "inspect -f {{.RootFS.Layers}} app").ok();
@@ -135,7 +140,8 @@ fn a_public_image_is_pulled_once_and_reaches_a_node_without_a_route() {
     });
     lab.on(1, &["sh", "-ec", MAKE_INDEX]).ok();
     lab.on(1, &["iptables", "-A", "OUTPUT", "-p", "tcp", "--sport", "5000"]).ok();
-    // conformance: differs | docker pull of a public image in a swarm | one node downloads it; the others get it from there
+    // conformance: differs | docker pull of a public image in a swarm | one node downloads it; the others get it from
+    // there
     create(&lab, "once", &format!("--mode global {first}"));
     lab.await_running("once", 3);
     let sent: u64 =
@@ -158,7 +164,8 @@ fn a_build_uses_the_steps_of_trusted_nodes() {
         context.build(&format!("{base}\n{step}\n{STAMP}"), "").ok();
         context.inspect("{{.Id}}")
     };
-    // conformance: differs | docker build in a swarm | uses the caches of managers and of nodes labelled skep.builder=true
+    // conformance: differs | docker build in a swarm | uses the caches of managers and of nodes labelled
+    // skep.builder=true
     assert_eq!(build(1, "RUN echo manager"), build(2, "RUN echo manager"));
     assert_ne!(build(2, "RUN echo worker"), build(3, "RUN echo worker"));
     lab.change(1, "node update --label-add skep.builder=true node2");

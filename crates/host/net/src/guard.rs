@@ -4,7 +4,8 @@
 //! ```text
 //! chain deny  { type filter hook output priority 0; ip daddr @denied ct direction original goto rejected }
 //! chain admit { type filter hook input priority 0; iifname eth0 ct direction original goto admit-eth0 }
-//! chain admit-eth0 { ip saddr @admitted-eth0 accept; ip saddr != 10.0.0.0/24 accept; reject } # the second for the mesh
+//! chain admit-eth0 { ip saddr @admitted-eth0 accept; ip saddr != 10.0.0.0/24 accept; reject } # the second for the
+//! mesh
 //! ```
 //!
 //! Both ends refuse, so that neither a host with an outdated plan nor a compromised one lets a connection through.

@@ -14,6 +14,7 @@ mod tls;
 pub(crate) mod words;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, RwLock, Weak};
 use std::time::Duration;
 
@@ -77,6 +78,8 @@ pub(super) struct Settings {
     client: OnceLock<reqwest::Client>,
     pub(super) downloads: Semaphore,
     pub(super) uploads: Semaphore,
+    /// Docker Hub or one of its mirrors has answered, whatever it said.
+    pub(super) has_reached_hub: AtomicBool,
 }
 
 impl Settings {
@@ -84,6 +87,7 @@ impl Settings {
         let insecure = config.insecure.iter().map(|text| Insecure::parse(text)).collect::<Result<_>>()?;
         Ok(Self {
             insecure,
+            has_reached_hub: AtomicBool::new(false),
             roots: OnceLock::new(),
             client: OnceLock::new(),
             downloads: Semaphore::new(config.max_concurrent_downloads.max(1)),

@@ -1,6 +1,7 @@
 //! Connection to one registry during an operation: finds the base URL that works, stores the credentials, and repeats
 //! requests after temporary failures.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -134,6 +135,7 @@ impl Session {
             let session = Self::new(settings, &endpoint, &reference.path, auth, actions)?;
             match session.ping().await {
                 Ok(challenge) => {
+                    settings.has_reached_hub.fetch_or(reference.domain == "docker.io", Ordering::Relaxed);
                     if let Some(challenge) = challenge {
                         session.authorize(&challenge, None).await.map_err(|error| session.named(manifest, error))?;
                     }

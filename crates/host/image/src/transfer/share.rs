@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::{StreamExt, TryStreamExt};
@@ -51,6 +52,15 @@ impl ImageStore {
             is_built: image.kept.built,
             id: image.id,
         })
+    }
+
+    /// Whether this host seems to have no access to Docker Hub at all: it has no image from there, and has had no
+    /// answer from there since the daemon started or reloaded its configuration.
+    pub fn is_without_hub(&self) -> bool {
+        let state = self.state();
+        let mut pulled = state.images().filter(|image| image.kept.public.is_some() && !image.kept.received);
+        let has_pulled = pulled.any(|image| state.names_of(&image.id).any(|name| name.domain == "docker.io"));
+        !has_pulled && !self.inner.registries.settings().has_reached_hub.load(Ordering::Relaxed)
     }
 
     /// Returns the documents from `digest` down to the config: an index, a manifest, the config, or the last of them.

@@ -40,16 +40,18 @@ async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
 /// The registry's part in the choice of an image.
 #[derive(Clone, Copy, PartialEq)]
 enum Registry {
-    /// It has answered that it has no such image for this caller.
+    /// It has answered that it has no such image for this caller, or the swarm does without Docker Hub.
     LacksName,
     /// It may have the image: it was not asked, was not reached, or failed, as under a rate limit.
     Unknown,
 }
 
 impl Registry {
-    fn after(error: &ImageError) -> Self {
+    fn after(error: &ImageError, is_without_hub: bool) -> Self {
         match error {
             ImageError::NotFound(_) | ImageError::Unauthorized(_) => Self::LacksName,
+            // Such a swarm gets no public image anyway.
+            _ if is_without_hub => Self::LacksName,
             _ => Self::Unknown,
         }
     }
@@ -113,7 +115,7 @@ impl Sharing {
         match self.images.distribution_inspect(&name.to_string(), auth).await {
             // A registry that the user named keeps the last word: scripts ask it whether an image has been pushed.
             Err(error) if name.domain == "docker.io" || matches!(error, ImageError::Registry(_)) => {
-                self.pin(name, Registry::after(&error)).await.map(Into::into).ok_or(error)
+                self.pin(name, Registry::after(&error, self.images.is_without_hub())).await.map(Into::into).ok_or(error)
             }
             answer => answer,
         }
@@ -168,7 +170,9 @@ impl Sharing {
         }
         let of_worker = choose(name, suitable(), Registry::LacksName)?;
         match self.images.distribution_inspect(&name.to_string(), auth).await {
-            Err(error) if Registry::after(&error) == Registry::LacksName => return Some(of_worker.id),
+            Err(error) if Registry::after(&error, self.images.is_without_hub()) == Registry::LacksName => {
+                return Some(of_worker.id);
+            }
             Err(_) => warn_of_ignored(name, &claims),
             Ok(_) => {}
         }
@@ -209,7 +213,7 @@ mod tests {
                 is_built: true,
             };
             let claim = Claim { trust, architecture: String::new(), has_answered: true, image: Some(image) };
-            choose(&name.parse().unwrap(), [claim].iter(), Registry::after(&error)).is_some()
+            choose(&name.parse().unwrap(), [claim].iter(), Registry::after(&error, false)).is_some()
         };
         let rate_limit = || ImageError::Registry("toomanyrequests".into());
         assert!(is_chosen("app", Trust::PlainNames, ImageError::NotFound("manifest unknown".into())));
