@@ -12,6 +12,7 @@ use skep_model::container::Ulimit;
 use skep_model::generic::GenericResource;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::proxy::ProxySettings;
+use skep_model::reference::Reference;
 use skep_model::resource::ONLY;
 use skep_model::service::{Mode, Protocol, PublishMode, ServiceSpec};
 use skep_model::task::{AppArmor, ContainerSpec, LogDriver, Mount, MountKind, Privileges, Seccomp};
@@ -19,6 +20,8 @@ use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
 use skep_model::{ConfigId, Labels, STACK_LABEL, SecretId};
 use skep_routes::selection;
 use skep_store::View;
+
+use crate::images::stack_of;
 
 /// Every task takes memory on all managers.
 const MAX_REPLICAS: u64 = 1000;
@@ -59,6 +62,8 @@ pub(crate) enum Privilege<'a> {
     /// Routes count only as a whole: a part could lack the middleware that guards the rest.
     Routes(BTreeSet<(&'a str, &'a str)>),
     Replicas(u64),
+    /// The name, without tag and digest, of an image that another stack has built.
+    Image(String),
     OwnProxy,
     LogDriver(&'a LogDriver),
     GenericResource(&'a GenericResource),
@@ -103,6 +108,7 @@ impl fmt::Display for Privilege<'_> {
             Self::Port { published, .. } => write!(f, "the published port {published}"),
             Self::Routes(_) => f.write_str("these routes"),
             Self::Replicas(count) => write!(f, "{count} replicas"),
+            Self::Image(name) => write!(f, "the image {name}"),
             Self::OwnProxy => f.write_str("a proxy of its own"),
             Self::LogDriver(_) => f.write_str("these log options"),
             Self::GenericResource(_) => f.write_str("generic resources"),
@@ -145,6 +151,9 @@ impl<'a> Boundary<'a> {
         if let Mode::Replicated { replicas: count } | Mode::ReplicatedJob { max_concurrent: count, .. } = spec.mode {
             found.extend((count > MAX_REPLICAS).then_some(Privilege::Replicas(count)));
         }
+        let image = spec.task.container.image.parse::<Reference>().ok();
+        let foreign = image.filter(|image| stack_of(image).is_some_and(|stack| !self.stacks.contains(stack)));
+        found.extend(foreign.map(|image| Privilege::Image(image.name())));
         found.extend(selection::is_other_proxy(spec).then_some(Privilege::OwnProxy));
         found.extend(spec.task.log_driver.iter().filter(|driver| !logs_locally(driver)).map(Privilege::LogDriver));
         let generic = spec.task.resources.iter().flat_map(|resources| &resources.generic);

@@ -38,6 +38,7 @@ fn an_operator_keeps_the_privileges_of_a_service_and_adds_none() {
         (|spec| volume(spec, "").labels = of_stack("bank"), "the mount"),
         (|spec| spec.mode = Mode::Replicated { replicas: 1001 }, "1001 replicas"),
         (|spec| spec.task.container.capability_add.push("CAP_SYS_ADMIN".into()), "the capability CAP_SYS_ADMIN"),
+        (|spec| spec.task.container.image = "skep.internal/bank/web:1".into(), "the image skep.internal/bank/web"),
         (|spec| spec.task.container.oom_score_adj = -1, "a negative OOM score"),
         (|spec| ulimit(spec, "RTPRIO"), "the ulimit"),
         (|spec| ulimit(spec, "nice"), "the ulimit nice"),
