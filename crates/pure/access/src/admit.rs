@@ -10,7 +10,7 @@ use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
-    accounts, blobs, join_tokens, networks, nodes, proxy, rollbacks, services, sessions, settings, swarm,
+    accounts, blobs, join_tokens, networks, nodes, proxy, resources, rollbacks, services, sessions, settings, swarm,
 };
 use crate::request::Request;
 
@@ -49,9 +49,9 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
         Intent::UpdateAccount { name, role, password_hash } => {
             accounts::update(request, name, role.as_ref(), password_hash.as_deref())
         }
-        Intent::RemoveAccount { name } => accounts::remove(request, name),
         Intent::CreateToken { name, role, digest, life } => accounts::create_token(request, name, role, digest, *life),
-        Intent::RemoveToken { name } => accounts::remove_token(request, name),
+        Intent::PutResource(resource) => resources::put(request, resource),
+        Intent::RemoveResource(key) => resources::remove(request, key),
         Intent::EndSession => sessions::end(request),
         Intent::ChangePassword { verified_hash, new_hash } => {
             sessions::change_password(request, verified_hash, new_hash)

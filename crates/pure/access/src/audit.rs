@@ -1,12 +1,13 @@
 //! Lines of the audit log. They have names and ids, and never values, tokens or labels.
 
 use skep_model::NodeId;
+use skep_model::resource::ResourceKey;
 use skep_store::{Change, View};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditLine {
     /// `service.create`, `account.password` and so on.
-    pub action: &'static str,
+    pub action: String,
     pub id: String,
     pub name: String,
 }
@@ -14,8 +15,20 @@ pub struct AuditLine {
 impl AuditLine {
     /// `view` is from before the change, because it still has the names of removed objects.
     pub fn of_change(change: &Change, view: &View) -> Self {
-        let (action, id, name) = described(change, view);
-        Self { action, id, name }
+        let of_resource = |key: &ResourceKey, verb: &str| Self {
+            action: format!("{}.{verb}", key.kind),
+            id: String::new(),
+            name: key.name.clone(),
+        };
+        match change {
+            Change::Put(resource) if resource.meta.version == 0 => of_resource(&resource.key(), "create"),
+            Change::Put(resource) => of_resource(&resource.key(), "update"),
+            Change::Delete { key, .. } => of_resource(key, "remove"),
+            _ => {
+                let (action, id, name) = described(change, view);
+                Self { action: action.to_owned(), id, name }
+            }
+        }
     }
 }
 
@@ -65,8 +78,6 @@ fn described(change: &Change, view: &View) -> (&'static str, String, String) {
         Change::RemoveConfig { config_id: id } => {
             ("config.remove", id.to_string(), view.config(id).map(|c| c.name.clone()).unwrap_or_default())
         }
-        Change::Put(resource) => ("resource.put", String::new(), resource.key().to_string()),
-        Change::Delete { key, .. } => ("resource.delete", String::new(), key.to_string()),
         // Nobody requests these. A new change that a user can request belongs above.
         _ => plain("other"),
     }

@@ -7,6 +7,7 @@ use skep_model::access::Role;
 use skep_model::cluster::ClusterSpec;
 use skep_model::network::NetworkSpec;
 use skep_model::node::{self, NodeSpec};
+use skep_model::resource::{Resource, ResourceKey};
 use skep_model::secret::SecretBytes;
 use skep_model::service::{ServiceSpec, UpdateStatus};
 use skep_model::{Labels, ServiceId};
@@ -51,9 +52,11 @@ pub enum Intent {
 
     CreateAccount { name: String, role: Role, password_hash: String },
     UpdateAccount { name: String, role: Option<Role>, password_hash: Option<String> },
-    RemoveAccount { name: String },
     CreateToken { name: String, role: Role, digest: String, life: Option<Duration> },
-    RemoveToken { name: String },
+
+    /// For a kind whose only rule is that an admin writes it. Its type must not admit an invalid spec.
+    PutResource(Box<Resource>),
+    RemoveResource(ResourceKey),
 
     /// Signs the caller out.
     EndSession,

@@ -39,7 +39,7 @@ impl<'a> Request<'a> {
 
     /// Admits changes that are one action in the audit log.
     pub(crate) fn admit_as(&self, action: &'static str, name: impl Into<String>, changes: Vec<Change>) -> Admitted {
-        let audit = vec![AuditLine { action, id: String::new(), name: name.into() }];
+        let audit = vec![AuditLine { action: action.to_owned(), id: String::new(), name: name.into() }];
         Admitted { batch: Batch::new(self.facts.now, changes), audit, reply: Reply::default() }
     }
 

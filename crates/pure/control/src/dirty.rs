@@ -16,6 +16,8 @@ pub struct Dirty {
     pub(crate) world: bool,
     /// A service changed, and with it perhaps the networks that the proxies need.
     pub(crate) routes: bool,
+    /// A resource changed.
+    pub(crate) resources: bool,
 }
 
 impl Dirty {
@@ -64,8 +66,11 @@ impl Dirty {
                     self.world = true;
                 }
             }
-            // Routes decide which networks hosts join, and the settings have the failover delay.
-            Object::Resource(..) => self.world |= event.is_about::<ProxySettings>() || event.is_about::<Settings>(),
+            Object::Resource(..) => {
+                self.resources = true;
+                // Routes decide which networks hosts join, and the settings have the failover delay.
+                self.world |= event.is_about::<ProxySettings>() || event.is_about::<Settings>();
+            }
             Object::Secret(..) | Object::Config(..) => {}
         }
     }

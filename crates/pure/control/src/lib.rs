@@ -25,6 +25,7 @@ mod writer;
 mod orchestrate;
 
 mod allocate;
+mod resources;
 mod schedule;
 
 pub mod certificates;

@@ -6,7 +6,7 @@ use skep_store::View;
 use crate::ctx::{Ctx, Decision};
 use crate::dirty::Dirty;
 use crate::plan::Plan;
-use crate::{allocate, orchestrate, schedule};
+use crate::{allocate, orchestrate, resources, schedule};
 
 /// Decides what is due. An empty decision means that nothing has to be done before `wake_at`, or before something is
 /// marked again.
@@ -15,6 +15,7 @@ use crate::{allocate, orchestrate, schedule};
 /// When `wake_at` has passed, it calls with [`Dirty::all`].
 pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
     let mut plan = Plan::new(view, ctx.now, ctx.steady_since);
+    resources::reconcile(&mut plan, dirty);
     allocate::networks_and_nodes(&mut plan, dirty);
     allocate::services(&mut plan, dirty);
     if dirty.everything {

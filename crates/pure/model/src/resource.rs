@@ -3,7 +3,7 @@
 //! A resource has a name, a *spec* (what was asked for), a *status* (what its reconciler has achieved), and may have an
 //! owner. [`Body`] lists all kinds. How to add one: `docs/howto/adding-a-kind.md`.
 
-mod kinds;
+pub mod kinds;
 
 use std::fmt;
 

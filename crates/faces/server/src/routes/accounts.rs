@@ -9,6 +9,7 @@ use serde_json::Value;
 use skep_access::Intent;
 use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
 use skep_model::access::{Account, Token};
+use skep_model::resource::{ResourceKey, Stored};
 
 use crate::auth::{password, token};
 use crate::door::Door;
@@ -52,12 +53,12 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn list_accounts(State(state): State<ServerState>) -> Result<Json<Vec<api::Account>>> {
-    let row = |(name, account): (&str, Account)| api::Account {
+    let row = |Stored { name, spec: account, .. }: Stored<'_, Account>| api::Account {
         name: name.to_owned(),
-        role: account.role,
+        role: account.role.clone(),
         created_at: account.created_at.to_string(),
     };
-    Ok(Json(state.node().view()?.all::<Account>().map(|stored| (stored.name, stored.spec.clone())).map(row).collect()))
+    Ok(Json(state.node().view()?.all::<Account>().map(row).collect()))
 }
 
 async fn create_account(door: Door, OwnJson(new): OwnJson<NewAccount>) -> Result<StatusCode> {
@@ -75,18 +76,18 @@ async fn update_account(door: Door, Path(name): Path<String>, OwnJson(update): O
 }
 
 async fn remove_account(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::RemoveAccount { name }).await?;
+    door.write(Intent::RemoveResource(ResourceKey::of::<Account>(&name))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn list_tokens(State(state): State<ServerState>) -> Result<Json<Vec<api::Token>>> {
-    let row = |(name, token): (&str, Token)| api::Token {
+    let row = |Stored { name, spec: token, .. }: Stored<'_, Token>| api::Token {
         name: name.to_owned(),
-        role: token.role,
+        role: token.role.clone(),
         created_at: token.created_at.to_string(),
         expires_at: token.expires_at.map_or_else(String::new, |at| at.to_string()),
     };
-    Ok(Json(state.node().view()?.all::<Token>().map(|stored| (stored.name, stored.spec.clone())).map(row).collect()))
+    Ok(Json(state.node().view()?.all::<Token>().map(row).collect()))
 }
 
 async fn create_token(door: Door, OwnJson(new): OwnJson<NewToken>) -> Result<(StatusCode, Json<CreatedToken>)> {
@@ -97,7 +98,7 @@ async fn create_token(door: Door, OwnJson(new): OwnJson<NewToken>) -> Result<(St
 }
 
 async fn remove_token(door: Door, Path(name): Path<String>) -> Result<StatusCode> {
-    door.write(Intent::RemoveToken { name }).await?;
+    door.write(Intent::RemoveResource(ResourceKey::of::<Token>(&name))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -1,4 +1,4 @@
-//! Creates, updates and removes accounts and API tokens.
+//! Creates and updates accounts and API tokens.
 
 use std::time::Duration;
 
@@ -41,11 +41,6 @@ pub(crate) fn update(
     Ok(request.admit_as(action, format!("{name} ({role})"), vec![request.view.put(Resource::new(name, account))]))
 }
 
-pub(crate) fn remove(request: &Request<'_>, name: &str) -> Result<Admitted> {
-    let change = request.view.delete::<Account>(name).ok_or_else(|| not_found::<Account>(name))?;
-    Ok(request.admit_as("account.remove", name, vec![change]))
-}
-
 pub(crate) fn create_token(
     request: &Request<'_>,
     name: &str,
@@ -58,11 +53,6 @@ pub(crate) fn create_token(
     let expires_at = life.map(|life| created_at.plus(life));
     let token = Token { role: role.clone(), digest: digest.to_owned(), created_at, expires_at };
     Ok(request.admit_as("token.create", format!("{name} ({role})"), vec![request.view.put(Resource::new(name, token))]))
-}
-
-pub(crate) fn remove_token(request: &Request<'_>, name: &str) -> Result<Admitted> {
-    let change = request.view.delete::<Token>(name).ok_or_else(|| not_found::<Token>(name))?;
-    Ok(request.admit_as("token.remove", name, vec![change]))
 }
 
 /// Whether an account, a token or single sign-on makes somebody an operator of the stack.

@@ -7,6 +7,7 @@ pub(crate) mod join_tokens;
 pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod proxy;
+pub(crate) mod resources;
 pub(crate) mod rollbacks;
 pub(crate) mod services;
 pub(crate) mod sessions;

@@ -1,6 +1,5 @@
 //! Writes that every role may make for itself: signing out, and changing the own password.
 
-use skep_model::MAX_CHANGES_PER_BATCH;
 use skep_model::access::{Account, EndedSession};
 use skep_model::resource::Resource;
 
@@ -8,16 +7,10 @@ use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::request::Request;
 
-/// Also forgets the ended sessions whose cookies have expired.
 pub(crate) fn end(request: &Request<'_>) -> Result<Admitted> {
-    let view = request.view;
     let session = request.caller.own_session()?;
-    let mut changes = vec![view.put(Resource::new(&session.id, EndedSession(session.ends)))];
-    let expired =
-        view.all::<EndedSession>().filter(|ended| ended.spec.0 < request.facts.now && ended.name != session.id);
-    // In state format 1 a write is two changes.
-    changes.extend(expired.filter_map(|ended| view.delete::<EndedSession>(ended.name)).take(MAX_CHANGES_PER_BATCH / 2));
-    Ok(request.admit_as("session.end", &session.user, changes))
+    let ended = Resource::new(&session.id, EndedSession(session.ends));
+    Ok(request.admit_as("session.end", &session.user, vec![request.view.put(ended)]))
 }
 
 /// Ends all sessions of the account, because their key depends on the password.

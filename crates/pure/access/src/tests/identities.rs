@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_model::access::{Account, EndedSession, Role, SessionKey};
 use skep_model::proxy::ProxySettings;
-use skep_model::resource::ONLY;
+use skep_model::resource::{ONLY, Resource, ResourceKey};
 use skep_store::Refused;
 
 use super::*;
@@ -39,9 +39,9 @@ fn everything_outside_stacks_needs_an_admin() {
         Intent::RemoveJoinToken { reference: name() },
         new_account("ada"),
         Intent::UpdateAccount { name: name(), role: Some(Role::Admin), password_hash: None },
-        Intent::RemoveAccount { name: name() },
+        Intent::RemoveResource(ResourceKey::of::<Account>(&name())),
         Intent::CreateToken { name: name(), role: Role::Admin, digest: String::new(), life: None },
-        Intent::RemoveToken { name: name() },
+        Intent::PutResource(Box::new(Resource::new("a", EndedSession(Timestamp::ZERO)))),
         Intent::UpdateSettings(BTreeMap::new()),
         Intent::UpdateProxySettings(BTreeMap::new()),
     ];
@@ -79,12 +79,22 @@ fn a_user_cannot_overwrite_a_password_that_an_admin_has_just_set() {
 }
 
 #[test]
-fn an_ended_session_is_remembered_until_it_would_have_expired() {
+fn signing_out_records_the_session() {
     let mut swarm = Swarm::new();
-    for (id, ends) in [("expired", 1), ("first", 100), ("second", 100)] {
-        swarm.ask_as(&signed_in(id, ends), &Intent::EndSession).unwrap();
-    }
-    assert_eq!(Vec::from_iter(swarm.view().all::<EndedSession>().map(|ended| ended.name)), ["first", "second"]);
+    swarm.ask_as(&signed_in("first", 100), &Intent::EndSession).unwrap();
+    assert_eq!(swarm.view().get::<EndedSession>("first").unwrap().spec.0, Timestamp::from_secs(100));
+}
+
+#[test]
+fn any_kind_of_resource_is_written_and_audited_under_its_own_name() {
+    let mut swarm = Swarm::new();
+    let put = |name, ends| Intent::PutResource(Box::new(Resource::new(name, EndedSession(Timestamp(ends)))));
+    let remove = || Intent::RemoveResource(ResourceKey::of::<EndedSession>("a"));
+    let actions =
+        [put("a", 1), put("a", 2), remove()].map(|intent| swarm.ask(ADMIN, &intent).unwrap().audit.remove(0).action);
+    assert_eq!(actions, ["ended-session.create", "ended-session.update", "ended-session.remove"]);
+    assert!(matches!(swarm.ask(ADMIN, &remove()), Err(Denied::Store(Refused::NotFound { .. }))));
+    assert!(matches!(swarm.ask(ADMIN, &put("../a", 1)), Err(Denied::BadRequest(_))));
 }
 
 #[test]
