@@ -58,7 +58,10 @@ const ARROWS: &[(&str, &[&str])] = &[
             "skep-os",
         ],
     ),
-    ("skep-observer", &["skep-node", "skep-cluster", "skep-monitor", "skep-telemetry", "skep-store", "skep-os", "skep-model"]),
+    (
+        "skep-observer",
+        &["skep-node", "skep-cluster", "skep-monitor", "skep-telemetry", "skep-store", "skep-os", "skep-model"],
+    ),
     ("skep-api", &["skep-model"]),
     (
         "skep-server",

@@ -21,7 +21,7 @@ pub struct Facts {
     pub dispensable_managers: BTreeSet<u64>,
 
     // Each of these is empty until its errand has run.
-    /// Names of this host's own networks, by reference. `None` if the reference names none.
+    /// Results of looking up an id or name among this host's own networks: the network's name, or `None`.
     pub local_networks: BTreeMap<String, Option<String>>,
     pub image: Option<ImageLookup>,
     /// The error says why the proxy could not use the certificate.

@@ -13,6 +13,7 @@
 
 mod admit;
 mod admitted;
+mod aliases;
 mod allowance;
 mod audit;
 mod caller;
@@ -33,6 +34,7 @@ mod tests;
 
 pub use admit::{admit, guard_rollbacks};
 pub use admitted::{Admitted, Reply};
+pub use aliases::private_aliases;
 pub use allowance::AuditAllowance;
 pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use skep_model::access::Account;
+use skep_model::access::{Account, Token};
 use skep_model::network::Network;
 use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
 use skep_model::service::{Protocol, Service, ServiceSpec};
@@ -47,7 +47,10 @@ impl Routing {
 
     /// Whether the event is about a resource that routing is computed from.
     pub(crate) fn depends_on(event: &Event) -> bool {
-        event.is_about::<ProxySettings>() || event.is_about::<settings::Settings>() || event.is_about::<Account>()
+        event.is_about::<ProxySettings>()
+            || event.is_about::<settings::Settings>()
+            || event.is_about::<Account>()
+            || event.is_about::<Token>()
     }
 
     fn select(&mut self, view: &View, candidates: &[&Arc<Service>]) {
@@ -105,6 +108,7 @@ impl Routing {
             name: spec.name.clone(),
             stack,
             aliases: aliases(service).cloned().collect(),
+            private_aliases: skep_access::private_aliases(view, spec),
             network,
             port: spec
                 .endpoint

@@ -38,6 +38,8 @@ pub struct RoutedService {
     pub name: String,
     pub stack: String,
     pub aliases: BTreeSet<String>,
+    /// Those of the aliases that an operator may have chosen. They count only for routes of the service's own stack.
+    pub private_aliases: BTreeSet<String>,
     /// Only the labels and environment variables that define routes.
     pub labels: Labels,
     /// The network on which proxies reach its tasks.

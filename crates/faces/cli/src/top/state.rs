@@ -54,7 +54,7 @@ pub(super) enum Order {
     Memory,
 }
 
-/// A page, with the user's place in it.
+/// A page that is open, with the user's position on it.
 pub(super) struct Place {
     pub(super) page: Page,
     pub(super) filter: String,

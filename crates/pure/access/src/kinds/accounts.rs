@@ -56,7 +56,7 @@ pub(crate) fn create_token(
 }
 
 /// Whether an account, a token or single sign-on makes somebody an operator of the stack.
-pub(super) fn has_operator(view: &View, stack: &str) -> bool {
+pub(crate) fn has_operator(view: &View, stack: &str) -> bool {
     let operates = |role: &Role| matches!(role, Role::Operator(stacks) if stacks.contains(stack));
     let settings = view.settings();
     let mapped = settings.text(OIDC_ROLES).split(';').filter_map(|pair| pair.rsplit_once('='));

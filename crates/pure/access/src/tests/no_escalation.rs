@@ -135,7 +135,7 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
 struct Volume {
     labels: Labels,
     options: Labels,
-    /// The stack of the service that created it, or that an admin named in its label.
+    /// The volume's stack: that of the service that created it, unless an admin put another in its label.
     owner: String,
     is_made_by_operator: bool,
 }
@@ -253,6 +253,7 @@ impl World {
                     name: spec.name.clone(),
                     stack: stack_of(&spec.name).to_owned(),
                     aliases: spec.networks().iter().flat_map(|attachment| attachment.aliases.clone()).collect(),
+                    private_aliases: crate::private_aliases(self.swarm.view(), spec),
                     labels: (spec.name == calling.name)
                         .then(|| (CALLS_AUTH.0.into(), CALLS_AUTH.1.into()))
                         .into_iter()

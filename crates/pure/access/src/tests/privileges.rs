@@ -160,3 +160,16 @@ fn inherited_credentials_stay_with_their_image() {
     let other = swarm.update(SHOP, "shop_web", |spec| spec.task.container.image = "registry.test/bank:2".into());
     assert!(forbidden(other).contains("--with-registry-auth"));
 }
+
+#[test]
+fn only_an_alias_that_an_operator_can_choose_is_kept_from_other_stacks() {
+    let mut swarm = Swarm::new();
+    let spec = web("shop", |spec| {
+        attach(spec, "shop_net").aliases.push("own".into());
+        attach(spec, "shared").aliases.push("given".into());
+    });
+    assert!(crate::private_aliases(swarm.view(), &spec).is_empty(), "the stack has no operator");
+    let role = SHOP.parse().unwrap();
+    swarm.ask(ADMIN, &Intent::CreateToken { name: "ci".into(), role, digest: String::new(), life: None }).unwrap();
+    assert_eq!(Vec::from_iter(crate::private_aliases(swarm.view(), &spec)), ["own"]);
+}

@@ -178,19 +178,19 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Finds a swarm service by its alias in the same stack, by its name, or by the alias of a service without a stack.
-    /// The aliases of other stacks do not count, because their operators choose them.
+    /// Finds a swarm service by its alias in the same stack, by its name, or by an alias that an admin has given.
     pub(super) fn swarm_service(&self, name: &str, from: Owner<'a>) -> Result<Option<&'a RoutedService>> {
         let all = || self.routed.iter().copied();
-        let aliased = || all().filter(|service| service.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
+        let is_meant = |alias: &String| alias.eq_ignore_ascii_case(name);
+        let aliased = || all().filter(|service| service.aliases.iter().any(is_meant));
         let near = aliased().find(|service| from.is_some_and(|from| from.stack == service.stack));
         let found = near.or_else(|| all().find(|service| service.name.eq_ignore_ascii_case(name)));
-        let stackless: Vec<_> = aliased().filter(|service| service.stack.is_empty()).collect();
-        match (found, &stackless[..]) {
+        let public: Vec<_> = aliased().filter(|service| !service.private_aliases.iter().any(is_meant)).collect();
+        match (found, &public[..]) {
             (None, [one, other, ..]) => {
                 Err(format!("{name} could be {} or {}; use the full name", one.name, other.name))
             }
-            _ => Ok(found.or(stackless.first().copied())),
+            _ => Ok(found.or(public.first().copied())),
         }
     }
 }

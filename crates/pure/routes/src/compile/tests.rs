@@ -241,13 +241,14 @@ proptest! {
 }
 
 #[test]
-fn a_url_finds_an_alias_of_its_own_stack_or_of_no_stack_and_any_full_name() {
+fn a_url_finds_an_alias_of_its_own_stack_or_of_an_admin_and_any_full_name() {
     let called = |host: &str, stack_of_alias: &str| {
         let network = "net".parse().ok();
         let labels = labels(&format!("S.auth.loadbalancer.server.url=http://{host}"));
         let calling = RoutedService { name: "bank_web".into(), stack: "bank".into(), labels, ..Default::default() };
         let (name, stack, aliases) = ("full".into(), stack_of_alias.into(), ["short".into()].into());
-        let aliased = RoutedService { name, stack, aliases, network, ..Default::default() };
+        let private_aliases = (!stack_of_alias.is_empty()).then(|| "short".to_owned()).into_iter().collect();
+        let aliased = RoutedService { name, stack, aliases, private_aliases, network, ..Default::default() };
         let config = super::compile(&Labels::new(), [&calling, &aliased], &Files::new());
         let ServiceKind::Balancer(balancer) = &config.services[0].kind else { panic!("the service has one URL") };
         matches!(balancer.servers[0].location, crate::service::Location::Pool(_))

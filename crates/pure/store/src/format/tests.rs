@@ -14,7 +14,7 @@ const RECORDED: &str = include_str!("schema.txt");
 
 /// Fields of assignments that need no format. Assignments are not replicated: an older host skips such a field, and
 /// gets it with the complete assignments after its upgrade.
-const SKIPPABLE: [&str; 29] = [
+const SKIPPABLE: &[&str] = &[
     // An older host starts and stops its tasks without these precautions.
     "AssignmentKeys.guards",
     "AssignmentKeys.start_first",
@@ -44,6 +44,7 @@ const SKIPPABLE: [&str; 29] = [
     "RoutedService.name",
     "RoutedService.network",
     "RoutedService.port",
+    "RoutedService.private_aliases",
     "RoutedService.stack",
     "RoutedService.virtual_ips",
 ];

@@ -1,0 +1,23 @@
+//! Decides which of a service's aliases other stacks' routes may not rely on.
+
+use std::collections::BTreeSet;
+
+use skep_model::STACK_LABEL;
+use skep_model::service::ServiceSpec;
+use skep_store::View;
+
+use crate::kinds::accounts::has_operator;
+
+/// Returns the aliases that an operator may have chosen: those on the networks of stacks that have an operator, if the
+/// service's own stack has one. An alias on any other network needs an admin.
+pub fn private_aliases(view: &View, spec: &ServiceSpec) -> BTreeSet<String> {
+    let is_operated = |stack: Option<&String>| stack.is_some_and(|stack| has_operator(view, stack));
+    if !is_operated(spec.labels.get(STACK_LABEL)) {
+        return BTreeSet::new();
+    }
+    let own_networks = spec.networks().iter().filter(|attachment| {
+        let network = view.find_network(&attachment.target).ok();
+        network.is_none_or(|network| is_operated(network.spec.labels.get(STACK_LABEL)))
+    });
+    own_networks.flat_map(|attachment| attachment.aliases.iter().cloned()).collect()
+}
