@@ -13,7 +13,7 @@ stage() {
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/skep/target}
 SKEP_TARGET=$(rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 [ -n "$SKEP_TARGET" ] || die "Rust is not installed: see https://rustup.rs"
-# SKEP_PROFILE=release runs the demo or the tests with the fully optimised program, which takes twice as long to build.
+# SKEP_PROFILE=release runs the demo or the tests with the fully optimised program, which takes much longer to build.
 SKEP_PROFILE=${SKEP_PROFILE:-quick}
 case $SKEP_PROFILE in quick | release) ;; *) die "SKEP_PROFILE is $SKEP_PROFILE: use quick or release" ;; esac
 export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/$SKEP_PROFILE/skep
