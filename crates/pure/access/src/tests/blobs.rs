@@ -19,13 +19,13 @@ fn an_operator_handles_the_secrets_and_configs_of_the_own_stack_alone() {
         forbidden(swarm.ask(SHOP, &new_blob(kind, "shop_a", of_stack("bank"))));
         forbidden(swarm.ask(SHOP, &new_blob(kind, "bank_a", of_stack("shop"))));
         let created = swarm.ask(SHOP, &new_blob(kind, "shop_a", of_stack("shop"))).unwrap();
-        assert_eq!(created.audit[0].action, format!("{noun}.create"));
+        assert_eq!(created.audit[0].action.as_str(), format!("{noun}.create"));
         forbidden(swarm.ask(SHOP, &relabel(&swarm, kind, for_proxy, b"")));
         forbidden(swarm.ask("operator:bank", &relabel(&swarm, kind, of_stack("bank"), b"")));
         let removal = Intent::RemoveBlob { kind, reference: "shop_a".into() };
         forbidden(swarm.ask("operator:bank", &removal));
         let removed = swarm.ask(SHOP, &removal).unwrap();
-        assert_eq!((removed.audit[0].action, &*removed.audit[0].name), (&*format!("{noun}.remove"), "shop_a"));
+        assert_eq!((removed.audit[0].action.as_str(), &*removed.audit[0].name), (&*format!("{noun}.remove"), "shop_a"));
     }
 }
 

@@ -56,7 +56,7 @@ fn everything_outside_stacks_needs_an_admin() {
 fn the_first_account_brings_the_key_of_sessions_and_a_name_is_given_once() {
     let mut swarm = Swarm::new();
     let created = swarm.ask(ADMIN, &new_account("ada")).unwrap();
-    assert_eq!((created.audit[0].action, &*created.audit[0].name), ("account.create", "ada (read-only)"));
+    assert_eq!((created.audit[0].action.as_str(), &*created.audit[0].name), ("account.create", "ada (read-only)"));
     assert_eq!(swarm.view().get::<SessionKey>(ONLY).unwrap().spec.0.len(), 64);
     assert_eq!(swarm.ask(ADMIN, &new_account("bob")).unwrap().batch.changes.len(), 1);
     let again = swarm.ask(ADMIN, &new_account("ada"));

@@ -26,7 +26,7 @@ fn a_service_is_stored_with_ids_of_networks_and_audited_by_name() {
     assert_eq!(targets, [swarm.view().find_network("shared").unwrap().id.as_str(), "host"]);
     assert_eq!(admitted.reply.id, service.id.as_str());
     let [line] = &admitted.audit[..] else { panic!("{:?}", admitted.audit) };
-    assert_eq!((line.action, &*line.id, &*line.name), ("service.create", service.id.as_str(), "shop_web"));
+    assert_eq!((line.action.as_str(), &*line.id, &*line.name), ("service.create", service.id.as_str(), "shop_web"));
 }
 
 #[test]
