@@ -206,7 +206,7 @@ mod tests {
             Machine::open(SnapshotDir::open(&config).unwrap(), Work::of(&config), config.format).await.unwrap();
         let at = LogId { leader_id: EntryTerm::new(1), index: 1 };
         let known = Batch::new(skep_model::Timestamp::ZERO, Vec::new()).encode().unwrap();
-        let newer_format = [&[known[0] + 1], &known[1..]].concat();
+        let newer_format = [&[Format::NEWEST.0 + 1], &known[1..]].concat();
         // MessagePack of `{"changes": ["Unheard"]}`.
         let newer_change = [&known[..1], b"\x81\xa7changes\x91\xa7Unheard"].concat();
         for bytes in [newer_format, newer_change] {
