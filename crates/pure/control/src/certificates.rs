@@ -137,6 +137,7 @@ impl Keeper {
                 Some(now.plus(ORDER_PAUSE))
             }
             LaneState::Idle | LaneState::Blocked(_) | LaneState::Starting(_) => {
+                debug_assert!(is_due, "a lane is started only with an order");
                 *state = LaneState::Busy;
                 let most = if lane == Lane::Acme { 1 } else { usize::MAX };
                 let due = schedule.into_iter().take_while(|(start, _)| *start <= now).take(most);
@@ -149,6 +150,7 @@ impl Keeper {
 
     /// Records that a lane's orders have ended, and whether all their outcomes are in the replicated state.
     pub fn finished(&mut self, lane: Lane, are_stored: bool, now: Timestamp) {
+        debug_assert_eq!(*self.lane(lane), LaneState::Busy, "only orders that were started can end");
         *self.lane(lane) = if are_stored { LaneState::Idle } else { LaneState::Blocked(now.plus(retry_delay(1))) };
     }
 

@@ -105,6 +105,7 @@ impl<T> Writer<T> {
             self.queue.extend(batches.map(|batch| (Kind::Decision, batch)));
         }
         let Some((kind, batch)) = self.queue.pop_front() else { return Some(Step::Wait(self.reconcile.rest(ctx.now))) };
+        debug_assert_eq!(batch.guard.term, Some(self.term), "a leader's batch names its term");
         // Only needed if the changes may have to be written one by one.
         let changes = if kind == Kind::Together { batch.changes.clone() } else { Vec::new() };
         self.in_flight = Some((kind, changes));

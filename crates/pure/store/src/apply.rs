@@ -50,6 +50,7 @@ impl Store {
         entry.view.term = term;
         entry.view.worker_format = entry.view.worker_format.max(batch.worker_format);
         entry.view.derived = Derived::default();
+        entry.view.assert_consistent();
         self.view = entry.view;
         Ok(entry.events)
     }

@@ -41,6 +41,18 @@ fn unlink<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<TaskId>>, key: &K, task: 
 }
 
 impl View {
+    /// Checks, in tests and in the simulator, that the indexes fit the tables.
+    pub(crate) fn assert_consistent(&self) {
+        debug_assert_eq!(self.service_names.len(), self.services.len(), "each service has one name");
+        debug_assert_eq!(self.network_names.len(), self.networks.len(), "each network has one name");
+        debug_assert_eq!(self.secrets.names.len(), self.secrets.by_id.len(), "each secret has one name");
+        debug_assert_eq!(self.configs.names.len(), self.configs.by_id.len(), "each config has one name");
+        debug_assert_eq!(self.hostnames.len(), self.nodes.len(), "each node has one hostname");
+        debug_assert!(self.waiting.len() <= self.tasks.len(), "only stored tasks wait");
+        debug_assert_eq!(self.by_service.is_empty(), self.tasks.is_empty(), "each task is listed under its service");
+        debug_assert!(self.worker_format <= self.format, "managers read all that workers read");
+    }
+
     fn hold(&mut self, network: &NetworkId, address: Ipv4Addr, owner: AddressOwner) {
         self.addresses.entry(network.clone()).or_default().held.insert(address, owner);
     }
