@@ -57,7 +57,7 @@ pub(crate) struct Heading {
     output_bytes: AtomicUsize,
 }
 
-/// One entry in the progress that the user sees, such as a step or a download.
+/// An entry in the progress that the user sees, such as a step or a download.
 #[derive(Clone)]
 pub(crate) struct Task {
     heading: Arc<Heading>,

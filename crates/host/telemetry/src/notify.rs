@@ -24,7 +24,7 @@ pub enum Channel {
     Mail,
 }
 
-/// One notification. `firing` has the alerts that have started and `resolved` those that have ended, each as a sentence
+/// A notification. `firing` has the alerts that have started and `resolved` those that have ended, each as a sentence
 /// under the alert's key.
 pub struct Message {
     /// Hostname of the manager that sends the notification.

@@ -27,7 +27,7 @@ pub const DEBOUNCE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(320);
 
-/// One message for one channel.
+/// A message for one channel.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Notice {
     /// Key of the channel's setting.

@@ -4,7 +4,7 @@ use std::fs;
 
 pub(super) struct Comments {
     pub(super) of_type: String,
-    /// One for each field, in their order. A field without a comment has an empty one.
+    /// The comments of the fields, in their order. A field without a comment has an empty one.
     pub(super) of_fields: Vec<String>,
 }
 

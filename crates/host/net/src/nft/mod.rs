@@ -34,7 +34,7 @@ pub use expr::{Expr, Rule, Verdict};
 pub(crate) use replace::{fresh_name, remove_others};
 pub use socket::{NftError, NftSocket};
 
-/// One of the sixteen 4-byte registers. A longer value also takes the following ones.
+/// A register: there are sixteen, of 4 bytes each. A longer value also takes the following ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reg(pub u8);
 
