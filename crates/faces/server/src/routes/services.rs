@@ -24,6 +24,7 @@ use crate::error::{ApiError, Result};
 use crate::extract::{GoJson, Params, Path, registry_auth_text};
 use crate::route::{Need, Route, delete, doc, get, post};
 use crate::state::ServerState;
+use crate::stream::array::json_array;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -45,7 +46,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Service>>> {
+async fn list(State(state): State<ServerState>, query: Params) -> Result<Response> {
     let view = state.node().view()?;
     let filters = query.filters()?;
     filters.validate(&["id", "label", "mode", "name", "runtime"])?;
@@ -57,12 +58,12 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
             && filters.exact("runtime", "container")
             && filters.labels("label", &service.spec.labels)
     });
-    let listed = listed.map(|service| {
-        let mut out = to_docker(&view, service);
-        out.service_status = counted.then(|| status(&view, service));
+    let services = Vec::from_iter(listed.cloned());
+    Ok(json_array(services.into_iter().map(move |service| {
+        let mut out = to_docker(&view, &service);
+        out.service_status = counted.then(|| status(&view, &service));
         out
-    });
-    Ok(Json(listed.collect()))
+    })))
 }
 
 /// Converts a service as Docker shows it: the ingress VIP comes first, and a node-local network has a VIP without an
