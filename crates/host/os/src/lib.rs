@@ -1,6 +1,6 @@
 //! Small services of the operating system that every other crate needs: files replaced atomically and synced, clocks,
-//! threads for blocking work, the id of this boot, the size of the host's memory, its root certificates, and facts
-//! about sockets.
+//! threads for blocking work, the id of this boot, the size of the host's memory, its root certificates, facts
+//! about sockets, and closing HTTP requests without a reset.
 //!
 //! Knows nothing of containers, images or swarms.
 
@@ -11,6 +11,7 @@ pub mod memory;
 pub mod roots;
 pub mod socket;
 pub mod sync;
+pub mod unread;
 
 mod blocking;
 mod sys;
