@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use skep_builder::Builder;
 use skep_engine::Engine;
@@ -11,6 +11,7 @@ use skep_image::ImageStore;
 use skep_model::NodeId;
 use skep_node::Node;
 use skep_observer::Observer;
+use skep_os::{read_locked, write_locked};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -118,12 +119,12 @@ impl ServerState {
     }
 
     pub(crate) fn about(&self) -> Arc<About> {
-        self.inner.about.read().unwrap_or_else(PoisonError::into_inner).clone()
+        read_locked(&self.inner.about).clone()
     }
 
     /// Changes these facts when the daemon's configuration is reloaded.
     pub fn change_about(&self, change: impl FnOnce(&mut About)) -> Arc<About> {
-        let mut about = self.inner.about.write().unwrap_or_else(PoisonError::into_inner);
+        let mut about = write_locked(&self.inner.about);
         change(Arc::make_mut(&mut about));
         about.clone()
     }

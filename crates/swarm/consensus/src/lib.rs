@@ -24,6 +24,7 @@ mod member;
 mod membership;
 
 mod leadership;
+mod lock;
 mod machine;
 mod network;
 mod patience;

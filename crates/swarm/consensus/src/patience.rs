@@ -9,7 +9,7 @@
 //! While heartbeats arrive in time there is no election, so openraft's clock is stopped: it would tick fifty times a
 //! second.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{ELECTION_STRETCH_MAX, Timing};
+use crate::lock::locked;
 use crate::machine::Raft;
 
 /// Time for which a machine's lateness counts.
@@ -92,7 +93,7 @@ impl Heard {
     }
 
     fn hearing(&self) -> MutexGuard<'_, Hearing> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0.0)
     }
 
     /// Returns the current silence, and the longest recent one that the leader has ended.

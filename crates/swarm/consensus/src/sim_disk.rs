@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::disk::{Disk, DiskFile, Open};
+use crate::lock::locked;
 
 /// Bytes that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
@@ -135,7 +136,7 @@ impl SimDisk {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic in here leaves at worst half of a simulated write.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 
@@ -389,17 +390,17 @@ impl DiskFile for SimFile {
     fn try_lock(&self) -> io::Result<bool> {
         let mut state = self.disk.state();
         state.alive(self.boot)?;
-        let locked = state.locked.insert(self.file);
-        if locked {
-            *self.locks.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        let is_granted = state.locked.insert(self.file);
+        if is_granted {
+            *locked(&self.locks) = true;
         }
-        Ok(locked)
+        Ok(is_granted)
     }
 }
 
 impl Drop for SimFile {
     fn drop(&mut self) {
-        let locks = *self.locks.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let locks = *locked(&self.locks);
         let mut state = self.disk.state();
         if locks && state.boot == self.boot {
             state.locked.remove(&self.file);

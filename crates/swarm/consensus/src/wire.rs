@@ -1,7 +1,7 @@
 //! Encoding of messages between managers: a version byte, then MessagePack with field names, so that a new field does
 //! not break the other side.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::async_runtime::WatchReceiver;
@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skep_store::messagepack::{self, Malformed};
 
+use crate::lock::locked;
 use crate::machine::Raft;
 use crate::patience::Heard;
 use crate::types::{Blob, Snapshot, SnapshotData, SnapshotMeta, Types, Vote};
@@ -110,7 +111,7 @@ impl Incoming {
 
     /// Adds a part. Returns the whole store once it is complete.
     fn take(&self, from: u64, part: &SnapshotPart) -> Result<Option<Vec<u8>>, String> {
-        let mut current = self.assembly.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = locked(&self.assembly);
         if part.offset == 0 {
             *current = Some(Assembly { from, transfer: part.transfer, store: Vec::new() });
         }
@@ -136,8 +137,11 @@ pub(crate) async fn answer(raft: &Raft, raft_id: u64, incoming: &Incoming, messa
         }
         Ok(envelope) => serve(raft, incoming, envelope).await.unwrap_or_else(Response::Failed),
     };
-    // Encoding to memory fails only for types that serde cannot represent. The peer treats an empty answer as an error.
-    encode(&response).unwrap_or_default()
+    encode(&response).unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot encode the answer to another manager");
+        // The peer treats an empty answer as an error.
+        Bytes::new()
+    })
 }
 
 async fn serve(raft: &Raft, incoming: &Incoming, envelope: Envelope) -> Result<Response, String> {

@@ -4,7 +4,7 @@ mod reconcile;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use async_trait::async_trait;
 use skep_cluster::NodeError;
@@ -13,6 +13,7 @@ use skep_engine::{EngineError, SandboxDriver};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, Sandbox, SandboxRequest};
 use skep_model::{ContainerId, ErrorKind, NetworkId};
 use skep_net::Net;
+use skep_os::locked;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
 use crate::attachments::ATTACH_DEADLINE;
@@ -69,7 +70,7 @@ impl NetSandboxes {
     }
 
     fn turn_of(&self, container: &ContainerId) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.shared.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = locked(&self.shared.turns);
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         turns.entry(container.clone()).or_default().clone()
     }

@@ -1,12 +1,13 @@
 //! State that the log's handles and its writer thread share.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
 
 use super::cache::Cache;
 use super::disk::Disk;
+use crate::lock::locked;
 use crate::types::LogId;
 
 pub(super) struct Shared {
@@ -16,11 +17,6 @@ pub(super) struct Shared {
     failure: Mutex<Option<String>>,
     /// Start of the writer's current group, if any.
     writing: Mutex<Option<Instant>>,
-}
-
-/// Ignores poisoning: critical sections only move whole values, so a panic leaves none half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {
@@ -36,27 +32,27 @@ impl Shared {
 
     /// Returns the file, unless the writer has closed it.
     pub(super) fn disk(&self) -> Option<Arc<Disk>> {
-        lock(&self.disk).clone()
+        locked(&self.disk).clone()
     }
 
     pub(super) fn writing_since(&self) -> Option<Instant> {
-        *lock(&self.writing)
+        *locked(&self.writing)
     }
 
     pub(super) fn cache(&self) -> MutexGuard<'_, Cache> {
-        lock(&self.cache)
+        locked(&self.cache)
     }
 
     pub(super) fn why_failed(&self) -> Option<String> {
-        lock(&self.failure).clone()
+        locked(&self.failure).clone()
     }
 
     pub(super) fn fail(&self, why: &str) {
-        lock(&self.failure).get_or_insert_with(|| why.to_owned());
+        locked(&self.failure).get_or_insert_with(|| why.to_owned());
     }
 
     pub(super) fn set_writing(&self, since: Option<Instant>) {
-        *lock(&self.writing) = since;
+        *locked(&self.writing) = since;
     }
 
     pub(super) fn take_dirty_committed(&self) -> Option<LogId> {
@@ -65,6 +61,6 @@ impl Shared {
     }
 
     pub(super) fn forget_disk(&self) {
-        lock(&self.disk).take();
+        locked(&self.disk).take();
     }
 }

@@ -29,6 +29,7 @@ use skep_cluster::Result;
 use skep_engine::Engine;
 use skep_model::Labels;
 use skep_net::Net;
+use skep_os::locked;
 use skep_store::View;
 
 pub use door::node_error;
@@ -101,7 +102,7 @@ impl Node {
     /// Returns the managers' connections to the API of this host's containers, for the caller to serve; `None` from the
     /// second call on.
     pub fn connections(&self) -> Option<tokio::sync::mpsc::Receiver<tokio::io::DuplexStream>> {
-        self.inner.connections.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+        locked(&self.inner.connections).take()
     }
 
     /// Returns the replicated state as this manager knows it. Fails with [`crate::NodeError::NoSwarm`] or

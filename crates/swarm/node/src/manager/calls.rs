@@ -2,9 +2,10 @@
 //! request. The node calls this manager directly, so that the connection outlives the leadership.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use skep_model::NodeId;
+use skep_os::locked;
 
 use super::dispatcher::TunnelEnds;
 
@@ -33,7 +34,7 @@ impl Calls {
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<u64, (NodeId, TunnelEnds)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

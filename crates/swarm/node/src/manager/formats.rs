@@ -1,8 +1,9 @@
 //! State formats that the hosts can read. Managers report theirs when pinged, nodes when they open a session.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use skep_model::NodeId;
+use skep_os::locked;
 use skep_store::Format;
 use skep_store::Readers;
 
@@ -28,6 +29,6 @@ impl Formats {
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, Readers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }

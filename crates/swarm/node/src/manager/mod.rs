@@ -29,7 +29,7 @@ pub(crate) use setup::{listen, new_network_key, new_raft_id};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skep_cluster::ca::CertificateFiles;
@@ -40,6 +40,7 @@ use skep_cluster::{NodeError, Result};
 use skep_consensus::{Consensus, Member, MemberRole, Notice, Peer};
 use skep_model::NodeId;
 use skep_model::node::{ManagerInfo, Node, Reachability};
+use skep_os::locked;
 use skep_store::{Format, View};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -133,7 +134,7 @@ impl Manager {
 
     pub(crate) async fn stop(&self) {
         {
-            let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut stopped = locked(&self.stopped);
             if std::mem::replace(&mut *stopped, true) {
                 return;
             }

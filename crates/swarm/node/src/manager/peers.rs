@@ -6,7 +6,7 @@
 //! this leader's heartbeats are not pinged.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,6 +18,7 @@ use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_consensus::{Consensus, EventStream, Member, Notice, Peer, Transport, TransportError};
 use skep_model::node::{NodeState, Reachability};
+use skep_os::locked;
 use skep_store::{Object, Reader, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -94,7 +95,7 @@ impl PeerPool {
     }
 
     pub(crate) fn connection(&self, address: &str) -> Result<Connection> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = locked(&self.kept);
         if kept.certificate.has_changed().unwrap_or(false) {
             kept.certificate.mark_unchanged();
             kept.connections.clear();
@@ -113,11 +114,11 @@ impl PeerPool {
 
     /// Drops the connection. The next call dials again, because another process may be at the address now.
     pub(crate) fn forget(&self, address: &str) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).connections.remove(address);
+        locked(&self.kept).connections.remove(address);
     }
 
     fn seen(&self) -> MutexGuard<'_, BTreeMap<u64, Seen>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.seen)
     }
 
     pub(crate) fn reachability(&self, raft_id: u64) -> Reachability {
@@ -195,8 +196,7 @@ pub(super) async fn ping_all(pool: Arc<PeerPool>, consensus: Consensus, cancel: 
                 heard.clear();
                 ask_all = Instant::now() + PING_ALL_PERIOD;
             }
-            *pool.addresses.lock().unwrap_or_else(PoisonError::into_inner) =
-                others.iter().map(|peer| (peer.raft_id, peer.address.clone())).collect();
+            *locked(&pool.addresses) = others.iter().map(|peer| (peer.raft_id, peer.address.clone())).collect();
             pool.seen().retain(|id, _| others.iter().any(|peer| peer.raft_id == *id));
             let (there, asked): (Vec<&Peer>, _) = others.iter().partition(|peer| heard.contains(&peer.raft_id));
             for peer in there {
@@ -232,7 +232,7 @@ async fn next_down(events: &mut EventStream) -> Option<u64> {
 #[async_trait]
 impl Transport for PeerPool {
     async fn call(&self, peer: &Peer, message: Bytes, timeout: Duration) -> Result<Bytes, TransportError> {
-        let known = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&peer.raft_id).cloned();
+        let known = locked(&self.addresses).get(&peer.raft_id).cloned();
         let address = known.as_deref().unwrap_or(&peer.address);
         let connection = self.connection(address).map_err(|error| TransportError::Unreachable(error.to_string()))?;
         let mut client = connection.raft();

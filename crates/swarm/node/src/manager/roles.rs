@@ -6,13 +6,14 @@
 //! certificate for it and asks to join.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skep_consensus::{Consensus, Error, EventStream, MemberRole, Notice, Peer, ProposeError};
 use skep_control::membership::{self, Members, RoleStep};
 use skep_model::NodeId;
 use skep_model::node::{ManagerInfo, Reachability, Role};
+use skep_os::locked;
 use skep_store::{Batch, Change};
 use tokio_util::sync::CancellationToken;
 
@@ -55,7 +56,7 @@ struct Entering<'a>(&'a Roster, u64);
 
 impl Drop for Entering<'_> {
     fn drop(&mut self) {
-        self.0.joining.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+        locked(&self.0.joining).remove(&self.1);
     }
 }
 
@@ -77,7 +78,7 @@ impl Roster {
         }
         let view = self.consensus.view();
         let node = view.node(node_id).filter(|n| n.spec.role == Role::Manager).ok_or(RoleError::Unwanted)?;
-        self.joining.lock().unwrap_or_else(PoisonError::into_inner).insert(peer.raft_id);
+        locked(&self.joining).insert(peer.raft_id);
         let _entering = Entering(self, peer.raft_id);
         if let Some(old) = node.manager.as_ref().map(|m| m.raft_id).filter(|id| *id != peer.raft_id) {
             self.consensus.remove(old).await?;
@@ -150,7 +151,7 @@ impl Roster {
     /// Reads the members before the view; [`Members`] has the reason.
     fn steps(&self) -> Vec<RoleStep> {
         let all = self.consensus.members().into_iter().map(|m| m.peer.raft_id).collect();
-        let joining = self.joining.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let joining = locked(&self.joining).clone();
         let members = Members { own: self.consensus.raft_id(), all, joining };
         membership::role_steps(&self.consensus.view(), &members, |raft_id| self.can_remove(raft_id))
     }
