@@ -2,6 +2,7 @@
 
 mod alone;
 mod backup;
+mod certificates;
 mod cluster;
 mod fake;
 mod formats;
