@@ -60,12 +60,7 @@ impl Lab {
     /// came between its read and its write, or if there is no leader at the moment.
     #[track_caller]
     pub fn change(&self, through: usize, line: &str) {
-        eventually(LATER, "the change", || {
-            let ran = self.docker(through, line);
-            let again = ["update out of sequence", "The swarm does not have a leader"];
-            assert!(ran.code == 0 || again.iter().any(|words| ran.stderr.contains(words)), "{ran:?}");
-            ran.code == 0
-        });
+        eventually(LATER, "the change", || self.docker(through, line).has_changed());
     }
 
     #[track_caller]

@@ -38,6 +38,13 @@ pub struct Ran {
 }
 
 impl Ran {
+    /// Returns false if the command's error says to repeat it. Any other error fails the test.
+    fn has_changed(&self) -> bool {
+        let again = ["update out of sequence", "The swarm does not have a leader"];
+        assert!(self.code == 0 || again.iter().any(|words| self.stderr.contains(words)), "{self:?}");
+        self.code == 0
+    }
+
     pub fn new(line: String, output: Output) -> Self {
         Self {
             code: output.status.code().unwrap_or(-1),

@@ -54,6 +54,12 @@ impl Shell {
         assert!(ran.stdout.contains(text) || ran.stderr.contains(text), "expected {text:?}: {ran:#?}");
     }
 
+    /// Runs a script that changes an object, as [`Lab::change`] does: again if the leader wrote to it meanwhile.
+    #[track_caller]
+    pub fn change(&self, script: &str) {
+        eventually(LATER, "the change", || self.sh(script).has_changed());
+    }
+
     /// Repeats the script until its output has `text`.
     #[track_caller]
     pub fn soon(&self, script: &str, text: &str) {

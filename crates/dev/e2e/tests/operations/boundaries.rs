@@ -86,12 +86,12 @@ fn a_failed_update_brings_a_mount_back_only_if_an_admin_chose_to_roll_back() {
     shell.sh(&format!("{create} --name shop_admins {roll_back} busybox sleep 1d")).ok();
     shell.lab.await_running("shop_operators", 1);
     shell.lab.await_running("shop_admins", 1);
-    shell.sh(&format!("$OPERATOR docker service update -d {roll_back} shop_operators")).ok();
+    shell.change(&format!("$OPERATOR docker service update -d {roll_back} shop_operators"));
     for (service, outcome) in [
         ("shop_operators", "not rolled back, because no admin chose that action: an admin must first deploy"),
         ("shop_admins", "roll"),
     ] {
-        shell.sh(&format!("docker service update -d --mount-rm /host {service}")).ok();
+        shell.change(&format!("docker service update -d --mount-rm /host {service}"));
         shell.soon(&format!("docker exec {service}.1 sh -c 'test -e /host || echo unmounted'"), "unmounted");
         shell.sh(&format!("$OPERATOR docker kill {service}.1")).ok();
         shell.soon(&format!("docker service inspect -f '{{{{.UpdateStatus.Message}}}}' {service}"), outcome);
@@ -151,7 +151,8 @@ fn an_operator_cannot_push_older_lines_out_of_the_audit_log() {
     shell.sh(&format!("docker volume create {SHOP} shop_data")).ok();
     let url = format!("https://$NODE1/skep/volumes/shop_data/files?n=[1-1000]&path={}", "%01".repeat(500));
     shell.sh(&format!("get --oauth2-bearer $TOKEN \"{url}\" >answers")).ok();
-    shell.says("tail -c 300 answers", "too many audited requests");
+    // The allowance grows again, so the very last request may be admitted.
+    shell.says("tail -c 1000 answers", "too many audited requests");
     let bytes = std::fs::metadata(shell.lab.data_root(1).join("audit.log")).unwrap().len();
     assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");
     shell.sh("$OPERATOR docker service ls").ok();

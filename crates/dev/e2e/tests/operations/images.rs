@@ -44,7 +44,7 @@ fn an_operator_builds_only_for_its_stack(uses_buildkit: bool) {
     assert_eq!(counted("other", 2), "2", "callers share neither steps nor cache mounts");
     let create = "docker service create -d --stop-signal KILL -l com.docker.stack.namespace=shop --name shop_web";
     run_as(&shell, "ci", &format!("{create} --constraint node.hostname==node2 {WEB} sleep 1d")).ok();
-    shell.soon("docker exec shop_web.1 cat /n", "2");
+    shell.soon("docker exec shop_web.1 sed s/^/n=/ /n", "n=2");
 
     let on_base = |rest: &str| format!("FROM {BASE}\n{rest}");
     for (dockerfile, flags, reason) in [

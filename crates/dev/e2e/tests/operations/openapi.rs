@@ -41,10 +41,10 @@ fn answers_match_the_openapi_description() {
     let Some(shell) = swarm(1, 0) else { return };
     let description: Value = serde_json::from_str(include_str!("../../../../../docs/reference/openapi.json")).unwrap();
     let options = "--label skep.http=x.localhost --label skep.http.port=80 --mount src=data,dst=/data";
-    shell.sh(&format!("{CREATE} {options} --name x busybox sh -c 'touch /data/a; echo up; sleep 1d'")).ok();
+    shell.sh(&format!("{CREATE} {options} --name x busybox sh -c 'touch /data/a; echo started; sleep 1d'")).ok();
     shell.sh(&format!("{CREATE} --constraint node.hostname==none --name stuck busybox")).ok();
     shell.sh("skep swarm join-token create --role worker --ttl 1h --uses 2").ok();
-    shell.soon("docker service logs x", "up");
+    shell.soon("docker service logs x", "| started");
     let token = shell.sh("skep token create all --role admin").ok();
     let ask = |options: &str, path: &str| {
         shell.sh(&format!("get --fail-with-body --oauth2-bearer {token} {options} 'https://'$NODE1'{path}'")).ok()
@@ -71,8 +71,9 @@ fn answers_match_the_openapi_description() {
         } else if let Some(schema) = content["application/x-ndjson"].get("x-itemSchema") {
             (schema, ask(&options, &url))
         } else if let Some(schema) = content["text/event-stream"].get("x-itemSchema") {
-            let first = format!("get -N -m 3 --oauth2-bearer {token} https://$NODE1{path} | head -n 1");
-            (schema, shell.sh(&first).ok().replacen("data:", "", 1))
+            let watch = format!("get -N -m 1 --oauth2-bearer {token} https://$NODE1{path}");
+            shell.soon(&format!("{watch} | head -n 1 | tee first"), "}\n");
+            (schema, shell.sh("cat first").ok().replacen("data:", "", 1))
         } else {
             continue;
         };

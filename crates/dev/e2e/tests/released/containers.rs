@@ -1,15 +1,12 @@
 //! Services and containers go on running through an upgrade.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
 use skep_e2e::compare::{await_unchanged, get};
-use skep_e2e::load::{self, Load};
 use skep_e2e::{LATER, Lab, Ran, SOON, eventually};
 
-use crate::hosts::{NOVEMBER, Upgrade, new_program};
+use crate::hosts::{NOVEMBER, Upgrade, load_on_all_hosts, new_program};
 
 #[test]
 fn a_released_swarm_is_upgraded_host_by_host_under_load() {
@@ -56,8 +53,7 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
         ["/services", "/secrets", "/configs", "/networks/front"].map(|path| (path.into(), get(lab.socket(1), path)));
     let said = BTreeMap::from(said);
     let containers: Vec<_> = (1..=4).map(|node| containers(lab, node)).collect();
-    let ports = (1..=4).map(|node| format!("{}:8080", lab.address(node)).parse().expect("an address"));
-    let load = Load::start(2, Duration::from_millis(20), &ports.collect::<Vec<SocketAddr>>(), load::get);
+    let load = load_on_all_hosts(lab);
 
     // Workers come first and the leader last, as in docs/howto/upgrading.md.
     let leader = lab.await_leader(1);
@@ -87,24 +83,35 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
     // A host that leaves the first release connects to the ingress network in another way. This breaks connections that
     // are open through its mesh at that moment.
     assert!(lost.len() <= 4 && answered > 100, "{answered} answered, lost: {lost:?}");
-    for node in 1..=4 {
-        let moved = was_given_up(lab, node);
-        let kept = |all: &[String]| -> Vec<String> {
-            all.iter().filter(|container| !moved || container.starts_with("/plain ")).cloned().collect()
-        };
-        assert_eq!(kept(&self::containers(lab, node)), kept(&containers[node - 1]), "containers of node{node} went on");
-        let db = lab.docker(node, "ps -q --filter label=com.docker.swarm.service.name=db").ok();
-        let read = lab.docker(node, &format!("exec {db} cat /run/secrets/password /data/file /settings")).ok();
-        assert_eq!(read, "hiddenhiddenas they were");
+    let given_up = Vec::from_iter((1..=4).filter(|node| was_given_up(lab, *node)));
+    for (node, before) in (1..).zip(&containers) {
+        if given_up.is_empty() {
+            assert_eq!(&self::containers(lab, node), before, "containers of node{node} went on");
+        } else {
+            // The tasks of a host that was given up have moved to the others, and may still be moving.
+            let must_stay = |container: &&String| !given_up.contains(&node) || container.starts_with("/plain ");
+            for container in before.iter().filter(must_stay) {
+                let name = container.split(' ').next().expect("a name");
+                assert_eq!(describe(lab, node, &[name]), std::slice::from_ref(container));
+            }
+        }
+        eventually(LATER, "db to have its secret, volume and config", || {
+            let db = lab.docker(node, "ps -q --filter label=com.docker.swarm.service.name=db").ok();
+            let read = lab.docker(node, &format!("exec {db} cat /run/secrets/password /data/file /settings"));
+            read.stdout == "hiddenhiddenas they were"
+        });
     }
     for (node, token) in (1..=3).flat_map(|node| tokens.iter().map(move |token| (node, token))) {
         let curl = ["curl", "-s", "--unix-socket", "/run/skep/readonly.sock", "--oauth2-bearer", token];
-        assert!(lab.on(node, &[&curl[..], &["http://d/skep/session"]].concat()).ok().contains("token t"));
+        let session = [&curl[..], &["http://d/skep/session"]].concat();
+        eventually(SOON, "the token is known", || lab.on(node, &session).ok().contains("token t"));
     }
-    let versions = lab.docker(1, "node ls --format {{.EngineVersion}}").ok();
-    assert_eq!(versions.lines().collect::<Vec<_>>(), [env!("CARGO_PKG_VERSION"); 4]);
+    eventually(LATER, "all hosts report their new version", || {
+        let versions = lab.docker(1, "node ls --format {{.EngineVersion}}").ok();
+        versions.lines().eq([env!("CARGO_PKG_VERSION"); 4])
+    });
     // All objects can still be changed.
-    lab.docker(leader, "service update --detach --env-add B=2 db").ok();
+    lab.change(leader, "service update --detach --env-add B=2 db");
     lab.scale(1, "web", 6);
     lab.await_running("web", 6);
     eventually(LATER, "the update is done", || {
@@ -116,8 +123,13 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
 /// Running containers, with their start times.
 fn containers(lab: &Lab, node: usize) -> Vec<String> {
     let ids = lab.docker(node, "ps -q --no-trunc").ok();
-    let inspect = ["inspect", "--format", "{{.Name}} {{.Id}} {{.State.StartedAt}} {{.RestartCount}}"];
-    let words: Vec<&str> = inspect.into_iter().chain(ids.lines()).collect();
+    describe(lab, node, &Vec::from_iter(ids.lines()))
+}
+
+fn describe(lab: &Lab, node: usize, containers: &[&str]) -> Vec<String> {
+    let inspect =
+        ["inspect", "--format", "{{.Name}} {{.Id}} {{.State.Running}} {{.State.StartedAt}} {{.RestartCount}}"];
+    let words = [&inspect[..], containers].concat();
     let mut all: Vec<String> = lab.docker_words(node, &words).ok().lines().map(str::to_owned).collect();
     all.sort();
     all

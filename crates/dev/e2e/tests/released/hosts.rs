@@ -1,8 +1,11 @@
 //! Lab hosts whose program can be replaced.
 
+use std::net::SocketAddr;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use skep_e2e::load::{self, Load};
 use skep_e2e::{LATER, Lab, eventually, skep_binary};
 
 /// The two releases that call themselves 0.1.0, by their commit.
@@ -19,6 +22,15 @@ pub(crate) fn released(commit: &str) -> PathBuf {
 
 pub(crate) fn new_program() -> PathBuf {
     skep_binary().canonicalize().expect("the program under test")
+}
+
+/// Starts requests to port 8080 of the four hosts. It first waits until all answer reliably: a task is reported as
+/// running before it listens, and before every host knows it.
+pub(crate) fn load_on_all_hosts(lab: &Lab) -> Load {
+    let port = |node| format!("{}:8080", lab.address(node)).parse().expect("an address");
+    let ports: Vec<SocketAddr> = (1..=4).map(port).collect();
+    eventually(LATER, "all hosts answer", || ports.iter().cycle().take(64).all(|port| load::get(*port).is_ok()));
+    Load::start(2, Duration::from_millis(20), &ports, load::get)
 }
 
 /// The folder with a link to the program of each host.

@@ -1,12 +1,9 @@
 //! Accounts, tokens, sessions, settings and certificates, which released builds keep in hidden secrets and labels.
 
-use std::time::Duration;
-
-use skep_e2e::load::{self, Load};
 use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, eventually};
 
-use crate::hosts::{DECEMBER, NOVEMBER, Upgrade, new_program, released};
+use crate::hosts::{DECEMBER, NOVEMBER, Upgrade, load_on_all_hosts, new_program, released};
 
 /// Makes one of everything, with the program `$MAKER`.
 const MAKE: &str = r#"skep() { "$MAKER" "$@"; }
@@ -66,7 +63,8 @@ fn is_migrated(lab: &Lab, manager: usize) -> bool {
 /// Checks that users see no trace of the old forms, also after more resources were written.
 #[track_caller]
 fn check_nothing_is_hidden(shell: &Shell) {
-    shell.sh("skep token create last; docker service update -d --label-add skep.http=web.test,new.test web").ok();
+    shell.sh("skep token create last").ok();
+    shell.change("docker service update -d --label-add skep.http=web.test,new.test web");
     shell.soon("get https://new.test", "Hostname");
     shell.sh("echo visible | docker secret create visible -").ok();
     let events = "docker events --since 1h --until 0s --filter type=secret --format {{.Actor.Attributes.name}}";
@@ -84,9 +82,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
     let fingerprint = make_everything(&mut shell, &released(DECEMBER));
     let lab = &shell.lab;
     lab.await_running("web", 4);
-    let ports: Vec<_> =
-        (1..=4).map(|node| format!("{}:8080", lab.address(node)).parse().expect("an address")).collect();
-    let load = Load::start(2, Duration::from_millis(20), &ports, load::get);
+    let load = load_on_all_hosts(lab);
 
     // The worker comes last here, so that new managers run for a while with the old forms.
     let leader = lab.await_leader(1);
@@ -103,7 +99,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
             shell.soon(&read, &format!("token t{node}-{manager}"));
         }
         // The leader orders a certificate, and the worker's proxy gets it.
-        shell.sh(&format!("docker service update -d --label-add skep.http=web.test,after{node}.test web")).ok();
+        shell.change(&format!("docker service update -d --label-add skep.http=web.test,after{node}.test web"));
         shell.soon(&format!("TO=$NODE4 get https://after{node}.test"), "Hostname");
     }
     eventually(LATER, "all managers have migrated", || (1..=3).all(|manager| is_migrated(lab, manager)));
@@ -115,7 +111,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
 
     // Only managers read resources, so a worker can still go back.
     hosts.install(lab, 4, &released(DECEMBER));
-    shell.sh("docker service update -d --label-add skep.http=web.test,back.test web").ok();
+    shell.change("docker service update -d --label-add skep.http=web.test,back.test web");
     shell.soon("TO=$NODE4 get https://back.test", "Hostname");
 }
 
