@@ -93,10 +93,16 @@ impl StateFiles {
 
     /// Loads the saved assignments. Damaged ones count as none, because a manager sends them again.
     pub(crate) fn load_assignments(&self) -> SavedAssignments {
-        fs::read(self.assignments_path())
-            .ok()
-            .and_then(|bytes| skep_store::messagepack::decode(&bytes).ok())
-            .unwrap_or_default()
+        let path = self.assignments_path();
+        let loaded = match fs::read(&path) {
+            Ok(bytes) => skep_store::messagepack::decode(&bytes).map_err(|error| error.to_string()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(SavedAssignments::default()),
+            Err(error) => Err(error.to_string()),
+        };
+        loaded.unwrap_or_else(|error| {
+            tracing::warn!(error, path = %path.display(), "cannot read the saved assignments; waiting for a manager");
+            SavedAssignments::default()
+        })
     }
 
     /// Saves the assignments without secrets, configs, network keys and registry credentials: a worker never writes

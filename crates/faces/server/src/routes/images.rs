@@ -160,7 +160,7 @@ async fn prune(State(state): State<ServerState>, query: Params) -> Result<Json<P
     let filters = query.filters()?;
     filters.validate(&["dangling", "label", "label!", "until"])?;
     filters.flag("dangling")?;
-    let kept = state.node().images_of_services().await;
+    let kept = state.node().images_of_services().await?;
     let report = state.images().prune(&engine_filters(&filters), &kept, containers_using(&state)).await?;
     let items: Vec<_> = report.items.iter().map(convert::image::removed).collect();
     Ok(Json(PruneReport {

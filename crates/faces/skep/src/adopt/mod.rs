@@ -110,9 +110,15 @@ impl Adoption<'_> {
             let request = hyper::Request::post("/images/load").header("host", "skep").body(body)?;
             anyhow::Ok(Client::new(&self.flags.host).send(request).await?.collect().await?.to_bytes())
         })?;
-        let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
-        ensure!(self.inspect(&path)?.is_some(), "{}", text(&answer["error"]));
-        Ok("copied")
+        if self.inspect(&path)?.is_some() {
+            return Ok("copied");
+        }
+        // The answer is a sequence of messages, of which the last one has the error.
+        let mut messages = serde_json::Deserializer::from_slice(&answer).into_iter::<Value>().map_while(Result::ok);
+        match messages.find_map(|message| message["error"].as_str().map(str::to_owned)) {
+            Some(error) => bail!("{error}"),
+            None => bail!("the daemon did not load it, and answered: {:.200}", String::from_utf8_lossy(&answer)),
+        }
     }
 
     fn container(&mut self, saved: &Value, all: &[Value]) -> anyhow::Result<&'static str> {

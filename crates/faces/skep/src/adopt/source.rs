@@ -27,11 +27,16 @@ fn read_json(path: &Path) -> anyhow::Result<Value> {
     serde_json::from_slice(&read(path)?).with_context(|| format!("cannot parse {}", path.display()))
 }
 
-fn names(directory: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+/// Sorted names in a directory, which dockerd may not have made yet.
+fn names(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let listed = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.and_then(Iterator::collect::<Result<Vec<_>, _>>),
+    };
+    let entries = listed.with_context(|| format!("cannot list {}", directory.display()))?;
+    let mut names: Vec<String> = entries.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.sort();
-    names
+    Ok(names)
 }
 
 fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -87,7 +92,7 @@ impl Source {
     pub(super) fn images(&self) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let advice = "only images and containers of the storage driver overlay2 can be read: use `docker save`";
         let repositories = read_json(&self.store().join("repositories.json")).context(advice)?;
-        let ids = names(&self.store().join("imagedb/content/sha256"));
+        let ids = names(&self.store().join("imagedb/content/sha256"))?;
         let parent = |id: &String| {
             std::fs::read_to_string(self.store().join(format!("imagedb/metadata/sha256/{id}/parent"))).ok()
         };
@@ -117,7 +122,7 @@ impl Source {
             // The data of a volume with a device is on that device.
             Some(Object { name, request, files: saved["Options"]["device"].is_null().then_some(data) })
         };
-        Ok(names(&self.0.join("volumes")).into_iter().filter_map(volume).collect())
+        Ok(names(&self.0.join("volumes"))?.into_iter().filter_map(volume).collect())
     }
 
     /// Networks that users made on this host, configuration networks first.
@@ -129,7 +134,7 @@ impl Source {
         let mut all: Vec<Object> = saved
             .filter(|(key, saved)| key.contains("/v1.0/network/") && is_users(saved))
             .map(|(_, saved)| network(&saved))
-            .collect();
+            .collect::<anyhow::Result<_>>()?;
         all.sort_by_key(|network| network.request["ConfigOnly"] != true);
         Ok(all)
     }
@@ -143,11 +148,12 @@ impl Source {
             saved["Config"]["HostConfig"] = read_json(&directory.join(id).join("hostconfig.json"))?;
             Ok(saved)
         };
-        let mut all: Vec<_> = names(&directory)
-            .iter()
-            .map(load)
-            .filter(|saved| !saved.as_ref().is_ok_and(|saved| saved["Managed"] == true))
-            .collect();
+        let ids = match names(&directory) {
+            Ok(ids) => ids,
+            Err(error) => return vec![Err(error)],
+        };
+        let mut all: Vec<_> =
+            ids.iter().map(load).filter(|saved| !saved.as_ref().is_ok_and(|saved| saved["Managed"] == true)).collect();
         all.sort_by_key(|saved| saved.as_ref().ok().map(|saved| text(&saved["Created"]).to_owned()));
         all
     }
@@ -199,7 +205,16 @@ impl Source {
     }
 }
 
-fn network(saved: &Value) -> Object {
+/// Address pools of a network. `key` names a member that is JSON inside a string.
+fn pools(network: &Value, key: &str) -> anyhow::Result<Vec<Value>> {
+    match text(&network[key]) {
+        "" | "null" => Ok(Vec::new()),
+        json => serde_json::from_str(json)
+            .with_context(|| format!("cannot parse the subnets of the network {}", text(&network["name"]))),
+    }
+}
+
+fn network(saved: &Value) -> anyhow::Result<Object> {
     let mut request = json!({
         "Name": saved["name"],
         "Driver": saved["networkType"],
@@ -209,10 +224,7 @@ fn network(saved: &Value) -> Object {
         "ConfigFrom": { "Network": saved["configFrom"] },
     });
     if text(&saved["configFrom"]).is_empty() {
-        // These members are JSON inside a string.
-        let pools = ["ipamV4Config", "ipamV6Config"]
-            .into_iter()
-            .flat_map(|key| serde_json::from_str::<Vec<Value>>(text(&saved[key])).unwrap_or_default());
+        let pools = pools(saved, "ipamV4Config")?.into_iter().chain(pools(saved, "ipamV6Config")?);
         let pool = |p: Value| json!({ "Subnet": p["PreferredPool"], "IPRange": p["SubPool"], "Gateway": p["Gateway"], "AuxiliaryAddresses": p["AuxAddresses"] });
         let pools: Vec<Value> = pools.filter(|pool| pool["PreferredPool"] != "").map(pool).collect();
         request["IPAM"] = json!({ "Driver": saved["ipamType"], "Options": saved["ipamOptions"], "Config": pools });
@@ -221,5 +233,19 @@ fn network(saved: &Value) -> Object {
             request[key] = saved[from].clone();
         }
     }
-    Object { name: text(&saved["name"]).to_owned(), request, files: None }
+    Ok(Object { name: text(&saved["name"]).to_owned(), request, files: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_with_damaged_subnets_is_reported_and_gets_no_others() {
+        let with = |pools: &str| network(&json!({ "name": "front", "ipamV4Config": pools }));
+        let adopted = with(r#"[{"PreferredPool":"10.1.0.0/24"}]"#).unwrap();
+        assert_eq!(adopted.request["IPAM"]["Config"][0]["Subnet"], "10.1.0.0/24");
+        assert!(with("null").is_ok());
+        assert_eq!(with("[{").err().unwrap().to_string(), "cannot parse the subnets of the network front");
+    }
 }

@@ -26,7 +26,7 @@ impl Node {
 
     /// Returns the images that a prune must keep, because services could get them nowhere else.
     #[boxed]
-    pub async fn images_of_services(&self) -> Vec<ImageId> {
+    pub async fn images_of_services(&self) -> Result<Vec<ImageId>, ImageError> {
         self.inner.host().sharing.images_of_services().await
     }
 }

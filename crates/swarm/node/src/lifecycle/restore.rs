@@ -143,7 +143,7 @@ impl Inner {
         )?;
         certificates.follow(cluster.unlock_key.as_ref(), cluster.meta.version)?;
         certificates.save(&cluster.root_ca.cert_pem, &signed.cert_pem, &key.pem(), Role::Manager)?;
-        let raft_id = state.raft_id.unwrap_or_default();
+        let raft_id = state.raft_id.ok_or_else(|| NodeError::Internal("the restored manager has no raft id".into()))?;
         let log = skep_consensus::Config::new(
             state_files.raft_dir(),
             raft_id,

@@ -39,7 +39,10 @@ impl CachePeers for Sharing {
 impl Search {
     async fn find_builders(&self) -> Vec<(Peer, AtomicBool)> {
         let member = &self.member;
-        let trusted: Vec<NodeId> = ask_managers(member, &Question::Builders, DEADLINE).await.unwrap_or_default();
+        let Some(trusted) = ask_managers::<Vec<NodeId>>(member, &Question::Builders, DEADLINE).await else {
+            tracing::warn!("no manager answers on port 7946: this build uses only this host's cache");
+            return Vec::new();
+        };
         let peers = Peer::all(member, |id| trusted.contains(id) && *id != member.node_id() && !member.has_lost(id));
         peers.into_iter().map(|peer| (peer, AtomicBool::new(true))).collect()
     }

@@ -180,19 +180,19 @@ impl Sharing {
     }
 
     /// Returns the images of this host that services need and no registry has.
-    pub(crate) async fn images_of_services(&self) -> Vec<ImageId> {
-        let Some(member) = self.member() else { return Vec::new() };
-        let all = self.images.list(&Filters::new(), true).unwrap_or_default();
+    pub(crate) async fn images_of_services(&self) -> Result<Vec<ImageId>, ImageError> {
+        let Some(member) = self.member() else { return Ok(Vec::new()) };
+        let all = self.images.list(&Filters::new(), true)?;
         let is_unpublished = |tag: &String| tag.parse().is_ok_and(|name| self.images.unpublished(&name).is_some());
         let names = all
             .iter()
             .map(|it| (it.id.to_string(), it.repo_tags.iter().filter(|tag| is_unpublished(tag)).cloned().collect()));
-        used_by_services(&member, names.collect()).await.unwrap_or_else(|| {
+        Ok(used_by_services(&member, names.collect()).await.unwrap_or_else(|| {
             tracing::warn!("no manager answers on port 7946: images that no registry has are not pruned");
             let has_no_registry =
                 all.into_iter().filter(|it| it.repo_digests.iter().all(|name| name.ends_with(it.id.as_str())));
             has_no_registry.map(|image| image.id).collect()
-        })
+        }))
     }
 }
 
