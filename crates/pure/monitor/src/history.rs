@@ -31,10 +31,10 @@ pub struct History(BTreeMap<String, [Ring; 2]>);
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Chart {
-    start: u64,
-    step: u64,
+    pub start: u64,
+    pub step: u64,
     /// Means; `None` where there was no sample.
-    points: Vec<Option<Usage>>,
+    pub points: Vec<Option<Usage>>,
 }
 
 impl History {
