@@ -23,11 +23,11 @@ const MAX_LISTED: usize = 10_000;
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct VolumeFile {
-    name: String,
+    pub name: String,
     /// `directory`, `file`, `link` or `special`.
-    r#type: &'static str,
-    size: u64,
-    modified_at: String,
+    pub r#type: &'static str,
+    pub size: u64,
+    pub modified_at: String,
 }
 
 /// Keeps a volume mounted and in use. Its methods block.
