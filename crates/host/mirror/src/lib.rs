@@ -1,0 +1,30 @@
+//! Makes a folder on one host an exact copy of a folder on another, in rounds, over any byte stream.
+//!
+//! The source calls [`serve`]. The target makes a [`Receiver`] and asks for [`RoundKind::Live`] rounds while the
+//! folder is in use, then for a [`RoundKind::Last`] round when its writers have stopped. Both sides block and need
+//! root: run each on a thread, and end it by closing its stream.
+//!
+//! A copy keeps contents, holes, numeric owners, modes, modification times, hard links, extended attributes (with ACLs
+//! and capabilities), symbolic links, FIFOs, sockets and devices, and the root folder's own metadata. It leaves out
+//! mounts below the root and the flags of `chattr`.
+//!
+//! Knows nothing of volumes, containers or swarms, and neither authenticates nor encrypts. Read first: `protocol`, then
+//! `source` and `target`. docs/adr/0028 has the reasons.
+
+mod content;
+mod error;
+mod metadata;
+mod protocol;
+mod round;
+mod source;
+mod target;
+mod tree;
+mod wire;
+
+#[cfg(test)]
+mod tests;
+
+pub use error::{Error, Result};
+pub use round::{Progress, RoundKind, RoundSummary};
+pub use source::serve;
+pub use target::Receiver;

@@ -1,0 +1,9 @@
+//! Both sides over a socket pair, on file systems of the test's own. Needs root, loop devices and `mkfs.ext4`.
+
+mod changes;
+mod copies;
+mod failures;
+mod generated;
+mod peers;
+mod rig;
+mod snapshot;
