@@ -46,6 +46,7 @@ pub(super) fn measure(skep: &Path, busybox: &ImageTar, rounds: usize, out: &mut 
     }
     println!("\nrequests per CPU-second{}", PROXIES.map(|(name, _)| format!("{name:>10}")).concat());
     for (name, ..) in LOADS {
+        out.entry(format!("http {name} per CPU-second")).or_default().push(median(&rates[&(name, 0)]));
         println!(
             "{name:<23}{}",
             Vec::from_iter((0..PROXIES.len()).map(|proxy| format!("{:>10.0}", median(&rates[&(name, proxy)]))))

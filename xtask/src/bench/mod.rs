@@ -17,14 +17,16 @@ mod overlays;
 mod scheduler;
 mod services;
 mod soak;
+mod volumes;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use clap::ValueEnum;
 use services::ImageTar;
 
-#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Part {
     /// One host: run, exec, logs, cp, import, load and pull; needs docker-registry and 12 GB of disk
     Engine,
@@ -47,6 +49,8 @@ enum Part {
     Idle,
     /// Cost of metrics and speed of the dashboard with 50 hosts and 1,000 tasks; skep only, needs what ./test installs
     Dashboard,
+    /// Move of a volume under a writer, beside rsync; skep only, needs rsync
+    Volumes,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,
     /// Live nodes reported as down, on an idle network and under packet loss; takes twice --minutes
@@ -64,7 +68,7 @@ pub(crate) struct Options {
     /// Daemon to compare with; skipped if it is not installed
     #[arg(long, default_value = "dockerd")]
     peer: String,
-    /// Rounds of the engine, services and http parts on each side, in turn; the median is printed
+    /// Rounds of the engine, services, http and volumes parts on each side, in turn; the median is printed
     #[arg(long, default_value_t = 1)]
     rounds: usize,
     /// Number of leaders and of hosts that the cluster part kills on skep; the other daemon takes long, and has three
@@ -83,86 +87,115 @@ pub(crate) struct Options {
     /// Containers per host when the network part measures how fast hosts learn of a change
     #[arg(long, default_value_t = 100)]
     containers: u64,
+    /// Size of the volume that the volumes part moves, in MiB
+    #[arg(long, default_value_t = 1024)]
+    volume_mib: u64,
+    /// Number of files that share that size; 1000000 measures a million small ones
+    #[arg(long, default_value_t = 10_000)]
+    volume_files: u64,
     /// Measure only skep
     #[arg(long)]
     alone: bool,
+    /// Another build of skep to compare with, in place of the peer. The two take turns at each part, --rounds times
+    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["peer", "alone"])]
+    against: Option<PathBuf>,
 }
 
 /// Metric -> value of each round.
 type Figures = BTreeMap<String, Vec<f64>>;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let wanted = |part| if options.parts.is_empty() { part != Part::Soak } else { options.parts.contains(&part) };
-    if wanted(Part::Scheduler) {
-        scheduler::measure()?;
-        if options.parts == [Part::Scheduler] {
-            return Ok(());
-        }
+    let mut parts = Part::value_variants().to_vec();
+    parts.retain(|part| if options.parts.is_empty() { *part != Part::Soak } else { options.parts.contains(part) });
+    if parts == [Part::Scheduler] {
+        return scheduler::measure();
     }
-    let skep = skep_binary()?;
-    let peer = Some(options.peer.as_str()).filter(|peer| {
-        !options.alone && Command::new(peer).arg("--version").output().is_ok_and(|o| o.status.success())
-    });
+    let (skep, tar) = (skep_binary()?, ImageTar::make()?);
     let (mut ours, mut theirs) = (Figures::new(), Figures::new());
-    let tar = ImageTar::make()?;
-    if wanted(Part::Engine) {
-        engine::inside(&skep, &tar, &mut ours)?;
-        let files = engine::files(&tar)?;
-        for _ in 0..options.rounds {
-            engine::measure(&skep, None, files.path(), &mut ours)?;
-            if peer.is_some() {
-                engine::measure(&skep, peer, files.path(), &mut theirs)?;
+    if let Some(other) = &options.against {
+        let run = |skep| Run { skep, peer: None, rounds: 1, options, tar: &tar };
+        // The scheduler is measured in this checkout's tests, not in a program.
+        for part in parts.into_iter().filter(|part| *part != Part::Scheduler) {
+            for round in 0..options.rounds {
+                let mut sides = [(&skep, &mut ours), (other, &mut theirs)];
+                // Neither side is always the one that finds the caches warm.
+                sides.rotate_left(round % 2);
+                for (program, figures) in sides {
+                    run(program).measure(part, figures, &mut Figures::new())?;
+                }
             }
         }
+        print(&ours, &theirs, "other");
+        return Ok(());
     }
-    if wanted(Part::Build) {
-        build::measure(&skep, None, &tar, &mut ours)?;
-        if peer.is_some() {
-            build::measure(&skep, peer, &tar, &mut theirs)?;
-        }
-        build::spread(&skep, &tar, &mut ours)?;
-    }
-    if wanted(Part::Services) {
-        for _ in 0..options.rounds {
-            services::measure(&skep, "bench", None, options, &tar, &mut ours)?;
-            if peer.is_some() {
-                services::measure(&skep, "peer", peer, options, &tar, &mut theirs)?;
-            }
-        }
-    }
-    if wanted(Part::Cluster) {
-        cluster::measure(&skep, "bench", None, options.kills, &tar, &mut ours)?;
-        cluster::restart(&skep, &mut ours)?;
-        if peer.is_some() {
-            cluster::measure(&skep, "peer", peer, options.kills.min(3), &tar, &mut theirs)?;
-        }
-    }
-    if wanted(Part::Drops) {
-        drops::WAYS.into_iter().try_for_each(|way| drops::measure(&skep, way, &mut ours))?;
-    }
-    if wanted(Part::Http) {
-        http::measure(&skep, &tar, options.rounds, &mut ours)?;
-    }
-    if wanted(Part::Dashboard) {
-        dashboard::measure(&skep, &mut ours)?;
-    }
-    if wanted(Part::Idle) {
-        idle::measure(&skep, &mut ours)?;
-    }
-    if wanted(Part::Overlays) {
-        overlays::measure(&skep, &tar, &mut ours)?;
-    }
-    if wanted(Part::Network) {
-        network::measure(&skep, options, &tar, &mut ours)?;
-    }
-    if wanted(Part::Soak) {
-        soak::measure(&skep, options.minutes, &mut ours)?;
-    }
-    print(&ours, &theirs);
+    let is_installed = |peer: &&str| Command::new(peer).arg("--version").output().is_ok_and(|o| o.status.success());
+    let peer = Some(options.peer.as_str()).filter(|_| !options.alone).filter(is_installed);
+    let run = Run { skep: &skep, peer, rounds: options.rounds, options, tar: &tar };
+    parts.into_iter().try_for_each(|part| run.measure(part, &mut ours, &mut theirs))?;
+    print(&ours, &theirs, "dockerd");
     if peer.is_none() {
         println!("\n{} is not installed or not wanted: no peer in this run", options.peer);
     }
     Ok(())
+}
+
+/// One build of skep, and the daemon that it is compared with.
+struct Run<'a> {
+    skep: &'a Path,
+    peer: Option<&'a str>,
+    rounds: usize,
+    options: &'a Options,
+    tar: &'a ImageTar,
+}
+
+impl Run<'_> {
+    fn measure(&self, part: Part, ours: &mut Figures, theirs: &mut Figures) -> anyhow::Result<()> {
+        let Self { skep, peer, rounds, options, tar } = *self;
+        match part {
+            Part::Engine => {
+                engine::inside(skep, tar, ours)?;
+                let files = engine::files(tar)?;
+                for _ in 0..rounds {
+                    engine::measure(skep, None, files.path(), ours)?;
+                    if peer.is_some() {
+                        engine::measure(skep, peer, files.path(), theirs)?;
+                    }
+                }
+            }
+            Part::Build => {
+                build::measure(skep, None, tar, ours)?;
+                if peer.is_some() {
+                    build::measure(skep, peer, tar, theirs)?;
+                }
+                build::spread(skep, tar, ours)?;
+            }
+            Part::Services => {
+                for _ in 0..rounds {
+                    services::measure(skep, "bench", None, options, tar, ours)?;
+                    if peer.is_some() {
+                        services::measure(skep, "peer", peer, options, tar, theirs)?;
+                    }
+                }
+            }
+            Part::Cluster => {
+                cluster::measure(skep, "bench", None, options.kills, tar, ours)?;
+                cluster::restart(skep, ours)?;
+                if peer.is_some() {
+                    cluster::measure(skep, "peer", peer, options.kills.min(3), tar, theirs)?;
+                }
+            }
+            Part::Drops => drops::WAYS.into_iter().try_for_each(|way| drops::measure(skep, way, ours))?,
+            Part::Http => http::measure(skep, tar, rounds, ours)?,
+            Part::Overlays => overlays::measure(skep, tar, ours)?,
+            Part::Network => network::measure(skep, options, tar, ours)?,
+            Part::Idle => idle::measure(skep, ours)?,
+            Part::Dashboard => dashboard::measure(skep, ours)?,
+            Part::Volumes => (0..rounds).try_for_each(|_| volumes::measure(skep, options, tar, ours))?,
+            Part::Scheduler => scheduler::measure()?,
+            Part::Soak => soak::measure(skep, options.minutes, ours)?,
+        }
+        Ok(())
+    }
 }
 
 /// Returns `SKEP_BIN`, or builds the program of the packages.
@@ -179,8 +212,8 @@ fn median(values: &[f64]) -> f64 {
     sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-fn print(ours: &Figures, theirs: &Figures) {
-    println!("\n{:<46} {:>10} {:>10} {:>8}", "", "skep", "dockerd", "ratio");
+fn print(ours: &Figures, theirs: &Figures, peer_name: &str) {
+    println!("\n{:<46} {:>10} {:>10} {:>8}", "", "skep", peer_name, "ratio");
     for (name, values) in ours {
         let mine = median(values);
         match theirs.get(name).map(|v| median(v)) {
