@@ -342,8 +342,8 @@ impl Lab {
         let cut = disk::cut_power(&paths);
         if let Some(pid) = pid {
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-            // The kernel ends every process in the PID namespace before pid 1 is gone.
-            within(Duration::from_secs(10), || !Path::new(&format!("/proc/{pid}")).exists());
+            // The kernel ends every process in the PID namespace before pid 1 ends.
+            within(Duration::from_secs(10), || has_ended(pid));
         }
         let _ = std::fs::remove_file(paths.pid);
         cgroup::remove(&self.file.name, Some(&host.name));
@@ -474,6 +474,12 @@ fn client(socket: &Path) -> Result<BlockingClient> {
 fn status_line(pid: i32, key: &str) -> Option<String> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     status.lines().find_map(|line| line.strip_prefix(key)).map(|rest| rest.trim().to_owned())
+}
+
+/// A zombie counts, because the init of a container or a VM may take a second to reap it.
+fn has_ended(pid: i32) -> bool {
+    let is_last_thread = || status_line(pid, "Threads:").is_none_or(|threads| threads == "1");
+    status_line(pid, "State:").is_none_or(|state| state.starts_with('Z') && is_last_thread())
 }
 
 fn is_stopped(pid: i32) -> bool {
