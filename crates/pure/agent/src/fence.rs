@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use skep_model::assignment::AssignmentSet;
-use skep_model::task::Task;
+use skep_model::task::{Task, TaskState};
 
 /// Both times are on the clock that counts from the host's boot. `None` if the task has no limit.
 pub fn may_run_until(task: &Task, answered_sent_at: Duration) -> Option<Duration> {
@@ -18,8 +18,12 @@ pub fn may_run_until(task: &Task, answered_sent_at: Duration) -> Option<Duration
 /// Assignments from disk that a daemon may follow until a manager has sent new ones. A task that must not run twice is
 /// not started: it may have ended, here or because the leader gave it up, and another task may have replaced it. A
 /// container of it that still runs goes on for as long as its lease allows.
+///
+/// Nor does a task start on a volume with a home: the last round of a move may have been read since the assignments
+/// were saved.
 pub(crate) fn until_told_again(mut saved: AssignmentSet) -> AssignmentSet {
-    saved.tasks.retain(|_, task| task.stop_after().is_none());
+    let may_have_moved = |task: &Task| saved.homed.contains_key(&task.id) && task.status.state < TaskState::Running;
+    saved.tasks.retain(|_, task| task.stop_after().is_none() && !may_have_moved(task));
     saved
 }
 
@@ -46,5 +50,15 @@ mod tests {
         let tasks = [plain.clone(), fenced].map(|task| (task.id.clone(), task)).into();
         let saved = AssignmentSet { tasks, ..AssignmentSet::default() };
         assert_eq!(until_told_again(saved).tasks.into_keys().collect::<Vec<_>>(), [plain.id]);
+    }
+
+    #[test]
+    fn stored_assignments_start_no_task_on_a_volume_with_a_home() {
+        let (mut waiting, mut running) = (task(), Task { id: TaskId::from_bits(77), ..task() });
+        (waiting.status.state, running.status.state) = (TaskState::Ready, TaskState::Running);
+        let homed = [&waiting, &running].map(|task| (task.id.clone(), ["db".to_owned()].into())).into();
+        let tasks = [waiting, running.clone()].map(|task| (task.id.clone(), task)).into();
+        let saved = AssignmentSet { tasks, homed, ..AssignmentSet::default() };
+        assert_eq!(until_told_again(saved).tasks.into_keys().collect::<Vec<_>>(), [running.id]);
     }
 }

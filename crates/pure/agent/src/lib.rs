@@ -3,7 +3,7 @@
 //! Decides the next step of each task ([`task`]), how a task's spec becomes a container ([`spec`]), what the data plane
 //! of this host is ([`dataplane`]), what a container's resolver answers ([`dns`]), which manager the agent asks for a
 //! session ([`search`]), when it gives up a silent one ([`session`]), what it reports ([`reports`]), which containers
-//! the swarm has to record ([`attachments`]), when a task may start beside another ([`slot`], `guard`), and until when
+//! the swarm has to record ([`attachments`]), when a task may start beside another ([`slot`], `guard`), what becomes of its volumes ([`volumes`]), and until when
 //! it may run on a host that no manager answers ([`fence`], `isolation`). Must not know how any of it is done: effects
 //! come out as values, their results go in as events, and time is an argument.
 //!
@@ -14,6 +14,7 @@ mod guard;
 mod isolation;
 pub mod slot;
 pub mod task;
+pub mod volumes;
 pub mod worker;
 
 pub mod spec;

@@ -17,6 +17,7 @@ use crate::secret::{Config, Secret};
 use crate::service::PortConfig;
 use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
+use crate::volume::VolumeOrder;
 use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 /// Everything sent to one node, keyed so that two sets can be compared.
@@ -42,6 +43,10 @@ pub struct AssignmentSet {
     pub start_first: BTreeSet<TaskId>,
     /// Tasks that are the only writer of their storage.
     pub guards: BTreeMap<TaskId, Guard>,
+    /// Orders about volumes with a home, by name.
+    pub volumes: BTreeMap<String, VolumeOrder>,
+    /// For each task, the names of its volumes that have a home. It starts only on their data.
+    pub homed: BTreeMap<TaskId, BTreeSet<String>>,
     /// Services that the proxy routes to. Every node has their networks.
     pub routed: BTreeMap<ServiceId, Arc<RoutedService>>,
     pub proxy_settings: Labels,
@@ -151,6 +156,8 @@ pub struct AssignmentKeys {
     pub left: Vec<TaskId>,
     pub start_first: Vec<TaskId>,
     pub guards: Vec<TaskId>,
+    pub volumes: Vec<String>,
+    pub homed: Vec<TaskId>,
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
@@ -207,6 +214,8 @@ macro_rules! each_table {
         $do!(secrets);
         $do!(configs);
         $do!(guards);
+        $do!(volumes);
+        $do!(homed);
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);

@@ -141,6 +141,8 @@ ids! {
     ConfigId
     /// A join token that expires or has limited uses.
     JoinTokenId
+    /// A volume with a home, from its first use until the swarm has no copy of it.
+    VolumeId
     /// One dispatcher session of one agent; a new one after every reconnect.
     SessionId
     /// A container of the engine, 64 hex digits.
@@ -157,7 +159,7 @@ macro_rules! swarm_ids {
         }
     )*};
 }
-swarm_ids! { ClusterId JoinTokenId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId }
+swarm_ids! { ClusterId JoinTokenId NodeId ServiceId TaskId NetworkId SecretId ConfigId SessionId VolumeId }
 
 impl SecretId {
     /// Makes an id that differs for different texts, without random numbers. It is the 128-bit FNV-1a hash of the text.

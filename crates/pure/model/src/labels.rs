@@ -161,6 +161,13 @@ pub const ALL: &[Label] = &[
          never runs twice",
     ),
     by_user(
+        "skep.volume.scope",
+        Object::Service,
+        "`swarm` (default), `node`",
+        "With `node`, the service's volumes have no [home](../howto/running-a-database.md): a task may start on any \
+         node, and uses that node's copy, as with Docker",
+    ),
+    by_user(
         "skep.update-deadline",
         Object::Service,
         "1 s to 168 h; default: `10m`",
@@ -187,6 +194,7 @@ pub const ALL: &[Label] = &[
     ),
     by_skep("skep.disk", Object::Engine, "`nearly-full`", "The node [gets no new tasks](../howto/disk-space.md)"),
     by_skep("skep.kernel.*", Object::Engine, "`missing`", "The node's kernel lacks this feature"),
+    by_user("skep.volume.scope", Object::Volume, "`swarm` (default), `node`", "As on a service, for this volume alone"),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
     by_skep(
         "skep.confined",

@@ -36,6 +36,7 @@ pub mod task_error;
 pub mod template;
 pub mod traffic;
 pub mod validate;
+pub mod volume;
 pub mod volume_owner;
 
 pub mod access;
@@ -62,7 +63,7 @@ use serde::{Deserialize, Serialize};
 pub use error::ErrorKind;
 pub use id::{
     ClusterId, ConfigId, ContainerId, EndpointId, JoinTokenId, NetworkId, NodeId, SecretId, ServiceId, SessionId,
-    TaskId,
+    TaskId, VolumeId,
 };
 pub use time::Timestamp;
 

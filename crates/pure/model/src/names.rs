@@ -39,3 +39,11 @@ pub fn name(text: &str) -> Result<(), Invalid> {
         alnum(bytes[0]) && alnum(bytes[bytes.len() - 1]) && bytes.iter().all(|&b| alnum(b) || b == b'-' || b == b'_');
     if fine { Ok(()) } else { invalid("name must be valid as a DNS name component") }
 }
+
+/// Names of local volumes: moby's `^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`, up to the file system's limit of 255 bytes.
+pub fn is_volume_name(name: &str) -> bool {
+    let bytes = name.as_bytes();
+    (2..=255).contains(&bytes.len())
+        && bytes[0].is_ascii_alphanumeric()
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'))
+}

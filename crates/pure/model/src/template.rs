@@ -12,7 +12,7 @@ use std::cell::Cell;
 use serde_json::Value;
 
 use self::lex::{Piece, Token, failed, pieces};
-pub use self::task::{Context, NodeFacts, Payload};
+pub use self::task::{Context, NodeFacts, Payload, SlotContext};
 
 /// The fields and functions that a template can use.
 pub trait Scope {

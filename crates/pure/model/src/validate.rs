@@ -15,6 +15,7 @@ use crate::node::BUILDER_LABEL;
 use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
 pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::storage::{FAILOVER_DELAY_LABEL, failover_delay};
+use crate::volume::mounts::check_scope;
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
 use crate::traffic;
 
@@ -200,6 +201,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     labels::check(Object::Service, &spec.labels)?;
     traffic::check_service(&spec.labels)?;
     stop_after(&spec.labels)?;
+    check_scope(spec)?;
     if failover_delay(&spec.labels)?.is_some() && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
         return invalid(format!(
             "label {FAILOVER_DELAY_LABEL}: the tasks of a global service never fail over; remove it"

@@ -7,6 +7,7 @@ use crate::alerts::SentAlerts;
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
 use crate::proxy::ProxySettings;
 use crate::settings::Settings;
+use crate::volume::{HostVolumes, Volume, VolumeStatus};
 
 /// The type of a kind's spec. A line in this file's table implements it.
 pub trait Kind: Clone + 'static {
@@ -69,4 +70,6 @@ kinds! {
     "certificate": spec Certificate, status Issuance, format 2;
     "challenge": spec Challenge, status (), format 2;
     "signer": spec Signer, status (), format 2;
+    "volume": spec Volume, status VolumeStatus, format 2;
+    "host-volumes": spec HostVolumes, status (), format 2;
 }

@@ -10,7 +10,7 @@ use super::{Result, Scope, print, wrong_arguments};
 use crate::secret::{Config, Secret};
 use crate::service::ServiceSpec;
 use crate::task::{ContainerSpec, Task};
-use crate::{ConfigId, Labels, NodeId, SecretId};
+use crate::{ConfigId, Labels, NodeId, SecretId, ServiceId};
 
 /// Facts about this host for templates and labels.
 #[derive(Clone, Debug)]
@@ -84,10 +84,7 @@ impl Scope for Context<'_> {
         let text = match names[..] {
             [] | ["Service" | "Node" | "Task"] | ["Node", "Platform"] => format!("{{{}}}", names.join(".")),
             ["Service", "Labels"] => return Ok(self.service_labels.clone().into_iter().collect()),
-            ["Service", "Labels", key] => match self.service_labels.get(key) {
-                Some(value) => value.clone(),
-                None => return failed(format_args!("map has no entry for key {key:?}")),
-            },
+            ["Service", "Labels", key] => label(self.service_labels, key)?,
             ["Service", "ID"] => self.service_id.clone(),
             ["Service", "Name"] => self.service_name.to_owned(),
             ["Node", "ID"] => node.node_id.to_string(),
@@ -104,11 +101,7 @@ impl Scope for Context<'_> {
 
     fn call(&self, name: &str, arguments: &[Value]) -> Option<Result<String>> {
         Some(match (name, arguments) {
-            // swarmkit's `join`, not that of --format: the separator comes first, and all arguments are strings.
-            ("join", [Value::String(separator), parts @ ..]) if parts.iter().all(Value::is_string) => {
-                Ok(Vec::from_iter(parts.iter().map(print)).join(separator))
-            }
-            ("join", _) => wrong_arguments(name),
+            ("join", _) => join(arguments),
             ("secret", [Value::String(target)]) => secret(target, self),
             ("config", [Value::String(target)]) => config(target, self),
             ("env", [Value::String(variable)]) if self.payload.is_some() => {
@@ -123,6 +116,54 @@ impl Scope for Context<'_> {
     /// Hosts of the first release could not run such a task.
     fn has_loops(&self) -> bool {
         false
+    }
+}
+
+/// The values that all tasks of a slot share. A template that needs any other fails.
+pub struct SlotContext<'a> {
+    pub service_id: &'a ServiceId,
+    pub service_name: &'a str,
+    pub service_labels: &'a Labels,
+    pub slot: u64,
+}
+
+impl Scope for SlotContext<'_> {
+    fn field(&self, path: &[String]) -> Result<Value> {
+        let names: Vec<&str> = path.iter().map(String::as_str).collect();
+        let text = match names[..] {
+            ["Service", "Labels"] => return Ok(self.service_labels.clone().into_iter().collect()),
+            ["Service", "Labels", key] => label(self.service_labels, key)?,
+            ["Service", "ID"] => self.service_id.to_string(),
+            ["Service", "Name"] => self.service_name.to_owned(),
+            ["Task", "Slot"] => self.slot.to_string(),
+            _ => return failed(format_args!("the field .{} differs between the tasks of a slot", names.join("."))),
+        };
+        Ok(Value::String(text))
+    }
+
+    fn call(&self, name: &str, arguments: &[Value]) -> Option<Result<String>> {
+        (name == "join").then(|| join(arguments))
+    }
+
+    fn has_loops(&self) -> bool {
+        false
+    }
+}
+
+fn label(labels: &Labels, key: &str) -> Result<String> {
+    match labels.get(key) {
+        Some(value) => Ok(value.clone()),
+        None => failed(format_args!("map has no entry for key {key:?}")),
+    }
+}
+
+/// swarmkit's `join`, not that of --format: the separator comes first, and all arguments are strings.
+fn join(arguments: &[Value]) -> Result<String> {
+    match arguments {
+        [Value::String(separator), parts @ ..] if parts.iter().all(Value::is_string) => {
+            Ok(Vec::from_iter(parts.iter().map(print)).join(separator))
+        }
+        _ => wrong_arguments("join"),
     }
 }
 

@@ -49,9 +49,20 @@ const SKIPPABLE: &[&str] = &[
     "RoutedService.virtual_ips",
 ];
 
+/// Fields of assignments that only hosts of a newer format are sent. Their types are recorded with that format.
+const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
+    // An older host reports no volumes, and so gets no orders about them.
+    ("AssignmentKeys.homed", Format(2)),
+    ("AssignmentKeys.volumes", Format(2)),
+    ("AssignmentSet.homed", Format(2)),
+    ("AssignmentSet.volumes", Format(2)),
+];
+
 /// Returns the names and shapes of everything that a program of this format writes.
 fn shapes_of(format: Format) -> BTreeMap<String, String> {
-    let newer: Vec<Addition> = ADDITIONS.iter().filter(|(_, needs)| needs.managers > format).copied().collect();
+    let assigned = SENT_TO_NEWER_HOSTS.iter().map(|(name, format)| (*name, Needs::of_all(*format)));
+    let additions = ADDITIONS.iter().copied().chain(assigned);
+    let newer: Vec<Addition> = additions.filter(|(_, needs)| needs.managers > format).collect();
     let mut schema = Schema::default();
     schema.without = &newer;
     let check = |needs: Needs| assert!(needs.managers <= format, "a new field is written though it has its default");

@@ -1,0 +1,94 @@
+//! The host's half of volumes with a home (ADR 0027): the next step on its disk, and whether a task may use a volume.
+//!
+//! Each function compares the leader's order with the host's own report of its disk. The caller takes steps only for
+//! orders that a leader has sent to this daemon, never for those that it read from the disk.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use skep_model::Labels;
+use skep_model::volume::{Duty, HostVolumes, Marker, Origin, VolumeOrder};
+
+/// A change of the disk, for the volume of the order. Each is atomic and durable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Create the volume with these labels.
+    Create(Labels),
+    /// Write the marker beside the volume's data.
+    Mark(Marker),
+    /// Take the volume out of the engine, and keep its files.
+    SetAside,
+    /// Make a copy that is set aside the volume, with this marker.
+    BringBack { key: String, marker: Marker },
+    /// Delete a copy that is set aside.
+    Discard { key: String },
+}
+
+/// Returns the next step for the volume `name`. The caller takes it, reads the disk again and asks for the next.
+pub fn next_step(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> Option<Step> {
+    let for_duty = match &order.duty {
+        Duty::Keep { epoch, origin: Some(origin), labels, .. } => {
+            settle(name, order.marker(*epoch), origin, labels, disk)
+        }
+        Duty::Release { up_to } => {
+            let is_outdated = |marker: &&Marker| marker.id == order.id && marker.epoch <= *up_to;
+            disk.marker(name).filter(is_outdated).map(|_| Step::SetAside)
+        }
+        Duty::Keep { origin: None, .. } | Duty::Fetch { .. } => None,
+    };
+    let spent = || disk.set_aside_of(name).map(|(key, _)| key).find(|key| order.discard.contains(*key));
+    for_duty.or_else(|| spent().map(|key| Step::Discard { key: key.clone() }))
+}
+
+/// Returns the next step towards a volume with `marker`.
+fn settle(name: &str, marker: Marker, origin: &Origin, labels: &Labels, disk: &HostVolumes) -> Option<Step> {
+    // The order still has its origin for a moment after the marker was written.
+    if disk.has(name, &marker) || disk.removed.contains(&marker) {
+        return None;
+    }
+    match (origin, disk.volumes.get(name)) {
+        (_, Some(present)) if present.is_homeless => None,
+        (Origin::SetAside(key), _) if disk.marker(name).is_some_and(|found| found.key() == *key) => {
+            Some(Step::Mark(marker))
+        }
+        (Origin::SetAside(key), _) if !disk.set_aside_of(name).any(|(known, _)| known == key) => None,
+        (Origin::SetAside(_), Some(_)) => Some(Step::SetAside),
+        (Origin::SetAside(key), None) => Some(Step::BringBack { key: key.clone(), marker }),
+        (Origin::Empty, Some(present)) if !present.is_empty => Some(Step::SetAside),
+        (Origin::FirstUse | Origin::Empty | Origin::Existing, Some(_)) => Some(Step::Mark(marker)),
+        (Origin::FirstUse | Origin::Empty | Origin::Existing, None) => Some(Step::Create(labels.clone())),
+    }
+}
+
+/// Returns the records of removed volumes that the leader has acted on, so that the host can drop them.
+pub fn settled_removals(orders: &BTreeMap<String, VolumeOrder>, disk: &HostVolumes) -> Vec<Marker> {
+    let is_still_home = |marker: &Marker| {
+        orders.values().any(|order| matches!(order.duty, Duty::Keep { epoch, .. } if order.marker(epoch) == *marker))
+    };
+    disk.removed.iter().filter(|marker| !is_still_home(marker)).cloned().collect()
+}
+
+/// Whether the host has to copy the volume from its home, because the order says so and the copy is not complete.
+pub fn must_fetch(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> bool {
+    matches!(order.duty, Duty::Fetch { epoch, .. } if !disk.has(name, &order.marker(epoch)))
+}
+
+/// Checks that a task that follows the volume's home may be created or started here. `found` is the marker that is on
+/// the disk now, beside the data. The error is for the user.
+pub fn may_use(name: &str, order: Option<&VolumeOrder>, found: Option<&Marker>) -> Result<(), String> {
+    let Some(order @ VolumeOrder { duty: Duty::Keep { epoch, origin, .. }, .. }) = order else {
+        return Err(format!("the data of the volume {name} is on another node"));
+    };
+    if order.is_sealed() {
+        return Err(format!("the volume {name} is being moved to another node"));
+    }
+    if found == Some(&order.marker(*epoch)) || *origin == Some(Origin::Existing) {
+        return Ok(());
+    }
+    Err(format!(
+        "the data of the volume {name} is missing on this node, which is its home; bring its folder back, or start \
+         empty with `skep volume forget {name}`"
+    ))
+}

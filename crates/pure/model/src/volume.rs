@@ -1,0 +1,186 @@
+//! Named volumes that have a *home*: the node that has their data (ADR 0027).
+//!
+//! Three values describe them. [`Volume`] with its [`VolumeStatus`] is the leader's record. [`VolumeOrder`] tells one
+//! host what to do about a volume. [`HostVolumes`] is that host's report of its disk. [`mounts`] says which mounts of a
+//! service they apply to.
+
+mod host;
+pub mod mounts;
+mod order;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::host::{Arrival, ArrivalState, HostVolumes, LocalVolume, MAX_REPORTED, SetAsideCopy};
+pub use self::order::{Duty, Grant, ImagePull, VolumeOrder};
+use crate::{Labels, NodeId, Timestamp, VolumeId};
+
+/// Spec of the resource that has the volume's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    /// Tells this volume's copies from those of other volumes with the same name.
+    pub id: VolumeId,
+    /// Labels with which its home creates it: those of the mount that used it first.
+    pub labels: Labels,
+    /// Node to which a user wants it moved. The leader clears this when the move has ended, well or not.
+    pub move_to: Option<NodeId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeStatus {
+    pub home: Home,
+    /// Highest epoch given out so far. Each home and each attempt to move gets the next.
+    pub last_epoch: u64,
+    pub moving: Option<Move>,
+    /// End of the last move that succeeded.
+    pub moved_at: Option<Timestamp>,
+    /// The last attempt to move, if it failed.
+    pub failure: Option<MoveFailure>,
+    /// Copies that are no longer needed, and are removed in time.
+    pub spent: Vec<SpentCopy>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Home {
+    /// No task has used it yet. The first goes to a host's existing copy, if there is one.
+    #[default]
+    Unused,
+    /// A user gave its data up. The next task starts with an empty volume.
+    Forgotten,
+    /// Its tasks were running on several nodes when the swarm first recorded it. Every host keeps its own copy.
+    EveryHost,
+    Node {
+        node: NodeId,
+        epoch: u64,
+        /// Where the node is to take the data from. `None` once it has reported the marker of this epoch.
+        origin: Option<Origin>,
+    },
+}
+
+/// Source of the data of a new home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// A new volume, or one that appeared on the host since its last report.
+    FirstUse,
+    /// A new volume. The host sets aside whatever has its name.
+    Empty,
+    /// The volume that the host has. Tasks may be using it already.
+    Existing,
+    /// The copy with this key in [`HostVolumes::set_aside`], or the volume whose marker has this key: the host may be
+    /// about to set it aside.
+    SetAside(String),
+}
+
+/// Identity of a copy, which its host stores beside the data. A task starts only on the copy with its home's epoch.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Marker {
+    pub id: VolumeId,
+    pub epoch: u64,
+}
+
+/// An attempt to move the volume from its home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub to: NodeId,
+    /// Epoch of the copy that is being made. The move succeeds when its node reports a volume with it.
+    pub epoch: u64,
+    pub cause: MoveCause,
+    pub phase: Phase,
+    pub started_at: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveCause {
+    /// A user asked for it.
+    Request,
+    Drain,
+    /// The home does not meet the constraints of a service that uses the volume.
+    Constraint,
+    /// Another volume of the same services is on that node.
+    Companion,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The data is copied while its tasks run.
+    Copying,
+    /// Since this time its tasks are stopped, and the rest is copied.
+    Finishing(Timestamp),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveFailure {
+    pub at: Timestamp,
+    pub reason: String,
+    /// Number of attempts in a row that failed.
+    pub attempts: u32,
+    /// Time of the next attempt. `None` if the volume can stay where it is.
+    pub retry_at: Option<Timestamp>,
+}
+
+/// A copy that its node removes in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpentCopy {
+    pub node: NodeId,
+    /// Its key in [`HostVolumes::set_aside`].
+    pub key: String,
+    /// End of the time for which it is kept. `None` if it is to be removed now.
+    pub kept_until: Option<Timestamp>,
+}
+
+impl Marker {
+    /// Key that a copy with this marker has once it is set aside.
+    pub fn key(&self) -> String {
+        format!("{}-{}", self.id, self.epoch)
+    }
+}
+
+impl Volume {
+    pub fn marker(&self, epoch: u64) -> Marker {
+        Marker { id: self.id.clone(), epoch }
+    }
+}
+
+impl Home {
+    pub fn node(&self) -> Option<&NodeId> {
+        match self {
+            Self::Node { node, .. } => Some(node),
+            Self::Unused | Self::Forgotten | Self::EveryHost => None,
+        }
+    }
+}
+
+impl Move {
+    pub fn is_finishing(&self) -> bool {
+        matches!(self.phase, Phase::Finishing(_))
+    }
+}
+
+impl VolumeStatus {
+    pub fn next_epoch(&mut self) -> u64 {
+        self.last_epoch = self.last_epoch.saturating_add(1);
+        self.last_epoch
+    }
+
+    /// Makes `node` the home, in a new epoch.
+    pub fn settle(&mut self, node: NodeId, origin: Origin) {
+        self.home = Home::Node { node, epoch: self.next_epoch(), origin: Some(origin) };
+    }
+
+    /// Takes a copy on `node` as the data, in place of the home's. No other copy is removed by itself afterwards,
+    /// because one of them may turn out to be the better one.
+    pub fn promote(&mut self, node: NodeId, origin: Origin) {
+        self.forget();
+        self.settle(node, origin);
+    }
+
+    /// Gives the data up. Its hosts set their copies aside, and keep them.
+    pub fn forget(&mut self) {
+        *self = Self { home: Home::Forgotten, last_epoch: self.last_epoch, ..Self::default() };
+    }
+
+    /// Has `node` remove a copy that it has set aside.
+    pub fn discard(&mut self, node: NodeId, key: String) {
+        self.spent.retain(|copy| copy.node != node || copy.key != key);
+        self.spent.push(SpentCopy { node, key, kept_until: None });
+    }
+}

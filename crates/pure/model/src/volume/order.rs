@@ -1,0 +1,82 @@
+//! The leader's order to one host about one volume. Orders are part of the host's assignments.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Marker, Origin};
+use crate::secret::SecretBytes;
+use crate::{Labels, NodeId, ServiceId, VolumeId};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct VolumeOrder {
+    pub id: VolumeId,
+    pub duty: Duty,
+    /// Keys of copies that are set aside, and are to be removed.
+    pub discard: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Duty {
+    /// The host is the volume's home.
+    Keep {
+        epoch: u64,
+        /// Present until the host has reported the marker. Without it the host never creates or marks the volume.
+        origin: Option<Origin>,
+        /// Labels of the volume, if the host creates it.
+        labels: Labels,
+        grant: Option<Grant>,
+    },
+    /// The host is the target of a move. After the last round it makes the copy a volume with this epoch.
+    Fetch {
+        from: NodeId,
+        epoch: u64,
+        /// True if the tasks are being stopped, and the last round is due.
+        is_last: bool,
+        /// Images of the volume's services. They are pulled beforehand, so that they do not lengthen the pause.
+        images: Vec<ImagePull>,
+    },
+    /// The host's copy is not the volume's data, and is set aside. A copy with an epoch above `up_to` stays, because
+    /// the leader's record is older than that copy.
+    Release { up_to: u64 },
+}
+
+/// Permission for one node to read the volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub node: NodeId,
+    /// Epoch of the move.
+    pub epoch: u64,
+    /// Services whose tasks the leader stops for the last round. Any other container that writes fails the move.
+    pub services: BTreeSet<ServiceId>,
+    /// Present in the last round: the time that those tasks may take to stop. Meanwhile no container may begin to write
+    /// to the volume.
+    pub stop_within: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ImagePull {
+    pub image: String,
+    /// The registry's credentials, as in a task's spec.
+    pub auth: Option<SecretBytes>,
+}
+
+impl VolumeOrder {
+    pub fn marker(&self, epoch: u64) -> Marker {
+        Marker { id: self.id.clone(), epoch }
+    }
+
+    /// The grant of a home whose volume is being moved.
+    pub fn grant(&self) -> Option<&Grant> {
+        match &self.duty {
+            Duty::Keep { grant, .. } => grant.as_ref(),
+            Duty::Fetch { .. } | Duty::Release { .. } => None,
+        }
+    }
+
+    /// Whether the last round of a move is being read from this host, so that no container may begin to write.
+    pub fn is_sealed(&self) -> bool {
+        self.grant().is_some_and(|grant| grant.stop_within.is_some())
+    }
+}
