@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use skep_model::ServiceId;
 use skep_model::proxy::ProxySettings;
 use skep_model::settings::Settings;
+use skep_model::volume::Volume;
 use skep_store::{Event, Object};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,6 +69,8 @@ impl Dirty {
             }
             Object::Resource(..) => {
                 self.resources = true;
+                // Tasks of any service may have waited for the volume's move.
+                self.everything |= event.is_about::<Volume>();
                 // Routes decide which networks hosts join, and the settings have the failover delay.
                 self.world |= event.is_about::<ProxySettings>() || event.is_about::<Settings>();
             }

@@ -11,7 +11,7 @@
 //! socket is, or what happened before: a new leader that calls [`tick()`] with everything marked continues exactly
 //! where the last one stopped.
 //!
-//! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `schedule` (nodes).
+//! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `schedule` (nodes), [`volumes`] (data).
 #![forbid(unsafe_code)]
 
 mod claim;
@@ -35,6 +35,7 @@ mod explain;
 pub mod membership;
 pub mod routing;
 pub mod sharing;
+pub mod volumes;
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::resource::{Resource, ResourceKey};
 use skep_model::task::TaskState;
 use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH, TaskId, Timestamp};
 use skep_store::{Batch, Change, Store, View};
@@ -14,6 +15,8 @@ pub(crate) struct Plan {
     changes: Vec<Option<Change>>,
     /// Positions in `changes` of the tasks that this plan creates.
     made: BTreeMap<TaskId, usize>,
+    /// Positions in `changes` of the resources that this plan writes.
+    put: BTreeMap<ResourceKey, usize>,
     now: Timestamp,
     steady_since: Timestamp,
     wake_at: Option<Timestamp>,
@@ -22,12 +25,17 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn new(view: &View, now: Timestamp, steady_since: Timestamp) -> Self {
         let (scratch, changes, made) = (Store::from(view.clone()), Vec::new(), BTreeMap::new());
-        Self { scratch, changes, made, now, steady_since, wake_at: None }
+        Self { scratch, changes, made, put: BTreeMap::new(), now, steady_since, wake_at: None }
     }
 
     /// The state after all changes planned so far.
     pub(crate) fn view(&self) -> &View {
         self.scratch.read()
+    }
+
+    /// Number of changes planned so far.
+    pub(crate) fn len(&self) -> usize {
+        self.changes.len()
     }
 
     pub(crate) fn now(&self) -> Timestamp {
@@ -77,7 +85,7 @@ impl Plan {
         self.changes.into_iter().flatten().collect()
     }
 
-    /// Adds a change, or merges it into the creation of its task.
+    /// Adds a change, or merges it into the creation of its task or an earlier change of its resource.
     fn record(&mut self, change: Change) {
         match change {
             Change::CreateTask(task) => {
@@ -115,6 +123,14 @@ impl Plan {
                 }
                 None => self.changes.push(Some(Change::RemoveTask { task_id })),
             },
+            // A second change of a resource would name a version that the log has not given it.
+            Change::Put(resource) => match self.put.get(&resource.key()).and_then(|at| self.changes.get_mut(*at)) {
+                Some(Some(Change::Put(first))) => **first = Resource { meta: first.meta, ..*resource },
+                Some(_) | None => {
+                    self.put.insert(resource.key(), self.changes.len());
+                    self.changes.push(Some(Change::Put(resource)));
+                }
+            },
             other => self.changes.push(Some(other)),
         }
     }
@@ -149,7 +165,7 @@ pub fn split(changes: Vec<Change>, at: Timestamp, term: u64) -> Vec<Batch> {
 }
 
 /// Estimated encoded size of a change: never much too low.
-fn estimate(change: &Change) -> usize {
+pub(crate) fn estimate(change: &Change) -> usize {
     match change {
         Change::CreateTask(task) => 512 + 160 * task.networks.len() + task.message.len(),
         Change::AssignTask { generic, .. } if generic.is_empty() => 160,

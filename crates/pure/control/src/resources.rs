@@ -1,6 +1,6 @@
 //! Reconcilers of resources. They run when any resource has changed, at the time that they ask for with
-//! [`Plan::wake`], and with every full check. Each changes a resource at most once in a decision, because a change is
-//! guarded by the version that the log gave it.
+//! [`Plan::wake`], and with every full check. None removes a resource that it has changed in the same decision, because
+//! a removal is guarded by the version that the log gave it.
 
 use std::time::Duration;
 

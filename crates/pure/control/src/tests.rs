@@ -17,6 +17,8 @@ use skep_store::{AddressOwner, Batch, Change, ObjectKey, Store, View};
 
 use crate::dispatch::Assigner;
 use crate::plan::split;
+use crate::volumes::record_report;
+use crate::volumes::tests::Disk;
 use crate::{Ctx, Dirty, SeededIds, membership, tick};
 
 pub(crate) mod away;
@@ -54,6 +56,8 @@ pub(crate) struct World {
     pub(crate) exits: BTreeMap<String, i64>,
     /// True if the hosts find their volumes to be shared, whatever the specs say.
     pub(crate) has_shared_volumes: bool,
+    /// The volumes of each host that reports them. They outlast its death.
+    pub(crate) disks: BTreeMap<NodeId, Disk>,
 }
 
 pub(crate) fn node_id(name: &str) -> NodeId {
@@ -83,6 +87,7 @@ impl World {
             missing: BTreeSet::new(),
             exits: BTreeMap::new(),
             has_shared_volumes: false,
+            disks: BTreeMap::new(),
         };
         world.apply(begin);
         for number in 1..=nodes {
@@ -182,11 +187,16 @@ impl World {
         let mut assigner = Assigner::new(&view);
         let mut reports: BTreeMap<TaskId, TaskReport> = BTreeMap::new();
         let mut acted = false;
+        let mut volume_reports = Vec::new();
         let now = on_a_host(self.now);
         for (id, host) in self.hosts.iter_mut().filter(|(_, host)| host.up) {
             let mut set = assigner.assignments(id);
             // Here the balancers of every host always comply at once.
             set.left = set.tasks.keys().cloned().collect();
+            if let Some(disk) = self.disks.get_mut(id).filter(|_| view.is_migrated()) {
+                disk.obey(&set);
+                volume_reports.extend(record_report(&view, id, disk.report.clone()));
+            }
             let mut effects = Effects::new();
             host.worker.answered(now.since_boot);
             host.worker.assign(&set, now, &mut effects);
@@ -201,12 +211,19 @@ impl World {
                     if effect == Effect::Create && self.has_shared_volumes {
                         host.worker.handle(&task, TaskEvent::HasSharedVolume, now, &mut effects);
                     }
+                    let verdict = self.disks.get(id).map_or(Ok(()), |disk| disk.may_start(&set, &task));
+                    if let (Effect::Create, Err(reason)) = (&effect, verdict) {
+                        host.worker.handle(&task, TaskEvent::Created(Err(reason)), now, &mut effects);
+                        continue;
+                    }
                     for event in perform(&mut host.running, &task, &effect, &image, &self.missing, &self.exits) {
                         host.worker.handle(&task, event, now, &mut effects);
                     }
                 }
             }
         }
+        acted |= !volume_reports.is_empty();
+        self.apply(volume_reports);
         if !reports.is_empty() {
             self.apply(vec![Change::SetTaskStatus(reports.into_values().collect())]);
         }

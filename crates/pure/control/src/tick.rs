@@ -6,7 +6,7 @@ use skep_store::View;
 use crate::ctx::{Ctx, Decision};
 use crate::dirty::Dirty;
 use crate::plan::Plan;
-use crate::{allocate, orchestrate, resources, schedule};
+use crate::{allocate, orchestrate, resources, schedule, volumes};
 
 /// Decides what is due. An empty decision means that nothing has to be done before `wake_at`, or before something is
 /// marked again.
@@ -18,10 +18,15 @@ pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
     resources::reconcile(&mut plan, dirty);
     allocate::networks_and_nodes(&mut plan, dirty);
     allocate::services(&mut plan, dirty);
+    let planned = plan.len();
+    volumes::reconcile(&mut plan, dirty);
+    // A task that is stopped for its volume gets its successor in the same decision, so its slot is never empty.
+    let dirty = if plan.len() > planned { &Dirty::all() } else { dirty };
     if dirty.everything {
         schedule::enforce_requirements(&mut plan);
     }
     orchestrate::reconcile(&mut plan, dirty, ctx.ids);
+    volumes::register(&mut plan, dirty, ctx.ids);
     allocate::tasks(&mut plan);
     let placed = schedule::assign(plan.view(), plan.now());
     let wake_at = plan.wake_at();

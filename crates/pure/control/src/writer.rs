@@ -5,17 +5,19 @@
 //! The daemon and the simulator use it in the same way: they hand in reports, events and results, carry out each
 //! [`Step`], and measure the time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use skep_model::Timestamp;
 use skep_model::assignment::TaskReport;
+use skep_model::volume::HostVolumes;
+use skep_model::{NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, View};
 
 use crate::ctx::Ctx;
 use crate::plan::split;
 use crate::reconcile_queue::ReconcileQueue;
 use crate::tick::tick;
+use crate::volumes;
 
 /// Input from sessions for the log. `T` identifies who waits for the changes of a new session.
 #[derive(Clone, Debug)]
@@ -23,6 +25,7 @@ pub enum Input<T> {
     Changes(Vec<Change>),
     Opened(Vec<Change>, T),
     Reports(Vec<TaskReport>),
+    Volumes(NodeId, Box<HostVolumes>),
 }
 
 #[derive(Debug)]
@@ -56,6 +59,8 @@ pub struct Writer<T> {
     term: u64,
     reconcile: ReconcileQueue,
     inbox: Vec<Input<T>>,
+    /// The latest report of each host that is not in the log yet. Before the migration none can be written.
+    volumes: BTreeMap<NodeId, Box<HostVolumes>>,
     queue: VecDeque<(Kind, Batch)>,
     in_flight: Option<(Kind, Vec<Change>)>,
     /// Sessions whose changes are in the queue or being written.
@@ -66,7 +71,15 @@ impl<T> Writer<T> {
     /// For a new leader, which decides about everything.
     pub fn new(term: u64) -> Self {
         let (inbox, queue, waiting) = (Vec::new(), VecDeque::new(), Vec::new());
-        Self { term, reconcile: ReconcileQueue::new(), inbox, queue, in_flight: None, waiting }
+        Self {
+            term,
+            reconcile: ReconcileQueue::new(),
+            inbox,
+            volumes: BTreeMap::new(),
+            queue,
+            in_flight: None,
+            waiting,
+        }
     }
 
     pub fn input(&mut self, input: Input<T>) {
@@ -94,7 +107,7 @@ impl<T> Writer<T> {
             return None;
         }
         if self.queue.is_empty() {
-            self.gather(ctx);
+            self.gather(view, ctx);
         }
         if self.queue.is_empty()
             && let Some(dirty) = self.reconcile.take(ctx.now)
@@ -112,7 +125,7 @@ impl<T> Writer<T> {
         Some(Step::Write(batch))
     }
 
-    fn gather(&mut self, ctx: &Ctx) {
+    fn gather(&mut self, view: &View, ctx: &Ctx) {
         let (mut changes, mut reports) = (Vec::new(), Vec::new());
         for input in self.inbox.drain(..) {
             match input {
@@ -122,11 +135,18 @@ impl<T> Writer<T> {
                     self.waiting.push(waits);
                 }
                 Input::Reports(more) => reports.extend(more),
+                Input::Volumes(node, volumes) => drop(self.volumes.insert(node, volumes)),
             }
         }
         let batch = |changes| Batch::new(ctx.now, changes).in_term(self.term);
         if !changes.is_empty() {
             self.queue.push_back((Kind::Together, batch(changes)));
+        }
+        if view.is_migrated() {
+            let reported = std::mem::take(&mut self.volumes).into_iter();
+            let changes = reported.filter_map(|(node, volumes)| volumes::record_report(view, &node, *volumes));
+            let batches = split(changes.collect(), ctx.now, self.term).into_iter();
+            self.queue.extend(batches.map(|batch| (Kind::Together, batch)));
         }
         if !reports.is_empty() {
             self.queue.push_back((Kind::Reports, batch(vec![Change::SetTaskStatus(reports)])));

@@ -12,6 +12,7 @@ use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::template::{Context, NodeFacts, expand};
 use skep_model::traffic::{Traffic, weight};
+use skep_model::volume::Volume;
 use skep_model::{NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::selection;
 use skep_store::{AddressOwner, Event, Object, View};
@@ -19,6 +20,7 @@ use skep_store::{AddressOwner, Event, Object, View};
 use super::guards::{add_guards, may_change_guards};
 use super::proxy_secrets;
 use crate::routing::Routing;
+use crate::volumes::{self, Orders};
 
 /// Assignments of one node. For many nodes of one view use [`Assigner`].
 pub fn assignments(view: &View, node_id: &NodeId) -> AssignmentSet {
@@ -36,6 +38,7 @@ pub struct Assigner<'a> {
     services: Vec<(ServiceId, ServiceRecord, BTreeSet<NetworkId>)>,
     routing: Arc<Routing>,
     proxy_secrets: Vec<Secret>,
+    orders: Orders<'a>,
 }
 
 impl<'a> Assigner<'a> {
@@ -69,6 +72,7 @@ impl<'a> Assigner<'a> {
             services,
             routing: Routing::of(view),
             proxy_secrets: proxy_secrets::all(view),
+            orders: Orders::new(view),
         }
     }
 
@@ -79,6 +83,7 @@ impl<'a> Assigner<'a> {
                 set.tasks.insert(task.id.clone(), (**task).clone());
             }
         }
+        self.orders.add(node_id, &mut set);
         add_guards(self.view, &mut set);
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);
@@ -359,7 +364,16 @@ impl Affected {
             Object::Resource(..) if Routing::depends_on(event) || proxy_secrets::depend_on(event) => {
                 *self = Self::Everybody;
             }
-            Object::Cluster(..) | Object::Resource(..) => {}
+            Object::Resource(old, new) => {
+                let concerned =
+                    [old, new].into_iter().flatten().flat_map(|resource| volumes::nodes_concerned(resource));
+                concerned.for_each(|node| self.add(&node));
+                // Any other node may have a copy that it has to set aside.
+                if event.is_about::<Volume>() {
+                    self.add_others_soon();
+                }
+            }
+            Object::Cluster(..) => {}
         }
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::node::{Node, NodeDescription, NodeState, Role};
+use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
@@ -32,6 +33,8 @@ pub enum Heard {
     /// The answer repeats the number.
     Heartbeat(u64),
     Reports(Vec<TaskReport>),
+    /// The node's named volumes, whole. It sends them in each new session, and after every change.
+    Volumes(Box<HostVolumes>),
     /// The node's balancers comply with the message of this number.
     Applied(u64),
     /// The node missed a message and needs the whole set.
@@ -235,6 +238,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 reports.retain(|r| view.task(&r.task_id).is_some_and(|task| task.node_id.as_ref() == Some(node)));
                 (!reports.is_empty()).then_some(Input::Reports(reports))
             }
+            Heard::Volumes(volumes) => Some(Input::Volumes(node.clone(), volumes)),
             Heard::Applied(sequence) => {
                 self.balancers.applied(node, sequence);
                 self.news.applied = true;

@@ -8,10 +8,11 @@ use skep_model::task::Task;
 use super::ServiceReconciler;
 use crate::claim::Claim;
 use crate::schedule::Vacancies;
+use crate::volumes::has_home_on_its_node;
 
 impl ServiceReconciler<'_> {
     /// Whether the task's node is down and the task waits for it: for the failover delay if it is the only writer of
-    /// shared storage, and for as long as no other node can take it. If the answer is no, the task's replacement is
+    /// shared storage, and for as long as no other node can take it or has its data. If the answer is no, the task's replacement is
     /// counted on another node.
     pub(super) fn waits_for_its_node(&mut self, service: &Service, task: &Task) -> bool {
         let view = self.plan.view();
@@ -20,7 +21,7 @@ impl ServiceReconciler<'_> {
         if !may_return || node.spec.availability == Availability::Drain || task.status.state.is_terminal() {
             return false;
         }
-        if task.slot.is_none() {
+        if task.slot.is_none() || has_home_on_its_node(view, task) {
             return true;
         }
         if let Some(claim) = Claim::of(view, service, task).filter(|claim| claim.is_shared) {

@@ -12,6 +12,7 @@ use skep_store::SlotKey;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over, may_keep, on_lost_node};
 use crate::plan::Plan;
+use crate::volumes::stays_for_its_move;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).
 const OLD_TASK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ impl ServiceReconciler<'_> {
             let gone: Vec<_> = slot.wanted().filter(|t| !has_done_its_job(service, t)).filter(out).cloned().collect();
             // Newest first: a task that has already been replaced needs no other replacement.
             for task in gone.into_iter().rev() {
-                if self.waits_for_its_node(service, &task) {
+                if self.waits_for_its_node(service, &task) || stays_for_its_move(self.plan.view(), &task) {
                     continue;
                 }
                 match task.start_after {

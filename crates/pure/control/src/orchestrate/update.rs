@@ -19,6 +19,7 @@ use super::global::takes_new;
 use super::restart::extra_grace;
 use super::slot::{Slot, ended_by_itself, slots};
 use super::{ServiceReconciler, TaskStart, may_keep, on_lost_node};
+use crate::volumes::holds_update;
 
 /// Progress of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +81,9 @@ impl ServiceReconciler<'_> {
         } else {
             usize::try_from(config.parallelism).unwrap_or(usize::MAX)
         };
-        for slot in dirty.iter().take(width.saturating_sub(busy)) {
+        let view = self.plan.view().clone();
+        let replaceable = dirty.iter().filter(|slot| !slot.live().any(|task| holds_update(&view, &service, task)));
+        for slot in replaceable.take(width.saturating_sub(busy)) {
             self.replace_slot(&service, slot, config.order);
         }
         if dirty.is_empty()

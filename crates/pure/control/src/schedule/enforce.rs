@@ -16,6 +16,7 @@ use super::node_loads::Load;
 use super::requirements::Requirements;
 use crate::claim::Claim;
 use crate::plan::Plan;
+use crate::volumes::stays_for_its_move;
 
 /// Checks all active nodes. A drained one loses its tasks anyway, and a paused one keeps them.
 pub(crate) fn enforce_requirements(plan: &mut Plan) {
@@ -33,7 +34,9 @@ pub(crate) fn enforce_requirements(plan: &mut Plan) {
             let key = (task.service_id.clone(), task.spec_version);
             let requirements = known.entry(key).or_insert_with(|| Requirements::of(&task.spec, &[]).ok());
             let fits = requirements.as_ref().is_none_or(|requirements| {
-                (task.slot.is_none() || requirements.constraints_hold(node)) && has_room(&load, task, requirements)
+                let may_stay =
+                    task.slot.is_none() || requirements.constraints_hold(node) || stays_for_its_move(view, task);
+                may_stay && has_room(&load, task, requirements)
             });
             if fits {
                 load.add(task);

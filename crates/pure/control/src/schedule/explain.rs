@@ -7,7 +7,7 @@ use super::node_loads::{NodeLoads, ServicePlacement};
 use super::requirements::Requirements;
 
 impl Refusal {
-    fn phrase(self) -> &'static str {
+    pub(super) fn phrase(self) -> &'static str {
         match self {
             Self::NotReady => "not available for new tasks",
             Self::Resources => "insufficient resources",

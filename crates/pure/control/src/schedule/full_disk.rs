@@ -52,7 +52,7 @@ pub(super) fn has_run_before(view: &View, task: &Task) -> bool {
 }
 
 /// Returns the node of the slot's newest task that was assigned.
-fn last_node(view: &View, task: &Task) -> Option<NodeId> {
+pub(crate) fn last_node(view: &View, task: &Task) -> Option<NodeId> {
     let slot = SlotKey::of(task)?;
     let assigned = view.tasks_of_slot(&task.service_id, &slot).filter(|it| it.status.state >= TaskState::Assigned);
     assigned.max_by_key(|it| it.meta.created_at)?.node_id.clone()

@@ -4,6 +4,7 @@
 //! logarithmic time in the number of nodes.
 
 mod constraint;
+mod destinations;
 mod enforce;
 mod explain;
 mod filter;
@@ -12,6 +13,7 @@ mod node_loads;
 mod requirements;
 mod spread;
 mod vacancies;
+mod with_volumes;
 
 #[cfg(test)]
 mod tests;
@@ -19,15 +21,17 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::Timestamp;
 use skep_model::generic::GenericResource;
 use skep_model::node::Node;
 use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 
+pub(crate) use destinations::Destinations;
 pub(crate) use enforce::enforce_requirements;
 pub(crate) use filter::Refusal;
 use full_disk::Home;
+pub(crate) use full_disk::last_node;
 use node_loads::{NodeLoads, ServicePlacement};
 use requirements::Requirements;
 use spread::Candidates;
@@ -76,7 +80,7 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
     }
     let nodes = NodeLoads::new(view, services.keys().copied());
     let nearly_full = (0..nodes.loads().len()).filter(|node| nodes.loads()[*node].is_nearly_full).collect();
-    let mut placer = Placer { nodes, nearly_full, outcomes: vec![None; waiting.len()] };
+    let mut placer = Placer { nodes, nearly_full, outcomes: vec![None; waiting.len()], new_homes: BTreeMap::new() };
     for (service, templates) in services {
         let mut placement = placer.nodes.placement(service);
         for (spec_version, Template { fixed, free }) in templates {
@@ -87,8 +91,12 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
             placer.free(view, &mut placement, &free);
         }
     }
-    let Placer { nodes, outcomes, .. } = placer;
-    waiting.into_iter().zip(outcomes).filter_map(|(task, outcome)| change(&nodes, task, outcome?)).collect()
+    let Placer { nodes, outcomes, new_homes, .. } = placer;
+    // The homes come first, so that no task is assigned without them if the decision needs several log entries.
+    let homes = new_homes.into_iter().filter_map(|(name, node)| with_volumes::give_home(view, &name, node));
+    homes
+        .chain(waiting.into_iter().zip(outcomes).filter_map(|(task, outcome)| change(&nodes, task, outcome?)))
+        .collect()
 }
 
 /// `None` if the task already has this remark.
@@ -115,6 +123,8 @@ struct Placer {
     nearly_full: Vec<usize>,
     /// One per waiting task, in the same order.
     outcomes: Vec<Option<Outcome>>,
+    /// Volumes that get their home in this decision, by name.
+    new_homes: BTreeMap<String, NodeId>,
 }
 
 impl Placer {
@@ -145,6 +155,12 @@ impl Placer {
         let mut candidates = Candidates::new(&self.nodes, placement, &requirements);
         let mut explanation = None;
         for (place, task) in tasks {
+            if let Some(outcome) = self.with_volumes(view, placement, &requirements, task) {
+                self.outcomes[*place] = Some(outcome);
+                // The ranks of the nodes have changed behind the back of `candidates`.
+                candidates = Candidates::new(&self.nodes, placement, &requirements);
+                continue;
+            }
             let home = full_disk::home(view, &self.nodes, &self.nearly_full, placement, &requirements, task);
             let elsewhere = match home {
                 Some(Home::Preferred(_)) => None,

@@ -48,6 +48,16 @@ impl Load {
         }
     }
 
+    /// Takes the resources and ports of a task that is being placed. Returns the generic resources that it gets.
+    pub(super) fn reserve(&mut self, requirements: &Requirements) -> Vec<GenericResource> {
+        self.free_nano_cpus -= requirements.reserved.nano_cpus;
+        self.free_memory_bytes -= requirements.reserved.memory_bytes;
+        let given = self.generic.choose(&requirements.generic).unwrap_or_default();
+        self.generic.take(&given);
+        self.host_ports.extend(requirements.host_ports.iter().copied());
+        given
+    }
+
     /// Adds a task. One that is stopping still occupies its resources, but does not count in `total`.
     pub(super) fn add(&mut self, task: &Task) {
         if task.status.state.is_terminal() {
@@ -124,11 +134,7 @@ impl NodeLoads {
         requirements: &Requirements,
     ) -> Vec<GenericResource> {
         let load = &mut self.loads[node];
-        load.free_nano_cpus -= requirements.reserved.nano_cpus;
-        load.free_memory_bytes -= requirements.reserved.memory_bytes;
-        let given = load.generic.choose(&requirements.generic).unwrap_or_default();
-        load.generic.take(&given);
-        load.host_ports.extend(requirements.host_ports.iter().copied());
+        let given = load.reserve(requirements);
         self.order.remove(&(load.total, node));
         load.total += 1;
         self.order.insert((load.total, node));

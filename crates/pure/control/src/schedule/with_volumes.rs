@@ -1,0 +1,104 @@
+//! Places tasks that follow the homes of their volumes, and gives new volumes their home.
+
+use std::collections::BTreeSet;
+
+use skep_model::NodeId;
+use skep_model::constraint::Constraint;
+use skep_model::node::NodeState;
+use skep_model::task::Task;
+use skep_model::volume::{Home, HostVolumes, Origin, Volume};
+use skep_store::{Change, View};
+
+use super::constraint::Check;
+use super::filter::Refusal;
+use super::node_loads::ServicePlacement;
+use super::requirements::Requirements;
+use super::spread::Candidates;
+use super::{Outcome, Placer, explain};
+use crate::volumes::{self, Place};
+
+impl Placer {
+    /// Returns `None` if no home decides about the task.
+    pub(super) fn with_volumes(
+        &mut self,
+        view: &View,
+        placement: &mut ServicePlacement,
+        requirements: &Requirements,
+        task: &Task,
+    ) -> Option<Outcome> {
+        let (outcome, unplaced) = match volumes::place(view, task, &self.new_homes) {
+            Place::Anywhere => return None,
+            Place::Nowhere(reason) => return Some(Outcome::Waits(reason)),
+            Place::Home { node, is_excused, volume, unplaced } => {
+                let placed = self.at_home(placement, requirements, &node, is_excused);
+                let waits = |refusal: String| {
+                    let obstacle = volumes::obstacle(view, task);
+                    Outcome::Waits(obstacle.unwrap_or_else(|| format!("the volume {volume} is on {refusal}")))
+                };
+                (placed.unwrap_or_else(waits), unplaced)
+            }
+            Place::New { constraints, preferred, unplaced } => {
+                let mut requirements = requirements.clone();
+                let parsed = constraints.iter().filter_map(|text| text.parse::<Constraint>().ok());
+                requirements.constraints.extend(parsed.map(Check::from));
+                (self.anew(placement, &requirements, &preferred), unplaced)
+            }
+        };
+        if let Outcome::Placed(node, _) = &outcome {
+            let node = &self.nodes.loads()[*node].node.id;
+            self.new_homes.extend(unplaced.into_iter().map(|name| (name, node.clone())));
+        }
+        Some(outcome)
+    }
+
+    /// The error names the node and its refusal. A nearly full disk is none, because the task has no other place.
+    fn at_home(
+        &mut self,
+        placement: &mut ServicePlacement,
+        requirements: &Requirements,
+        home: &NodeId,
+        is_excused: bool,
+    ) -> Result<Outcome, String> {
+        let node = self.nodes.position(home).ok_or_else(|| format!("{home}, which was removed"))?;
+        let (mut load, mut checked) = (self.nodes.loads()[node].clone(), requirements.clone());
+        if is_excused {
+            load.open = load.node.status.state == NodeState::Ready;
+            checked.constraints.clear();
+        }
+        match checked.refusal(&load, placement.own[node]) {
+            None | Some(Refusal::Disk) => Ok(Outcome::Placed(node, self.nodes.place(node, placement, requirements))),
+            Some(refusal) => Err(format!("{}: {}", load.node.description.hostname, refusal.phrase())),
+        }
+    }
+
+    fn anew(
+        &mut self,
+        placement: &mut ServicePlacement,
+        requirements: &Requirements,
+        preferred: &BTreeSet<NodeId>,
+    ) -> Outcome {
+        let fits = |node: &usize| requirements.refusal(&self.nodes.loads()[*node], placement.own[*node]).is_none();
+        let preferred = preferred.iter().filter_map(|node| self.nodes.position(node)).filter(fits);
+        if let Some(node) = preferred.min_by_key(|node| (placement.own[*node], self.nodes.loads()[*node].total)) {
+            return Outcome::Placed(node, self.nodes.place(node, placement, requirements));
+        }
+        match Candidates::new(&self.nodes, placement, requirements).next(&mut self.nodes, placement, requirements) {
+            Some((node, generic)) => Outcome::Placed(node, generic),
+            None => Outcome::Waits(explain::all(&self.nodes, placement, requirements)),
+        }
+    }
+}
+
+/// Returns the change that makes `node` the home of a volume that has none.
+pub(super) fn give_home(view: &View, name: &str, node: NodeId) -> Option<Change> {
+    let volume = view.get::<Volume>(name)?;
+    let origin = match volume.status.home {
+        // A host of an older release takes no orders, and creates the volume with the task's container.
+        _ if view.get::<HostVolumes>(node.as_str()).is_none() => Origin::Existing,
+        Home::Forgotten => Origin::Empty,
+        Home::Unused | Home::EveryHost | Home::Node { .. } => Origin::FirstUse,
+    };
+    let mut status = volume.status.clone();
+    status.settle(node, origin);
+    Some(view.put(volume.with_status(status)))
+}

@@ -1,0 +1,100 @@
+//! Keeps a volume's record in line with what the hosts report, and ends the life of spent copies and of the record.
+
+use std::time::Duration;
+
+use skep_model::volume::{Home, HostVolumes, Origin, SpentCopy, Volume, VolumeStatus};
+use skep_store::View;
+
+use super::record::{Record, is_homeless_somewhere, is_lost, is_ready, report, reports};
+use super::uses::Uses;
+use crate::plan::Plan;
+
+/// Time for which the failure of a requested move is shown.
+const FAILURE_SHOWN: Duration = Duration::from_hours(24);
+
+pub(super) fn follow_reports(view: &View, record: &mut Record) {
+    follow_home(view, record);
+    if !record.is_at_hand(view) {
+        follow_marker(view, record);
+    }
+    if record.home().is_none() {
+        (record.spec.move_to, record.status.moving, record.status.failure) = (None, None, None);
+    }
+}
+
+fn follow_home(view: &View, record: &mut Record) {
+    let Home::Node { node, epoch, origin } = &mut record.status.home else { return };
+    let (marker, report) = (record.spec.marker(*epoch), report(view, node));
+    let is_given_up = |report: &HostVolumes| {
+        let is_homeless = report.volumes.get(&record.name).is_some_and(|volume| volume.is_homeless);
+        report.removed.contains(&marker) || (origin.is_some() && is_homeless)
+    };
+    if report.is_some_and(|report| report.has(&record.name, &marker)) {
+        *origin = None;
+    } else if report.is_some_and(is_given_up) {
+        record.status.home = Home::Unused;
+    } else if is_lost(view, node) {
+        // A host gets no task before it has reported a new volume. So nothing was written, and another node will do.
+        match origin {
+            Some(Origin::FirstUse) => record.status.home = Home::Unused,
+            Some(Origin::Empty) => record.status.home = Home::Forgotten,
+            Some(Origin::Existing | Origin::SetAside(_)) | None => {}
+        }
+    }
+}
+
+/// Finds the data on another node. A host that joins again has a new node id and its old markers. An epoch that the
+/// record does not know yet means that the swarm's state was restored from a backup, and the volume had moved since.
+fn follow_marker(view: &View, record: &mut Record) {
+    let Some((home, marker)) = record.home() else { return };
+    let is_data = |epoch: u64| epoch > record.status.last_epoch || (epoch == marker.epoch && is_lost(view, home));
+    let copies = reports(view).filter(|(node, _)| is_ready(view, node)).filter_map(|(node, report)| {
+        let found = report.marker(&record.name).filter(|found| found.id == marker.id && is_data(found.epoch))?;
+        Some((found.epoch, node.clone()))
+    });
+    if let Some((epoch, node)) = copies.max() {
+        let (home, last_epoch) = (Home::Node { node, epoch, origin: None }, epoch.max(record.status.last_epoch));
+        record.status = VolumeStatus { home, last_epoch, moving: None, ..record.status.clone() };
+    }
+}
+
+/// Has spent copies removed when their time is over, but never while the home's data is out of reach.
+pub(super) fn expire(plan: &mut Plan, record: &mut Record) {
+    let (view, now) = (plan.view().clone(), plan.now());
+    if record.home().is_none() || record.is_at_hand(&view) {
+        for copy in &mut record.status.spent {
+            copy.kept_until.take_if(|until| *until <= now);
+        }
+    }
+    let (name, spec) = (&record.name, &record.spec);
+    record.status.spent.retain(|copy| !is_gone(&view, name, spec, copy));
+    record.status.failure.take_if(|failure| failure.retry_at.is_none() && failure.at.plus(FAILURE_SHOWN) <= now);
+    for until in record.status.spent.iter().filter_map(|copy| copy.kept_until).filter(|until| *until > now) {
+        plan.wake(until);
+    }
+}
+
+fn is_gone(view: &View, name: &str, spec: &Volume, copy: &SpentCopy) -> bool {
+    let Some(report) = report(view, &copy.node) else { return true };
+    let is_volume = report.marker(name).is_some_and(|marker| marker.key() == copy.key);
+    let is_arriving = report.arriving.get(name).is_some_and(|arrival| spec.marker(arrival.epoch).key() == copy.key);
+    is_ready(view, &copy.node) && !is_volume && !is_arriving && !report.set_aside.contains_key(&copy.key)
+}
+
+/// Whether a record can go, because it has no home and nothing is left to list or to decide.
+pub(super) fn is_obsolete(view: &View, uses: &Uses, record: &Record) -> bool {
+    let name = &record.name;
+    let has_no_copy = |report: &HostVolumes| {
+        let is_listed = match record.status.home {
+            Home::Unused => report.marker(name).is_some_and(|marker| marker.id == record.spec.id),
+            Home::Forgotten | Home::EveryHost | Home::Node { .. } => report.volumes.contains_key(name),
+        };
+        !is_listed && report.set_aside_of(name).next().is_none()
+    };
+    let is_unneeded = || uses.of_volume(name).next().is_none() && reports(view).all(|(_, report)| has_no_copy(report));
+    match record.status.home {
+        Home::Node { .. } => false,
+        Home::Unused => is_homeless_somewhere(view, name) || is_unneeded(),
+        Home::Forgotten | Home::EveryHost => is_unneeded(),
+    }
+}

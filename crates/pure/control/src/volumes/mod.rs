@@ -1,0 +1,103 @@
+//! Volumes with a home (ADR 0027): which node has a volume's data, when it moves, and where its tasks may run.
+//!
+//! `uses` finds the services of each volume, and the groups of volumes that must be on one node. `homes` keeps each
+//! record in line with the hosts' reports, and `adopt` makes the records. `moves` takes a group to another node.
+//! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
+//! `agent::volumes`.
+
+mod adopt;
+mod drain;
+mod homes;
+mod moves;
+mod orders;
+mod place;
+mod record;
+#[cfg(test)]
+pub(crate) mod tests;
+mod uses;
+
+use skep_model::NodeId;
+use skep_model::resource::{Owner, Resource};
+use skep_model::service::Service;
+use skep_model::task::TaskState;
+use skep_model::volume::mounts::may_have_homes;
+use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Move, Volume};
+use skep_store::{Change, View};
+
+pub(crate) use self::adopt::register;
+pub use self::drain::{Drained, preview_drain};
+pub use self::orders::awaits_image;
+pub(crate) use self::orders::{Orders, nodes_concerned};
+pub use self::place::obstacle;
+pub(crate) use self::place::{Place, has_home_on_its_node, holds_update, place, stays_for_its_move};
+use self::record::Records;
+pub use self::uses::{User, users};
+use self::uses::{Uses, volumes_of};
+use crate::dirty::Dirty;
+use crate::plan::Plan;
+
+/// Limit of a host's encoded report. It fits into a log entry with room to spare.
+const MAX_REPORT_BYTES: usize = 1 << 20;
+
+/// Advances homes and moves, and stops the tasks that are not with their data. It runs before the orchestrators, which
+/// leave a task on a drained node while its data is copied.
+pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
+    let view = plan.view().clone();
+    if view.all::<Volume>().next().is_none() || !is_due(&view, dirty) {
+        return;
+    }
+    let uses = Uses::of(&view);
+    let mut records = Records::of(&view);
+    for record in records.iter_mut() {
+        homes::follow_reports(&view, record);
+        homes::expire(plan, record);
+    }
+    moves::advance(plan, &uses, &mut records);
+    records.write(plan, |record| homes::is_obsolete(&view, &uses, record));
+    stop_tasks_without_their_data(plan);
+}
+
+fn is_due(view: &View, dirty: &Dirty) -> bool {
+    let mut marked = dirty.services.iter().filter_map(|id| view.service(id));
+    let is_marked = dirty.everything || dirty.resources || dirty.routes || marked.any(|s| has_had_volumes(s));
+    is_marked && view.is_migrated()
+}
+
+/// Whether the service's present or previous template may have volumes with a home.
+fn has_had_volumes(service: &Service) -> bool {
+    let mut specs = service.previous_spec.iter().map(|spec| &spec.task).chain([&service.spec.task]);
+    specs.any(|template| may_have_homes(&service.spec, &template.container))
+}
+
+/// The orchestrators then make new tasks, which wait for the data.
+fn stop_tasks_without_their_data(plan: &mut Plan) {
+    let view = plan.view().clone();
+    let services = view.services().filter(|service| has_had_volumes(service));
+    let of_services = services.flat_map(|service| view.tasks_of_service(&service.id));
+    // A task of a still older template can run only on its home, so it matters only when that is left.
+    let moving = view.all::<Volume>().filter(|volume| volume.status.moving.is_some());
+    let on_sources = moving.filter_map(|volume| volume.status.home.node()).flat_map(|home| view.tasks_of_node(home));
+    for task in of_services.chain(on_sources) {
+        if !task.is_live() || task.status.state < TaskState::Assigned {
+            continue;
+        }
+        let is_misplaced = volumes_of(&view, task).iter().any(|volume| {
+            let is_leaving = volume.status.moving.as_ref().is_some_and(Move::is_finishing);
+            is_leaving || !matches!(&volume.status.home, Home::Node { node, .. } if task.node_id.as_ref() == Some(node))
+        });
+        if is_misplaced {
+            plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Shutdown });
+        }
+    }
+}
+
+/// Returns the change that stores a node's report, unless it is stored already or beyond the limits.
+pub(crate) fn record_report(view: &View, node: &NodeId, volumes: HostVolumes) -> Option<Change> {
+    view.node(node)?;
+    let tables = [volumes.volumes.len(), volumes.set_aside.len(), volumes.removed.len(), volumes.arriving.len()];
+    if record::report(view, node) == Some(&volumes) || tables.into_iter().any(|entries| entries > MAX_REPORTED) {
+        return None;
+    }
+    let change = view.put(Resource::new(node.as_str(), volumes).owned_by(Some(Owner::Node(node.clone()))));
+    (crate::plan::estimate(&change) <= MAX_REPORT_BYTES).then_some(change)
+}

@@ -1,0 +1,114 @@
+//! Takes a group of volumes to another node: decides when and where, and steps through the phases.
+//!
+//! ```text
+//!   Copying --target has caught up--> Finishing --target reports the marker--> the target is the home
+//!      \_________________________________\______ any failure: the source stays the home
+//! ```
+//!
+//! The switch is one change of each record. No task is sent to the target before it, so a move can be given up at any
+//! time before it, and never after.
+
+mod destination;
+mod progress;
+
+use std::time::Duration;
+
+use skep_model::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
+use skep_model::{NodeId, Timestamp};
+
+pub(super) use self::destination::{Verdict, choose};
+use super::record::{Record, Records};
+use super::uses::Uses;
+use crate::plan::Plan;
+use crate::schedule::Destinations;
+
+/// Delay after the first failed attempt. It grows fourfold with each further one.
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+const LONGEST_RETRY: Duration = Duration::from_mins(30);
+
+pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
+    let view = plan.view().clone();
+    let mut destinations = Destinations::new(&view);
+    let mut resting = Vec::new();
+    // Moves that are under way come first, because they have taken their room on the target.
+    for group in uses.groups(&view) {
+        let mut volumes = records.with_home(&group.names);
+        progress::advance(plan, uses, records, &group, &mut volumes);
+        match volumes.iter().find_map(|volume| volume.status.moving.as_ref()) {
+            Some(moving) => destinations.take(&group.services(), &moving.to),
+            None => resting.push(group),
+        }
+        records.replace(volumes);
+    }
+    for group in resting {
+        let mut volumes = records.with_home(&group.names);
+        let is_requested = volumes.iter().any(|volume| volume.spec.move_to.is_some());
+        let retry_at = volumes.iter().filter_map(|volume| volume.status.failure.as_ref()?.retry_at).max();
+        match (choose(&view, &group, &volumes, &mut destinations), retry_at) {
+            (Verdict::Stay, _) => {
+                for volume in &mut volumes {
+                    volume.spec.move_to = None;
+                    volume.status.failure.take_if(|failure| failure.retry_at.is_some());
+                }
+            }
+            (Verdict::Wait, _) => {}
+            (Verdict::Impossible(reason), _) => refuse_request(&mut volumes, &reason, plan.now()),
+            (Verdict::Move(..), Some(at)) if at > plan.now() && !is_requested => plan.wake(at),
+            (Verdict::Move(to, cause), _) => {
+                destinations.take(&group.services(), &to);
+                volumes.iter_mut().for_each(|volume| begin(volume, &to, cause, plan.now()));
+            }
+        }
+        records.replace(volumes);
+    }
+}
+
+/// Begins to copy a volume, unless it is on that node already.
+fn begin(volume: &mut Record, to: &NodeId, cause: MoveCause, now: Timestamp) {
+    if volume.status.home.node() != Some(to) {
+        let epoch = volume.status.next_epoch();
+        volume.status.moving = Some(Move { to: to.clone(), epoch, cause, phase: Phase::Copying, started_at: now });
+        volume.status.failure.take_if(|failure| failure.retry_at.is_none());
+    }
+}
+
+fn refuse_request(volumes: &mut [Record], reason: &str, now: Timestamp) {
+    for volume in volumes {
+        if volume.spec.move_to.take().is_some() {
+            note_failure(volume, MoveCause::Request, reason, now);
+        }
+    }
+}
+
+/// Ends an attempt without a switch. The target may have completed its copy meanwhile, which is then of no use.
+fn cancel(volume: &mut Record, now: Timestamp) -> Option<Move> {
+    let moving = volume.status.moving.take()?;
+    if moving.is_finishing() {
+        let key = volume.spec.marker(moving.epoch).key();
+        volume.status.spent.push(SpentCopy { node: moving.to.clone(), key, kept_until: Some(now) });
+    }
+    Some(moving)
+}
+
+fn fail(volumes: &mut [Record], reason: &str, now: Timestamp) {
+    for volume in volumes {
+        if let Some(moving) = cancel(volume, now) {
+            note_failure(volume, moving.cause, reason, now);
+        }
+        volume.spec.move_to = None;
+    }
+}
+
+/// A move that a user asked for is not repeated. Any other is, because the volume cannot stay.
+fn note_failure(volume: &mut Record, cause: MoveCause, reason: &str, now: Timestamp) {
+    let earlier = volume.status.failure.take().filter(|failure| failure.retry_at.is_some());
+    let earlier_attempts = earlier.as_ref().map_or(0, |failure| failure.attempts);
+    let retry_at = match cause {
+        MoveCause::Request => earlier.and_then(|failure| failure.retry_at),
+        MoveCause::Drain | MoveCause::Constraint | MoveCause::Companion => {
+            Some(now.plus(FIRST_RETRY.saturating_mul(4_u32.saturating_pow(earlier_attempts)).min(LONGEST_RETRY)))
+        }
+    };
+    let attempts = earlier_attempts.saturating_add(1);
+    volume.status.failure = Some(MoveFailure { at: now, reason: reason.to_owned(), attempts, retry_at });
+}

@@ -1,0 +1,97 @@
+//! Decides whether a group of volumes has to move, and to which node.
+
+use skep_model::NodeId;
+use skep_model::node::{Availability, Node};
+use skep_model::volume::MoveCause;
+use skep_store::View;
+
+use crate::schedule::Destinations;
+use crate::volumes::record::{Record, is_lost, is_ready, node_name, report};
+use crate::volumes::uses::Group;
+
+pub(in crate::volumes) enum Verdict {
+    /// The group is on one node, and may stay there.
+    Stay,
+    /// A home has yet to report.
+    Wait,
+    /// The group should move, and cannot for this reason.
+    Impossible(String),
+    Move(NodeId, MoveCause),
+}
+
+/// `volumes` are those of the group that have a home.
+pub(in crate::volumes) fn choose(
+    view: &View,
+    group: &Group<'_>,
+    volumes: &[Record],
+    destinations: &mut Destinations<'_>,
+) -> Verdict {
+    let requested = volumes.iter().find_map(|volume| volume.spec.move_to.as_ref());
+    let gathering_place = requested.or_else(|| best_home(view, group, volumes));
+    let leaving: Vec<&Record> = volumes.iter().filter(|volume| volume.status.home.node() != gathering_place).collect();
+    if leaving.is_empty() {
+        return Verdict::Stay;
+    }
+    if let Some(verdict) = leaving.iter().find_map(|volume| source_problem(view, volume)) {
+        return verdict;
+    }
+    let Some(to) = gathering_place else {
+        // A node that has failed may fail again, so each attempt tries the next.
+        let attempts = volumes.iter().filter_map(|volume| Some(volume.status.failure.as_ref()?.attempts)).max();
+        let mut nodes = destinations.ranked(&group.services());
+        nodes.retain(|node| report(view, node).is_some());
+        return match nodes.into_iter().cycle().nth(attempts.unwrap_or(0) as usize % 1024) {
+            Some(to) => Verdict::Move(to, cause_of_leaving(view, volumes)),
+            None => Verdict::Impossible("no other node can run all services that use it".to_owned()),
+        };
+    };
+    let is_home_already = leaving.len() < volumes.len();
+    let refusal = if is_home_already { None } else { destinations.refusal(&group.services(), to) };
+    let target = node_name(view, to);
+    match refusal {
+        _ if is_lost(view, to) => Verdict::Impossible(format!("{target} is down")),
+        _ if !is_ready(view, to) => Verdict::Wait,
+        _ if report(view, to).is_none() => Verdict::Impossible(too_old(&target)),
+        Some(refusal) => Verdict::Impossible(format!("{target} cannot run {refusal}")),
+        None => Verdict::Move(to.clone(), if requested.is_some() { MoveCause::Request } else { MoveCause::Companion }),
+    }
+}
+
+/// Of the group's homes that can keep it, the one with the most data. Volumes that no service uses stay where they are.
+pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record]) -> Option<&'a NodeId> {
+    let can_keep = can_keep(group);
+    let homes = volumes.iter().filter_map(|volume| Some((volume.bytes(view), volume.status.home.node()?)));
+    let fitting = homes.filter(|(_, home)| group.uses.is_empty() || view.node(home).is_some_and(|node| can_keep(node)));
+    fitting.max().map(|(_, home)| home)
+}
+
+/// Whether a node is not drained, and meets the constraints of all the group's services.
+pub(super) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
+    let fits = group.fits();
+    move |node| node.spec.availability != Availability::Drain && fits(node)
+}
+
+/// Returns `None` if the volume's home can send it.
+fn source_problem(view: &View, volume: &Record) -> Option<Verdict> {
+    let home = volume.status.home.node().filter(|_| !volume.is_at_hand(view))?;
+    let (name, source) = (&volume.name, node_name(view, home));
+    Some(if is_lost(view, home) {
+        Verdict::Impossible(format!("{source}, which has the volume {name}, is down"))
+    } else if !is_ready(view, home) {
+        Verdict::Wait
+    } else if report(view, home).is_none() {
+        Verdict::Impossible(too_old(&source))
+    } else {
+        Verdict::Impossible(format!("{source} does not report the data of the volume {name}"))
+    })
+}
+
+fn too_old(node: &str) -> String {
+    format!("{node} runs a release of skep that cannot move volumes; upgrade it")
+}
+
+fn cause_of_leaving(view: &View, volumes: &[Record]) -> MoveCause {
+    let mut homes = volumes.iter().filter_map(|volume| view.node(volume.status.home.node()?));
+    let is_drained = homes.any(|home| home.spec.availability == Availability::Drain);
+    if is_drained { MoveCause::Drain } else { MoveCause::Constraint }
+}

@@ -1,0 +1,148 @@
+//! Steps a move that is under way to its next phase, or ends it.
+
+use std::time::Duration;
+
+use skep_model::task::TaskState;
+use skep_model::volume::{ArrivalState, Home, Move, MoveCause, Phase, SpentCopy};
+use skep_model::{NodeId, Timestamp};
+use skep_store::{SlotKey, View};
+
+use super::destination::{best_home, can_keep};
+use super::{cancel, fail};
+use crate::plan::Plan;
+use crate::volumes::orders::stop_within;
+use crate::volumes::record::{Record, Records, is_lost, is_ready, node_name, report};
+use crate::volumes::uses::{Group, Use, Uses};
+
+/// Time for which the source of a move is kept.
+const SOURCE_KEPT: Duration = Duration::from_hours(24);
+/// The hosts report a last round that fails. This limit is for one that hangs: so long, and as much longer as reading
+/// the whole volume takes at [`SLOWEST_BYTES_PER_SECOND`].
+const LAST_ROUND_LIMIT: Duration = Duration::from_mins(5);
+const SLOWEST_BYTES_PER_SECOND: u64 = 5 << 20;
+/// Time for which a moved slot that does not run yet holds up the next slot of its service.
+const START_AWAITED: Duration = Duration::from_secs(60);
+
+/// `volumes` are those of the group that have a home.
+pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>, volumes: &mut [Record]) {
+    let (view, now) = (plan.view().clone(), plan.now());
+    let moves = volumes.iter().filter_map(|volume| volume.status.moving.as_ref());
+    let Some(leading) = moves.max_by_key(|moving| moving.is_finishing()).cloned() else { return };
+    // A new service can join two groups that were moving apart.
+    for volume in volumes.iter_mut() {
+        let is_apart = |moving: &Move| moving.to != leading.to || moving.is_finishing() != leading.is_finishing();
+        if volume.status.moving.as_ref().is_some_and(is_apart) {
+            cancel(volume, now);
+        }
+    }
+    let has_arrived = |volume: &Record, moving: &Move| {
+        report(&view, &moving.to).is_some_and(|report| report.has(&volume.name, &volume.spec.marker(moving.epoch)))
+    };
+    if leading.is_finishing() && is_ready(&view, &leading.to) && moving(volumes).all(|(v, m)| has_arrived(v, m)) {
+        return volumes.iter_mut().for_each(|volume| switch(volume, now));
+    }
+    let failure = moving(volumes).find_map(|(volume, moving)| failure(plan, volume, moving));
+    if let Some(reason) = failure {
+        return fail(volumes, &reason, now);
+    }
+    if leading.is_finishing() {
+        return;
+    }
+    if is_outdated(&view, group, volumes, &leading) {
+        volumes.iter_mut().for_each(|volume| drop(cancel(volume, now)));
+    } else if moving(volumes).all(|(v, m)| has_caught_up(&view, v, m)) && may_pause(plan, uses, records, group) {
+        for moving in volumes.iter_mut().filter_map(|volume| volume.status.moving.as_mut()) {
+            moving.phase = Phase::Finishing(now);
+        }
+    }
+}
+
+fn moving(volumes: &[Record]) -> impl Iterator<Item = (&Record, &Move)> {
+    volumes.iter().filter_map(|volume| Some((volume, volume.status.moving.as_ref()?)))
+}
+
+fn arrival<'a>(view: &'a View, volume: &Record, moving: &Move) -> Option<&'a ArrivalState> {
+    report(view, &moving.to)?.arrival(&volume.name, moving.epoch)
+}
+
+fn has_caught_up(view: &View, volume: &Record, moving: &Move) -> bool {
+    let are_both_up = is_ready(view, &moving.to) && volume.is_at_hand(view);
+    are_both_up && matches!(arrival(view, volume, moving), Some(ArrivalState::CaughtUp { .. }))
+}
+
+/// The reason why a move cannot succeed any more.
+fn failure(plan: &mut Plan, volume: &Record, moving: &Move) -> Option<String> {
+    let view = plan.view().clone();
+    let (home, target) = (volume.status.home.node()?, node_name(&view, &moving.to));
+    if let Some(lost) = [home, &moving.to].into_iter().find(|node| is_lost(&view, node)) {
+        return Some(format!("{} went down during the move to {target}", node_name(&view, lost)));
+    }
+    if let Some(ArrivalState::Failed(reason)) = arrival(&view, volume, moving) {
+        return Some(format!("{target} cannot copy the volume {}: {reason:.1000}", volume.name));
+    }
+    let Phase::Finishing(since) = moving.phase else { return None };
+    let reading = Duration::from_secs(volume.bytes(&view).unwrap_or(0) / SLOWEST_BYTES_PER_SECOND);
+    let limit = stop_within(&view, &volume.name).saturating_add(LAST_ROUND_LIMIT).saturating_add(reading);
+    let deadline = plan.at_the_latest(since).plus(limit);
+    if deadline > plan.now() {
+        plan.wake(deadline);
+        return None;
+    }
+    Some(format!("{target} did not finish copying the volume {} within {} s", volume.name, limit.as_secs()))
+}
+
+/// Whether the move no longer does what is needed. The group is then decided about anew.
+fn is_outdated(view: &View, group: &Group<'_>, volumes: &[Record], moving: &Move) -> bool {
+    let to: &NodeId = &moving.to;
+    let is_left_behind = |volume: &Record| volume.status.moving.is_none() && volume.status.home.node() != Some(to);
+    let requested = volumes.iter().find_map(|volume| volume.spec.move_to.as_ref());
+    let is_needless = match (moving.cause, requested) {
+        (_, Some(requested)) => requested != to,
+        (MoveCause::Request, None) => true,
+        (MoveCause::Companion, None) => !volumes.iter().any(|volume| volume.status.home.node() == Some(to)),
+        (MoveCause::Drain | MoveCause::Constraint, None) => best_home(view, group, volumes).is_some(),
+    };
+    is_needless || volumes.iter().any(is_left_behind) || !view.node(to).is_some_and(|node| can_keep(group)(node))
+}
+
+/// Whether the group's tasks may be stopped now. A running job is not interrupted. The slots of a service pause one at
+/// a time, so that a cluster of its replicas keeps its quorum.
+fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>) -> bool {
+    let view = plan.view().clone();
+    let has_task = |used: &Use, least: TaskState| {
+        let Some(slot) = used.slot.map(SlotKey::Slot) else { return false };
+        view.tasks_of_slot(&used.service.id, &slot).any(|task| task.is_live() && task.status.state >= least)
+    };
+    if group.uses.iter().any(|used| used.service.spec.mode.is_job() && has_task(used, TaskState::Assigned)) {
+        return false;
+    }
+    for sibling in group.uses.iter().flat_map(|used| uses.of_service(&used.service.id)) {
+        let others = sibling.mounts.iter().filter(|mount| !group.names.contains(&mount.name));
+        for status in others.filter_map(|mount| records.get(&mount.name)).map(|record| &record.status) {
+            if status.moving.as_ref().is_some_and(Move::is_finishing) {
+                return false;
+            }
+            let awaited_until = status.moved_at.map(|at| at.plus(START_AWAITED));
+            // Another leader's clock may have been ahead.
+            let is_running_out = |until: &Timestamp| *until > plan.now() && until.since(plan.now()) <= START_AWAITED;
+            if let Some(until) = awaited_until.filter(is_running_out)
+                && !has_task(sibling, TaskState::Running)
+            {
+                plan.wake(until);
+                return false;
+            }
+        }
+    }
+    true
+}
+
+/// Makes the target the home.
+fn switch(volume: &mut Record, now: Timestamp) {
+    volume.spec.move_to = None;
+    let source = volume.home().map(|(node, marker)| (node.clone(), marker.key()));
+    let Some((moving, (node, key))) = volume.status.moving.take().zip(source) else { return };
+    let status = &mut volume.status;
+    status.spent.push(SpentCopy { node, key, kept_until: Some(now.plus(SOURCE_KEPT)) });
+    status.home = Home::Node { node: moving.to, epoch: moving.epoch, origin: None };
+    (status.moved_at, status.failure) = (Some(now), None);
+}

@@ -1,0 +1,142 @@
+//! Tells each host what to do about its volumes, and holds back tasks whose volumes it has not confirmed yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use skep_model::NodeId;
+use skep_model::assignment::AssignmentSet;
+use skep_model::resource::{Resource, Stored};
+use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, Task, TaskState};
+use skep_model::volume::{Duty, Grant, Home, HostVolumes, ImagePull, Marker, Origin, Volume, VolumeOrder};
+use skep_store::View;
+
+use super::record::{Record, report};
+use super::uses::{Uses, volumes_of};
+
+/// Time beside its grace period in which a task leaves the balancers and is killed.
+const STOP_MARGIN: Duration = Duration::from_secs(30);
+
+/// The orders of all nodes, from one view.
+pub(crate) struct Orders<'a> {
+    view: &'a View,
+    /// The volumes that each node is the home or the target of.
+    by_node: BTreeMap<&'a NodeId, Vec<&'a str>>,
+}
+
+impl<'a> Orders<'a> {
+    pub(crate) fn new(view: &'a View) -> Self {
+        let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for Stored { name, status, .. } in view.all::<Volume>() {
+            for node in status.home.node().into_iter().chain(status.moving.as_ref().map(|moving| &moving.to)) {
+                by_node.entry(node).or_default().push(name);
+            }
+        }
+        Self { view, by_node }
+    }
+
+    /// Adds a node's orders to a set that has its tasks.
+    pub(crate) fn add(&self, node: &NodeId, set: &mut AssignmentSet) {
+        let view = self.view;
+        let Some(report) = report(view, node) else { return };
+        let marked = report.volumes.iter().filter(|(_, volume)| volume.marker.is_some()).map(|(name, _)| name);
+        let copies = marked.chain(report.set_aside.values().map(|copy| &copy.name)).map(String::as_str);
+        let names: BTreeSet<&str> = copies.chain(self.by_node.get(node).into_iter().flatten().copied()).collect();
+        for volume in names.into_iter().filter_map(|name| view.get::<Volume>(name)) {
+            set.volumes.insert(volume.name.to_owned(), order(view, node, &volume));
+        }
+        set.tasks.retain(|_, task| !is_held_back(view, task));
+        for task in set.tasks.values().filter(|task| !task.status.state.is_terminal()) {
+            let names: BTreeSet<String> = volumes_of(view, task).iter().map(|volume| volume.name.to_owned()).collect();
+            if !names.is_empty() {
+                set.homed.insert(task.id.clone(), names);
+            }
+        }
+    }
+}
+
+/// Whether a new task waits for its host to report a volume. Until then the volume surely has no data, so the leader
+/// may give it another home; and afterwards the host never creates it again.
+fn is_held_back(view: &View, task: &Task) -> bool {
+    let is_unconfirmed = |volume: &Stored<'_, Volume>| match &volume.status.home {
+        Home::Node { origin: Some(origin), .. } => *origin != Origin::Existing,
+        Home::Node { origin: None, .. } | Home::Unused | Home::Forgotten | Home::EveryHost => false,
+    };
+    task.is_wanted() && task.status.state == TaskState::Assigned && volumes_of(view, task).iter().any(is_unconfirmed)
+}
+
+fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder {
+    let Stored { name, spec, status, .. } = volume;
+    let duty = match (&status.home, &status.moving) {
+        (Home::Node { node: home, epoch, origin }, moving) if home == node => {
+            let grant = moving.as_ref().map(|moving| {
+                let of_templates =
+                    Uses::of(view).of_volume(name).map(|used| used.service.id.clone()).collect::<Vec<_>>();
+                let of_tasks = tasks_on(view, node, name).map(|task| task.service_id.clone());
+                Grant {
+                    node: moving.to.clone(),
+                    epoch: moving.epoch,
+                    services: of_tasks.chain(of_templates).collect(),
+                    stop_within: moving.is_finishing().then(|| stop_within(view, name)),
+                }
+            });
+            Duty::Keep { epoch: *epoch, origin: origin.clone(), labels: spec.labels.clone(), grant }
+        }
+        (Home::Node { node: home, .. }, Some(moving)) if moving.to == *node => Duty::Fetch {
+            from: home.clone(),
+            epoch: moving.epoch,
+            is_last: moving.is_finishing(),
+            images: images(view, name),
+        },
+        (_, _) => Duty::Release { up_to: last_outdated_epoch(view, node, &Record::of(volume)) },
+    };
+    let due = status.spent.iter().filter(|copy| copy.node == *node && copy.kept_until.is_none());
+    VolumeOrder { id: spec.id.clone(), duty, discard: due.map(|copy| copy.key.clone()).collect() }
+}
+
+/// A node that has the home's own marker is a clone if the home is up. Otherwise it is the home, which has joined again
+/// under a new id and is about to be recognised.
+fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
+    let has = |marker: &Marker| report(view, node).is_some_and(|report| report.has(&record.name, marker));
+    match record.home() {
+        Some((_, marker)) if has(&marker) && !record.is_at_hand(view) => marker.epoch.saturating_sub(1),
+        Some(_) | None => record.status.last_epoch,
+    }
+}
+
+/// The node's tasks that mount the volume, also those that have ended.
+fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
+    let tasks = view.tasks_of_node(node).map(|task| &**task);
+    tasks.filter(move |task| volumes_of(view, task).iter().any(|volume| volume.name == name))
+}
+
+/// Longest time that the volume's tasks may take to stop.
+pub(super) fn stop_within(view: &View, name: &str) -> Duration {
+    let home = view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
+    let tasks = home.into_iter().flat_map(|home| tasks_on(view, home, name));
+    tasks.map(Task::stop_grace_period).max().unwrap_or(DEFAULT_STOP_GRACE_PERIOD).saturating_add(STOP_MARGIN)
+}
+
+fn images(view: &View, name: &str) -> Vec<ImagePull> {
+    let uses = Uses::of(view);
+    let containers =
+        uses.of_volume(name).filter(|used| used.slot.is_some()).map(|used| &used.service.spec.task.container);
+    let by_image: BTreeMap<_, _> = containers.map(|container| (&container.image, &container.pull_auth)).collect();
+    by_image.into_iter().map(|(image, auth)| ImagePull { image: image.clone(), auth: auth.clone() }).collect()
+}
+
+/// Whether a node is the target of a move, and one of the volume's services has this image.
+pub fn awaits_image(view: &View, node: &NodeId, image: &str) -> bool {
+    let mut arriving =
+        view.all::<Volume>().filter(|volume| volume.status.moving.as_ref().is_some_and(|m| m.to == *node));
+    arriving.any(|volume| images(view, volume.name).iter().any(|pull| pull.image == image))
+}
+
+/// The nodes whose orders depend on a resource, and that must hear of its change at once.
+pub(crate) fn nodes_concerned(resource: &Resource) -> Vec<NodeId> {
+    if let Some(report) = resource.of_kind::<HostVolumes>() {
+        return report.name.parse().into_iter().collect();
+    }
+    let Some(Stored { status, .. }) = resource.of_kind::<Volume>() else { return Vec::new() };
+    let nodes = status.home.node().into_iter().chain(status.moving.as_ref().map(|moving| &moving.to));
+    nodes.chain(status.spent.iter().map(|copy| &copy.node)).cloned().collect()
+}

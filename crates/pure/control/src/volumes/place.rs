@@ -1,0 +1,210 @@
+//! Says where a task's data lets it run, and why it has to wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::NodeId;
+use skep_model::node::Availability;
+use skep_model::resource::Stored;
+use skep_model::service::Service;
+use skep_model::task::{Task, TaskState};
+use skep_model::volume::mounts::SCOPE_LABEL;
+use skep_model::volume::{Home, HostVolumes, Volume, VolumeStatus};
+use skep_store::View;
+
+use super::adopt::filled_copies;
+use super::record::{Record, is_lost, node_name, report, reports};
+use super::uses::{Group, Uses, volumes_of};
+use crate::schedule::{fits_statically, last_node};
+
+/// The nodes that a task's volumes allow.
+pub(crate) enum Place {
+    /// The task has no volume with a home.
+    Anywhere,
+    /// The reason why no node will do.
+    Nowhere(String),
+    Home {
+        node: NodeId,
+        /// True if the task may start there although the node is drained or does not meet its constraints: it ran
+        /// there, and its data could not leave yet.
+        is_excused: bool,
+        /// One of the volumes that are there, for messages.
+        volume: String,
+        /// Its volumes that get their home with this task.
+        unplaced: Vec<String>,
+    },
+    /// None of its volumes has a home yet.
+    New {
+        /// Constraints of all services that will run beside the volumes.
+        constraints: Vec<String>,
+        /// Nodes that have such a volume, empty. Somebody may be about to fill it.
+        preferred: BTreeSet<NodeId>,
+        unplaced: Vec<String>,
+    },
+}
+
+/// `chosen` has the homes that this decision gave to other tasks' volumes, which the view does not show yet.
+pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>) -> Place {
+    let volumes = volumes_of(view, task);
+    let Some(first) = volumes.first() else { return Place::Anywhere };
+    let uses = Uses::of(view);
+    let home_of = |name: &str| view.get::<Volume>(name)?.status.home.node().or(chosen.get(name)).cloned();
+    let unplaced: Vec<&Stored<'_, Volume>> = volumes.iter().filter(|volume| home_of(volume.name).is_none()).collect();
+    let mut reasons = volumes.iter().filter_map(|volume| out_of_reach(view, volume));
+    if let Some(reason) = reasons.next().or_else(|| unplaced.iter().find_map(|volume| ambiguity(view, &uses, volume))) {
+        return Place::Nowhere(reason);
+    }
+    let unplaced: Vec<String> = unplaced.iter().map(|volume| volume.name.to_owned()).collect();
+    let group = uses.group(view, first.name);
+    let own: Vec<_> = volumes.iter().filter_map(|volume| Some((volume.name, home_of(volume.name)?))).collect();
+    if let Some([(name, node), (other, other_node)]) = own.array_windows().find(|[a, b]| a.1 != b.1) {
+        let (node, other_node) = (node_name(view, node), node_name(view, other_node));
+        return Place::Nowhere(format!(
+            "the volume {name} is on {node}, and {other} has yet to join it from {other_node}"
+        ));
+    }
+    let of_group = || group.names.iter().find_map(|name| Some((name.as_str(), home_of(name)?)));
+    if let Some((volume, node)) = own.into_iter().next().or_else(of_group) {
+        let is_paused = view.node(&node).is_some_and(|node| node.spec.availability == Availability::Pause);
+        let could_not_leave = |status: &VolumeStatus| is_leaving(status) || (is_paused && status.failure.is_some());
+        let is_excused = volumes.iter().any(|volume| could_not_leave(volume.status))
+            && last_node(view, task).as_ref() == Some(&node);
+        return Place::Home { node, is_excused, volume: volume.to_owned(), unplaced };
+    }
+    if let Some(reason) = conflict(view, &group, first.name) {
+        return Place::Nowhere(reason);
+    }
+    let placements = group.uses.iter().filter_map(|used| used.service.spec.task.placement.as_ref());
+    let has_one = |report: &HostVolumes| unplaced.iter().any(|name| report.volumes.contains_key(name));
+    Place::New {
+        constraints: placements.flat_map(|placement| placement.constraints.clone()).collect(),
+        preferred: reports(view).filter(|(_, report)| has_one(report)).map(|(node, _)| node.clone()).collect(),
+        unplaced,
+    }
+}
+
+/// The reason why no task can start on a volume now, wherever it is.
+fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
+    let (name, home) = (volume.name, volume.status.home.node()?);
+    if is_lost(view, home) {
+        let (home, state) = (node_name(view, home), if view.node(home).is_some() { "is down" } else { "was removed" });
+        return Some(format!(
+            "the volume {name} is on {home}, which {state}; bring that host back, or see `skep volume inspect {name}` \
+             for other copies"
+        ));
+    }
+    let moving = volume.status.moving.as_ref().filter(|moving| moving.is_finishing())?;
+    Some(format!("the rest of the volume {name} is being moved to {}", node_name(view, &moving.to)))
+}
+
+/// The reason why a volume gets no home, if several nodes have files under its name.
+fn ambiguity(view: &View, uses: &Uses, volume: &Stored<'_, Volume>) -> Option<String> {
+    let is_unused = volume.status.home == Home::Unused;
+    let copies = is_unused.then(|| filled_copies(view, uses, &Record::of(volume))).filter(|copies| copies.len() > 1)?;
+    let (name, nodes) = (volume.name, Vec::from_iter(copies.iter().map(|node| node_name(view, node))).join(", "));
+    Some(format!(
+        "several nodes have data in a volume {name}: {nodes}; choose one with `skep volume promote {name} NODE`, or \
+         keep a copy on each node with the label {SCOPE_LABEL}=node"
+    ))
+}
+
+/// The reason why a group's services cannot run together, although each of them has a node.
+fn conflict(view: &View, group: &Group<'_>, name: &str) -> Option<String> {
+    let fits = group.fits();
+    let has_a_node = |service: &&Service| {
+        let fits = fits_statically(&service.spec.task);
+        view.nodes().any(|node| fits(node))
+    };
+    if view.nodes().any(|node| fits(node)) || !group.services().iter().all(has_a_node) {
+        return None;
+    }
+    let services: BTreeSet<&str> = group.uses.iter().map(|used| used.service.spec.name.as_str()).collect();
+    Some(format!(
+        "{} share the volume {name}, and no node meets the constraints of all; give each its own volume, or keep a \
+         copy on each node with the label {SCOPE_LABEL}=node",
+        Vec::from_iter(services).join(" and ")
+    ))
+}
+
+/// Whether a volume is on its way from a home that cannot keep it: it is being copied, or that will be tried again.
+fn is_leaving(status: &VolumeStatus) -> bool {
+    match &status.moving {
+        Some(moving) => !moving.is_finishing(),
+        None => status.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some()),
+    }
+}
+
+/// Whether a task goes on running on a node that is drained or no longer meets its constraints, until its data can
+/// follow it.
+pub(crate) fn stays_for_its_move(view: &View, task: &Task) -> bool {
+    let is_leaving_from_here =
+        |volume: &Stored<'_, Volume>| is_leaving(volume.status) && volume.status.home.node() == task.node_id.as_ref();
+    task.is_live() && volumes_of(view, task).iter().any(is_leaving_from_here)
+}
+
+/// Whether an update leaves a task alone for now, because the new template can start only after the data has moved.
+pub(crate) fn holds_update(view: &View, service: &Service, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|node| view.node(node));
+    stays_for_its_move(view, task) && node.is_some_and(|node| !fits_statically(&service.spec.task)(node))
+}
+
+/// Whether a task's node is the home of one of its volumes, so that no other node can replace it.
+pub(crate) fn has_home_on_its_node(view: &View, task: &Task) -> bool {
+    let volumes = volumes_of(view, task);
+    volumes.iter().any(|volume| task.node_id.is_some() && volume.status.home.node() == task.node_id.as_ref())
+}
+
+/// The reason why a task waits for its data, and what to do. `None` if its data does not keep it from running.
+pub fn obstacle(view: &View, task: &Task) -> Option<String> {
+    let volumes = volumes_of(view, task);
+    let mut reasons =
+        volumes.iter().filter_map(|volume| out_of_reach(view, volume).or_else(|| not_on_disk(view, volume)));
+    if let Some(reason) = reasons.next() {
+        return Some(reason);
+    }
+    if task.status.state >= TaskState::Assigned {
+        return None;
+    }
+    match place(view, task, &BTreeMap::new()) {
+        Place::Nowhere(reason) => Some(reason),
+        Place::Home { node, is_excused: false, volume, .. } => unfit_home(view, task, &node, &volume),
+        Place::Home { .. } | Place::New { .. } | Place::Anywhere => None,
+    }
+}
+
+/// The reason why the home's report does not show the data.
+fn not_on_disk(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
+    let Home::Node { node, epoch, origin } = &volume.status.home else { return None };
+    let (name, home) = (volume.name, node_name(view, node));
+    let report = report(view, node).filter(|report| !report.has(name, &volume.spec.marker(*epoch)))?;
+    match (report.problems.get(name), origin) {
+        (Some(problem), _) => Some(format!("{home} cannot prepare the volume {name}: {problem:.1000}")),
+        (None, Some(_)) => None,
+        (None, None) => Some(format!(
+            "the data of the volume {name} is missing on {home}, its home; bring its folder back, or start empty with \
+             `skep volume forget {name}`"
+        )),
+    }
+}
+
+/// The reason why a task cannot start on its volume's home, if that is the node's state or a constraint.
+fn unfit_home(view: &View, task: &Task, home: &NodeId, name: &str) -> Option<String> {
+    let node = view.node(home)?;
+    let home = &node.description.hostname;
+    let status = view.get::<Volume>(name)?.status;
+    let state = match node.spec.availability {
+        Availability::Drain => "is drained",
+        _ if !fits_statically(&task.spec)(node) => "does not meet the service's constraints",
+        Availability::Pause => return Some(format!("the volume {name} is on {home}, which is paused; make it active")),
+        Availability::Active => return None,
+    };
+    let outlook = match (&status.moving, &status.failure) {
+        (Some(moving), _) => format!("it is being moved to {}", node_name(view, &moving.to)),
+        (None, Some(failure)) if failure.retry_at.is_some() => format!("its move failed: {}", failure.reason),
+        (None, _) => {
+            let uses = Uses::of(view);
+            let conflict = conflict(view, &uses.group(view, name), name);
+            conflict.unwrap_or_else(|| "no other node can take it".to_owned())
+        }
+    };
+    Some(format!("the volume {name} is on {home}, which {state}; {outlook}"))
+}

@@ -1,0 +1,122 @@
+//! Working copies of the volumes' records, and the facts about nodes that all decisions about them need.
+
+use std::collections::BTreeMap;
+
+use skep_model::NodeId;
+use skep_model::node::NodeState;
+use skep_model::resource::{Resource, Stored};
+use skep_model::volume::{Home, HostVolumes, Marker, Volume, VolumeStatus};
+use skep_store::View;
+
+use crate::plan::Plan;
+
+#[derive(Clone, Debug)]
+pub(super) struct Record {
+    pub(super) name: String,
+    pub(super) spec: Volume,
+    pub(super) status: VolumeStatus,
+}
+
+/// The records of all volumes, by name. Several steps change them, and each is written once.
+pub(super) struct Records(BTreeMap<String, Record>);
+
+impl Record {
+    pub(super) fn of(stored: &Stored<'_, Volume>) -> Self {
+        Self { name: stored.name.to_owned(), spec: stored.spec.clone(), status: stored.status.clone() }
+    }
+
+    /// The home, and the marker that its copy has.
+    pub(super) fn home(&self) -> Option<(&NodeId, Marker)> {
+        match &self.status.home {
+            Home::Node { node, epoch, .. } => Some((node, self.spec.marker(*epoch))),
+            Home::Unused | Home::Forgotten | Home::EveryHost => None,
+        }
+    }
+
+    /// Whether the home is up, and its last report shows the data.
+    pub(super) fn is_at_hand(&self, view: &View) -> bool {
+        self.home().is_some_and(|(node, marker)| {
+            is_ready(view, node) && report(view, node).is_some_and(|report| report.has(&self.name, &marker))
+        })
+    }
+
+    /// Size of the data, if its home has measured it.
+    pub(super) fn bytes(&self, view: &View) -> Option<u64> {
+        report(view, self.status.home.node()?)?.volumes.get(&self.name)?.bytes
+    }
+
+    pub(super) fn into_resource(self) -> Resource {
+        Resource::with_status(&self.name, self.spec, self.status)
+    }
+}
+
+impl Records {
+    pub(super) fn of(view: &View) -> Self {
+        Self(view.all::<Volume>().map(|stored| (stored.name.to_owned(), Record::of(&stored))).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Record> {
+        self.0.get(name)
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Record> {
+        self.0.values_mut()
+    }
+
+    /// Copies of the records with these names that have a home.
+    pub(super) fn with_home<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Vec<Record> {
+        let records = names.into_iter().filter_map(|name| self.0.get(name));
+        records.filter(|record| record.home().is_some()).cloned().collect()
+    }
+
+    pub(super) fn replace(&mut self, records: Vec<Record>) {
+        self.0.extend(records.into_iter().map(|record| (record.name.clone(), record)));
+    }
+
+    /// Plans the records that have changed, and the removal of obsolete ones.
+    pub(super) fn write(self, plan: &mut Plan, is_obsolete: impl Fn(&Record) -> bool) {
+        for record in self.0.into_values() {
+            let view = plan.view();
+            let is_stored = |stored: Stored<'_, Volume>| *stored.spec == record.spec && *stored.status == record.status;
+            let change = if is_obsolete(&record) {
+                view.delete::<Volume>(&record.name)
+            } else if view.get(&record.name).is_some_and(is_stored) {
+                None
+            } else {
+                Some(view.put(record.into_resource()))
+            };
+            if let Some(change) = change {
+                plan.push(change);
+            }
+        }
+    }
+}
+
+/// A node's last report. A node of an older release has none.
+pub(super) fn report<'a>(view: &'a View, node: &NodeId) -> Option<&'a HostVolumes> {
+    view.get::<HostVolumes>(node.as_str()).map(|stored| stored.spec)
+}
+
+/// The reports of all nodes, also of those that are down.
+pub(super) fn reports(view: &View) -> impl Iterator<Item = (&NodeId, &HostVolumes)> {
+    view.nodes().filter_map(|node| Some((&node.id, report(view, &node.id)?)))
+}
+
+pub(super) fn is_ready(view: &View, node: &NodeId) -> bool {
+    view.node(node).is_some_and(|node| node.status.state == NodeState::Ready)
+}
+
+/// Whether a node is down or removed. After a change of leader a node is neither ready nor lost for a moment.
+pub(super) fn is_lost(view: &View, node: &NodeId) -> bool {
+    view.node(node).is_none_or(|node| node.status.state == NodeState::Down)
+}
+
+/// A node's hostname, or its id once it is removed.
+pub(super) fn node_name(view: &View, node: &NodeId) -> String {
+    view.node(node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
+}
+
+/// Whether some host has a volume of this name that cannot have a home, such as one on NFS.
+pub(super) fn is_homeless_somewhere(view: &View, name: &str) -> bool {
+    reports(view).any(|(_, report)| report.volumes.get(name).is_some_and(|volume| volume.is_homeless))
+}

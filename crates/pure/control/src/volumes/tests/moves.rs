@@ -1,0 +1,187 @@
+//! Data follows its tasks, and any failure leaves one whole copy in use.
+
+use skep_model::STACK_LABEL;
+use skep_model::node::Availability;
+use skep_model::service::UpdateState;
+use skep_model::task::VolumeOptions;
+use skep_model::volume::Origin;
+use skep_model::volume_owner::CONFINED_LABEL;
+
+use super::*;
+use crate::tests::replicas;
+use crate::volumes::preview_drain;
+
+fn drain(world: &mut World, node: &str) {
+    world.availability(node, Availability::Drain);
+    world.settle();
+}
+
+/// A database that moved from n1 to n2.
+fn moved() -> (World, ServiceId) {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    world.copy();
+    world.copy();
+    assert_eq!(world.spread(&db), "n2:1");
+    (world, db)
+}
+
+#[test]
+fn a_drain_copies_while_the_task_runs_and_keeps_the_source_for_a_day() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |spec| mount(spec, "wal"));
+    let preview = preview_drain(world.view(), &node_id("n1"));
+    assert_eq!(Vec::from_iter(preview.into_iter().map(|volume| volume.to)), vec![Ok(node_id("n2")); 2]);
+    drain(&mut world, "n1");
+    assert_eq!((world.spread(&db), world.tasks(&db).len()), ("n1:1".into(), 1));
+    world.copy();
+    assert_eq!((world.containers(), world.home("data")), (0, "n1".into()));
+    world.copy();
+    assert_eq!([world.spread(&db), world.home("data"), world.home("wal")], ["n2:1", "n2", "n2"]);
+    world.pass(DAY - SECOND);
+    assert_eq!(world.disk("n1").report.set_aside.len(), 2);
+    world.pass(SECOND);
+    assert_eq!((world.disk("n1").report.set_aside.len(), world.status("data").spent), (0, vec![]));
+}
+
+#[test]
+fn a_drain_without_another_node_stops_the_task() {
+    let mut world = swarm(1);
+    let db = world.database("db", "data", |_| {});
+    drain(&mut world, "n1");
+    assert_eq!(world.containers(), 0);
+    assert_eq!(world.obstacle(&db), "the volume data is on n1, which is drained; no other node can take it");
+}
+
+#[test]
+fn a_drain_that_is_taken_back_ends_the_move() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    drain(&mut world, "n1");
+    world.availability("n1", Availability::Active);
+    world.copy();
+    assert_eq!((world.status("data").moving, world.tasks(&db).len()), (None, 1));
+}
+
+#[test]
+fn a_changed_constraint_moves_the_slots_one_at_a_time_before_they_are_updated() {
+    let mut world = swarm(3);
+    let etcd = world.database("etcd", "etcd-{{.Task.Slot}}", |spec| {
+        replicas(spec, 3);
+        constrain(spec, "node.hostname==n1");
+    });
+    world.update(&etcd, |spec| constrain(spec, "node.hostname!=n1"));
+    world.pass(SECOND * 3600);
+    assert_eq!(world.spread(&etcd), "n1:3");
+    for _ in 0..4 {
+        world.copy();
+        assert!(world.containers() >= 2);
+    }
+    world.pass(SECOND * 10);
+    assert_eq!(world.spread(&etcd), "n2:2 n3:1");
+    assert_eq!(world.view().service(&etcd).unwrap().update_status.as_ref().unwrap().state, UpdateState::Completed);
+}
+
+#[test]
+fn a_target_that_dies_in_any_phase_leaves_the_task_running_on_its_source() {
+    for rounds in [0, 1] {
+        let mut world = swarm(2);
+        let db = world.database("db", "data", |_| {});
+        drain(&mut world, "n1");
+        (0..rounds).for_each(|_| world.copy());
+        world.kill("n2");
+        world.pass(SECOND * 60);
+        assert_eq!([world.spread(&db), world.home("data")], ["n1:1", "n1"]);
+        world.come_up("n2");
+        world.settle();
+        world.copy();
+        world.copy();
+        assert_eq!((world.spread(&db), world.status("data").failure), ("n2:1".into(), None));
+    }
+}
+
+#[test]
+fn a_source_that_dies_in_the_last_round_stays_the_home() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    world.copy();
+    world.kill("n1");
+    world.settle();
+    world.copy();
+    assert_eq!((world.containers(), world.home("data")), (0, "n1".into()));
+    world.come_up("n1");
+    world.pass(SECOND * 10);
+    assert_eq!(world.spread(&db), "n1:1");
+}
+
+#[test]
+fn a_last_round_that_hangs_is_given_up() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    world.copy();
+    world.pass(SECOND * 400);
+    assert_eq!(world.spread(&db), "n1:1");
+    assert!(world.status("data").failure.unwrap().reason.contains("did not finish"));
+}
+
+#[test]
+fn after_a_full_target_another_node_is_tried() {
+    let mut world = swarm(3);
+    let db = world.database("db", "data", |_| {});
+    world.disk("n2").is_full = true;
+    drain(&mut world, "n1");
+    world.copy();
+    let failure = world.status("data").failure.unwrap();
+    assert_eq!(failure.reason, "n2 cannot copy the volume data: no space left on device");
+    world.pass(SECOND * 5);
+    world.copy();
+    world.copy();
+    assert_eq!((world.spread(&db), world.tasks(&db).len()), ("n3:1".into(), 2));
+}
+
+#[test]
+fn a_requested_move_against_a_constraint_is_refused() {
+    let mut world = swarm(2);
+    world.database("db", "data", |spec| constrain(spec, "node.hostname==n1"));
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    let failure = world.status("data").failure.unwrap();
+    assert_eq!((&*failure.reason, failure.retry_at), ("n2 cannot run db: scheduling constraints not satisfied", None));
+}
+
+#[test]
+fn the_source_is_kept_while_the_new_home_is_down_and_can_be_promoted() {
+    let (mut world, db) = moved();
+    world.kill("n2");
+    world.pass(DAY * 2);
+    let key = world.disk("n1").report.set_aside.keys().next().unwrap().clone();
+    world.command("data", |record| record.status.promote(node_id("n1"), Origin::SetAside(key)));
+    assert_eq!((world.spread(&db), world.disk("n1").has_data("data")), ("n1:1".into(), true));
+}
+
+#[test]
+fn a_state_from_before_a_move_follows_the_data() {
+    let (mut world, db) = moved();
+    world.command("data", |record| {
+        record.status = VolumeStatus::default();
+        record.status.home = skep_model::volume::Home::Node { node: node_id("n1"), epoch: 1, origin: None };
+        record.status.last_epoch = 1;
+    });
+    assert_eq!([world.home("data"), world.spread(&db)], ["n2", "n2:1"]);
+}
+
+#[test]
+fn an_operators_constraint_does_not_move_another_stacks_volume() {
+    let mut world = swarm(2);
+    let db = world.database("db", "shop_data", |_| {});
+    world.create("shop_thief", |spec| {
+        mount(spec, "shop_data");
+        let labels = [(CONFINED_LABEL.into(), "true".into()), (STACK_LABEL.into(), "shop".into())].into();
+        spec.task.container.mounts[0].volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
+        constrain(spec, "node.hostname==n2");
+    });
+    world.settle();
+    assert_eq!((world.status("shop_data").moving, world.spread(&db)), (None, "n1:1".into()));
+}

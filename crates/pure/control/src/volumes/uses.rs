@@ -1,0 +1,166 @@
+//! Finds the services that use each volume, and the groups of volumes that must be on one node because of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use skep_model::node::Node;
+use skep_model::resource::Stored;
+use skep_model::service::Service;
+use skep_model::task::Task;
+use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
+use skep_model::volume::{Home, Volume};
+use skep_model::{STACK_LABEL, ServiceId};
+use skep_store::View;
+
+use super::record::report;
+use crate::schedule::fits_statically;
+
+/// A slot of a service that mounts a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    pub service_id: ServiceId,
+    /// `None` if the service has no tasks.
+    pub slot: Option<u64>,
+}
+
+/// One slot of a service, with the mounts of its present template.
+pub(super) struct Use {
+    pub(super) service: Arc<Service>,
+    /// `None` if the service has no tasks.
+    pub(super) slot: Option<u64>,
+    pub(super) mounts: Vec<HomedMount>,
+}
+
+#[derive(Default)]
+pub(super) struct Uses {
+    all: Vec<Use>,
+    /// Positions in `all`, by the volume's name.
+    by_name: BTreeMap<String, Vec<usize>>,
+}
+
+/// Volumes that must be on one node, because slots mount several of them.
+pub(super) struct Group<'a> {
+    pub(super) names: BTreeSet<String>,
+    /// The slots that decide where the group can be. Services without tasks count only if there are no others.
+    pub(super) uses: Vec<&'a Use>,
+}
+
+impl Uses {
+    pub(super) fn of(view: &View) -> Arc<Self> {
+        view.derived(Self::compute)
+    }
+
+    fn compute(view: &View) -> Self {
+        let mut uses = Self::default();
+        for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task.container)) {
+            for slot in slots(view, service) {
+                let mut mounts = mounts::of_slot(service, slot.unwrap_or(1));
+                mounts.retain(|mount| !is_barred(view, mount));
+                for mount in &mounts {
+                    uses.by_name.entry(mount.name.clone()).or_default().push(uses.all.len());
+                }
+                uses.all.push(Use { service: service.clone(), slot, mounts });
+            }
+        }
+        uses
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.by_name.keys()
+    }
+
+    pub(super) fn of_volume(&self, name: &str) -> impl Iterator<Item = &Use> + use<'_> {
+        self.by_name.get(name).into_iter().flatten().map(|position| &self.all[*position])
+    }
+
+    pub(super) fn of_service<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a Use> {
+        self.all.iter().filter(move |used| used.service.id == *service)
+    }
+
+    /// The group of one volume.
+    pub(super) fn group(&self, view: &View, name: &str) -> Group<'_> {
+        let mut names = BTreeSet::from([name.to_owned()]);
+        let mut positions = BTreeSet::new();
+        let mut unvisited = vec![name];
+        while let Some(name) = unvisited.pop() {
+            for position in self.by_name.get(name).into_iter().flatten() {
+                positions.insert(*position);
+                for mount in &self.all[*position].mounts {
+                    if homed_volume(view, &mount.name).is_some() && names.insert(mount.name.clone()) {
+                        unvisited.push(&mount.name);
+                    }
+                }
+            }
+        }
+        let mut uses: Vec<&Use> = positions.into_iter().map(|position| &self.all[position]).collect();
+        if uses.iter().any(|used| used.slot.is_some()) {
+            uses.retain(|used| used.slot.is_some());
+        }
+        Group { names, uses }
+    }
+
+    /// The groups of all volumes that have a home.
+    pub(super) fn groups(&self, view: &View) -> Vec<Group<'_>> {
+        let mut seen = BTreeSet::new();
+        let mut groups = Vec::new();
+        for volume in view.all::<Volume>().filter(|volume| volume.status.home.node().is_some()) {
+            if !seen.contains(volume.name) {
+                let group = self.group(view, volume.name);
+                seen.extend(group.names.iter().cloned());
+                groups.push(group);
+            }
+        }
+        groups
+    }
+}
+
+impl Group<'_> {
+    /// The service of each slot. A service with two slots in the group comes twice.
+    pub(super) fn services(&self) -> Vec<&Service> {
+        self.uses.iter().map(|used| &*used.service).collect()
+    }
+
+    /// Whether a node meets the constraints and platforms of all the group's services.
+    pub(super) fn fits(&self) -> impl Fn(&Node) -> bool + use<> {
+        let checks: Vec<_> = self.uses.iter().map(|used| fits_statically(&used.service.spec.task)).collect();
+        move |node| checks.iter().all(|fits| fits(node))
+    }
+}
+
+/// The slots that have a task, or a single `None` for a service without tasks. A job that has ended has none, so that
+/// its constraints no longer hold the data in place.
+fn slots(view: &View, service: &Service) -> BTreeSet<Option<u64>> {
+    let is_job = service.spec.mode.is_job();
+    let tasks = view.tasks_of_service(&service.id).filter(|t| if is_job { t.is_live() } else { t.is_wanted() });
+    let slots: BTreeSet<_> = tasks.map(|task| task.slot).collect();
+    if slots.is_empty() && !is_job { BTreeSet::from([None]) } else { slots }
+}
+
+/// Whether an operator's mount names a volume of another stack. Its host rejects the task, and its service must not be
+/// able to move the data.
+fn is_barred(view: &View, mount: &HomedMount) -> bool {
+    let Some(volume) = view.get::<Volume>(&mount.name) else { return false };
+    let on_disk = volume.status.home.node().and_then(|home| report(view, home)?.volumes.get(&mount.name));
+    let stack = on_disk.map(|found| &found.stack).or(volume.spec.labels.get(STACK_LABEL));
+    mount.is_barred_from(stack.map_or("", String::as_str))
+}
+
+/// The record of a volume whose tasks follow its home.
+fn homed_volume<'a>(view: &'a View, name: &str) -> Option<Stored<'a, Volume>> {
+    view.get::<Volume>(name).filter(|volume| volume.status.home != Home::EveryHost)
+}
+
+/// The volumes whose homes a task follows, by the task's own template.
+pub(super) fn volumes_of<'a>(view: &'a View, task: &Task) -> Vec<Stored<'a, Volume>> {
+    let service = view.service(&task.service_id).filter(|_| !task.spec.container.mounts.is_empty());
+    let Some(service) = service else { return Vec::new() };
+    let names: BTreeSet<String> = mounts::of_task(service, task).into_iter().map(|mount| mount.name).collect();
+    names.iter().filter_map(|name| homed_volume(view, name)).collect()
+}
+
+/// The slots that mount each volume, by the volume's name.
+pub fn users(view: &View) -> BTreeMap<String, Vec<User>> {
+    let uses = Uses::of(view);
+    let user = |used: &Use| User { service_id: used.service.id.clone(), slot: used.slot };
+    uses.names().map(|name| (name.clone(), uses.of_volume(name).map(user).collect())).collect()
+}
