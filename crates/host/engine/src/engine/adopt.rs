@@ -27,7 +27,7 @@ use crate::handle::{Container, load};
 use crate::rootfs::overlay::Overlay;
 use crate::supervisor::client::{Connection, Known};
 use crate::supervisor::protocol::Exit;
-use crate::volume::VolumeStore;
+use crate::volume::{Access, VolumeStore};
 
 /// The exit code of a process whose end nobody saw.
 const UNKNOWN_EXIT: i32 = 255;
@@ -139,14 +139,20 @@ impl Engine {
             }
             self.hold_mounted_images(&record);
             for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
-                let _ = self.inner.volumes.reference(&mount.name, record.id.as_str());
-                if record.state.status.is_alive() {
-                    self.inner.volumes.adopt_mount(&mount.name, record.id.as_str());
-                }
+                self.inner.volumes.adopt_reference(&mount.name, record.id.as_str());
+            }
+            if record.state.status.is_alive() {
+                self.adopt_mounts(&record);
             }
             let mut registry = self.registry_mut();
             registry.by_name.insert(record.name.clone(), record.id.clone());
             registry.by_id.insert(record.id.clone(), Arc::new(Container::new(dir, record)));
+        }
+    }
+
+    fn adopt_mounts(&self, record: &ContainerRecord) {
+        for mount in record.mounts.iter().filter(|mount| mount.kind == "volume") {
+            self.inner.volumes.adopt_mount(&mount.name, record.id.as_str(), Access::of(mount.rw));
         }
     }
 
@@ -184,6 +190,7 @@ impl Engine {
                 r.state = super::run::running(r, known.pid, started_at);
             }
         });
+        self.adopt_mounts(&record);
         let log = self.open_log(&record, false).await.unwrap_or_else(|error| {
             tracing::warn!(container.id = %container.id, %error, "could not log the output of a container");
             None

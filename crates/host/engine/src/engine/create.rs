@@ -115,7 +115,7 @@ impl Engine {
         if resolved.is_err() {
             self.inner.volumes.dereference(id.as_str());
             for name in created {
-                let _ = self.inner.volumes.remove(&name, true).await;
+                let _ = self.inner.volumes.remove_unmarked(&name).await;
             }
         }
         resolved

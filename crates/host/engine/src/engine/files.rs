@@ -22,7 +22,7 @@ use crate::error::{EngineError, Result};
 use crate::handle::Container;
 use crate::rootfs::overlay::Overlay;
 use crate::rootfs::{self, RootDir};
-use crate::volume::Populate;
+use crate::volume::{Access, Populate};
 
 /// Mount points of the kernel's file systems in a running container. A copy of its root leaves out their content.
 const KERNEL_MOUNTS: &[&str] = &["dev", "proc", "sys"];
@@ -51,6 +51,8 @@ pub struct ExtractOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
     WithVolumes,
+    /// The same files, to write to them.
+    WithWritableVolumes,
     /// Also with the generated `/etc/hostname`, `/etc/hosts` and `/etc/resolv.conf`.
     WithNetworkFiles,
     RootOnly,
@@ -135,7 +137,7 @@ impl Engine {
             let root = root.try_clone().map_err(EngineError::file("failed to open", "/"))?;
             skep_image::unpack_files(input, root, placement).map_err(EngineError::from)
         };
-        self.with_files(&container, Scope::WithVolumes, unpack).await?;
+        self.with_files(&container, Scope::WithWritableVolumes, unpack).await?;
         self.emit(&container.record(), "extract-to-dir", &[]);
         Ok(())
     }
@@ -200,7 +202,7 @@ impl Engine {
         if has_processes(&record) {
             drop(operation);
             let root = match scope {
-                Scope::WithVolumes | Scope::WithNetworkFiles => {
+                Scope::WithVolumes | Scope::WithWritableVolumes | Scope::WithNetworkFiles => {
                     Path::new("/proc").join(record.state.pid.to_string()).join("root")
                 }
                 Scope::RootOnly => graph.merged,
@@ -222,7 +224,7 @@ impl Engine {
                 format!("{} is a part of a volume, and can only be reached while the container runs", part.destination);
             return Err(EngineError::Unavailable(text));
         }
-        let done = match self.sources(&record, &graph, &mounts).await {
+        let done = match self.sources(&record, &graph, &mounts, scope).await {
             Ok(mut binds) => {
                 for name in
                     ["hostname", "hosts", "resolv.conf"].into_iter().filter(|_| scope == Scope::WithNetworkFiles)
@@ -258,6 +260,7 @@ impl Engine {
         record: &ContainerRecord,
         graph: &GraphDirs,
         mounts: &[&MountRecord],
+        scope: Scope,
     ) -> Result<Vec<(PathBuf, PathBuf)>> {
         let is_filled = |mount: &MountRecord| mount.kind == "volume" && !mount.mode.split(',').any(|o| o == "nocopy");
         let mut image_root = None;
@@ -273,8 +276,9 @@ impl Engine {
                 rootfs: format!("/proc/self/fd/{}", root.as_raw_fd()).into(),
                 target: target.clone(),
             });
+            let access = Access::of(mount.rw && scope == Scope::WithWritableVolumes);
             let source = match mount.kind.as_str() {
-                "volume" => self.inner.volumes.mount(&mount.name, record.id.as_str(), populate).await?,
+                "volume" => self.inner.volumes.mount(&mount.name, record.id.as_str(), access, populate).await?,
                 _ => PathBuf::from(&mount.source),
             };
             binds.push((source, target));

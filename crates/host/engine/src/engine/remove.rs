@@ -75,7 +75,7 @@ impl Engine {
         self.inner.volumes.dereference(id.as_str());
         if options.volumes || record.host_config.auto_remove {
             for mount in record.mounts.iter().filter(|m| m.anonymous) {
-                if let Err(error) = self.inner.volumes.remove(&mount.name, true).await {
+                if let Err(error) = self.inner.volumes.remove_unmarked(&mount.name).await {
                     tracing::debug!(%error, volume = mount.name, "could not remove an anonymous volume");
                 }
             }

@@ -25,7 +25,7 @@ use crate::spec::user::ResolvedUser;
 use crate::spec::{self, Namespace, SpecInput, cdi, devices};
 use crate::supervisor::client::Launched;
 use crate::supervisor::protocol::{Launch, Security};
-use crate::volume::Populate;
+use crate::volume::{Access, Populate};
 
 impl Engine {
     #[boxed]
@@ -187,7 +187,8 @@ impl Engine {
                 let populate =
                     copies.then(|| Populate { rootfs: merged.to_owned(), target: PathBuf::from(&mount.destination) });
                 let whole = populate.clone().filter(|_| mount.subpath.is_empty());
-                let mut source = self.inner.volumes.mount(&mount.name, record.id.as_str(), whole).await?;
+                let access = Access::of(mount.rw);
+                let mut source = self.inner.volumes.mount(&mount.name, record.id.as_str(), access, whole).await?;
                 if !mount.subpath.is_empty() {
                     source = self.subpath(record, mount, source).await?;
                     if let Some(populate) = populate.filter(|_| source.is_dir()) {

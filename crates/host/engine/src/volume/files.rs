@@ -8,20 +8,18 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
-use serde::Serialize;
 use skep_model::Timestamp;
 use skep_os::file::{Durability, put_in_place};
 
 use super::Result;
 use super::error::VolumeError;
 use super::store::VolumeStore;
+use super::types::Access;
 use crate::boxed;
 use crate::rootfs::RootDir;
 
 const MAX_LISTED: usize = 10_000;
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct VolumeFile {
     pub name: String,
     /// `directory`, `file`, `link` or `special`.
@@ -58,7 +56,7 @@ impl VolumeFiles {
         let (user, runtime) = (format!("files-{:016x}", rand::random::<u64>()), tokio::runtime::Handle::current());
         store.reference(name, &user)?;
         let mut files = Self { store: store.clone(), name: name.to_owned(), user, root: PathBuf::new(), runtime };
-        files.root = store.mount(name, &files.user, None).await?;
+        files.root = store.mount(name, &files.user, Access::Read, None).await?;
         Ok(files)
     }
 
@@ -88,6 +86,7 @@ impl VolumeFiles {
     /// Replaces a file when all of `input` is on disk. It keeps its owner and mode; a new file gets the directory's
     /// owner.
     pub fn write(&self, path: &Path, input: &mut dyn Read, length: Option<u64>) -> Result<()> {
+        self.store.begin_writing(&self.name, &self.user)?;
         self.inside("write", path, |root| {
             let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(not_regular)?;
             let open = root.directory(parent)?;

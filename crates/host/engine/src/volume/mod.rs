@@ -7,6 +7,10 @@
 //! a volume is "in use". It *mounts* them from start to stop; during this time, a volume with driver options is mounted
 //! on its directory. Both are kept in memory only: after a restart of the daemon, the engine reports them again for the
 //! containers that it finds.
+//!
+//! A volume that has a home in a swarm has a *marker* beside its data (`store/markers.rs`). It can be set aside, or be
+//! replaced by a copy from another host (`store/copies.rs`), and be sealed against new writers (`store/writers.rs`).
+//! The caller decides when.
 
 mod copy;
 mod error;
@@ -21,6 +25,6 @@ pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
 pub use store::VolumeStore;
-pub use types::{Populate, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
+pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

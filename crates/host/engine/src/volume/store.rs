@@ -1,22 +1,27 @@
 //! The volume store: names, references, and the directory of each volume.
 
+mod copies;
+mod markers;
 mod plugins;
+mod survey;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
 use skep_model::Labels;
+use skep_model::names::is_volume_name;
 use skep_os::file::{Durability, empty_directory, sync_directory, write};
 use skep_os::{locked, try_blocking};
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 
-use super::types::{Populate, Saved, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
+use super::types::{Access, Populate, Saved, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 use super::{Result, VolumeError, copy, fill, local};
 use crate::boxed;
 
@@ -39,7 +44,22 @@ pub struct VolumeStore {
 struct Inner {
     root: PathBuf,
     events: EventSink,
+    /// Held on a blocking thread while a volume's folder or marker changes, and while they are surveyed. So a survey
+    /// sees neither half a change nor a marker that is not on disk yet. Taken before `volumes`.
+    layout: Mutex<()>,
     volumes: Mutex<BTreeMap<String, Entry>>,
+    /// References to volumes that are set aside or missing. They apply again when a volume gets the name. Taken after
+    /// `volumes`.
+    dangling: Mutex<BTreeMap<String, BTreeSet<String>>>,
+    seals: RwLock<Option<Seals>>,
+    changes: watch::Sender<()>,
+}
+
+/// Effect of a removal on a volume that has a marker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMarked {
+    Remove,
+    Keep,
 }
 
 #[derive(Clone)]
@@ -49,6 +69,8 @@ struct Entry {
     references: BTreeSet<String>,
     /// Running containers that mount it, with its path unless an earlier daemon mounted it.
     mounts: BTreeMap<String, Option<PathBuf>>,
+    /// Those of `mounts` that may write.
+    writers: BTreeSet<String>,
     /// Allows one mount, unmount or removal at a time.
     busy: Arc<AsyncMutex<()>>,
 }
@@ -59,7 +81,23 @@ impl Entry {
     }
 
     fn new(saved: Saved) -> Self {
-        Self { saved, references: BTreeSet::new(), mounts: BTreeMap::new(), busy: Arc::default() }
+        Self {
+            saved,
+            references: BTreeSet::new(),
+            mounts: BTreeMap::new(),
+            writers: BTreeSet::new(),
+            busy: Arc::default(),
+        }
+    }
+
+    fn is_anonymous(&self) -> bool {
+        self.saved.labels.contains_key(ANONYMOUS_LABEL)
+    }
+
+    /// Returns false if the container had not mounted the volume.
+    fn drop_mount(&mut self, container_id: &str) -> bool {
+        self.writers.remove(container_id);
+        self.mounts.remove(container_id).is_some()
     }
 }
 
@@ -80,18 +118,35 @@ impl VolumeStore {
             empty_directory(&scratch).map_err(VolumeError::io("empty", &scratch))?;
             let mut volumes = BTreeMap::new();
             for entry in fs::read_dir(&root).map_err(VolumeError::io("read", &root))?.flatten() {
-                let Some(name) = entry.file_name().to_str().filter(|name| is_name(name)).map(str::to_owned) else {
+                let Some(name) = entry.file_name().to_str().filter(|name| is_volume_name(name)).map(str::to_owned)
+                else {
                     continue;
                 };
                 volumes.extend(read_description(&entry.path()).map(|saved| (name, Entry::new(saved))));
             }
-            Ok(Self { inner: Arc::new(Inner { root, events, volumes: Mutex::new(volumes) }) })
+            let inner = Inner {
+                root,
+                events,
+                layout: Mutex::default(),
+                volumes: Mutex::new(volumes),
+                dangling: Mutex::default(),
+                seals: RwLock::default(),
+                changes: watch::Sender::default(),
+            };
+            Ok(Self { inner: Arc::new(inner) })
         })
         .await
     }
 
     fn volumes(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
         locked(&self.inner.volumes)
+    }
+
+    /// Returns the entry of `name`, which is added with `saved` if there is none.
+    fn enter<'a>(&self, volumes: &'a mut BTreeMap<String, Entry>, name: &str, saved: Saved) -> &'a mut Entry {
+        let entry = volumes.entry(name.to_owned()).or_insert_with(|| Entry::new(saved));
+        entry.references.extend(locked(&self.inner.dangling).remove(name).unwrap_or_default());
+        entry
     }
 
     fn data_dir(&self, name: &str) -> PathBuf {
@@ -106,7 +161,7 @@ impl VolumeStore {
             created_at: entry.saved.created_at,
             labels: entry.saved.labels.clone(),
             options: entry.saved.options.clone(),
-            anonymous: entry.saved.labels.contains_key(ANONYMOUS_LABEL),
+            anonymous: entry.is_anonymous(),
         }
     }
 
@@ -166,7 +221,7 @@ impl VolumeStore {
         {
             return Err(error);
         }
-        let entry = volumes.entry(name.to_owned()).or_insert_with(|| Entry::new(saved));
+        let entry = self.enter(&mut volumes, name, saved);
         entry.references.extend(container_id.map(str::to_owned));
         Ok(self.volume(name, entry))
     }
@@ -179,21 +234,20 @@ impl VolumeStore {
         Some(self.volume(name, &entry))
     }
 
+    /// Returns a new path in the directory that is emptied at every start.
+    fn scratch(&self) -> PathBuf {
+        self.inner.root.join(SCRATCH).join(random_name())
+    }
+
     fn make(&self, name: &str, saved: &Saved) -> Result<()> {
-        let scratch = self.inner.root.join(SCRATCH).join(random_name());
-        let data = scratch.join(DATA);
-        fs::create_dir_all(&data).map_err(VolumeError::io("create", &data))?;
-        fs::set_permissions(&scratch, fs::Permissions::from_mode(0o701))
-            .and_then(|()| fs::set_permissions(&data, fs::Permissions::from_mode(0o755)))
-            .map_err(VolumeError::io("change the mode of", &data))?;
-        if saved.plugin.is_some() {
-            fs::remove_dir(&data).map_err(VolumeError::io("remove", &data))?;
-        }
-        let text = serde_json::to_vec(saved).map_err(|error| VolumeError::Internal(error.to_string()))?;
-        let description = scratch.join(DESCRIPTION);
-        write(&description, &text, Durability::Synced).map_err(VolumeError::io("write", description))?;
+        let scratch = self.scratch();
+        make_folder(&scratch, saved)?;
         let path = self.inner.root.join(name);
-        fs::rename(&scratch, &path).map_err(|error| {
+        let renamed = {
+            let _layout = locked(&self.inner.layout);
+            fs::rename(&scratch, &path)
+        };
+        renamed.map_err(|error| {
             let _ = fs::remove_dir_all(&scratch);
             VolumeError::io("create", path)(error)
         })?;
@@ -229,9 +283,18 @@ impl VolumeStore {
         Ok(found.map(|(name, entry)| self.volume(name, entry)).collect())
     }
 
-    /// With `force`, a missing volume is no error.
+    /// Removes a volume at a user's request. With `force`, a missing volume is no error.
     #[boxed]
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
+        self.remove_if(name, force, IfMarked::Remove).await
+    }
+
+    /// Removes a volume that the engine made for a container, unless it has got a marker since.
+    pub(crate) async fn remove_unmarked(&self, name: &str) -> Result<()> {
+        self.remove_if(name, true, IfMarked::Keep).await
+    }
+
+    async fn remove_if(&self, name: &str, force: bool, if_marked: IfMarked) -> Result<()> {
         let entry = match self.entry(name) {
             Err(VolumeError::NoSuchVolume(_)) if force => return Ok(()),
             found => found?,
@@ -245,7 +308,10 @@ impl VolumeStore {
                     let containers = entry.references.union(&entry.mounts.keys().cloned().collect()).cloned().collect();
                     return Err(VolumeError::InUse { name: name.to_owned(), containers });
                 }
-                Some(_) => volumes.remove(name),
+                Some(entry) => {
+                    self.check_unsealed(name, entry)?;
+                    volumes.remove(name)
+                }
             }
         };
         let Some(removed) = removed else { return Ok(()) };
@@ -261,18 +327,19 @@ impl VolumeStore {
                     return Err(error);
                 }
             }
-            try_blocking(move || store.remove_files(&path_name, &options)).await
+            try_blocking(move || store.remove_files(&path_name, &options, if_marked)).await
         };
         if let Err(error) = outcome.await {
             // Its files are still there, so the volume still exists.
             self.volumes().entry(name.to_owned()).or_insert(removed);
+            self.note_change();
             return Err(error);
         }
         self.emit("destroy", name, entry.driver(), BTreeMap::new());
         Ok(())
     }
 
-    fn remove_files(&self, name: &str, options: &BTreeMap<String, String>) -> Result<()> {
+    fn remove_files(&self, name: &str, options: &BTreeMap<String, String>, if_marked: IfMarked) -> Result<()> {
         let data = self.data_dir(name);
         local::unmount_options(options, &data)?;
         if local::is_mount_point(&data) {
@@ -282,9 +349,8 @@ impl VolumeStore {
                 data.display()
             )));
         }
-        let path = self.inner.root.join(name);
-        let scratch = self.inner.root.join(SCRATCH).join(random_name());
-        fs::rename(&path, &scratch).map_err(VolumeError::io("remove", &path))?;
+        let scratch = self.scratch();
+        self.take_away(name, &scratch, if_marked)?;
         // Otherwise a power failure could bring the volume back with a part of its files.
         if let Err(error) = sync_directory(&self.inner.root).and_then(|()| fs::remove_dir_all(&scratch)) {
             tracing::warn!(volume = name, %error, "could not delete the files of a removed volume, the next start will");
@@ -292,8 +358,8 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Removes anonymous volumes that no container references; with `all=true`, named ones, too.
-    /// Supported filters: all, label, label!.
+    /// Removes anonymous volumes that no container references; with `all=true`, named ones, too. Volumes with a
+    /// marker stay. Supported filters: all, label, label!.
     #[boxed]
     pub async fn prune(&self, filters: &Filters) -> Result<VolumePruneReport> {
         let filter = Filter::new(filters, &PRUNE_FILTERS).map_err(VolumeError::Invalid)?;
@@ -312,9 +378,11 @@ impl VolumeStore {
             volumes.iter().filter(|(_, entry)| unused(entry)).map(|(name, _)| name.clone()).collect()
         };
         let mut report = VolumePruneReport::default();
-        for name in candidates {
+        let store = self.clone();
+        let unmarked = move || Vec::from_iter(candidates.into_iter().filter(|name| !store.has_marker_file(name)));
+        for name in skep_os::blocking(unmarked).await {
             let size = self.usage(&name).await.map_or(0, |usage| usage.size_bytes);
-            match self.remove(&name, false).await {
+            match self.remove_if(&name, false, IfMarked::Keep).await {
                 Ok(()) => {
                     report.deleted.push(name);
                     report.reclaimed_bytes += size;
@@ -328,7 +396,7 @@ impl VolumeStore {
         Ok(report)
     }
 
-    /// Records that a container uses a volume, at its creation and after a restart of the daemon. Only in memory.
+    /// Records that a container uses a volume. Only in memory.
     pub fn reference(&self, name: &str, container_id: &str) -> Result<()> {
         match self.volumes().get_mut(name) {
             Some(entry) => {
@@ -339,19 +407,34 @@ impl VolumeStore {
         }
     }
 
+    /// Records that a container of an earlier daemon uses a volume, which may be set aside or missing.
+    pub(crate) fn adopt_reference(&self, name: &str, container_id: &str) {
+        if self.reference(name, container_id).is_err() {
+            locked(&self.inner.dangling).entry(name.to_owned()).or_default().insert(container_id.to_owned());
+        }
+    }
+
     /// Records that an earlier daemon mounted the volume for a container.
-    pub fn adopt_mount(&self, name: &str, container_id: &str) {
+    pub(crate) fn adopt_mount(&self, name: &str, container_id: &str, access: Access) {
         if let Some(entry) = self.volumes().get_mut(name) {
             entry.mounts.insert(container_id.to_owned(), None);
+            entry.writers.extend((access == Access::Write).then(|| container_id.to_owned()));
         }
     }
 
     /// Drops all references of a removed container.
     pub fn dereference(&self, container_id: &str) {
-        for entry in self.volumes().values_mut() {
+        let mut volumes = self.volumes();
+        for entry in volumes.values_mut() {
             entry.references.remove(container_id);
-            entry.mounts.remove(container_id);
+            if entry.drop_mount(container_id) {
+                self.note_change();
+            }
         }
+        locked(&self.inner.dangling).retain(|_, references| {
+            references.remove(container_id);
+            !references.is_empty()
+        });
     }
 
     /// Returns the volumes that a container references, for `docker rm -v`.
@@ -364,7 +447,13 @@ impl VolumeStore {
     /// Prepares the volume for a container that starts, and returns the directory to bind. An empty volume first gets
     /// the image's files from `populate` (Docker's copy-up; `None` with `nocopy`). May be repeated.
     #[boxed]
-    pub async fn mount(&self, name: &str, container_id: &str, populate: Option<Populate>) -> Result<PathBuf> {
+    pub async fn mount(
+        &self,
+        name: &str,
+        container_id: &str,
+        access: Access,
+        populate: Option<Populate>,
+    ) -> Result<PathBuf> {
         let entry = self.entry(name)?;
         let _alone = entry.busy.lock().await;
         let data = match &entry.saved.plugin {
@@ -376,7 +465,12 @@ impl VolumeStore {
             },
         };
         match self.volumes().get_mut(name) {
-            Some(entry) => entry.mounts.insert(container_id.to_owned(), Some(data.clone())),
+            Some(entry) => {
+                if access == Access::Write {
+                    self.add_writer(name, entry, container_id)?;
+                }
+                entry.mounts.insert(container_id.to_owned(), Some(data.clone()))
+            }
             None => return Err(VolumeError::NoSuchVolume(name.to_owned())),
         };
         let options = if entry.saved.plugin.is_some() { BTreeMap::new() } else { entry.saved.options.clone() };
@@ -402,7 +496,7 @@ impl VolumeStore {
         let Ok(entry) = self.entry(name) else { return Ok(()) };
         let _alone = entry.busy.lock().await;
         let (was, last) = match self.volumes().get_mut(name) {
-            Some(entry) => (entry.mounts.remove(container_id).is_some(), entry.mounts.is_empty()),
+            Some(entry) => (entry.drop_mount(container_id), entry.mounts.is_empty()),
             None => return Ok(()),
         };
         if let Some(driver) = &entry.saved.plugin {
@@ -434,10 +528,34 @@ impl VolumeStore {
     }
 
     fn emit(&self, action: &'static str, name: &str, driver: &str, mut attributes: BTreeMap<String, String>) {
+        if !self.volumes().get(name).is_some_and(Entry::is_anonymous) {
+            self.note_change();
+        }
         attributes.insert("driver".to_owned(), driver.to_owned());
         let event = ObjectEvent { kind: ObjectKind::Volume, action, id: name.to_owned(), attributes };
         (self.inner.events)(event);
     }
+}
+
+/// Makes `folder` a volume's directory with this description. Data that is already in it stays as it is.
+fn make_folder(folder: &Path, saved: &Saved) -> Result<()> {
+    let set_mode = |path: &Path, mode| {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(VolumeError::io("change the mode of", path))
+    };
+    fs::create_dir_all(folder).map_err(VolumeError::io("create", folder))?;
+    set_mode(folder, 0o701)?;
+    let data = folder.join(DATA);
+    if saved.plugin.is_none() && !data.is_dir() {
+        fs::create_dir(&data).map_err(VolumeError::io("create", &data))?;
+        set_mode(&data, 0o755)?;
+    }
+    write_json(&folder.join(DESCRIPTION), saved)
+}
+
+/// Returns once the file is on disk.
+fn write_json(path: &Path, value: &impl serde::Serialize) -> Result<()> {
+    let text = serde_json::to_vec(value).map_err(|error| VolumeError::Internal(error.to_string()))?;
+    write(path, &text, Durability::Synced).map_err(VolumeError::io("write", path))
 }
 
 /// Returns `None` if the directory is no volume.
@@ -458,21 +576,13 @@ fn check(name: &str, local_options: Option<&BTreeMap<String, String>>) -> Result
     if name.len() == 1 {
         return invalid("volume name is too short, names should be at least two alphanumeric characters".to_owned());
     }
-    if !is_name(name) {
+    if !is_volume_name(name) {
         return invalid(format!(
             "{name:?} includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. \
              If you intended to pass a host directory, use absolute path"
         ));
     }
     local_options.map_or(Ok(()), local::validate).or_else(|error| invalid(error.to_string()))
-}
-
-/// Same as moby's regular expression `^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`, up to the file system's limit of 255 bytes.
-fn is_name(name: &str) -> bool {
-    let bytes = name.as_bytes();
-    (2..=255).contains(&bytes.len())
-        && bytes[0].is_ascii_alphanumeric()
-        && bytes.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'))
 }
 
 fn random_name() -> String {

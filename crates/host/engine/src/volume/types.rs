@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use skep_model::{Labels, Timestamp};
@@ -42,6 +43,21 @@ pub struct VolumePruneReport {
     pub deleted: Vec<String>,
     pub reclaimed_bytes: u64,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Read,
+    Write,
+}
+
+impl Access {
+    pub(crate) fn of(is_writable: bool) -> Self {
+        if is_writable { Self::Write } else { Self::Read }
+    }
+}
+
+/// Tells by a volume's name whether it is sealed. It runs under the store's lock, so it must not call the store.
+pub type Seals = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Source of an empty volume's first content.
 #[derive(Clone, Debug, PartialEq, Eq)]

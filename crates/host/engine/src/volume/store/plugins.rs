@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use skep_client::plugin::{Interface, Plugin, PluginError};
+use skep_model::names::is_volume_name;
 
-use super::{VolumeStore, is_name};
+use super::VolumeStore;
 use crate::boxed;
 use crate::volume::types::Saved;
 use crate::volume::{Result, Volume, VolumeError};
@@ -52,7 +53,7 @@ impl VolumeStore {
                 .unwrap_or_default();
             for name in answer["Volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["Name"].as_str())
             {
-                if is_name(name) && self.entry(name).is_err() {
+                if is_volume_name(name) && self.entry(name).is_err() {
                     let saved = Saved {
                         created_at: skep_os::clock::now(),
                         plugin: Some(plugin.name().to_owned()),

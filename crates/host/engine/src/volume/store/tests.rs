@@ -1,5 +1,7 @@
 //! Tests of the store with a real directory and real mounts (as root).
 
+mod homes;
+
 use std::os::unix::fs::MetadataExt as _;
 
 use skep_image::no_events;
@@ -88,8 +90,8 @@ async fn volume_options_are_mounted_while_in_use() {
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,mode=1770")];
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     store.create(VolumeSpec { options, ..named("mem") }).await.unwrap();
-    let path = store.mount("mem", "c1", None).await.unwrap();
-    store.mount("mem", "c2", None).await.unwrap();
+    let path = store.mount("mem", "c1", Access::Write, None).await.unwrap();
+    store.mount("mem", "c2", Access::Write, None).await.unwrap();
     assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o7777, 0o1770);
     assert!(local::is_mount_point(&path));
     store.unmount("mem", "c1").await.unwrap();
@@ -102,7 +104,7 @@ async fn volume_options_are_mounted_while_in_use() {
     let options = [("type", "none"), ("device", "/nowhere/at/all"), ("o", "bind")];
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     store.create(VolumeSpec { options, ..named("bad") }).await.unwrap();
-    let error = store.mount("bad", "c1", None).await.unwrap_err().to_string();
+    let error = store.mount("bad", "c1", Access::Write, None).await.unwrap_err().to_string();
     assert!(error.contains("no such file or directory"), "{error}");
 }
 
@@ -119,16 +121,16 @@ async fn an_empty_volume_gets_the_images_files() {
     std::os::unix::fs::symlink("/srv/www", rootfs.join("out")).unwrap();
     store.create(named("web")).await.unwrap();
     let from = Populate { rootfs: rootfs.clone(), target: "/out".into() };
-    let path = store.mount("web", "c1", Some(from.clone())).await.unwrap();
+    let path = store.mount("web", "c1", Access::Write, Some(from.clone())).await.unwrap();
     assert_eq!(std::fs::read_to_string(path.join("link")).unwrap(), "hive");
     assert!(path.join("sub").is_dir());
     let meta = std::fs::metadata(&path).unwrap();
     assert_eq!((meta.uid(), meta.gid(), meta.mode() & 0o7777), (33, 34, 0o750));
 
     std::fs::remove_file(path.join("link")).unwrap();
-    store.mount("web", "c2", Some(from)).await.unwrap();
+    store.mount("web", "c2", Access::Write, Some(from)).await.unwrap();
     assert!(!path.join("link").exists(), "what has content is left alone");
     store.create(named("none")).await.unwrap();
     let missing = Populate { rootfs, target: "/not/there".into() };
-    assert!(copy::is_empty(&store.mount("none", "c1", Some(missing)).await.unwrap()).unwrap());
+    assert!(copy::is_empty(&store.mount("none", "c1", Access::Write, Some(missing)).await.unwrap()).unwrap());
 }

@@ -1,0 +1,238 @@
+//! Copies that are no volumes: those that are set aside, and those that arrive from another host. The methods block.
+//!
+//! Each copy is a directory like a volume's, so one rename makes it a volume or takes a volume away. A running
+//! container keeps the files that it has mounted, wherever they are moved.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use skep_model::volume::mounts::is_homeless;
+use skep_model::volume::{Marker, SetAsideCopy};
+use skep_model::{Labels, Timestamp};
+use skep_os::locked;
+
+use super::markers::{MARKER, read_marker, sync};
+use super::{DATA, DESCRIPTION, DRIVER, VolumeStore, make_folder, write_json};
+use crate::volume::types::Saved;
+use crate::volume::{Result, VolumeError, copy, local};
+
+/// Directories of the copies, by key. Neither is a valid volume name.
+const SET_ASIDE: &str = ".aside";
+const ARRIVING: &str = ".arriving";
+const ASIDE_NOTE: &str = "aside.json";
+
+/// Content of `volumes/.aside/<key>/aside.json`.
+#[derive(Serialize, Deserialize)]
+struct AsideNote {
+    name: String,
+    /// The marker that the volume had. `marker.json` changes before the copy is brought back.
+    marker: Option<Marker>,
+    since: Timestamp,
+}
+
+fn read_note(folder: &Path) -> Option<AsideNote> {
+    serde_json::from_slice(&fs::read(folder.join(ASIDE_NOTE)).ok()?).ok()
+}
+
+/// Renames a directory, and returns once that is on disk.
+fn move_folder(from: &Path, to: &Path) -> Result<()> {
+    fs::rename(from, to).map_err(VolumeError::io("move", from))?;
+    to.parent().into_iter().chain(from.parent()).try_for_each(sync)
+}
+
+/// Removes a volume's directory if it has no file but the store's own. Returns whether it is gone.
+fn remove_if_empty(folder: &Path) -> bool {
+    // The kernel checks that the data's directory is empty, so no file that appears meanwhile is lost.
+    if fs::remove_dir(folder.join(DATA)).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+        return false;
+    }
+    for file in [MARKER, ASIDE_NOTE, DESCRIPTION] {
+        let _ = fs::remove_file(folder.join(file));
+    }
+    fs::remove_dir(folder).is_ok()
+}
+
+impl VolumeStore {
+    /// Creates an empty local volume, unless one with this name has its data. Unlike [`Self::create`], this replaces a
+    /// volume whose data has vanished.
+    pub fn create_anew(&self, name: &str, labels: Labels) -> Result<()> {
+        let data = self.folder(name)?.join(DATA);
+        let scratch = self.scratch();
+        let created = make_folder(&scratch, &Saved { created_at: skep_os::clock::now(), labels, ..Saved::default() })
+            .and_then(|()| {
+                let _layout = locked(&self.inner.layout);
+                match data.try_exists().map_err(VolumeError::io("find", &data))? {
+                    true => Ok(()),
+                    false => self.put_in_place(name, &scratch),
+                }
+            });
+        let _ = fs::remove_dir_all(&scratch);
+        created
+    }
+
+    /// Takes a volume away from containers and keeps its files.
+    pub fn set_aside(&self, name: &str) -> Result<()> {
+        let folder = self.folder(name)?;
+        let _layout = locked(&self.inner.layout);
+        self.vacate(name, |_| self.move_aside(name, &folder))?;
+        self.emit("destroy", name, DRIVER, BTreeMap::new());
+        Ok(())
+    }
+
+    /// Makes a copy that is set aside the volume that it was, with a new marker.
+    pub fn bring_back(&self, name: &str, key: &str, marker: &Marker) -> Result<()> {
+        let copy = self.keyed(SET_ASIDE, key)?;
+        let _layout = locked(&self.inner.layout);
+        if read_note(&copy).is_none_or(|note| note.name != name) {
+            return Err(VolumeError::NotFound(format!("no copy {key} of the volume {name} is set aside")));
+        }
+        self.write_marker(&copy, marker)?;
+        self.put_in_place(name, &copy)?;
+        let _ = fs::remove_file(self.inner.root.join(name).join(ASIDE_NOTE));
+        Ok(())
+    }
+
+    /// Deletes a copy that is set aside. It is gone at once, and its space is freed in the background.
+    pub fn discard(&self, key: &str) -> Result<()> {
+        self.delete(&self.keyed(SET_ASIDE, key)?)
+    }
+
+    /// Prepares the arrival of a volume's copy, and returns the directory for its files. Files of an earlier attempt
+    /// with this marker stay.
+    pub fn stage(&self, name: &str, marker: &Marker, created_at: Timestamp, labels: Labels) -> Result<PathBuf> {
+        let copy = self.keyed(ARRIVING, &marker.key())?;
+        self.check_replaceable(name)?;
+        let area = self.make_area(ARRIVING)?;
+        make_folder(&copy, &Saved { created_at, labels, ..Saved::default() })?;
+        self.write_marker(&copy, marker)?;
+        sync(&area)?;
+        Ok(copy.join(DATA))
+    }
+
+    /// Makes the staged copy the volume `name`. The caller has synced its files. A volume with that name is set aside,
+    /// unless it is empty.
+    pub fn install(&self, name: &str, marker: &Marker) -> Result<()> {
+        let copy = self.keyed(ARRIVING, &marker.key())?;
+        let _layout = locked(&self.inner.layout);
+        if read_marker(&copy).as_ref() != Some(marker) {
+            return Err(VolumeError::NotFound(format!("the copy of the volume {name} is gone: {}", copy.display())));
+        }
+        self.put_in_place(name, &copy)
+    }
+
+    /// Returns the [`Marker::key`] of each staged copy.
+    pub fn staged(&self) -> Result<Vec<String>> {
+        self.keys(ARRIVING)
+    }
+
+    /// Deletes a staged copy, as [`Self::discard`] does.
+    pub fn discard_staged(&self, key: &str) -> Result<()> {
+        self.delete(&self.keyed(ARRIVING, key)?)
+    }
+
+    /// Adds up the sizes of a volume's files.
+    pub fn measure(&self, name: &str) -> Result<u64> {
+        let data = self.folder(name)?.join(DATA);
+        copy::size(&data).map_err(VolumeError::io("measure", data))
+    }
+
+    pub fn measure_set_aside(&self, key: &str) -> Result<u64> {
+        let data = self.keyed(SET_ASIDE, key)?.join(DATA);
+        copy::size(&data).map_err(VolumeError::io("measure", data))
+    }
+
+    pub(super) fn set_aside_copies(&self) -> Result<BTreeMap<String, SetAsideCopy>> {
+        let read = |key: String| {
+            let AsideNote { name, marker, since } = read_note(&self.inner.root.join(SET_ASIDE).join(&key))?;
+            Some((key, SetAsideCopy { name, marker, since, bytes: None }))
+        };
+        Ok(self.keys(SET_ASIDE)?.into_iter().filter_map(read).collect())
+    }
+
+    /// A volume that cannot have a home is never set aside or replaced.
+    fn check_replaceable(&self, name: &str) -> Result<()> {
+        match self.entry(name) {
+            Ok(entry) if is_homeless(entry.driver(), &entry.saved.options, &entry.saved.labels) => {
+                Err(VolumeError::Conflict(format!(
+                    "this node has another volume named {name}, with a driver, options or the label \
+                     skep.volume.scope=node; remove that volume first"
+                )))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Makes `copy` the volume `name`. Needs the layout's lock.
+    fn put_in_place(&self, name: &str, copy: &Path) -> Result<()> {
+        let folder = self.folder(name)?;
+        self.vacate(name, |is_mounted| {
+            let is_vacant = !folder.exists() || (!is_mounted && remove_if_empty(&folder));
+            if is_vacant { Ok(()) } else { self.move_aside(name, &folder) }
+        })?;
+        let moved = move_folder(copy, &folder);
+        self.rediscover(name);
+        self.note_change();
+        moved.inspect(|()| self.emit("create", name, DRIVER, BTreeMap::new()))
+    }
+
+    /// Frees a name. The entry goes first, so that nothing mounts the volume while `clear` takes its folder away.
+    /// `clear` is told whether the volume is mounted.
+    fn vacate(&self, name: &str, clear: impl FnOnce(bool) -> Result<()>) -> Result<()> {
+        self.check_replaceable(name)?;
+        let withdrawn = {
+            let mut volumes = self.volumes();
+            let withdrawn = volumes.remove(name);
+            if let Some(entry) = withdrawn.as_ref().filter(|entry| !entry.references.is_empty()) {
+                locked(&self.inner.dangling).entry(name.to_owned()).or_default().extend(entry.references.clone());
+            }
+            withdrawn
+        };
+        let cleared = clear(withdrawn.as_ref().is_some_and(|entry| !entry.mounts.is_empty()));
+        if let Some(old) = withdrawn.filter(|_| cleared.is_err() && self.data_dir(name).is_dir()) {
+            let mut volumes = self.volumes();
+            let entry = self.enter(&mut volumes, name, old.saved);
+            entry.mounts.extend(old.mounts);
+            entry.writers.extend(old.writers);
+        }
+        cleared
+    }
+
+    fn move_aside(&self, name: &str, folder: &Path) -> Result<()> {
+        let area = self.make_area(SET_ASIDE)?;
+        let marker = read_marker(folder);
+        let key = marker.as_ref().map(Marker::key).filter(|key| !area.join(key).exists());
+        let key = key.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
+        let copy = self.keyed(SET_ASIDE, &key)?;
+        let note = AsideNote { name: name.to_owned(), marker, since: skep_os::clock::now() };
+        write_json(&folder.join(ASIDE_NOTE), &note)?;
+        move_folder(folder, &copy)?;
+        tracing::info!(volume = name, path = %copy.display(), "set a volume's files aside");
+        Ok(())
+    }
+
+    fn delete(&self, copy: &Path) -> Result<()> {
+        let data = copy.join(DATA);
+        if local::is_mount_point(&data) {
+            return Err(VolumeError::Conflict(format!("a disk is mounted on {}; unmount it", data.display())));
+        }
+        let scratch = self.scratch();
+        {
+            let _layout = locked(&self.inner.layout);
+            if !copy.exists() {
+                return Ok(());
+            }
+            move_folder(copy, &scratch)?;
+        }
+        self.note_change();
+        let delete = move || {
+            if let Err(error) = fs::remove_dir_all(&scratch) {
+                tracing::warn!(path = %scratch.display(), %error, "could not delete a volume's copy, the next start will");
+            }
+        };
+        let deleting = std::thread::Builder::new().name("delete-copy".to_owned()).spawn(delete);
+        deleting.map(drop).map_err(VolumeError::io("delete", copy))
+    }
+}

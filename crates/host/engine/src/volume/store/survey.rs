@@ -1,0 +1,75 @@
+//! The state of all named volumes and their copies, as it is on the disk now, and the signal that it has changed.
+
+use std::collections::BTreeSet;
+
+use skep_model::STACK_LABEL;
+use skep_model::names::is_volume_name;
+use skep_model::volume::mounts::is_homeless;
+use skep_model::volume::{HostVolumes, LocalVolume};
+use skep_os::locked;
+use tokio::sync::watch;
+
+use super::markers::read_marker;
+use super::{Entry, VolumeStore};
+use crate::volume::{Result, copy};
+
+/// Returns the facts that the store has in memory. `is_empty` only says that nothing mounts the volume.
+fn from_memory(entry: &Entry) -> LocalVolume {
+    LocalVolume {
+        marker: None,
+        is_homeless: is_homeless(entry.driver(), &entry.saved.options, &entry.saved.labels),
+        is_empty: entry.mounts.is_empty(),
+        stack: entry.saved.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        bytes: None,
+    }
+}
+
+impl VolumeStore {
+    /// Signals when a named volume or a copy is created, removed, marked, mounted or unmounted.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.inner.changes.subscribe()
+    }
+
+    /// Signals [`Self::changes`]. Callers use it when they find that something else has changed the disk.
+    pub fn note_change(&self) {
+        self.inner.changes.send_replace(());
+    }
+
+    /// Reads the volumes, the copies that are set aside and the records of removals, without sizes. Blocks.
+    ///
+    /// A volume whose data has vanished is left out. The names in `expected` are looked for even if they are
+    /// anonymous, or were missing when the daemon started.
+    pub fn survey(&self, expected: &BTreeSet<String>) -> Result<HostVolumes> {
+        let _layout = locked(&self.inner.layout);
+        expected.iter().filter(|name| is_volume_name(name)).for_each(|name| self.rediscover(name));
+        let known: Vec<(String, LocalVolume)> = {
+            let volumes = self.volumes();
+            let named = volumes.iter().filter(|(name, entry)| !entry.is_anonymous() || expected.contains(*name));
+            named.map(|(name, entry)| (name.clone(), from_memory(entry))).collect()
+        };
+        let volumes = known.into_iter().filter_map(|(name, volume)| {
+            let volume = self.with_disk_facts(&name, volume)?;
+            Some((name, volume))
+        });
+        Ok(HostVolumes {
+            volumes: volumes.collect(),
+            set_aside: self.set_aside_copies()?,
+            removed: self.removed_markers()?,
+            ..HostVolumes::default()
+        })
+    }
+
+    /// Returns `None` if the volume's data has vanished.
+    fn with_disk_facts(&self, name: &str, volume: LocalVolume) -> Option<LocalVolume> {
+        // Its data may be on a server that does not answer.
+        if volume.is_homeless {
+            return Some(LocalVolume { is_empty: false, ..volume });
+        }
+        let has_no_file = match copy::is_empty(&self.data_dir(name)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+            looked => looked.unwrap_or(false),
+        };
+        let marker = read_marker(&self.inner.root.join(name));
+        Some(LocalVolume { marker, is_empty: volume.is_empty && has_no_file, ..volume })
+    }
+}
