@@ -9,7 +9,8 @@ use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::cluster::{GossipKey, UnlockKey};
 use skep_model::node::{Availability, NodeDescription, Role};
 use skep_model::sandbox::LocalNetworkSpec;
-use skep_model::{ClusterId, ContainerId, NetworkId, NodeId, ServiceId, SessionId, TaskId, Timestamp};
+use skep_model::volume::{HostVolumes, Marker};
+use skep_model::{ClusterId, ContainerId, Labels, NetworkId, NodeId, ServiceId, SessionId, TaskId, Timestamp};
 use skep_store::Format;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +121,8 @@ pub enum Up {
     },
     /// A change did not match the agent's assignments: it needs the whole set.
     Resync,
+    /// The host's named volumes, whole. Only for a leader that set [`Welcome::takes_volumes`].
+    Volumes(Box<HostVolumes>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -169,6 +172,9 @@ pub struct Welcome {
     pub session_id: SessionId,
     pub heartbeat_ms: u64,
     pub managers: Vec<RemoteManager>,
+    /// True if the leader knows [`Up::Volumes`]. skep 0.1.0 ends a session that sends it.
+    #[serde(default)]
+    pub takes_volumes: bool,
 }
 
 /// A node's request to attach one of its containers, which is not a task, to a network.
@@ -298,4 +304,19 @@ pub enum Question {
     Builders,
     /// To a manager: asks which of these images, each an id with its tags, services use.
     InUse(Vec<(String, Vec<String>)>),
+}
+
+/// Request of a move's target to the volume's home.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CopyRequest {
+    pub name: String,
+    /// The volume's id, and the epoch of the move.
+    pub marker: Marker,
+}
+
+/// The part of a volume that is not in its files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VolumeDescription {
+    pub created_at: Timestamp,
+    pub labels: Labels,
 }

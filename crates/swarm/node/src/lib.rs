@@ -35,6 +35,7 @@ mod disk;
 mod disk_report;
 mod sandboxes;
 mod sharing;
+mod volumes;
 
 #[cfg(test)]
 mod tests;

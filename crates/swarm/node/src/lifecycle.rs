@@ -35,10 +35,12 @@ use crate::proxy::HostProxy;
 use crate::sandboxes::{CurrentMember, NetSandboxes};
 use crate::sharing::Sharing;
 use crate::state::{SavedState, StateFiles};
+use crate::volumes::Volumes;
 
 pub(crate) struct Host {
     pub(crate) sharing: Arc<Sharing>,
     pub(crate) proxy: Arc<HostProxy>,
+    volumes: Volumes,
     engine: Engine,
     sandboxes: NetSandboxes,
 }
@@ -90,9 +92,9 @@ impl Inner {
         let executor = Arc::new(EngineExecutor::new(&config, engine.clone(), net, disk.report.clone(), sender));
         let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
-        let inner =
-            Self::start_with(config, executor, Some(Host { sharing, proxy, engine, sandboxes: sandboxes.clone() }))
-                .await?;
+        let volumes = Volumes::new(engine.clone(), executor.clone(), sharing.clone());
+        let host = Host { sharing, proxy, volumes, engine, sandboxes: sandboxes.clone() };
+        let inner = Self::start_with(config, executor, Some(host)).await?;
         sandboxes.serve(&(inner.clone() as _));
         disk.start(&(inner.clone() as _));
         *inner.connections.lock().unwrap_or_else(PoisonError::into_inner) = Some(connections);
@@ -250,6 +252,8 @@ impl Inner {
             host.sandboxes.net().set_listen_address(state.listen.ip());
         }
         let (state_files, certificates) = self.files();
+        let router = crate::sharing::router(self.host.as_ref().map(|host| host.sharing.clone()))
+            .add_optional_service(self.host.as_ref().map(|host| host.volumes.service()));
         let member = Member::start(
             self.config.clone(),
             state,
@@ -260,10 +264,11 @@ impl Inner {
             self.executor.clone(),
             self.events.clone(),
             self.gossip.clone(),
-            crate::sharing::router(self.host.as_ref().map(|host| host.sharing.clone())),
+            router,
         );
         if let Some(host) = &self.host {
             host.sandboxes.keep_attachments(&member);
+            host.volumes.keep(&member);
         }
         member
     }
@@ -336,6 +341,9 @@ impl Inner {
             return Err(NodeError::LeaveRefused(manager.leave_warning()));
         }
         member.leave().await;
+        if let Some(host) = &self.host {
+            host.volumes.discard_arriving().await;
+        }
         self.forget()?;
         self.set(Membership::Outside);
         Ok(())

@@ -25,7 +25,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Router;
 
-use crate::agent_loop::{Assignments, Executor, InForce, REMOVED, SessionLoop, SharedReports, WorkerLoop, run_plane};
+use crate::agent_loop::{
+    Assignments, Executor, InForce, REMOVED, SessionLoop, SharedReports, VolumeReport, WorkerLoop, run_plane,
+};
 use crate::audit::AuditLog;
 use crate::config::NodeConfig;
 use crate::events::EventLog;
@@ -55,6 +57,7 @@ pub(crate) struct Member {
     wanted_trust: watch::Sender<Option<Trust>>,
     executor: Arc<dyn Executor>,
     assignments: watch::Sender<Option<Assignments>>,
+    volume_report: watch::Sender<VolumeReport>,
     events: Arc<EventLog>,
     gossip: Gossip,
     cancel: CancellationToken,
@@ -102,6 +105,7 @@ impl Member {
             .then_some(state.advertise.ip())
             .or(manager.is_some().then_some(state.advertise.ip()));
         let in_force = watch::Sender::new(InForce::None);
+        let volume_report = watch::Sender::new(VolumeReport::None);
         let session = SessionLoop {
             node_id: node_id.clone(),
             tls: tls.clone(),
@@ -110,6 +114,7 @@ impl Member {
             format: config.format,
             executor: executor.clone(),
             reports: reports.clone(),
+            volumes: volume_report.subscribe(),
             assignments: assignments.clone(),
             gossip: gossip.clone(),
             in_force: in_force.subscribe(),
@@ -175,6 +180,7 @@ impl Member {
             wanted_trust,
             executor,
             assignments,
+            volume_report,
             events,
             gossip,
             cancel: cancel.clone(),
@@ -195,6 +201,11 @@ impl Member {
 
     pub(crate) fn assignments(&self) -> watch::Receiver<Option<Assignments>> {
         self.assignments.subscribe()
+    }
+
+    /// The session sends each new value to the leader.
+    pub(crate) fn volume_report(&self) -> &watch::Sender<VolumeReport> {
+        &self.volume_report
     }
 
     pub(crate) fn tls(&self) -> &LiveTls {

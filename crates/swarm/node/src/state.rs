@@ -12,6 +12,7 @@ use skep_cluster::message::{Facts, RemoteManager};
 use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
+use skep_model::volume::Duty;
 
 /// `swarm/state.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -117,6 +118,11 @@ impl StateFiles {
         for task in set.tasks.values_mut() {
             if task.spec.container.pull_auth.is_some() {
                 Arc::make_mut(&mut task.spec).container.pull_auth = None;
+            }
+        }
+        for order in set.volumes.values_mut() {
+            if let Duty::Fetch { images, .. } = &mut order.duty {
+                images.clear();
             }
         }
         let saved = SavedAssignments { facts: SavedFacts(facts.cloned()), set };

@@ -19,6 +19,7 @@ use super::proto::control_client::ControlClient;
 use super::proto::dispatcher_client::DispatcherClient;
 use super::proto::raft_client::RaftClient;
 use super::proto::sharing_client::SharingClient;
+use super::proto::volumes_client::VolumesClient;
 use super::tls::{joiner_config, stranger_config};
 use super::{LiveTls, MAX_MESSAGE_BYTES, pack, unpack};
 use crate::error::{NodeError, Result};
@@ -29,6 +30,18 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// Every manager's certificate is valid for this name.
 const MANAGER_NAME: &str = "swarm-manager";
 
+/// Largest HTTP/2 frame of a bulk connection. The default of 16 KiB wakes the reader far more often.
+const BULK_FRAME_BYTES: u32 = 256 << 10;
+
+/// The purpose of a connection, which decides how much it buffers.
+#[derive(Clone, Copy)]
+enum Load {
+    /// Several calls share the connection, and none may fill it.
+    Calls,
+    /// One call receives as fast as it can.
+    Bulk,
+}
+
 #[derive(Clone)]
 pub struct Connection {
     channel: Channel,
@@ -37,29 +50,35 @@ pub struct Connection {
 impl Connection {
     /// Returns a connection for a member. It connects on first use.
     pub fn lazy(address: &str, tls: &LiveTls) -> Result<Self> {
-        Self::of_member(address, MANAGER_NAME, tls)
+        Self::of_member(address, MANAGER_NAME, Load::Calls, tls)
     }
 
     /// Returns a connection to any member, whose certificate must be that node's. It connects on first use.
     pub fn to_node(node_id: &NodeId, address: &str, tls: &LiveTls) -> Result<Self> {
-        Self::of_member(address, node_id.as_str(), tls)
+        Self::of_member(address, node_id.as_str(), Load::Calls, tls)
     }
 
-    fn of_member(address: &str, name: &str, tls: &LiveTls) -> Result<Self> {
+    /// Same as [`Self::to_node`], for one call that receives much data.
+    pub fn for_bulk(node_id: &NodeId, address: &str, tls: &LiveTls) -> Result<Self> {
+        Self::of_member(address, node_id.as_str(), Load::Bulk, tls)
+    }
+
+    fn of_member(address: &str, name: &str, load: Load, tls: &LiveTls) -> Result<Self> {
         let local = tls.own_ports.local(address).map(|local| local.to_string());
         let tls = tls.clone();
-        Self::build(local.as_deref().unwrap_or(address), name, move || tls.current().client.clone())
+        Self::build(local.as_deref().unwrap_or(address), name, load, move || tls.current().client.clone())
     }
 
     /// Returns a connection for a host that knows the swarm's root and has no certificate.
     pub fn joining(address: &str, root_pem: &str) -> Result<Self> {
         let config = joiner_config(root_pem)?;
-        Self::build(address, MANAGER_NAME, move || config.clone())
+        Self::build(address, MANAGER_NAME, Load::Calls, move || config.clone())
     }
 
     fn build(
         address: &str,
         name: &str,
+        load: Load,
         config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
     ) -> Result<Self> {
         let address: Arc<str> = address.into();
@@ -69,8 +88,11 @@ impl Connection {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(PING_PERIOD)
             .keep_alive_timeout(PING_DEADLINE)
-            .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(4 << 20);
+        let endpoint = match load {
+            Load::Calls => endpoint.initial_stream_window_size(1 << 20),
+            Load::Bulk => endpoint.initial_stream_window_size(4 << 20).max_frame_size(BULK_FRAME_BYTES),
+        };
         let config = Arc::new(config);
         let name = ServerName::try_from(name.to_owned()).map_err(|error| NodeError::Certificate(error.to_string()))?;
         let connector = tower::service_fn(move |_: Uri| {
@@ -99,6 +121,10 @@ impl Connection {
         SharingClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
+    pub fn volumes(&self) -> VolumesClient<Channel> {
+        VolumesClient::new(self.channel.clone())
+    }
+
     pub fn raft(&self) -> RaftClient<Channel> {
         RaftClient::new(self.channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -122,7 +148,7 @@ impl Connection {
 #[boxed]
 pub async fn fetch_root(address: &str) -> Result<String> {
     let config = stranger_config()?;
-    let connection = Connection::build(address, MANAGER_NAME, move || config.clone())?;
+    let connection = Connection::build(address, MANAGER_NAME, Load::Calls, move || config.clone())?;
     let call = async { connection.ca().get_root(pack(&())).await };
     let reply = tokio::time::timeout(CONNECT_DEADLINE + Duration::from_secs(1), call)
         .await

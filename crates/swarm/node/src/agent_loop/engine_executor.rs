@@ -8,14 +8,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
 use skep_agent::slot::Found;
-use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID, LABEL_TASK_NAME};
+use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID, LABEL_TASK_NAME, PullRequest};
 use skep_agent::task::{ContainerFacts, Exit, Health, Observation, Started, TaskEvent};
 use skep_cluster::message::LogRequest;
 use skep_engine::container::{
     ContainerRecord, CreateRequest, HealthStatus, ListOptions, LogsRequest, RemoveOptions, Status, StdStream,
     StopOptions, TaskExtras, TaskFile, WaitCondition,
 };
-use skep_engine::volume::Volume;
+use skep_engine::volume::{Seals, Volume};
 use skep_engine::{Engine, EngineError};
 use skep_image::RegistryAuth;
 use skep_model::ErrorKind;
@@ -28,6 +28,7 @@ use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::storage::is_shared_volume;
 use skep_model::task::Task;
 use skep_model::task_error::START_FAILED;
+use skep_model::volume::Marker;
 use skep_model::volume_owner::ExistingVolume;
 use skep_model::{Labels, NetworkId, TaskId};
 use skep_net::Net;
@@ -91,6 +92,37 @@ impl EngineExecutor {
         let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
         pulls.retain(|_, turn| Arc::strong_count(turn) > 1);
         pulls.entry(image.to_owned()).or_default().clone()
+    }
+
+    /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
+    /// created, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
+    pub(crate) async fn pull_image(&self, request: &PullRequest) -> Result<(), String> {
+        let images = self.engine.images();
+        if images.resolve(&request.image).is_ok() {
+            return Ok(());
+        }
+        let turn = self.pull_turn(&request.image);
+        let _turn = turn.lock().await;
+        if images.resolve(&request.image).is_ok() {
+            return Ok(());
+        }
+        let auth = match &request.auth {
+            Some(header) => {
+                RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).map_err(|error| error.to_string())?
+            }
+            None => None,
+        };
+        match images.pull_for_task(&request.image, auth).await {
+            Ok(()) => Ok(()),
+            // The image exists, so Docker's text below would mislead.
+            Err(error) if error.is_disk_full() || error.is_wrong_content() => {
+                Err(format!("cannot get image {}: {}", familiar(&request.image), error.sentence()))
+            }
+            Err(error) => {
+                tracing::warn!(image = request.image, %error, "cannot pull");
+                Err(format!("No such image: {}", familiar(&request.image)))
+            }
+        }
     }
 
     /// Checks that the task may use those of its named volumes that exist.
@@ -228,36 +260,8 @@ impl Executor for EngineExecutor {
         }
     }
 
-    /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
-    /// created, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
     async fn pull(&self, task: &Task) -> Result<(), String> {
-        let request = spec::pull(task);
-        let images = self.engine.images();
-        if images.resolve(&request.image).is_ok() {
-            return Ok(());
-        }
-        let turn = self.pull_turn(&request.image);
-        let _turn = turn.lock().await;
-        if images.resolve(&request.image).is_ok() {
-            return Ok(());
-        }
-        let auth = match &request.auth {
-            Some(header) => {
-                RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).map_err(|error| error.to_string())?
-            }
-            None => None,
-        };
-        match images.pull_for_task(&request.image, auth).await {
-            Ok(()) => Ok(()),
-            // The image exists, so Docker's text below would mislead.
-            Err(error) if error.is_disk_full() || error.is_wrong_content() => {
-                Err(format!("cannot get image {}: {}", familiar(&request.image), error.sentence()))
-            }
-            Err(error) => {
-                tracing::warn!(task.id = %task.id, image = request.image, %error, "cannot pull");
-                Err(format!("No such image: {}", familiar(&request.image)))
-            }
-        }
+        self.pull_image(&spec::pull(task)).await
     }
 
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String> {
@@ -293,6 +297,19 @@ impl Executor for EngineExecutor {
         let written = record.mounts.iter().filter(|mount| mount.rw && mount.kind == "volume");
         let mut volumes = written.filter_map(|mount| self.engine.volumes().inspect(&mount.name).ok());
         volumes.any(|volume| is_shared_volume(&volume.driver, &volume.options))
+    }
+
+    async fn volume_marker(&self, name: &str) -> Option<Marker> {
+        let (volumes, name) = (self.engine.volumes().clone(), name.to_owned());
+        skep_os::blocking(move || volumes.marker(&name)).await
+    }
+
+    fn recheck_volumes(&self) {
+        self.engine.volumes().note_change();
+    }
+
+    fn use_seals(&self, seals: Seals) {
+        self.engine.volumes().use_seals(seals);
     }
 
     async fn start(&self, _task: &Task, container_id: &str) -> Result<Started, String> {

@@ -13,11 +13,13 @@ use skep_agent::slot::Found;
 use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Observation, Started, TaskEvent};
 use skep_cluster::message::LogRequest;
+use skep_engine::volume::Seals;
 use skep_model::network::NetworkSpec;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
 use skep_model::secret::{Config, Secret};
 use skep_model::task::Task;
+use skep_model::volume::Marker;
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, Timestamp};
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
@@ -57,6 +59,14 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String>;
     /// Whether other hosts may reach a volume that the container writes to.
     fn has_shared_volume(&self, container_id: &str) -> bool;
+    /// Reads a volume's marker from the disk.
+    async fn volume_marker(&self, _name: &str) -> Option<Marker> {
+        None
+    }
+    /// Has the report of this host's volumes read again, because a volume is not as the leader expects.
+    fn recheck_volumes(&self) {}
+    /// Sets the function that tells which volumes may get no new writer.
+    fn use_seals(&self, _seals: Seals) {}
     async fn start(&self, task: &Task, container_id: &str) -> Result<Started, String>;
     /// Returns when a container without a health check listens on one of the ports or has ended, at the latest after
     /// `at_most`.

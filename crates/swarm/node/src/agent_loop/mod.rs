@@ -16,6 +16,7 @@ mod reached;
 mod reports;
 mod session;
 mod sockets;
+mod volume_gate;
 mod worker;
 
 pub(crate) use engine_executor::EngineExecutor;
@@ -24,5 +25,5 @@ pub(crate) use executor::Executor;
 pub(crate) use executor::{LogLine, LogLines, TaskContext};
 pub(crate) use plane::run as run_plane;
 pub(crate) use reports::SharedReports;
-pub(crate) use session::{Assignments, InForce, LEADER_HEADER, REMOVED, SessionLoop};
+pub(crate) use session::{Assignments, InForce, LEADER_HEADER, REMOVED, SessionLoop, VolumeReport};
 pub(crate) use worker::WorkerLoop;

@@ -16,6 +16,7 @@ use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_model::assignment::AssignmentSet;
 use skep_model::node::{NodeDescription, Role};
+use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, SessionId};
 use skep_store::Format;
 use tokio::sync::mpsc::error::TrySendError;
@@ -57,6 +58,9 @@ pub(crate) struct Assignments {
 /// The newest assignments that new connections on this host follow, by session and number.
 pub(crate) type InForce = Option<(SessionId, u64)>;
 
+/// This host's report of its volumes, once they have been read.
+pub(crate) type VolumeReport = Option<Arc<HostVolumes>>;
+
 /// State that the session shares with the rest of the member.
 pub(crate) struct SessionLoop {
     pub(crate) node_id: NodeId,
@@ -68,6 +72,7 @@ pub(crate) struct SessionLoop {
     pub(crate) format: Format,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) reports: Arc<SharedReports>,
+    pub(crate) volumes: watch::Receiver<VolumeReport>,
     pub(crate) assignments: watch::Sender<Option<Assignments>>,
     pub(crate) gossip: Gossip,
     /// The assignments that new connections follow.
@@ -248,6 +253,9 @@ impl SessionLoop {
         let mut session_id = None;
         let mut in_force = self.in_force.clone();
         in_force.mark_changed();
+        let mut volumes = self.volumes.clone();
+        volumes.mark_changed();
+        let mut leader_takes_volumes = false;
         self.reports.send_all_again();
         loop {
             let wakes_at = session.wakes_at(began.elapsed(), |heartbeat| match is_rarely_heard {
@@ -269,6 +277,7 @@ impl SessionLoop {
                             let period = Duration::from_millis(welcome.heartbeat_ms);
                             session.set_period(period, now);
                             is_rarely_heard = period > self.timing.heartbeat_period;
+                            leader_takes_volumes = welcome.takes_volumes;
                         }
                         Ok(Down::Heartbeat { .. }) if session.answered(now) && !send_heartbeat() => {
                             return Ended::Broken("the stream was closed".into());
@@ -301,6 +310,14 @@ impl SessionLoop {
                     if let Some((of, sequence)) = word
                         && session_id.as_ref() == Some(&of)
                         && up.send(pack(&Up::Applied { sequence })).await.is_err()
+                    {
+                        return Ended::Broken("the stream was closed".into());
+                    }
+                }
+                Ok(()) = volumes.changed(), if leader_takes_volumes => {
+                    let report = volumes.borrow_and_update().as_deref().cloned();
+                    if let Some(report) = report
+                        && up.send(pack(&Up::Volumes(Box::new(report)))).await.is_err()
                     {
                         return Ended::Broken("the stream was closed".into());
                     }

@@ -1,6 +1,6 @@
 //! Worker loop: owns the state machines of all tasks, steps them and carries out their effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use super::executor::{Executor, TaskContext};
 use super::peers::first_to_answer;
 use super::reports::SharedReports;
 use super::session::Assignments;
+use super::volume_gate::VolumeGate;
 use crate::hostname::Hostname;
 
 /// Limit of containers that are created or started at once; more would only delay each other.
@@ -34,6 +35,9 @@ pub(crate) struct WorkerLoop {
     names: (NodeId, Hostname),
     worker: Worker,
     context: Arc<TaskContext>,
+    gate: VolumeGate,
+    /// Volumes with a home, by task, from the same assignments as the worker's tasks.
+    homed: BTreeMap<TaskId, BTreeSet<String>>,
     heavy: Arc<Semaphore>,
     results: mpsc::Sender<(TaskId, TaskEvent)>,
     /// Time since boot at which the last answered heartbeat was sent.
@@ -72,6 +76,7 @@ impl WorkerLoop {
             configs: BTreeMap::new(),
             networks: BTreeMap::new(),
         };
+        let gate = VolumeGate::new(executor.clone(), assignments.clone(), cancel.clone());
         let worker = Worker::new(executor.found().await);
         let mut this = Self {
             executor,
@@ -79,6 +84,8 @@ impl WorkerLoop {
             names,
             worker,
             context: Arc::new(context),
+            gate,
+            homed: BTreeMap::new(),
             heavy: Arc::new(Semaphore::new(HEAVY_AT_ONCE)),
             results,
             answered: answered.clone(),
@@ -141,6 +148,7 @@ impl WorkerLoop {
             configs: assignments.set.configs.clone(),
             networks: assignments.set.networks.iter().map(|(id, n)| (id.clone(), n.spec.clone())).collect(),
         });
+        self.homed.clone_from(&assignments.set.homed);
         match assignments.fresh {
             true => self.worker.assign(&assignments.set, now(), effects),
             false => self.worker.resume((*assignments.set).clone(), now(), effects),
@@ -180,6 +188,8 @@ impl WorkerLoop {
                         executor: self.executor.clone(),
                         heavy: self.heavy.clone(),
                         context: self.context.clone(),
+                        gate: self.gate.clone(),
+                        homed: self.homed.get(&task_id).cloned().unwrap_or_default(),
                         results: self.results.clone(),
                         answered: self.answered.clone(),
                         cancel: self.cancel.clone(),
@@ -217,6 +227,9 @@ struct Act {
     executor: Arc<dyn Executor>,
     heavy: Arc<Semaphore>,
     context: Arc<TaskContext>,
+    gate: VolumeGate,
+    /// The task's volumes that have a home.
+    homed: BTreeSet<String>,
     results: mpsc::Sender<(TaskId, TaskEvent)>,
     answered: watch::Receiver<Option<Duration>>,
     /// Ends what may take long. The rest is finished.
@@ -226,6 +239,11 @@ struct Act {
 }
 
 impl Act {
+    async fn create(&self) -> Result<String, String> {
+        self.gate.check(&self.task.id, &self.homed).await?;
+        self.executor.create(&self.task, &self.context).await
+    }
+
     /// Starts a container. If it may not run without a manager, it gets its lease first.
     async fn start(&self, container_id: &str) -> Result<Started, String> {
         if self.task.stop_after().is_some() {
@@ -236,6 +254,7 @@ impl Act {
                 self.executor.lease(container_id, until).await?;
             }
         }
+        self.gate.check(&self.task.id, &self.homed).await?;
         self.executor.start(&self.task, container_id).await
     }
 
@@ -258,7 +277,7 @@ impl Act {
                 if self.cancel.is_cancelled() {
                     return;
                 }
-                let created = self.executor.create(&self.task, &self.context).await;
+                let created = self.create().await;
                 if self.cancel.is_cancelled() {
                     // Whoever removes the containers of this node may have looked before this one was there.
                     let _ = self.executor.remove(&self.task, None).await;

@@ -350,6 +350,7 @@ impl State {
             session_id: id.clone(),
             heartbeat_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
             managers: managers_of(&view),
+            takes_volumes: true,
         };
         let trust = Trust {
             root_pem: hello.description.tls_trust_root_pem.clone(),
@@ -373,6 +374,7 @@ impl State {
             Up::Reports(reports) => Heard::Reports(reports),
             Up::Applied { sequence } => Heard::Applied(sequence),
             Up::Resync => Heard::Resync,
+            Up::Volumes(volumes) => Heard::Volumes(volumes),
             Up::Hello(_) => return,
         };
         let (view, times) = (self.consensus.view(), (self.began.elapsed(), now()));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use skep_cluster::message::Question;
 use skep_control::sharing::{Trust, choose_image, trust};
+use skep_control::volumes::awaits_image;
 use skep_image::{Distribution, Filters, ImageError, ImageId, ProgressSender, PullOptions, RegistryAuth, Unpublished};
 use skep_model::NodeId;
 use skep_model::node::NodeState;
@@ -140,7 +141,7 @@ impl Sharing {
         (!stays_local).then_some(image)
     }
 
-    /// Finds an image for a node that has a task with it and could not pull it.
+    /// Finds an image for a node that could not pull it, and has a task with it or gets the volume of such a task.
     pub(super) async fn provide(
         &self,
         member: &Member,
@@ -153,7 +154,16 @@ impl Sharing {
             .tasks()
             .filter(|task| task.node_id.as_ref() == Some(node_id) && task.is_live())
             .map(|task| &task.spec.container);
-        let auth = containers.find(|container| container.image.parse().as_ref() == Ok(name))?.pull_auth.clone();
+        let has_name = |image: &str| image.parse().as_ref() == Ok(name);
+        let is_awaited = || {
+            let mut images = view.services().map(|service| &service.spec.task.container.image);
+            images.any(|image| has_name(image) && awaits_image(&view, node_id, image))
+        };
+        let auth = match containers.find(|container| has_name(&container.image)) {
+            Some(container) => container.pull_auth.clone(),
+            None if is_awaited() => None,
+            None => return None,
+        };
         let architecture = &view.node(node_id)?.description.architecture;
         let claims = claims(member, &view, name).await;
         let auth = auth.and_then(|header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).ok()?);

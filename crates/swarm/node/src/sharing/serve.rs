@@ -37,7 +37,7 @@ fn parse<T: std::str::FromStr>(text: &str) -> Result<T, Status> {
 
 impl Sharing {
     /// Accepts the nodes that the leader lists.
-    fn admit(&self, request: &Request<Envelope>) -> Result<(Arc<Member>, Identity), Status> {
+    pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(Arc<Member>, Identity), Status> {
         let member = self.member().ok_or_else(|| Status::unavailable("this host is not in a swarm"))?;
         let caller = peer_of(request)?.identity.filter(|caller| {
             caller.cluster_id == member.tls().current().identity.cluster_id

@@ -1,0 +1,57 @@
+//! Keeps containers off volumes that they may not use: a task off a copy that is not its data, and new writers off a
+//! volume whose last round is being copied.
+//!
+//! Both read the newest assignments themselves, from a leader or from the disk. No other loop has to see them first.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_agent::volumes::may_use;
+use skep_model::TaskId;
+use skep_model::assignment::AssignmentSet;
+use skep_model::volume::VolumeOrder;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::executor::Executor;
+use super::session::Assignments;
+
+#[derive(Clone)]
+pub(super) struct VolumeGate {
+    executor: Arc<dyn Executor>,
+    assignments: watch::Receiver<Option<Assignments>>,
+}
+
+impl VolumeGate {
+    /// The engine follows the seals of these assignments until `cancel`.
+    pub(super) fn new(
+        executor: Arc<dyn Executor>,
+        assignments: watch::Receiver<Option<Assignments>>,
+        cancel: CancellationToken,
+    ) -> Self {
+        let newest = assignments.clone();
+        executor.use_seals(Arc::new(move |name| {
+            let is_sealed = |newest: &Assignments| newest.set.volumes.get(name).is_some_and(VolumeOrder::is_sealed);
+            !cancel.is_cancelled() && newest.borrow().as_ref().is_some_and(is_sealed)
+        }));
+        Self { executor, assignments }
+    }
+
+    /// Checks that a task may be created or started now. The error is for the user.
+    ///
+    /// `homed` has its volumes as the worker knows them, because newer assignments may lack the task.
+    pub(super) async fn check(&self, task_id: &TaskId, homed: &BTreeSet<String>) -> Result<(), String> {
+        let mut names = self.newest(|set| set.homed.get(task_id).cloned()).unwrap_or_default();
+        names.extend(homed.iter().cloned());
+        for name in &names {
+            let found = self.executor.volume_marker(name).await;
+            let order = self.newest(|set| set.volumes.get(name).cloned());
+            may_use(name, order.as_ref(), found.as_ref()).inspect_err(|_| self.executor.recheck_volumes())?;
+        }
+        Ok(())
+    }
+
+    fn newest<T>(&self, read: impl FnOnce(&AssignmentSet) -> Option<T>) -> Option<T> {
+        read(&self.assignments.borrow().as_ref()?.set)
+    }
+}

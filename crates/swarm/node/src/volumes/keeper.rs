@@ -1,0 +1,144 @@
+//! The keeper's loop: reads the disk, reports it, and takes the steps that the leader's orders call for.
+//!
+//! The leader waits for a report before it starts a task or switches a home, so every change is reported at once. All
+//! steps are renames and small files; copying, deleting and measuring run beside the loop.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use skep_agent::volumes::settled_removals;
+use skep_engine::volume::{VolumeError, VolumeStore};
+use skep_model::error::sentence;
+use skep_model::volume::HostVolumes;
+use skep_os::{blocking, in_background};
+use tokio::task::JoinSet;
+
+use super::arrivals::Arrivals;
+use super::orders::{FreshOrders, Orders};
+use super::report;
+use super::sizes::{Measured, Sizes};
+use super::steps::Steps;
+use crate::agent_loop::EngineExecutor;
+use crate::member::Member;
+
+/// Delay after the disk could not be read or tidied.
+const RETRY: Duration = Duration::from_secs(5);
+
+pub(super) struct Keeper {
+    member: Arc<Member>,
+    store: VolumeStore,
+    /// `None` until a leader has sent assignments.
+    orders: Option<Orders>,
+    /// The last survey. `None` until one has succeeded: a failed look must not be reported as an empty disk.
+    disk: Option<Arc<HostVolumes>>,
+    look_again_at: Option<Instant>,
+    steps: Steps,
+    arrivals: Arrivals,
+    sizes: Sizes,
+    measuring: JoinSet<Option<Vec<Measured>>>,
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
+impl Keeper {
+    pub(super) fn new(member: Arc<Member>, store: VolumeStore, executor: Arc<EngineExecutor>) -> Self {
+        Self {
+            arrivals: Arrivals::new(member.clone(), store.clone(), executor),
+            member,
+            store,
+            orders: None,
+            disk: None,
+            look_again_at: None,
+            steps: Steps::default(),
+            sizes: Sizes::default(),
+            measuring: JoinSet::new(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut orders = FreshOrders(self.member.assignments());
+        let mut changes = self.store.changes();
+        let mut must_look = true;
+        loop {
+            while must_look {
+                changes.mark_unchanged();
+                self.orders = orders.all();
+                must_look = self.look().await.unwrap_or_else(|error| {
+                    tracing::warn!(error = sentence(&error), "cannot read or tidy this host's volumes");
+                    self.look_again_at = Some(Instant::now() + RETRY);
+                    false
+                });
+            }
+            self.publish();
+            must_look = tokio::select! {
+                biased;
+                Some(news) = self.arrivals.news() => self.arrivals.take(news).await,
+                Some(measured) = self.measuring.join_next() => {
+                    self.sizes.note(measured.ok().flatten().unwrap_or_default(), Instant::now());
+                    // A folder that has vanished is noticed here, too.
+                    true
+                }
+                () = sleep_until(self.sizes.next_due()), if self.measuring.is_empty() => {
+                    self.measure();
+                    false
+                }
+                () = orders.differ_from(self.orders.as_ref()) => true,
+                Ok(()) = changes.changed() => true,
+                () = sleep_until(self.look_again_at) => true,
+            };
+        }
+    }
+
+    /// Reads the disk, reports it, and acts on fresh orders. Returns true if it has changed the disk.
+    async fn look(&mut self) -> Result<bool, VolumeError> {
+        let store = self.store.clone();
+        let expected = self.orders.iter().flat_map(Orders::keys).cloned().collect();
+        let disk = Arc::new(blocking(move || store.survey(&expected)).await?);
+        self.sizes.follow(&disk, Instant::now());
+        self.disk = Some(disk.clone());
+        if let Some(orders) = &self.orders {
+            self.arrivals.follow(orders, &disk);
+        }
+        self.publish();
+
+        let rest = report::look_again_after(&disk, self.orders.as_ref().unwrap_or(&Orders::new()));
+        self.look_again_at = rest.map(|rest| Instant::now() + rest);
+        let Some(orders) = self.orders.clone() else { return Ok(false) };
+        let (store, mut steps) = (self.store.clone(), std::mem::take(&mut self.steps));
+        let (steps, has_acted, forgotten) = blocking(move || {
+            let has_acted = steps.pass(&store, &orders, &disk);
+            let forgotten = settled_removals(&orders, &disk).iter().try_for_each(|marker| store.forget_removal(marker));
+            (steps, has_acted, forgotten)
+        })
+        .await;
+        self.steps = steps;
+        if has_acted {
+            return Ok(true);
+        }
+        self.look_again_at = self.look_again_at.into_iter().chain(self.steps.retry_at()).min();
+        forgotten.and(self.arrivals.remove_unused().await).map(|()| false)
+    }
+
+    fn measure(&mut self) {
+        let (store, due) = (self.store.clone(), self.sizes.take_due(Instant::now()));
+        let measure = move || due.into_iter().map(|subject| subject.measure(&store)).collect();
+        self.measuring.spawn(in_background("measure-volumes", measure));
+    }
+
+    fn publish(&self) {
+        let Some(disk) = self.disk.as_deref() else { return };
+        let mut new = HostVolumes { arriving: self.arrivals.states(), problems: self.steps.problems(), ..disk.clone() };
+        self.sizes.fill_in(&mut new);
+        report::limit(&mut new, self.orders.as_ref().unwrap_or(&Orders::new()));
+        self.member.volume_report().send_if_modified(|sent| {
+            let is_changed = sent.as_deref() != Some(&new);
+            *sent = Some(Arc::new(new));
+            is_changed
+        });
+    }
+}

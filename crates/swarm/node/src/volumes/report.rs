@@ -1,0 +1,93 @@
+//! Cuts a host's report down to its limits, and says when the disk must be read again without a sign of change.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_model::volume::{ArrivalState, Duty, HostVolumes, MAX_REPORTED};
+
+use super::orders::Orders;
+
+/// Limit of an error's text or a label's value in a report.
+const MAX_TEXT_BYTES: usize = 1_000;
+/// Period while the data of a home is missing: somebody may mount its disk, or bring its folder back.
+const MISSING_PERIOD: Duration = Duration::from_secs(2);
+/// Period while a volume without a marker is empty: a program on the host may fill it.
+const EMPTY_PERIOD: Duration = Duration::from_secs(30);
+
+/// Keeps the [`MAX_REPORTED`] entries with the lowest rank.
+fn keep_first<T, R: Ord>(table: &mut BTreeMap<String, T>, rank: impl Fn(&str, &T) -> R) {
+    if table.len() > MAX_REPORTED {
+        let mut entries: Vec<_> = std::mem::take(table).into_iter().collect();
+        entries.sort_by_key(|(key, value)| rank(key, value));
+        table.extend(entries.into_iter().take(MAX_REPORTED));
+    }
+}
+
+fn shorten(text: &mut String) {
+    text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
+}
+
+/// Leaves out first what the leader has given no order about, and what has no marker or no data.
+pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
+    keep_first(&mut report.volumes, |name, volume| {
+        (volume.marker.is_none(), !orders.contains_key(name), volume.is_empty)
+    });
+    keep_first(&mut report.set_aside, |_, copy| (!orders.contains_key(&copy.name), std::cmp::Reverse(copy.since)));
+    keep_first(&mut report.arriving, |_, _| ());
+    keep_first(&mut report.problems, |_, _| ());
+    report.removed = std::mem::take(&mut report.removed).into_iter().take(MAX_REPORTED).collect();
+    report.problems.values_mut().for_each(shorten);
+    report.volumes.values_mut().for_each(|volume| shorten(&mut volume.stack));
+    for arrival in report.arriving.values_mut() {
+        if let ArrivalState::Failed(text) = &mut arrival.state {
+            shorten(text);
+        }
+    }
+}
+
+/// Returns the time after which the disk may have changed in a way that matters and that the engine does not see.
+pub(super) fn look_again_after(disk: &HostVolumes, orders: &Orders) -> Option<Duration> {
+    let is_missing = orders
+        .iter()
+        .any(|(name, order)| matches!(order.duty, Duty::Keep { epoch, .. } if !disk.has(name, &order.marker(epoch))));
+    let has_empty = disk.volumes.values().any(|volume| volume.is_empty && volume.marker.is_none());
+    is_missing.then_some(MISSING_PERIOD).or(has_empty.then_some(EMPTY_PERIOD))
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::volume::{LocalVolume, VolumeOrder};
+    use skep_model::{Labels, VolumeId};
+
+    use super::*;
+
+    fn keep() -> VolumeOrder {
+        let duty = Duty::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None };
+        VolumeOrder { id: VolumeId::from_bits(1), duty, discard: [].into() }
+    }
+
+    #[test]
+    fn a_host_with_too_many_volumes_still_reports_those_with_a_marker_or_an_order() {
+        let mut report = HostVolumes::default();
+        report.volumes.extend((0..MAX_REPORTED).map(|number| (format!("cache-{number}"), LocalVolume::default())));
+        report.volumes.insert("marked".into(), LocalVolume { marker: Some(keep().marker(1)), ..Default::default() });
+        report.volumes.insert("ordered".into(), LocalVolume::default());
+        report.problems.insert("ordered".into(), "€".repeat(MAX_TEXT_BYTES));
+        limit(&mut report, &Orders::from([("ordered".to_owned(), keep())]));
+        assert_eq!(report.volumes.len(), MAX_REPORTED);
+        assert!(report.volumes.contains_key("marked") && report.volumes.contains_key("ordered"));
+        assert_eq!(report.problems["ordered"].len(), 999);
+    }
+
+    #[test]
+    fn the_disk_is_polled_only_for_missing_data_and_empty_volumes() {
+        let (mut disk, orders) = (HostVolumes::default(), Orders::from([("data".to_owned(), keep())]));
+        assert_eq!(look_again_after(&disk, &Orders::new()), None);
+        assert_eq!(look_again_after(&disk, &orders), Some(MISSING_PERIOD));
+        let empty = LocalVolume { is_empty: true, ..LocalVolume::default() };
+        disk.volumes.insert("data".into(), LocalVolume { marker: Some(keep().marker(1)), ..empty.clone() });
+        assert_eq!(look_again_after(&disk, &orders), None);
+        disk.volumes.insert("new".into(), empty);
+        assert_eq!(look_again_after(&disk, &orders), Some(EMPTY_PERIOD));
+    }
+}

@@ -1,0 +1,130 @@
+//! Sizes of volumes with a marker and of copies that are set aside. Measuring reads every folder of a copy, and a new
+//! size is a write to the swarm's log, so both are rare.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use skep_engine::volume::VolumeStore;
+use skep_model::volume::{HostVolumes, Marker};
+
+/// A new volume is measured after its task has started, which the walk would slow down.
+const FIRST_DELAY: Duration = Duration::from_secs(2);
+const SHORTEST_PERIOD: Duration = Duration::from_secs(60);
+/// The period is at least this multiple of the time that a walk took.
+const REST_FACTOR: u32 = 100;
+/// A size changes in the report if it differs by more than one part in this many.
+const TOLERANCE: u64 = 20;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Volume(String, Marker),
+    SetAside(String),
+}
+
+pub(super) struct Measured {
+    subject: Subject,
+    /// `None` if the walk failed, as when a folder vanishes under it.
+    bytes: Option<u64>,
+    took: Duration,
+}
+
+struct Size {
+    bytes: Option<u64>,
+    due: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct Sizes(BTreeMap<Subject, Size>);
+
+impl Subject {
+    /// Blocks.
+    pub(super) fn measure(self, store: &VolumeStore) -> Measured {
+        let began = Instant::now();
+        let bytes = match &self {
+            Self::Volume(name, _) => store.measure(name),
+            Self::SetAside(key) => store.measure_set_aside(key),
+        };
+        Measured { subject: self, bytes: bytes.ok(), took: began.elapsed() }
+    }
+}
+
+impl Sizes {
+    /// Adds the copies that are new on the disk, and drops those that are gone.
+    pub(super) fn follow(&mut self, disk: &HostVolumes, now: Instant) {
+        let marked = disk.volumes.iter().filter_map(|(name, volume)| Some((name.clone(), volume.marker.clone()?)));
+        let set_aside = disk.set_aside.keys().cloned().map(Subject::SetAside);
+        let subjects: BTreeSet<_> =
+            marked.map(|(name, marker)| Subject::Volume(name, marker)).chain(set_aside).collect();
+        self.0.retain(|subject, _| subjects.contains(subject));
+        for subject in subjects {
+            self.0.entry(subject).or_insert(Size { bytes: None, due: now + FIRST_DELAY });
+        }
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.0.values().map(|size| size.due).min()
+    }
+
+    /// Returns the copies to measure now. They are not due again for a period, even if no result comes.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<Subject> {
+        let due = self.0.iter_mut().filter(|(_, size)| size.due <= now).map(|(subject, size)| {
+            size.due = now + SHORTEST_PERIOD;
+            subject.clone()
+        });
+        due.collect()
+    }
+
+    /// Takes the results of walks that ran one after another. Their common period keeps the host's whole share of
+    /// time for measuring small, however many copies it has.
+    pub(super) fn note(&mut self, results: Vec<Measured>, now: Instant) {
+        let took: Duration = results.iter().map(|measured| measured.took).sum();
+        for Measured { subject, bytes, .. } in results {
+            let Some(size) = self.0.get_mut(&subject) else { continue };
+            size.due = now + SHORTEST_PERIOD.max(took * REST_FACTOR);
+            let is_news = |new: &u64| size.bytes.is_none_or(|old| old.abs_diff(*new) > old / TOLERANCE);
+            size.bytes = bytes.filter(is_news).or(size.bytes);
+        }
+    }
+
+    pub(super) fn fill_in(&self, report: &mut HostVolumes) {
+        for (subject, size) in &self.0 {
+            let bytes = match subject {
+                Subject::Volume(name, _) => report.volumes.get_mut(name).map(|volume| &mut volume.bytes),
+                Subject::SetAside(key) => report.set_aside.get_mut(key).map(|copy| &mut copy.bytes),
+            };
+            if let Some(bytes) = bytes {
+                *bytes = size.bytes;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::volume::{LocalVolume, SetAsideCopy};
+
+    use super::*;
+
+    #[test]
+    fn a_size_is_measured_rarely_and_reported_only_after_a_real_change() {
+        let mut disk = HostVolumes::default();
+        disk.volumes.insert("unmarked".into(), LocalVolume::default());
+        let (mut sizes, start) = (Sizes::default(), Instant::now());
+        sizes.follow(&disk, start);
+        assert_eq!(sizes.next_due(), None);
+
+        disk.set_aside.insert("key".into(), SetAsideCopy::default());
+        sizes.follow(&disk, start);
+        let mut measure = |bytes, took_ms| {
+            let now = sizes.next_due().unwrap();
+            let [subject] = sizes.take_due(now).try_into().unwrap();
+            sizes.note(vec![Measured { subject, bytes, took: Duration::from_millis(took_ms) }], now);
+            sizes.fill_in(&mut disk);
+            (disk.set_aside["key"].bytes, (sizes.next_due().unwrap() - now).as_secs())
+        };
+        assert_eq!(measure(Some(1_000), 1), (Some(1_000), 60));
+        assert_eq!(measure(Some(1_040), 3_000), (Some(1_000), 300));
+        assert_eq!(measure(None, 1), (Some(1_000), 60));
+        assert_eq!(measure(Some(1_060), 1), (Some(1_060), 60));
+    }
+}
