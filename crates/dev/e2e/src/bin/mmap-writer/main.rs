@@ -1,0 +1,20 @@
+//! A writer that size and modification time do not give away. It counts in the file `/data/counter` through a shared
+//! mapping, and prints each number once it is written. So a number that is printed twice means that a write was lost.
+
+mod sys;
+
+use std::fs::File;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const PACE: Duration = Duration::from_millis(20);
+
+fn main() -> io::Result<()> {
+    let file = File::options().read(true).write(true).create(true).truncate(false).open("/data/counter")?;
+    let counter = sys::map_counter(&file)?;
+    loop {
+        println!("{}", counter.fetch_add(1, Ordering::SeqCst) + 1);
+        std::thread::sleep(PACE);
+    }
+}

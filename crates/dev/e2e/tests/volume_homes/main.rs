@@ -1,0 +1,5 @@
+//! A service's volume has a home, and moves only with its data. Docker has none of this.
+
+mod homes;
+mod moves;
+mod swarm;
