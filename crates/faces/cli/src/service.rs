@@ -34,6 +34,7 @@ pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanat
 
 pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
     let mut lines = vec![plain(&explanation.summary)];
+    lines.extend(explanation.volumes.iter().map(|home| plain(home)));
     let verdict = match explanation.risks.is_empty() && explanation.warnings.is_empty() {
         true => "Nothing is wrong, and nothing is left to do.",
         false => "Nothing is wrong at the moment.",

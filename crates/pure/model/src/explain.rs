@@ -19,6 +19,9 @@ pub struct Explanation {
     /// Container labels with skep's prefix, which have no effect. They do not count against `as_asked`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The homes of its volumes, in sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +46,7 @@ pub enum Topic {
     Failing,
     /// Tasks have no address or port.
     Address,
-    /// Tasks have no node.
+    /// Tasks have no node, or wait for their volumes.
     Placement,
     /// Tasks are being started.
     Starting,

@@ -51,6 +51,18 @@ impl fmt::Display for Timestamp {
     }
 }
 
+/// Formats a duration in its largest unit only: `90 seconds`, `3 hours`.
+pub fn in_words(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let (number, unit) = match seconds {
+        0..120 => (seconds, "second"),
+        120..7200 => (seconds / 60, "minute"),
+        7200..172_800 => (seconds / 3600, "hour"),
+        _ => (seconds / 86_400, "day"),
+    };
+    format!("{number} {unit}{}", if number == 1 { "" } else { "s" })
+}
+
 /// Parses a duration such as `1h2m3.5s` into nanoseconds, by the rules of Go's `time.ParseDuration`.
 pub fn parse_go_duration(text: &str) -> Option<i64> {
     let (sign, mut rest) = match text.strip_prefix('-') {

@@ -2,11 +2,14 @@
 //!
 //! Derives sentences from the View alone and changes nothing. Start with [`explain()`]; each topic has one function.
 
+mod homes;
 mod place;
 mod routes;
 mod storage;
 mod words;
 
+#[cfg(test)]
+mod home_tests;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
@@ -15,7 +18,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_model::Timestamp;
 use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::labels::{self, Object};
 use skep_model::node::{Node, NodeState};
@@ -23,9 +25,11 @@ use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
 use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, START_FAILED, SUBNET_OVERLAPS, UNHEALTHY};
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
 use crate::claim::predecessors;
+use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
 
 /// Explains the state of a service and its tasks as of `now`.
@@ -43,13 +47,18 @@ pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanat
         .filter(|t| t.job_iteration == service.job_iteration() && t.desired_state < TaskState::Remove)
         .cloned()
         .collect();
-    let about = ServiceContext { view, service, now, tasks };
+    // A task that its host has rejected still counts, because it stays wanted until it is replaced.
+    let wanted = tasks.iter().filter(|task| task.is_wanted() && task.status.state != TaskState::Complete);
+    let obstacles = wanted.filter_map(|task| Some((task.id.clone(), obstacle(view, task)?))).collect();
+    let about = ServiceContext { view, service, now, tasks, obstacles };
     let (summary, complete) = about.summary();
     let mut findings = Vec::new();
     about.update(&mut findings);
     about.ended(&mut findings);
     about.without_address(&mut findings);
+    about.without_data(&mut findings);
     about.without_node(&mut findings);
+    about.moves(&mut findings);
     about.starting(&mut findings);
     about.nodes(&mut findings);
     findings.sort_by_key(|finding| finding.about);
@@ -58,7 +67,9 @@ pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanat
     }
     let as_asked = complete && findings.is_empty();
     let warnings = labels::warnings(Object::Container, &service.spec.task.container.labels);
-    Explanation { service: service.spec.name.clone(), summary, as_asked, findings, risks: about.risks(), warnings }
+    let risks = about.risks();
+    let volumes = about.homes();
+    Explanation { service: service.spec.name.clone(), summary, as_asked, findings, risks, warnings, volumes }
 }
 
 fn finding(about: Topic, says: impl Into<String>, advice: impl Into<String>) -> Finding {
@@ -80,6 +91,8 @@ struct ServiceContext<'a> {
     now: Timestamp,
     /// Tasks of the job's current run that are not being removed, oldest first.
     tasks: Vec<Arc<Task>>,
+    /// The reason for each task that waits for its data. No other topic reports these tasks.
+    obstacles: BTreeMap<TaskId, String>,
 }
 
 impl ServiceContext<'_> {
@@ -89,6 +102,10 @@ impl ServiceContext<'_> {
 
     fn with(&self, holds: impl Fn(&Task) -> bool) -> Vec<Arc<Task>> {
         self.tasks.iter().filter(|t| holds(t)).cloned().collect()
+    }
+
+    fn waits_for_data(&self, task: &Task) -> bool {
+        self.obstacles.contains_key(&task.id)
     }
 
     /// The summary, and whether all wanted tasks run.
@@ -193,7 +210,9 @@ impl ServiceContext<'_> {
         for tasks in slots.values_mut() {
             tasks.sort_by_key(|t| t.meta.created_at);
             let live = tasks.iter().rev().find(|t| t.is_live());
-            if live.is_some_and(|t| t.status.state == TaskState::Running) {
+            if live.is_some_and(|t| t.status.state == TaskState::Running)
+                || tasks.iter().any(|task| self.waits_for_data(task))
+            {
                 continue;
             }
             let times = tasks.iter().filter(|t| ended(t)).count();
@@ -295,7 +314,7 @@ impl ServiceContext<'_> {
 
     fn by_error(&self, holds: impl Fn(&Task) -> bool) -> BTreeMap<String, Vec<Arc<Task>>> {
         let mut out: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
-        for task in self.with(|t| t.is_live() && holds(t)) {
+        for task in self.with(|t| t.is_live() && holds(t) && !self.waits_for_data(t)) {
             let error =
                 if task.status.error.is_empty() { "the leader has not processed it yet" } else { &task.status.error };
             out.entry(error.to_owned()).or_default().push(task);
@@ -313,7 +332,7 @@ impl ServiceContext<'_> {
         let begun = |t: &Task| {
             t.is_live() && (TaskState::Assigned..TaskState::Running).contains(&t.status.state) && !self.is_lost(t)
         };
-        for task in self.with(begun) {
+        for task in self.with(|task| begun(task) && !self.waits_for_data(task)) {
             let on = hosts(self.view, std::slice::from_ref(&task));
             let since = span(self.now.since(task.status.at));
             let name = task.slot_name();
@@ -323,6 +342,9 @@ impl ServiceContext<'_> {
                 }
                 (TaskState::Ready, _) if task.desired_state < TaskState::Running || self.has_predecessor(&task) => {
                     format!("{name} is ready on {on} and waits for the previous task to end.")
+                }
+                (TaskState::Assigned, _) if self.awaits_confirmation(&task) => {
+                    format!("{name} was assigned to {on}, and waits until that node has prepared its volumes.")
                 }
                 (TaskState::Assigned | TaskState::Accepted, _) => {
                     format!("{name} was assigned to {on} {since} ago, which has not started it yet.")

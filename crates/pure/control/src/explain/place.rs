@@ -23,7 +23,13 @@ impl ServiceContext<'_> {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::Pending) {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
             let says = format!("{} {wait} for a node: {error}.", names(&tasks));
-            out.push(finding(Topic::Placement, says, self.placement_advice(&error)));
+            let advice = if tasks.iter().all(|task| self.is_tied_to_home(task)) {
+                "Only its volume's home can run it: make room there, or move the data with `skep volume move`."
+                    .to_owned()
+            } else {
+                self.placement_advice(&error)
+            };
+            out.push(finding(Topic::Placement, says, advice));
         }
     }
 
@@ -99,7 +105,7 @@ impl ServiceContext<'_> {
     pub(super) fn nodes(&self, out: &mut Vec<Finding>) {
         // Tasks that are still assigned to an unreachable node.
         let mut lost: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
-        for task in self.with(|t| t.status.state <= TaskState::Running) {
+        for task in self.with(|t| t.status.state <= TaskState::Running && !self.waits_for_data(t)) {
             let Some(node) = self.node(&task) else { continue };
             if matches!(node.status.state, NodeState::Down | NodeState::Disconnected | NodeState::Unknown) {
                 lost.entry(format!("{} is {}", words::hostname(node), words::state(node.status.state)))

@@ -7,6 +7,7 @@ use skep_model::node::Node;
 use skep_model::storage::{FAILOVER_DELAY_LABEL, Storage};
 use skep_model::task::{MountKind, Task};
 use skep_model::validate::STOP_AFTER_LABEL;
+use skep_model::volume::mounts::is_node_scoped;
 
 use super::words::{hostname, list, names, span};
 use super::{ServiceContext, finding};
@@ -42,8 +43,8 @@ impl ServiceContext<'_> {
                      when {host} returns."
                 ),
                 format!(
-                    "Bring {host} back. If it is gone for good, remove it with `docker node rm {host}`; the data of its \
-                     local volumes does not move to another node."
+                    "Bring {host} back. If it is gone for good, remove it with `docker node rm {host}`; the data on \
+                     its disk is then out of reach."
                 ),
             ),
         }
@@ -55,8 +56,15 @@ impl ServiceContext<'_> {
         let storage: Vec<Storage> = own_storage(self.service, template).collect();
         let (shared, local): (Vec<Storage>, Vec<Storage>) = storage.iter().partition(|storage| storage.is_shared);
         let live = self.with(Task::is_live);
-        let movable = self.with(|task| task.is_live() && may_move(self.view, self.service, task));
-        let mut risks = Vec::new();
+        let movable =
+            self.with(|task| task.is_live() && !self.follows_home(task) && may_move(self.view, self.service, task));
+        let mut risks = self.diverging_copies();
+        // A copy per node is no news if a label asks for it, or if it is named above.
+        let is_meant = |storage: &Storage| {
+            let volume_labels = storage.mount.volume.iter().map(|volume| &volume.labels);
+            volume_labels.chain([&self.service.spec.labels]).any(is_node_scoped)
+        };
+        let local = Vec::from_iter(local.into_iter().filter(|storage| risks.is_empty() && !is_meant(storage)));
         if !storage.is_empty() && !live.is_empty() && starts_first(self.service) {
             let says = format!(
                 "Its updates start the new task before the old one stops, so two tasks write to {} at once. A task \

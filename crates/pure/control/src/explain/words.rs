@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use skep_model::node::{Node, NodeState};
 use skep_model::task::Task;
+pub(super) use skep_model::time::in_words as span;
 use skep_store::View;
 
 /// `1 task`, `3 tasks`.
@@ -58,16 +58,5 @@ pub(super) fn state(state: NodeState) -> &'static str {
         NodeState::Down => "down",
         NodeState::Disconnected => "not connected to a manager",
         NodeState::Unknown => "silent since the leader changed",
-    }
-}
-
-/// A duration in its largest unit only: nobody needs the seconds of an hour.
-pub(super) fn span(time: Duration) -> String {
-    let seconds = usize::try_from(time.as_secs()).unwrap_or(usize::MAX);
-    match seconds {
-        0..120 => count(seconds, "second"),
-        120..7200 => count(seconds / 60, "minute"),
-        7200..172_800 => count(seconds / 3600, "hour"),
-        _ => count(seconds / 86_400, "day"),
     }
 }
