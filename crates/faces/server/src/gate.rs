@@ -44,7 +44,7 @@ pub(crate) async fn admit(
         (_, Need::Nothing | Need::Read) | (Role::Admin, _) | (Role::Operator(_), Need::AnyStack) => Ok(()),
         (_, Need::Admin) => Err(ApiError::forbidden("it needs the role admin")),
         (Role::ReadOnly, _) => Err(ApiError::forbidden("it needs the role operator or admin")),
-        (Role::Operator(stacks), Need::Service | Need::Secret | Need::Config | Need::Network) => {
+        (Role::Operator(stacks), Need::Service | Need::Secret | Need::Config | Need::Network | Need::VolumeHome) => {
             is_for_door = true;
             check_owner(&Operator { stacks, view: &state.node().view()? }, route, &request)
         }

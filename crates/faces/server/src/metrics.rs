@@ -1,6 +1,7 @@
 //! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
 
 mod resources;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -172,5 +173,6 @@ impl Page {
         self.gauge("swarm_manager_networks_total", &[], view.networks().count());
         self.gauge("swarm_manager_secrets_total", &[], view.secrets().count());
         self.gauge("swarm_manager_configs_total", &[], view.configs().count());
+        self.volumes(&view);
     }
 }

@@ -31,6 +31,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::log_search::routes,
         routes::tunnels::routes,
         routes::volume_files::routes,
+        routes::volume_homes::routes,
         routes::proxy::routes,
         routes::doctor::routes,
         routes::join_tokens::routes,

@@ -11,6 +11,7 @@ use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
     accounts, blobs, join_tokens, networks, nodes, proxy, resources, rollbacks, services, sessions, settings, swarm,
+    volumes,
 };
 use crate::request::Request;
 
@@ -42,6 +43,10 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
         Intent::RemoveNetwork { reference } => networks::remove(request, reference),
         Intent::UpdateNode { reference, version, spec } => nodes::update(request, reference, *version, spec),
         Intent::RemoveNode { reference, force } => nodes::remove(request, reference, *force),
+        Intent::MoveVolume { name, node } => volumes::move_to(request, name, node),
+        Intent::PromoteVolume { name, node, copy } => volumes::promote(request, name, node, copy.as_deref()),
+        Intent::ForgetVolume { name } => volumes::forget(request, name),
+        Intent::DiscardCopies { name, node, copy } => volumes::discard(request, name, node, copy.as_deref()),
         Intent::UpdateSwarm { version, spec, rotate, root } => swarm::update(request, *version, spec, *rotate, root),
         Intent::CreateJoinToken { role, life, uses } => join_tokens::create(request, *role, *life, *uses),
         Intent::RemoveJoinToken { reference } => join_tokens::remove(request, reference),
@@ -74,7 +79,8 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::UpdateBlob { .. }
         | Intent::RemoveBlob { .. }
         | Intent::CreateNetwork { .. }
-        | Intent::RemoveNetwork { .. } => request.operator().map(drop),
+        | Intent::RemoveNetwork { .. }
+        | Intent::MoveVolume { .. } => request.operator().map(drop),
         _ if request.caller.role == Role::Admin => Ok(()),
         _ => Err(Denied::Forbidden("it needs the role admin".into())),
     }

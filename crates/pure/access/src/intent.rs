@@ -44,6 +44,13 @@ pub enum Intent {
     UpdateNode { reference: String, version: u64, spec: NodeSpec },
     RemoveNode { reference: String, force: bool },
 
+    MoveVolume { name: String, node: String },
+    /// `copy` is the key of a copy that is set aside. Without it: the node's volume, or else its newest copy.
+    PromoteVolume { name: String, node: String, copy: Option<String> },
+    ForgetVolume { name: String },
+    /// Without `copy`: all copies that the node has set aside.
+    DiscardCopies { name: String, node: String, copy: Option<String> },
+
     /// A change of `spec.force_rotate` creates a new root, unless `root` has one.
     UpdateSwarm { version: u64, spec: Box<ClusterSpec>, rotate: RotateTokens, root: SigningRoot },
     /// `None` is no limit.

@@ -28,6 +28,7 @@ mod privilege;
 pub mod redact;
 mod request;
 mod routes;
+mod volume_use;
 
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ pub use denied::Denied;
 pub use facts::{Errand, Facts, ImageLookup, NewJoinToken, SwarmKeys};
 pub use images::ImageRights;
 pub use intent::{BlobKind, Intent, RegistryAuthFrom, RotateTokens, SigningRoot};
+pub use kinds::volumes::check_has_homes;
 pub use operator::Operator;
 pub use ports::{reserved_port, swarm_ports};
 pub use routes::Need;

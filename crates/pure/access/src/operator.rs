@@ -6,12 +6,14 @@ use skep_model::network::{MTU_OPTION, NetworkSpec};
 use skep_model::reference::Reference;
 use skep_model::service::ServiceSpec;
 use skep_model::task::{Mount, Task};
+use skep_model::volume::Volume;
 use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
-use skep_model::{Labels, STACK_LABEL};
+use skep_model::{Labels, NodeId, STACK_LABEL, ServiceId};
 use skep_store::{ObjectKey, View};
 
 use crate::privilege::{Boundary, asks_for_plain_volume, constraints};
 use crate::routes::Need;
+use crate::volume_use::{sets_of, stack_at_home, stack_on};
 
 /// The error says why the request is refused.
 pub(crate) type Verdict = Result<(), String>;
@@ -29,6 +31,7 @@ impl Operator<'_> {
             Need::Secret => self.view.find_secret(reference).ok().map(|secret| &secret.labels),
             Need::Config => self.view.find_config(reference).ok().map(|config| &config.labels),
             Need::Network => self.view.find_network(reference).ok().map(|network| &network.spec.labels),
+            Need::VolumeHome => return self.owns_volume(reference),
             _ => None,
         };
         labels.map_or(Ok(()), |labels| self.owns(labels))
@@ -43,6 +46,45 @@ impl Operator<'_> {
     /// Checks the access to a volume's files.
     pub fn may_open(&self, volume: ExistingVolume<'_>) -> Verdict {
         volume.check_owner(|stack| self.stacks.contains(stack))
+    }
+
+    /// Checks a volume that has a home. The name decides only about a volume that the swarm does not know.
+    fn owns_volume(&self, name: &str) -> Verdict {
+        if self.view.get::<Volume>(name).is_none() {
+            return self.may_name(name);
+        }
+        match stack_at_home(self.view, name) {
+            Some(stack) if self.stacks.contains(stack) => Ok(()),
+            Some("") => Err(format!("the volume {name} belongs to no stack")),
+            Some(stack) => Err(format!("the volume {name} belongs to the stack {stack:?}")),
+            None => Err(format!("no home has reported the stack of the volume {name}")),
+        }
+    }
+
+    /// Checks everything that a move touches: the volume, the services that it stops, their other volumes, which follow
+    /// it, and volumes of the same names on the target, which are set aside. Returns the services.
+    pub(crate) fn may_move(&self, name: &str, target: &NodeId) -> Result<Vec<ServiceId>, String> {
+        let sets = self
+            .view
+            .services()
+            .flat_map(|service| sets_of(self.view, service).into_iter().map(move |volumes| (service, volumes)));
+        let mut unrelated = Vec::from_iter(sets);
+        let mut unchecked = BTreeSet::from([name.to_owned()]);
+        let mut services = BTreeSet::new();
+        while let Some(name) = unchecked.pop_first() {
+            self.owns_volume(&name)?;
+            if stack_on(self.view, target, &name).is_some_and(|stack| !self.stacks.contains(stack)) {
+                return Err(format!("that node has a volume {name} that belongs to no stack of the role"));
+            }
+            for (service, volumes) in unrelated.extract_if(.., |(_, volumes)| volumes.contains(&name)) {
+                let user = &service.spec.name;
+                self.owns(&service.spec.labels)
+                    .map_err(|reason| format!("the service {user} uses {name}, and {reason}"))?;
+                services.insert(service.id.clone());
+                unchecked.extend(volumes);
+            }
+        }
+        Ok(Vec::from_iter(services))
     }
 
     /// Checks the labels of an object.

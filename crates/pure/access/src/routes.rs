@@ -15,7 +15,10 @@ pub enum Need {
     Config,
     Network,
     Container,
+    /// A volume of the node that serves the request.
     Volume,
+    /// A volume that has a home, on whichever node.
+    VolumeHome,
     /// Only for the caller who created it.
     Exec,
 }

@@ -36,6 +36,7 @@ pub mod join_token;
 pub mod monitoring;
 pub mod session;
 pub mod settings;
+pub mod volume_home;
 
 pub use error::{ConvertError, ErrorResponse};
 pub use filters::Filters;

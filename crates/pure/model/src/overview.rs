@@ -1,9 +1,12 @@
 //! The messages of `GET /skep/watch` and `GET /skep/logs`, which the dashboard and `skep top` show.
 
+mod volumes;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::volumes::{CopyRow, DrainPreview, DrainedVolume, FailedMove, MoveRow, VolumeRow, VolumeUser};
 use crate::explain::Finding;
 use crate::usage::Usage;
 
@@ -23,6 +26,8 @@ pub struct Overview {
     /// By the id of a node or task.
     pub usage: Rows<Usage>,
     pub alerts: Rows<String>,
+    /// Volumes of services, by name.
+    pub volumes: Rows<VolumeRow>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -101,6 +106,7 @@ impl Overview {
             tasks: rows(&self.tasks, &old.tasks),
             usage: rows(&self.usage, &old.usage),
             alerts: rows(&self.alerts, &old.alerts),
+            volumes: rows(&self.volumes, &old.volumes),
         }
     }
 
@@ -115,6 +121,7 @@ impl Overview {
         rows(&mut self.tasks, difference.tasks);
         rows(&mut self.usage, difference.usage);
         rows(&mut self.alerts, difference.alerts);
+        rows(&mut self.volumes, difference.volumes);
     }
 }
 

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::alerts::{Problems, SentAlerts};
-use skep_model::overview::{Overview, each};
+use skep_model::overview::{FailedMove, Overview, each};
 use skep_model::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
 use skep_model::usage::Usage;
 
 /// The one alert that every manager sends by itself.
 pub const NO_LEADER: &str = "no-leader/swarm";
+
+/// A move that the leader keeps trying is an alert from this many failures in a row.
+const FAILED_MOVES: u32 = 2;
 
 /// A certificate's name, and the start and end of its validity.
 pub type Validity = (String, Timestamp, Timestamp);
@@ -36,6 +39,16 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
     for (_, service) in each(&overview.services).filter(|(_, service)| service.failing) {
         let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |it| &it.says);
         add("task-failing", &service.name, format!("Service {} is failing. {reason}", service.name));
+    }
+    for (name, volume) in each(&overview.volumes) {
+        if let Some(task) = volume.waiting.first() {
+            add("volume-waiting", name, format!("Task {task} waits for its data: {}.", volume.obstacle));
+        }
+        // The alert lasts through the next attempt, and ends with a success or when the volume can stay.
+        let is_pursued = |failure: &&FailedMove| !failure.retry_at.is_empty() && failure.attempts >= FAILED_MOVES;
+        if let Some(FailedMove { reason, .. }) = volume.failure.as_ref().filter(is_pursued) {
+            add("volume-move-failing", name, format!("Volume {name} cannot be moved from {}: {reason}.", volume.home));
+        }
     }
     for (name, start, end) in certificates {
         // Renewal starts when a third of the time is left.
@@ -86,7 +99,7 @@ impl Alerts {
 
 #[cfg(test)]
 mod tests {
-    use skep_model::overview::NodeRow;
+    use skep_model::overview::{NodeRow, VolumeRow};
 
     use super::*;
 
@@ -128,6 +141,22 @@ mod tests {
             problems(&overview, &[], &Settings::default(), Timestamp::ZERO).contains_key("node-down/")
         };
         assert!(is_reported("down") && !is_reported("ready"));
+    }
+
+    #[test]
+    fn a_waiting_task_and_a_move_that_keeps_failing_are_alerts() {
+        let alerts = |volume: VolumeRow| {
+            let overview = Overview { volumes: [("data".into(), Some(volume))].into(), ..Overview::default() };
+            let found = problems(&overview, &[], &Settings::default(), Timestamp::ZERO);
+            Vec::from_iter(found.into_keys().filter(|key| key != NO_LEADER)).join(" ")
+        };
+        let failed = |attempts, retry_at: &str| VolumeRow {
+            failure: Some(FailedMove { attempts, retry_at: retry_at.into(), ..FailedMove::default() }),
+            ..VolumeRow::default()
+        };
+        assert_eq!(alerts(VolumeRow { waiting: vec!["db.1".into()], ..VolumeRow::default() }), "volume-waiting/data");
+        assert_eq!(alerts(failed(2, "soon")), "volume-move-failing/data");
+        assert_eq!([failed(1, "soon"), failed(5, "")].map(alerts), ["", ""]);
     }
 
     #[test]

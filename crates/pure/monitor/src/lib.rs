@@ -1,5 +1,5 @@
-//! Decides what operators see of a swarm: its overview, a day of usage, and alerts. Must not know how samples are taken
-//! or how alerts are sent.
+//! Decides what operators see of a swarm: its overview, its volumes, a day of usage, and alerts. Must not know how
+//! samples are taken or how alerts are sent.
 //!
 //! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`alerts`] and [`notices`].
 
@@ -11,6 +11,7 @@ mod metrics;
 pub mod notices;
 pub mod overview;
 pub mod sampling;
+pub mod volumes;
 
 pub use history::{Chart, History};
 pub use metrics::{Metrics, series_of};

@@ -8,6 +8,7 @@ use skep_model::node::{Node, NodeState};
 use skep_model::overview::{NodeRow, Overview, ServiceRow, TaskRow};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{Resources, Task, TaskSpec, TaskState, TaskStatus};
+use skep_model::volume::{Volume, mounts};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 
@@ -28,6 +29,7 @@ pub fn of(view: &View, leader: Option<&NodeId>, metrics: &Metrics, now: Timestam
         services: view.services().map(|it| (it.id.to_string(), Some(service_row(view, it, now)))).collect(),
         tasks: tasks.map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
         usage: usage.map(|(id, usage)| (id.clone(), Some(usage))).collect(),
+        volumes: crate::volumes::rows(view).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
         ..Overview::default()
     }
 }
@@ -129,12 +131,18 @@ fn is_failing(view: &View, service: &Service, counts: &TaskCounts, now: Timestam
     let has_given_up = is_short && failed().next().is_some();
     has_given_up
         || failed().filter(|it| now.since(it.status.at) < RECENT).count() >= 2
-        || tasks().any(|it| it.is_live() && !it.status.error.is_empty())
+        || tasks().any(|it| it.is_live() && !it.status.error.is_empty() && !awaits_move(view, service, it))
         || tasks().any(|task| task.slot.is_some() && is_away(view, task))
         || service
             .update_status
             .as_ref()
             .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+/// Whether a volume of the task is being moved. The task then waits as planned.
+fn awaits_move(view: &View, service: &Service, task: &Task) -> bool {
+    let homed = mounts::of_task(service, task);
+    homed.iter().filter_map(|mount| view.get::<Volume>(&mount.name)).any(|volume| volume.status.moving.is_some())
 }
 
 /// `web.1`, or `web.node2` in a global service.

@@ -65,7 +65,7 @@ fn answers_match_the_openapi_description() {
     for (method, path, options) in reads.chain(writes) {
         let responses = &description["paths"][path][method]["responses"];
         let content = &responses.get("201").unwrap_or(&responses["200"])["content"];
-        let url = path.replace("{id}", "stuck").replace("{name}", "data") + "?service=x";
+        let url = path.replace("{id}", "stuck").replace("{name}", "data").replace("{node}", "node1") + "?service=x";
         let (schema, text) = if let Some(schema) = content["application/json"].get("schema") {
             (schema, ask(&options, &url))
         } else if let Some(schema) = content["application/x-ndjson"].get("x-itemSchema") {

@@ -39,7 +39,7 @@ fn each_role_is_answered_as_the_table_says() {
     let path = |route: &str| {
         let route =
             route.replace("containers/{id}", "containers/x.1").replace("{*rest}", "a/b").replace("{*name}", "INVALID");
-        route.replace("{id}", "x").replace("{name}", "x").replace("{alias}", "x")
+        route.replace("{id}", "x").replace("{name}", "x").replace("{alias}", "x").replace("{node}", "node1")
     };
     let (all, mut wrong) =
         (Vec::from_iter(routes().iter().map(|row| format!("https://$NODE1{}", path(row[0])))), Vec::new());

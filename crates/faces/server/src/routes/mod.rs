@@ -29,4 +29,5 @@ pub(crate) mod tasks;
 pub(crate) mod tunnels;
 pub(crate) mod unserved;
 pub(crate) mod volume_files;
+pub(crate) mod volume_homes;
 pub(crate) mod volumes;

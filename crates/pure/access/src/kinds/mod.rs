@@ -13,3 +13,4 @@ pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod swarm;
+pub(crate) mod volumes;

@@ -5,6 +5,7 @@ use skep_model::labels::{self, Object};
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
 use skep_model::service::{Service, ServiceSpec};
+use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
@@ -33,10 +34,10 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
-    let ignored_labels = labels::warnings(Object::Container, &spec.task.container.labels);
+    let pitfalls = pitfalls(&spec);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
-    Ok(request.owning(used, admitted).creating(&id).warning(warning).warning(ignored_labels))
+    Ok(request.owning(used, admitted).creating(&id).warning(warning).warning(pitfalls))
 }
 
 pub(crate) fn update(
@@ -73,11 +74,11 @@ pub(crate) fn update(
     }
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, Some(present));
-    let ignored_labels = labels::warnings(Object::Container, &spec.task.container.labels);
+    let pitfalls = pitfalls(&spec);
     let used = labelled_objects(&spec);
     let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
-    Ok(request.owning(used, admitted).warning(warning).warning(ignored_labels))
+    Ok(request.owning(used, admitted).warning(warning).warning(pitfalls))
 }
 
 pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted> {
@@ -85,6 +86,18 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
     request.authorize(|operator| operator.owns(&service.spec.labels))?;
     let admitted = request.admit(vec![Change::RemoveService { service_id: service.id.clone() }]);
     Ok(request.owning([ObjectKey::Service(service.id.clone())], admitted))
+}
+
+/// Returns warnings about settings that are valid, but may not do what their user expects.
+fn pitfalls(spec: &ServiceSpec) -> Vec<String> {
+    let diverging = written_by_several(spec).map(|name| {
+        format!(
+            "several replicas write to the volume {name}, and each node has its own copy of it. Name it \
+             {name}-{{{{.Task.Slot}}}} to give each replica a volume that follows it, or set the label \
+             {SCOPE_LABEL}=node if a copy per node is meant"
+        )
+    });
+    labels::warnings(Object::Container, &spec.task.container.labels).into_iter().chain(diverging).collect()
 }
 
 fn unimplemented(text: &str) -> Denied {

@@ -6,6 +6,7 @@ mod no_escalation;
 mod privileges;
 mod rollbacks;
 mod services;
+mod volumes;
 
 use skep_model::cluster::Cluster;
 use skep_model::network::NetworkSpec;

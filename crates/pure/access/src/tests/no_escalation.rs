@@ -64,6 +64,7 @@ enum Step {
     Fail,
     Remove,
     OpenFiles(&'static str),
+    Move(&'static str),
 }
 
 fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
@@ -77,6 +78,7 @@ fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
         6 => select(vec![RollBackOnFailure, DropMounts, DropOthers]).prop_map(Step::Edit),
         5 => select(vec![Step::RollBack, Step::Fail, Step::Fail, Step::Fail, Step::Remove]),
         1 => select(&VOLUMES[..]).prop_map(Step::OpenFiles),
+        1 => select(&VOLUMES[..]).prop_map(Step::Move),
     ];
     prop::collection::vec((any::<bool>(), select(&SERVICES[..]), step), 1..60)
 }
@@ -188,6 +190,19 @@ impl World {
                 assert!(!is_open || volume.is_own(stack), "the operator of {stack} opens {volume_name}");
                 None
             }
+            (Step::Move(volume_name), _) => {
+                // A volume with options has no home, and an older swarm records none.
+                let is_homed = |volume: &&Volume| volume.options.is_empty() && self.swarm.view().is_migrated();
+                let volume = self.volumes.get(volume_name).filter(is_homed)?;
+                self.swarm.settle(volume_name, volume.labels.get(STACK_LABEL).map_or("", String::as_str));
+                self.swarm.report("n2", |_| ());
+                self.swarm.ask(&format!("operator:{stack}"), &volumes::move_to(volume_name, "n2")).ok()?;
+                assert!(volume.is_own(stack), "the operator of {stack} moves {volume_name}");
+                let mut strangers = self.books.iter().filter(|(service, _)| stack_of(service) != stack);
+                let stopped = strangers.find(|(_, books)| books.reached.contains(&format!("reading {volume_name}")));
+                assert_eq!(stopped.map(|(service, _)| service), None, "the operator of {stack} stops it");
+                None
+            }
             (_, None) => None,
             (Step::RollBack, Some(_)) => {
                 self.swarm.roll_back(&role, name).ok()?;
@@ -282,6 +297,8 @@ proptest! {
         let mut swarm = Swarm::of_format(if is_upgrading { Format::FIRST } else { Format::NEWEST });
         let role = "operator:shop,shop_eu".parse().unwrap();
         swarm.ask(ADMIN, &Intent::CreateToken { name: "ci".into(), role, digest: String::new(), life: None }).unwrap();
+        swarm.join("n1");
+        swarm.join("n2");
         let mut world = World { swarm, volumes: BTreeMap::new(), books: BTreeMap::new() };
         for (is_admin, name, step) in steps {
             let Some(is_admins_will) = world.step(is_admin, name, step) else { continue };

@@ -55,6 +55,13 @@ impl Node {
         }
     }
 
+    /// Returns the reply or the refusal that [`Node::write`] would give now, and writes nothing.
+    #[boxed]
+    pub async fn dry_run(&self, caller: &Caller, intent: &Intent) -> Result<Reply> {
+        let manager = self.inner.manager()?;
+        Ok(self.decide(&manager, &manager.view(), caller, intent).await?.reply)
+    }
+
     /// Waits until the view has this index of the log, or for [`CATCH_UP_TIMEOUT`].
     async fn await_index(&self, manager: &Manager, index: u64) {
         let mut changes = self.changes();

@@ -21,6 +21,7 @@ mod services;
 mod shorthand;
 mod swarm;
 mod tasks;
+mod volumes;
 
 use std::sync::Arc;
 

@@ -1,0 +1,113 @@
+//! Descriptions of volumes that have a home, for `GET /skep/volumes` and the overview. Times are RFC 3339, and empty if
+//! there is none.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VolumeRow {
+    pub name: String,
+    pub stack: String,
+    /// `ready`, `moving`, `preparing`, `unused`, `forgotten`, `every-host`, `ambiguous`, `unreachable`, `missing`,
+    /// `lost` or `failed`.
+    pub state: String,
+    /// The state in a sentence, with what to do about it.
+    pub summary: String,
+    /// True if the state needs somebody's attention.
+    pub failing: bool,
+    /// Hostname of the node that has the data; empty if there is none.
+    pub home: String,
+    #[serde(rename = "HomeID")]
+    pub home_id: String,
+    /// Size at the home's last measurement.
+    pub bytes: Option<u64>,
+    pub users: Vec<VolumeUser>,
+    /// Tasks that wait for the data, such as `db.1`.
+    pub waiting: Vec<String>,
+    /// The reason why the first of these tasks waits.
+    pub obstacle: String,
+    /// Copies other than the home's.
+    pub copies: Vec<CopyRow>,
+    /// The move that is requested or under way.
+    pub moving: Option<MoveRow>,
+    /// End of the last move that succeeded.
+    pub moved_at: String,
+    /// The last attempt to move, if it failed.
+    pub failure: Option<FailedMove>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VolumeUser {
+    /// The service's name, with the slot if the service has several: `db`, `etcd.2`.
+    pub name: String,
+    #[serde(rename = "ServiceID")]
+    pub service_id: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CopyRow {
+    pub node: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// Key of a copy that is set aside. It is empty for a volume that `docker volume ls` lists on its host.
+    pub key: String,
+    /// `volume`, `empty volume`, `set aside` or `being removed`.
+    pub state: String,
+    pub bytes: Option<u64>,
+    pub set_aside_at: String,
+    /// Time at which its host removes it; empty if it is kept.
+    pub remove_at: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MoveRow {
+    /// Hostname of the target.
+    pub to: String,
+    /// `request`, `drain`, `constraint`, or `companion` if it follows another volume of the same services.
+    pub cause: String,
+    /// `requested`, `copying` while its tasks run, `caught-up`, or `finishing` while they are stopped.
+    pub phase: String,
+    pub started_at: String,
+    /// Number of the round of copying, from 1. It is zero while no round is reported.
+    pub round: u32,
+    pub done_bytes: u64,
+    pub total_bytes: u64,
+    /// Estimated time of the last round, for which the tasks are stopped.
+    pub expected_pause_seconds: Option<f64>,
+    /// The phase and these numbers in words.
+    pub progress: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FailedMove {
+    pub at: String,
+    pub reason: String,
+    /// Number of attempts in a row that failed.
+    pub attempts: u32,
+    /// Time of the next attempt; empty if the volume can stay where it is.
+    pub retry_at: String,
+}
+
+/// The effect that draining a node would have on its volumes now.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DrainPreview {
+    pub volumes: Vec<DrainedVolume>,
+    /// Sentences about the drain as a whole.
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DrainedVolume {
+    pub name: String,
+    pub bytes: Option<u64>,
+    /// Hostname of the node that it would move to; empty if it stays.
+    pub to: String,
+    /// `moves to NODE`, or `stays: REASON`.
+    pub outcome: String,
+}

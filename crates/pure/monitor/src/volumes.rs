@@ -1,0 +1,274 @@
+//! Describes the volumes of services: their homes, copies and moves.
+//!
+//! No sentence here depends on the time, so that a row changes only with the state.
+
+mod moves;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use skep_control::volumes::{User, obstacle, preview_drain, users};
+use skep_model::node::{Node, NodeState};
+use skep_model::overview::{CopyRow, DrainPreview, DrainedVolume, VolumeRow, VolumeUser};
+use skep_model::resource::Stored;
+use skep_model::service::Mode;
+use skep_model::task::{Task, TaskState};
+use skep_model::volume::{Home, HostVolumes, Origin, Volume, mounts};
+use skep_model::{NodeId, STACK_LABEL, Timestamp};
+use skep_store::View;
+
+/// The words of [`VolumeRow::state`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Ready,
+    Moving,
+    Preparing,
+    Unused,
+    Forgotten,
+    EveryHost,
+    Ambiguous,
+    Unreachable,
+    Missing,
+    Lost,
+    Failed,
+}
+
+impl State {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Moving => "moving",
+            Self::Preparing => "preparing",
+            Self::Unused => "unused",
+            Self::Forgotten => "forgotten",
+            Self::EveryHost => "every-host",
+            Self::Ambiguous => "ambiguous",
+            Self::Unreachable => "unreachable",
+            Self::Missing => "missing",
+            Self::Lost => "lost",
+            Self::Failed => "failed",
+        }
+    }
+
+    fn is_failing(self) -> bool {
+        matches!(self, Self::Ambiguous | Self::Unreachable | Self::Missing | Self::Lost | Self::Failed)
+    }
+}
+
+const EMPTY_VOLUME: &str = "empty volume";
+
+/// Returns a row for each volume that the swarm has recorded, ordered by name.
+pub fn rows(view: &View) -> Vec<VolumeRow> {
+    if view.all::<Volume>().next().is_none() {
+        return Vec::new();
+    }
+    let users = users(view);
+    let mut copies = copies(view);
+    let described = view.all::<Volume>().map(|volume| {
+        let users = users.get(volume.name).map_or(&[][..], Vec::as_slice);
+        (volume.name.to_owned(), row(view, &volume, users, copies.remove(volume.name).unwrap_or_default()))
+    });
+    let mut rows = BTreeMap::from_iter(described);
+    add_waiting_tasks(view, &mut rows);
+    rows.into_values().collect()
+}
+
+fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<CopyRow>) -> VolumeRow {
+    let home = volume.status.home.node();
+    let at_home = home.and_then(|home| report(view, home)?.volumes.get(volume.name));
+    let (state, summary) = state(view, volume, &copies);
+    let is_retried = volume.status.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some());
+    let stack = at_home.map(|local| &local.stack).or_else(|| volume.spec.labels.get(STACK_LABEL));
+    VolumeRow {
+        name: volume.name.to_owned(),
+        stack: stack.cloned().unwrap_or_default(),
+        state: state.as_str().to_owned(),
+        summary,
+        failing: state.is_failing() || is_retried,
+        home: home.map(|home| hostname(view, home)).unwrap_or_default(),
+        home_id: home.map(NodeId::to_string).unwrap_or_default(),
+        bytes: at_home.and_then(|local| local.bytes),
+        users: user_rows(view, users),
+        waiting: Vec::new(),
+        obstacle: String::new(),
+        copies,
+        moving: moves::row(view, volume),
+        moved_at: time(volume.status.moved_at),
+        failure: volume.status.failure.as_ref().map(moves::failure),
+    }
+}
+
+fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow]) -> (State, String) {
+    let name = volume.name;
+    let promote = format!("`skep volume promote {name} NODE`");
+    let candidates = copies.iter().filter(|copy| copy.key.is_empty() && copy.state != EMPTY_VOLUME);
+    match &volume.status.home {
+        Home::Node { node, epoch, origin } => state_at_home(view, volume, node, *epoch, origin.as_ref()),
+        Home::Unused if candidates.count() > 1 => (
+            State::Ambiguous,
+            format!("Several nodes have a volume of this name. Choose the one with the data: {promote}."),
+        ),
+        Home::Unused => (State::Unused, "It has no home yet. The node of its first task becomes its home.".to_owned()),
+        Home::Forgotten => {
+            (State::Forgotten, "Its data was given up. The next task starts with an empty volume.".to_owned())
+        }
+        Home::EveryHost => (
+            State::EveryHost,
+            format!(
+                "Its tasks were running on several nodes when the swarm first saw it, so each node keeps its own copy. \
+                 {promote} makes one of them the data."
+            ),
+        ),
+    }
+}
+
+fn state_at_home(
+    view: &View,
+    volume: &Stored<'_, Volume>,
+    home: &NodeId,
+    epoch: u64,
+    origin: Option<&Origin>,
+) -> (State, String) {
+    let (name, host) = (volume.name, hostname(view, home));
+    let ways_out =
+        format!("take a copy with `skep volume promote {name} NODE`, or start empty with `skep volume forget {name}`");
+    let Some(node) = view.node(home) else {
+        return (State::Lost, format!("Its home was removed from the swarm. Join that host again, {ways_out}."));
+    };
+    if node.status.state == NodeState::Down {
+        return (State::Unreachable, format!("Its home, {host}, is down. Bring it back, {ways_out}."));
+    }
+    let Some(report) = report(view, home) else {
+        let summary = format!("Its home is {host}, which has not reported on it. skep 0.1.0 cannot, nor move it.");
+        return (State::Ready, summary);
+    };
+    let marker = volume.spec.marker(epoch);
+    let has_data = report.has(name, &marker);
+    let target = volume.status.moving.as_ref().map(|moving| &moving.to).or(volume.spec.move_to.as_ref());
+    match (report.problems.get(name), target) {
+        (_, None) if !has_data && report.removed.contains(&marker) => {
+            (State::Forgotten, format!("It was removed on {host}. The next task starts with an empty volume."))
+        }
+        _ if !has_data && origin.is_none() => (
+            State::Missing,
+            format!("Its home, {host}, no longer has its data. Mount or restore its folder there, {ways_out}."),
+        ),
+        (Some(problem), _) => (State::Failed, format!("Its home, {host}, reports: {}.", problem.trim_end_matches('.'))),
+        (None, _) if !has_data => (State::Preparing, format!("Its home, {host}, has not confirmed it yet.")),
+        (None, Some(to)) => (State::Moving, format!("It is being moved from {host} to {}.", hostname(view, to))),
+        (None, None) => (State::Ready, format!("Its data is on {host}.")),
+    }
+}
+
+fn user_rows(view: &View, users: &[User]) -> Vec<VolumeUser> {
+    let rows = users.iter().filter_map(|user| {
+        let spec = &view.service(&user.service_id)?.spec;
+        let name = match user.slot.filter(|_| !matches!(spec.mode, Mode::Replicated { replicas: 0 | 1 })) {
+            Some(slot) => format!("{}.{slot}", spec.name),
+            None => spec.name.clone(),
+        };
+        Some((name, user.service_id.to_string()))
+    });
+    BTreeMap::from_iter(rows).into_iter().map(|(name, service_id)| VolumeUser { name, service_id }).collect()
+}
+
+/// Returns the copies outside the homes, by the volume's name. It reads each report once.
+fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
+    let mut found = BTreeMap::<&str, Vec<CopyRow>>::new();
+    for node in view.nodes() {
+        let Some(report) = report(view, &node.id) else { continue };
+        let here = || CopyRow { node: hostname(view, &node.id), node_id: node.id.to_string(), ..CopyRow::default() };
+        for (name, local) in report.volumes.iter().filter(|(_, local)| !local.is_homeless) {
+            let Some(volume) = view.get::<Volume>(name) else { continue };
+            let is_data = matches!(&volume.status.home, Home::Node { node: home, epoch, origin }
+                if *home == node.id && (origin.is_some() || report.has(name, &volume.spec.marker(*epoch))));
+            if !is_data {
+                let state = if local.is_empty { EMPTY_VOLUME } else { "volume" }.to_owned();
+                found.entry(name).or_default().push(CopyRow { state, bytes: local.bytes, ..here() });
+            }
+        }
+        for (key, copy) in &report.set_aside {
+            let Some(volume) = view.get::<Volume>(&copy.name) else { continue };
+            let spent = volume.status.spent.iter().find(|spent| spent.node == node.id && spent.key == *key);
+            let is_due = spent.is_some_and(|spent| spent.kept_until.is_none());
+            found.entry(&copy.name).or_default().push(CopyRow {
+                key: key.clone(),
+                state: if is_due { "being removed" } else { "set aside" }.to_owned(),
+                bytes: copy.bytes,
+                set_aside_at: copy.since.to_string(),
+                remove_at: time(spent.and_then(|spent| spent.kept_until)),
+                ..here()
+            });
+        }
+    }
+    for copies in found.values_mut() {
+        copies.sort_by(|a, b| a.node.cmp(&b.node));
+    }
+    found
+}
+
+/// Lists each waiting task under those of its volumes that are not ready. If all are, they are the obstacle together.
+fn add_waiting_tasks(view: &View, rows: &mut BTreeMap<String, VolumeRow>) {
+    for service in view.services().filter(|service| mounts::may_have_homes(&service.spec, &service.spec.task.container))
+    {
+        // A task that its host has rejected still counts, because it stays wanted until it is replaced.
+        let is_due = |task: &Task| task.is_wanted() && task.status.state != TaskState::Complete;
+        for task in view.tasks_of_service(&service.id).filter(|task| is_due(task)) {
+            let Some(reason) = obstacle(view, task) else { continue };
+            let names = Vec::from_iter(mounts::of_task(service, task).into_iter().map(|mount| mount.name));
+            let is_ready = |row: &VolumeRow| row.state == State::Ready.as_str();
+            let are_all_ready = names.iter().filter_map(|name| rows.get(name)).all(is_ready);
+            for name in &names {
+                let Some(row) = rows.get_mut(name).filter(|row| are_all_ready || !is_ready(row)) else { continue };
+                if row.waiting.is_empty() {
+                    row.obstacle.clone_from(&reason);
+                }
+                if !row.waiting.contains(&task.slot_name()) {
+                    row.waiting.push(task.slot_name());
+                }
+            }
+        }
+    }
+}
+
+/// Says which volumes a drain of `node` would move, and which would stay.
+pub fn drain_preview(view: &View, node: &Node) -> DrainPreview {
+    let host = hostname(view, &node.id);
+    if !view.is_migrated() {
+        let note = "Its tasks move without their volumes, because the swarm still has hosts of an older release.";
+        return DrainPreview { volumes: Vec::new(), notes: vec![note.to_owned()] };
+    }
+    let volumes = Vec::from_iter(preview_drain(view, &node.id).into_iter().map(|drained| {
+        let (to, outcome) = match &drained.to {
+            Ok(to) => (hostname(view, to), format!("moves to {}", hostname(view, to))),
+            Err(reason) => (String::new(), format!("stays: {reason}")),
+        };
+        DrainedVolume { name: drained.name, bytes: drained.bytes, to, outcome }
+    }));
+    let mut notes = Vec::new();
+    if volumes.is_empty() {
+        notes.push(format!("No volume has its home on {host}, so a drain moves no data."));
+    }
+    if volumes.iter().any(|volume| !volume.to.is_empty()) {
+        notes.push(
+            "A task runs while its volumes are copied, and pauses for the last round. That round reads each changed \
+             file whole, so one large file that keeps changing makes the pause long."
+                .to_owned(),
+        );
+    }
+    DrainPreview { volumes, notes }
+}
+
+fn report<'a>(view: &'a View, node: &NodeId) -> Option<&'a HostVolumes> {
+    view.get::<HostVolumes>(node.as_str()).map(|stored| stored.spec)
+}
+
+/// A node that was removed has only its id.
+fn hostname(view: &View, id: &NodeId) -> String {
+    view.node(id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
+}
+
+fn time(time: Option<Timestamp>) -> String {
+    time.map(|time| time.to_string()).unwrap_or_default()
+}

@@ -1,0 +1,76 @@
+//! Describes the move of a volume.
+
+use std::time::Duration;
+
+use skep_model::overview::{FailedMove, MoveRow};
+use skep_model::resource::Stored;
+use skep_model::size::format_bytes;
+use skep_model::time::in_words;
+use skep_model::volume::{ArrivalState, MoveCause, MoveFailure, Volume};
+use skep_store::View;
+
+use super::{hostname, report, time};
+
+pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
+    let Some(moving) = &volume.status.moving else {
+        return volume.spec.move_to.as_ref().map(|to| MoveRow {
+            to: hostname(view, to),
+            cause: cause_word(MoveCause::Request).to_owned(),
+            phase: "requested".to_owned(),
+            progress: "waiting to begin".to_owned(),
+            ..MoveRow::default()
+        });
+    };
+    let arrival = report(view, &moving.to).and_then(|report| report.arrival(volume.name, moving.epoch));
+    let (round, done_bytes, total_bytes, pause) = match arrival {
+        Some(&ArrivalState::Copying { round, done_bytes, total_bytes, expected_pause }) => {
+            (round, done_bytes, total_bytes, expected_pause)
+        }
+        Some(&ArrivalState::CaughtUp { total_bytes, expected_pause }) => {
+            (0, total_bytes, total_bytes, Some(expected_pause))
+        }
+        Some(ArrivalState::Failed(_)) | None => (0, 0, 0, None),
+    };
+    let amount = format!("{} of {}", format_bytes(done_bytes), format_bytes(total_bytes));
+    let (phase, mut progress) = match arrival {
+        _ if moving.is_finishing() => ("finishing", "last round, with its tasks stopped".to_owned()),
+        Some(ArrivalState::CaughtUp { .. }) => ("caught-up", format!("{amount}, ready for the last round")),
+        Some(ArrivalState::Copying { .. }) => ("copying", format!("round {round}, {amount}")),
+        Some(ArrivalState::Failed(reason)) => ("copying", format!("failed: {reason}")),
+        None => ("copying", "beginning to copy".to_owned()),
+    };
+    progress.extend(pause.map(|pause| format!(", expected pause {}", pause_in_words(pause))));
+    Some(MoveRow {
+        to: hostname(view, &moving.to),
+        cause: cause_word(moving.cause).to_owned(),
+        phase: phase.to_owned(),
+        started_at: moving.started_at.to_string(),
+        round,
+        done_bytes,
+        total_bytes,
+        expected_pause_seconds: pause.map(|pause| pause.as_secs_f64()),
+        progress,
+    })
+}
+
+pub(super) fn failure(failure: &MoveFailure) -> FailedMove {
+    FailedMove {
+        at: failure.at.to_string(),
+        reason: failure.reason.clone(),
+        attempts: failure.attempts,
+        retry_at: time(failure.retry_at),
+    }
+}
+
+fn cause_word(cause: MoveCause) -> &'static str {
+    match cause {
+        MoveCause::Request => "request",
+        MoveCause::Drain => "drain",
+        MoveCause::Constraint => "constraint",
+        MoveCause::Companion => "companion",
+    }
+}
+
+fn pause_in_words(pause: Duration) -> String {
+    if pause < Duration::from_secs(1) { "under a second".to_owned() } else { in_words(pause) }
+}

@@ -1,0 +1,16 @@
+//! Reads the homes of volumes.
+
+use skep_cluster::Result;
+use skep_store::View;
+
+use super::Node;
+use super::door::node_error;
+
+impl Node {
+    /// Returns the view, or an error that names the hosts to upgrade if the swarm records no homes yet.
+    pub fn view_with_homes(&self) -> Result<View> {
+        let view = self.view()?;
+        skep_access::check_has_homes(&view).map_err(node_error)?;
+        Ok(view)
+    }
+}
