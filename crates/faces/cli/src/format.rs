@@ -42,6 +42,11 @@ impl List {
         self.print_values(columns, rows.into_iter().map(serde_json::to_value).collect::<Result<_, _>>()?)
     }
 
+    /// Whether the usual table is printed, so that remarks may follow it.
+    pub(crate) fn is_for_people(&self) -> bool {
+        !self.quiet && self.format.format == "table"
+    }
+
     fn print_values(&self, columns: &[&str], rows: Vec<Value>) -> anyhow::Result<()> {
         let fields = Vec::from_iter(columns.iter().map(|name| format!("{{{{.{name}}}}}")));
         print(&match &*self.format.format {

@@ -20,6 +20,7 @@ mod swarm;
 mod time;
 mod top;
 mod tunnel;
+mod volume;
 mod with_token;
 
 #[cfg(test)]
@@ -72,6 +73,10 @@ pub enum Command {
     Service(Group<service::ServiceCommand>),
     /// Commands for networks that `docker network` lacks
     Network(Group<network::NetworkCommand>),
+    /// See and move the volumes of services, on all nodes
+    ///
+    /// A named local volume has a home: the node that has its data. Its tasks run there, or wait.
+    Volume(Group<volume::VolumeCommand>),
     /// Manage the built-in proxy for HTTP and HTTPS
     ///
     /// Routes are labels of services: skep.http=app.example.com, or those of Traefik.
@@ -100,6 +105,7 @@ impl Command {
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
             Self::Service(it) => service::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
+            Self::Volume(group) => volume::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Proxy(it) => proxy::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::DialStdio(daemon) => tunnel::dial_stdio(&daemon).await?,
         }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use skep_model::overview::{Overview, each};
 use skep_model::usage::Usage;
 
+use crate::volume::words::{self, Listed};
+
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Kind {
     #[default]
@@ -14,6 +16,35 @@ pub(super) enum Kind {
     Task,
     Node,
     Container,
+    Volume,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Action {
+    Scale,
+    Forward,
+    Restart,
+    Rollback,
+    Drain,
+    Activate,
+    Promote,
+    Demote,
+    Move,
+    PromoteCopy,
+    Forget,
+    DiscardCopies,
+}
+
+impl Action {
+    /// Whether it asks for a number, a port or a node.
+    pub(super) fn takes_input(self) -> bool {
+        matches!(self, Self::Scale | Self::Forward | Self::Move | Self::PromoteCopy | Self::DiscardCopies)
+    }
+
+    /// Whether its effect on data is shown before the user confirms it.
+    pub(super) fn has_preview(self) -> bool {
+        matches!(self, Self::Drain | Self::PromoteCopy | Self::Forget | Self::DiscardCopies)
+    }
 }
 
 /// The object of a row.
@@ -38,13 +69,17 @@ pub(super) enum Page {
     Images,
     Alerts,
     Join,
+    Volumes,
+    Volume(Target),
+    /// The effect of an action with this input, while the user is asked to confirm it.
+    Preview(Action, Target, String),
     Logs(Target),
     Explain(Target),
     Help,
 }
 
-/// The pages of `:` and of the keys 1 to 8.
-pub(super) const JUMPS: [Page; 8] = [
+/// The pages of `:` and of the keys 1 to 9.
+pub(super) const JUMPS: [Page; 9] = [
     Page::Services(None),
     Page::Tasks(None),
     Page::Nodes,
@@ -53,6 +88,7 @@ pub(super) const JUMPS: [Page; 8] = [
     Page::Images,
     Page::Alerts,
     Page::Join,
+    Page::Volumes,
 ];
 
 #[derive(Clone, Default)]
@@ -79,7 +115,12 @@ impl Page {
     pub(super) fn title(&self) -> String {
         let name = format!("{self:?}").split('(').next().unwrap_or_default().to_lowercase();
         match self {
-            Self::Services(Some(of)) | Self::Tasks(Some(of)) | Self::Logs(of) | Self::Explain(of) => {
+            Self::Services(Some(of))
+            | Self::Tasks(Some(of))
+            | Self::Logs(of)
+            | Self::Explain(of)
+            | Self::Volume(of)
+            | Self::Preview(_, of, _) => {
                 format!("{name}({})", of.name)
             }
             _ => name,
@@ -98,7 +139,8 @@ impl Page {
             Self::Containers => &["NAME", "NODE", "STATUS", "IMAGE"],
             Self::Images => &["IMAGE", "NODE", "SIZE", "ID"],
             Self::Alerts => &["ALERT", "MESSAGE"],
-            Self::Join | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
+            Self::Volumes => &["NAME", "HOME", "STATE", "SIZE", "USED BY", "COPIES", "MOVE"],
+            Self::Join | Self::Volume(_) | Self::Preview(..) | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
         }
     }
 
@@ -110,6 +152,11 @@ impl Page {
             Self::Nodes => nodes(swarm),
             Self::Stacks => stacks(swarm),
             Self::Alerts => each(&swarm.alerts).map(|(id, text)| Row::new(Kind::None, id, &[id, text])).collect(),
+            Self::Volumes => volumes(swarm),
+            Self::Volume(of) => {
+                let volume = swarm.volumes.get(&of.id).and_then(Option::as_ref);
+                volume.into_iter().flat_map(words::details).map(Row::text).collect()
+            }
             Self::Help => include_str!("help.txt").lines().map(|line| Row::text(line.to_owned())).collect(),
             _ => return None,
         })
@@ -178,6 +225,15 @@ fn nodes(swarm: &Overview) -> Vec<Row> {
         let reserved = [percent(it.reserved_cpus, it.cpus), percent(it.reserved_memory as f64, size)].join(" / ");
         let cells = [&it.name, &it.state, &it.availability, role, &tasks, &cpu, &memory, &disk, &reserved];
         Row { usage, is_unwell: !it.problem.is_empty(), ..Row::new(Kind::Node, id, &cells) }
+    });
+    rows.collect()
+}
+
+fn volumes(swarm: &Overview) -> Vec<Row> {
+    let rows = each(&swarm.volumes).map(|(name, volume)| {
+        let shown = Listed::from(volume);
+        let cells = [shown.name, shown.home, shown.state, &shown.size, &shown.used_by, &shown.copies, &shown.progress];
+        Row { is_unwell: volume.failing, ..Row::new(Kind::Volume, name, &cells) }
     });
     rows.collect()
 }

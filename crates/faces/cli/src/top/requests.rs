@@ -16,9 +16,10 @@ use tokio::io::{AsyncBufRead, Lines};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
-use super::pages::{Kind, Page, Row, Target, bytes};
-use super::state::{Action, News};
+use super::pages::{Action, Kind, Page, Row, Target, bytes};
+use super::state::News;
 use crate::api::{Api, escaped};
+use crate::volume::{self, Sacrifice};
 use crate::{service, swarm, tunnel};
 
 pub(super) const WATCH: &str = "/skep/watch";
@@ -55,6 +56,10 @@ async fn follow(mut lines: Lines<impl AsyncBufRead + Unpin>, news: &Sender<News>
 pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
     let lines = match page {
         Page::Explain(of) => service::explain(&api, &of.id).await.map(|it| service::lines(&it)),
+        // A refusal can be longer than the line for notices.
+        Page::Preview(action, of, input) => {
+            preview(&api, action, &of, input.trim()).await.or_else(|error| Ok(vec![format!("{error:#}")]))
+        }
         Page::Join => join_commands(&api).await,
         Page::Logs(of) => logs(&api, &of, &news).await.map(|()| Vec::new()),
         Page::Containers => on_all_nodes(&api, "/containers/json?all=1", container, &news).await.map(|()| Vec::new()),
@@ -62,6 +67,23 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
         _ => return,
     };
     let _ = news.send(lines.map_or_else(failure, |lines| News::Rows(lines.into_iter().map(Row::text).collect()))).await;
+}
+
+/// Returns the change of a volume that an action stands for, if it gives data up.
+fn sacrifice(action: Action, node: &str) -> Option<Sacrifice> {
+    match action {
+        Action::PromoteCopy => Some(Sacrifice::Promote { node: node.to_owned(), copy: None }),
+        Action::Forget => Some(Sacrifice::Forget),
+        Action::DiscardCopies => Some(Sacrifice::Discard { node: node.to_owned(), copy: None }),
+        _ => None,
+    }
+}
+
+async fn preview(api: &Api, action: Action, target: &Target, input: &str) -> anyhow::Result<Vec<String>> {
+    match sacrifice(action, input) {
+        Some(sacrifice) => sacrifice.submit(api, &target.id, true).await,
+        None => Ok(volume::words::drain(&volume::drain_preview(api, &target.id).await?)),
+    }
 }
 
 async fn join_commands(api: &Api) -> anyhow::Result<Vec<String>> {
@@ -158,6 +180,13 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         return tunnel::forward(api, target.node.as_deref(), &target.id, Ipv4Addr::LOCALHOST.into(), ports, report)
             .await;
     }
+    if action == Action::Move {
+        volume::request_move(&api, &target.id, input.to_owned()).await?;
+        return Ok(format!("The move of {} is requested.", target.name));
+    }
+    if let Some(sacrifice) = sacrifice(action, input) {
+        return Ok(sacrifice.submit(&api, &target.id, false).await?.join(" "));
+    }
     let path = format!("/{}/{}", if target.kind == Kind::Node { "nodes" } else { "services" }, target.id);
     let Editable { version, mut spec } = api.get(&path).await?;
     let mut path = format!("{path}/update?version={}", version.index);
@@ -176,7 +205,7 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         Action::Activate => spec["Availability"] = json!("active"),
         Action::Promote => spec["Role"] = json!("manager"),
         Action::Demote => spec["Role"] = json!("worker"),
-        Action::Forward => {}
+        Action::Forward | Action::Move | Action::PromoteCopy | Action::Forget | Action::DiscardCopies => {}
     }
     api.post(&path, &spec).await?;
     Ok(format!("{} is being updated.", target.name))

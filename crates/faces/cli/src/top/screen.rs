@@ -5,8 +5,8 @@ use skep_model::overview::each;
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::pages::{Kind, Row};
-use super::state::{Action, Prompt, State};
+use super::pages::{Action, Kind, Row};
+use super::state::{Prompt, State};
 
 pub(super) type Line = StyledContent<String>;
 
@@ -89,7 +89,8 @@ fn remark(State { swarm, place, notice, .. }: &State) -> &str {
     let id = &place.selected.id;
     let of_service = || Some(&swarm.services.get(id)?.as_ref()?.finding.as_ref()?.says);
     let of_node = || Some(&swarm.nodes.get(id)?.as_ref()?.problem);
-    of_service().or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
+    let of_volume = || Some(&swarm.volumes.get(id).filter(|_| place.selected.kind == Kind::Volume)?.as_ref()?.summary);
+    of_volume().or_else(of_service).or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
 }
 
 fn last_line(state: &State) -> String {
@@ -100,6 +101,7 @@ fn last_line(state: &State) -> String {
         Kind::Task => "l logs  s shell  f forward",
         Kind::Container => "s shell  f forward",
         Kind::Node => "Enter tasks  D drain  A activate  P promote",
+        Kind::Volume => "Enter details  M move  P promote  F forget  X delete copies",
     };
     match &state.prompt {
         None => format!("{keys}  / filter  : jump  ? help  q quit"),
@@ -107,15 +109,20 @@ fn last_line(state: &State) -> String {
         Some((Prompt::Jump, input)) => format!(":{input}_"),
         Some((Prompt::Ask(Action::Scale, it), input)) => format!("Replicas of {}: {input}_", it.name),
         Some((Prompt::Ask(Action::Forward, it), input)) => format!("[LOCAL:]PORT of {}: {input}_", it.name),
-        Some((Prompt::Ask(action, it), _)) => format!("{action:?} {}? [y/N]", it.name),
+        Some((Prompt::Ask(Action::Move, volume), input)) => format!("Move {} to the node: {input}_", volume.name),
+        Some((Prompt::Ask(_, volume), input)) => format!("Node with the copy of {}: {input}_", volume.name),
+        Some((Prompt::Confirm(Action::PromoteCopy, _), node)) => format!("Promote the copy on {node}? [y/N]"),
+        Some((Prompt::Confirm(Action::DiscardCopies, _), node)) => format!("Delete the copies on {node}? [y/N]"),
+        Some((Prompt::Confirm(action, target), _)) => format!("{action:?} {}? [y/N]", target.name),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use crossterm::event::KeyCode;
-    use skep_model::overview::NodeRow;
+    use skep_model::overview::{NodeRow, VolumeRow};
 
+    use super::super::pages::Page;
     use super::super::state::Effect;
     use super::*;
 
@@ -137,6 +144,19 @@ mod tests {
         assert_eq!(press(&mut state, "3jDn"), None);
         add_node(&mut state, "node1");
         assert!(matches!(press(&mut state, "Dy"), Some(Effect::Act(Action::Drain, it, _)) if it.id == "node10"));
+    }
+
+    #[test]
+    fn a_promotion_asks_for_the_node_and_shows_its_effect_before_the_yes() {
+        let mut state = State::new(String::new());
+        state.swarm.volumes.insert("data".into(), Some(VolumeRow { name: "data".into(), ..VolumeRow::default() }));
+        assert_eq!(press(&mut state, "9Pnode2"), None);
+        let preview = state.press(KeyCode::Enter);
+        assert!(matches!(preview, Some(Effect::Load(Page::Preview(Action::PromoteCopy, _, node))) if node == "node2"));
+        assert_eq!(state.press(KeyCode::Down), None);
+        let act = press(&mut state, "y");
+        assert!(matches!(act, Some(Effect::Act(Action::PromoteCopy, to, node)) if to.id == "data" && node == "node2"));
+        assert_eq!(state.place.page, Page::Volumes);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crossterm::event::KeyCode;
 use skep_model::overview::Overview;
 
-use super::pages::{JUMPS, Kind, Page, Row, Target};
+use super::pages::{Action, JUMPS, Kind, Page, Row, Target};
 
 const MAX_LOADED_ROWS: usize = 5000;
 
@@ -20,18 +20,6 @@ pub(super) enum News {
     Notice(String),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Action {
-    Scale,
-    Forward,
-    Restart,
-    Rollback,
-    Drain,
-    Activate,
-    Promote,
-    Demote,
-}
-
 #[derive(Debug, PartialEq)]
 pub(super) enum Effect {
     Quit,
@@ -44,7 +32,10 @@ pub(super) enum Effect {
 pub(super) enum Prompt {
     Filter,
     Jump,
+    /// Asks for the action's input.
     Ask(Action, Target),
+    /// Asks for a yes.
+    Confirm(Action, Target),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -144,7 +135,9 @@ impl State {
 
     pub(super) fn press(&mut self, key: KeyCode) -> Option<Effect> {
         self.notice.clear();
-        if let Some((prompt, input)) = self.prompt.take() {
+        let scrolls_preview = matches!(self.place.page, Page::Preview(..))
+            && matches!(key, KeyCode::Down | KeyCode::Up | KeyCode::PageDown | KeyCode::PageUp);
+        if let Some((prompt, input)) = self.prompt.take_if(|_| !scrolls_preview) {
             return self.edit(prompt, input, key);
         }
         let screen = self.extent.1 as isize;
@@ -160,7 +153,7 @@ impl State {
             KeyCode::Char(':') => self.prompt = Some((Prompt::Jump, String::new())),
             KeyCode::Char('o') => self.order = [Order::Cpu, Order::Memory, Order::Name][self.order as usize],
             KeyCode::Char('?') => return self.open(Page::Help),
-            KeyCode::Char(digit @ '1'..='8') => return self.open(JUMPS[digit as usize - '1' as usize].clone()),
+            KeyCode::Char(digit @ '1'..='9') => return self.open(JUMPS[digit as usize - '1' as usize].clone()),
             KeyCode::Esc if !self.place.filter.is_empty() => self.place.filter.clear(),
             KeyCode::Esc => {
                 self.place = self.earlier.pop()?;
@@ -196,6 +189,7 @@ impl State {
             (Kind::Service | Kind::Node, '\n') => return self.open(Page::Tasks(Some(target))),
             (Kind::Stack | Kind::Service | Kind::Task, '\n' | 'l') => return self.open(Page::Logs(target)),
             (Kind::Service, 'e') => return self.open(Page::Explain(target)),
+            (Kind::Volume, '\n') => return self.open(Page::Volume(target)),
             (Kind::Task | Kind::Container, 's') => return Some(Effect::Shell(target)),
             (Kind::Task | Kind::Container, 'f') => Action::Forward,
             (Kind::Service, 'S') => Action::Scale,
@@ -205,16 +199,35 @@ impl State {
             (Kind::Node, 'A') => Action::Activate,
             (Kind::Node, 'P') => Action::Promote,
             (Kind::Node, 'W') => Action::Demote,
+            (Kind::Volume, 'M') => Action::Move,
+            (Kind::Volume, 'P') => Action::PromoteCopy,
+            (Kind::Volume, 'F') => Action::Forget,
+            (Kind::Volume, 'X') => Action::DiscardCopies,
             _ => return None,
         };
+        if !action.takes_input() {
+            return self.confirm(action, target, String::new());
+        }
         self.prompt = Some((Prompt::Ask(action, target), String::new()));
         None
     }
 
+    fn confirm(&mut self, action: Action, target: Target, input: String) -> Option<Effect> {
+        self.prompt = Some((Prompt::Confirm(action, target.clone()), input.clone()));
+        if action.has_preview() { self.open(Page::Preview(action, target, input)) } else { None }
+    }
+
     fn edit(&mut self, prompt: Prompt, mut input: String, key: KeyCode) -> Option<Effect> {
         match (&prompt, key) {
-            (Prompt::Ask(action, target), _) if !matches!(action, Action::Scale | Action::Forward) => {
+            (Prompt::Confirm(action, target), _) => {
+                // The page below a preview comes from the overview, so it needs no loading.
+                if let Some(place) = self.earlier.pop_if(|_| action.has_preview()) {
+                    self.place = place;
+                }
                 return (key == KeyCode::Char('y')).then(|| Effect::Act(*action, target.clone(), input));
+            }
+            (Prompt::Ask(action, target), KeyCode::Enter) if action.has_preview() => {
+                return self.confirm(*action, target.clone(), input);
             }
             (Prompt::Ask(action, target), KeyCode::Enter) => return Some(Effect::Act(*action, target.clone(), input)),
             (Prompt::Jump, KeyCode::Enter) => match JUMPS.into_iter().find(|page| page.title().starts_with(&input)) {
