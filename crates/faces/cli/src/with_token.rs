@@ -14,6 +14,7 @@ use hyper::header::{HeaderValue, UPGRADE};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_api::ErrorResponse;
+use skep_os::unread::{self, KnownClient, Watched};
 use tokio::net::UnixListener;
 
 use crate::api::Api;
@@ -52,16 +53,22 @@ impl WithToken {
 async fn serve(listener: UnixListener, api: Api) {
     while let Ok((stream, _)) = listener.accept().await {
         let api = api.clone();
-        let service = hyper::service::service_fn(move |request| {
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let api = api.clone();
-            async move { Ok::<_, Infallible>(pass_on(&api, request).await) }
+            async move {
+                let (request, unread) = unread::watch(request);
+                let mut response = pass_on(&api, request).await;
+                response.extensions_mut().insert(KnownClient);
+                unread.discard(&response);
+                Ok::<_, Infallible>(response)
+            }
         });
         let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
         tokio::spawn(connection.with_upgrades());
     }
 }
 
-async fn pass_on(api: &Api, mut request: Request<Incoming>) -> Response<Either<Incoming, Full<Bytes>>> {
+async fn pass_on(api: &Api, mut request: Request<Watched<Incoming>>) -> Response<Either<Incoming, Full<Bytes>>> {
     let client = hyper::upgrade::on(&mut request);
     if let Ok(host) = api.host().parse() {
         request.headers_mut().insert("host", host);
@@ -99,4 +106,28 @@ fn refusal(error: skep_client::Error) -> Response<Full<Bytes>> {
     *response.status_mut() = status;
     response.headers_mut().insert("content-type", HeaderValue::from_static("application/json"));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_program_that_is_still_sending_learns_that_the_daemon_is_down() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("docker.sock");
+        let daemon = skep_client::Client::new(format!("unix://{}", directory.path().join("absent").display()));
+        tokio::spawn(serve(UnixListener::bind(&socket).unwrap(), Api(daemon)));
+        let body = vec![0; 32 << 20];
+        let head = format!("POST /build HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
+        let mut stream = UnixStream::connect(&socket).await.unwrap();
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream.write_all(&body).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.contains("cannot connect to the daemon"), "{response}");
+    }
 }

@@ -15,6 +15,7 @@ use skep_api::shape::Conversion;
 use skep_api::version::{UNVERSIONED, split_path};
 use skep_model::access::Role;
 use skep_node::audit;
+use skep_os::unread::{self, KnownClient};
 use skep_telemetry::otlp::Span;
 
 use crate::auth::{Caller, Credential};
@@ -67,7 +68,11 @@ impl App {
         if let Some(Ok(parent)) = span.as_ref().map(|span| span.traceparent().parse()) {
             request.headers_mut().insert("traceparent", parent);
         }
-        let mut response = self.enter(request, peer).await.into_response();
+        let mut is_known = matches!(self.entrance, Entrance::Owner | Entrance::Managers);
+        let mut response = self.enter(request, peer, &mut is_known).await.into_response();
+        if is_known {
+            response.extensions_mut().insert(KnownClient);
+        }
         if let Some(span) = span {
             span.end(response.status().as_u16());
         }
@@ -85,7 +90,8 @@ impl App {
         response
     }
 
-    async fn enter(&self, mut request: Request<Body>, peer: String) -> Result<Response<Body>> {
+    /// Sets `is_known` if the request has a valid token or session, also if it is then refused.
+    async fn enter(&self, mut request: Request<Body>, peer: String, is_known: &mut bool) -> Result<Response<Body>> {
         strip_version(&mut request)?;
         let route = self.find_route(&mut request)?;
         let is_head = request.method() == Method::HEAD;
@@ -95,7 +101,13 @@ impl App {
                 route.call(limit_body(route, request)?, self.state.clone()).await
             }
             Entrance::Owner | Entrance::Managers => self.serve(route, limit_body(route, request)?, peer).await,
-            Entrance::ReadOnly | Entrance::Web => self.serve_by_role(route, request, peer).boxed().await?,
+            Entrance::ReadOnly | Entrance::Web => {
+                let credential = self.credential(&mut request)?;
+                let is_anonymous = credential == Credential::Socket;
+                let caller = Caller::identify(self.state.node(), credential)?;
+                *is_known = !is_anonymous;
+                self.serve_by_role(route, request, caller, peer).boxed().await?
+            }
         };
         Ok(if is_head { without_body(response) } else { converted(response, conversion).await })
     }
@@ -113,17 +125,20 @@ impl App {
         Ok(if route.need == Need::Nothing && self.entrance != Entrance::Web { &router::UNKNOWN } else { route })
     }
 
+    fn credential(&self, request: &mut Request<Body>) -> Result<Credential> {
+        let of_socket = (self.entrance == Entrance::ReadOnly).then_some(Credential::Socket);
+        Credential::take(request)?
+            .or(of_socket)
+            .ok_or_else(|| ApiError::unauthorized("sign in, or send the header `Authorization: Bearer TOKEN`"))
+    }
+
     async fn serve_by_role(
         &self,
         route: &'static Route,
-        mut request: Request<Body>,
+        request: Request<Body>,
+        caller: Caller,
         peer: String,
     ) -> Result<Response<Body>> {
-        let credential =
-            Credential::take(&mut request)?.or((self.entrance == Entrance::ReadOnly).then_some(Credential::Socket));
-        let credential = credential
-            .ok_or_else(|| ApiError::unauthorized("sign in, or send the header `Authorization: Bearer TOKEN`"))?;
-        let caller = Caller::identify(self.state.node(), credential)?;
         let who = format!("{} ({peer})", caller.name);
         let is_limited = caller.role != Role::Admin;
         let ticket = self.quota.admit(&caller.name, !is_limited)?;
@@ -169,7 +184,12 @@ impl App {
         let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
             request.extensions_mut().extend(extensions.clone());
             let (app, who) = (app.clone(), who.clone());
-            async move { Ok::<_, Infallible>(app.serve(route, request.map(Body::new), who).await) }
+            async move {
+                let (request, unread) = unread::watch(request);
+                let response = app.serve(route, request.map(Body::new), who).await;
+                unread.discard(&response);
+                Ok::<_, Infallible>(response)
+            }
         });
         let connection = TokioIo::new(Connection::Manager(theirs));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(connection, service).with_upgrades());

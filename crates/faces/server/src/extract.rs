@@ -121,7 +121,9 @@ impl<S: Send + Sync> FromRequest<S> for RawJson {
 /// Applies the route's size limit: at once if the request announces its length, else while the body is read.
 pub(crate) fn limit_body(route: &Route, request: Request) -> Result<Request> {
     let Some(max_bytes) = route.max_body_bytes.filter(|_| !request.body().is_end_stream()) else { return Ok(request) };
-    if request.body().size_hint().lower() > max_bytes as u64 {
+    // A body that comes through the proxy does not know its length.
+    let announced = header(request.headers(), "content-length").parse().unwrap_or(request.body().size_hint().lower());
+    if announced > max_bytes as u64 {
         return Err(too_large(&format!("the limit of {max_bytes} bytes")));
     }
     Ok(request.map(|body| Body::new(Limited::new(body, max_bytes))))
@@ -206,6 +208,8 @@ mod tests {
         let limited = |body| limit_body(&route, Request::new(body)).map(Request::into_body);
         let chunked = |text| Body::from_stream(futures_util::stream::iter([Ok::<&str, Infallible>(text)]));
         assert_eq!(limited(Body::from("12345")).unwrap_err().status, 413);
+        let announced = Request::builder().header("content-length", 5).body(chunked("")).unwrap();
+        assert_eq!(limit_body(&route, announced).unwrap_err().status, 413);
         assert_eq!(read_body(limited(chunked("12345")).unwrap()).await.unwrap_err().status, 413);
         assert_eq!(read_body(limited(chunked("1234")).unwrap()).await.unwrap(), "1234");
     }

@@ -1,9 +1,7 @@
 //! Accepts connections, and serves HTTP on them.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
@@ -11,14 +9,14 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::Request;
 use axum::routing::get;
-use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::body::{Body as _, Frame, Incoming as IncomingBody, SizeHint};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming as IncomingBody;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use skep_os::unread;
 use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,8 +29,6 @@ use crate::{boxed, metrics, monitor};
 
 /// Time that running requests have to end when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for a client to send a body that nobody needs.
-const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the head of a request, including the idle time before it. dockerd has the same.
 const HEAD_DEADLINE: Duration = Duration::from_secs(300);
 /// Connections on the read-only socket, also idle ones. Any container that mounts it can open them.
@@ -51,8 +47,13 @@ impl Server {
         monitor::start(&state);
         let mut loops = tokio::task::JoinSet::new();
         for listener in listeners {
-            let entrance = if matches!(listener, Listener::ReadOnly(_)) { Entrance::ReadOnly } else { Entrance::Owner };
-            loops.spawn(accept_loop(listener, app.at(entrance), stop.clone(), connections.clone()));
+            let (app, max_connections) = match listener {
+                Listener::ReadOnly(_) => (app.at(Entrance::ReadOnly), MAX_READ_ONLY_CONNECTIONS),
+                Listener::Unix { .. } | Listener::Tcp { .. } => (app.at(Entrance::Owner), Semaphore::MAX_PERMITS),
+            };
+            let stopping = stop.clone();
+            let handle = move |connection| serve(connection, app.clone(), stopping.clone()).boxed();
+            loops.spawn(accept_loop(listener, max_connections, Arc::new(handle), stop.clone(), connections.clone()));
         }
         loops.spawn(serve_managers(state.node().connections(), app.clone(), stop.clone(), connections.clone()));
         while loops.join_next().await.is_some() {}
@@ -82,9 +83,18 @@ pub async fn serve_metrics(mut listener: TcpListener, state: ServerState) {
     }
 }
 
-async fn accept_loop(listener: Listener, app: App, stop: CancellationToken, connections: TaskTracker) {
-    let is_limited = matches!(listener, Listener::ReadOnly(_));
-    let places = Arc::new(Semaphore::new(if is_limited { MAX_READ_ONLY_CONNECTIONS } else { Semaphore::MAX_PERMITS }));
+/// Serves one connection until it ends.
+type Handler = Arc<dyn Fn(Connection) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// Closes connections beyond `max_connections` at once.
+async fn accept_loop(
+    listener: Listener,
+    max_connections: usize,
+    handle: Handler,
+    stop: CancellationToken,
+    connections: TaskTracker,
+) {
+    let places = Arc::new(Semaphore::new(max_connections));
     let mut has_warned = false;
     loop {
         let accepted = tokio::select! {
@@ -95,18 +105,15 @@ async fn accept_loop(listener: Listener, app: App, stop: CancellationToken, conn
             Ok(incoming) => {
                 let Ok(place) = places.clone().try_acquire_owned() else {
                     if !std::mem::replace(&mut has_warned, true) {
-                        tracing::warn!(
-                            limit = MAX_READ_ONLY_CONNECTIONS,
-                            "too many connections on the read-only socket"
-                        );
+                        tracing::warn!(limit = max_connections, "too many connections on the read-only socket");
                     }
                     continue;
                 };
-                let (app, stop) = (app.clone(), stop.clone());
+                let handle = handle.clone();
                 connections.spawn(async move {
                     let _place = place;
                     match incoming.establish().await {
-                        Ok(connection) => serve(connection, app, stop).await,
+                        Ok(connection) => handle(connection).await,
                         // Names the cause of a refused certificate, such as X.509 version 1.
                         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
                             tracing::warn!(%error, "TLS handshake failed")
@@ -154,8 +161,12 @@ async fn serve(connection: Connection, app: App, stop: CancellationToken) {
     let requester = connection.requester();
     let service = hyper::service::service_fn(move |request: Request<IncomingBody>| {
         let (app, requester) = (app.clone(), requester.clone());
-        let request = request.map(|body| Body::new(WholeBody(Some(body))));
-        async move { Ok::<_, Infallible>(app.answer(request, requester).await) }
+        async move {
+            let (request, unread) = unread::watch(request);
+            let response = app.answer(request.map(Body::new), requester).await;
+            unread.discard(&response);
+            Ok::<_, Infallible>(response)
+        }
     });
     let connection = protocol().serve_connection(TokioIo::new(connection), service).with_upgrades();
     let mut connection = std::pin::pin!(connection);
@@ -171,47 +182,11 @@ async fn serve(connection: Connection, app: App, stop: CancellationToken) {
     }
 }
 
-/// Body of a request. What its handler does not read is read afterwards: a client that is still sending, such as
-/// `docker build` to a refusal, would otherwise find the connection closed and not see the response.
-struct WholeBody(Option<IncomingBody>);
-
-impl hyper::body::Body for WholeBody {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        match &mut self.0 {
-            Some(body) => Pin::new(body).poll_frame(context),
-            None => Poll::Ready(None),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(IncomingBody::is_end_stream)
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map(IncomingBody::size_hint).unwrap_or_default()
-    }
-}
-
-impl Drop for WholeBody {
-    fn drop(&mut self) {
-        let unread = self.0.take().filter(|body| !body.is_end_stream());
-        if let (Some(mut body), Ok(runtime)) = (unread, Handle::try_current()) {
-            let read = async move { while let Some(Ok(_)) = body.frame().await {} };
-            runtime.spawn(tokio::time::timeout(UNREAD_TIMEOUT, read));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use http::Response;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{UnixListener, UnixStream};
 
     use super::*;
 
@@ -228,5 +203,30 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(200)).await;
         }
         served.abort();
+    }
+
+    #[tokio::test]
+    async fn connections_beyond_the_limit_are_closed_until_others_end() {
+        let name = format!("\0skep-test-{}", crate::auth::token::random());
+        let listener = Listener::ReadOnly(UnixListener::bind(&name).unwrap());
+        let greet = |mut connection: Connection| {
+            let until_closed = async move {
+                connection.write_u8(1).await.unwrap();
+                connection.read_to_end(&mut Vec::new()).await.unwrap();
+            };
+            until_closed.boxed()
+        };
+        let connections = TaskTracker::new();
+        tokio::spawn(accept_loop(listener, 2, Arc::new(greet), CancellationToken::new(), connections.clone()));
+        let connect = async || {
+            let mut stream = UnixStream::connect(&name).await.unwrap();
+            stream.read_u8().await.is_ok().then_some(stream)
+        };
+        let streams = [connect().await, connect().await, connect().await];
+        assert_eq!(streams.each_ref().map(Option::is_some), [true, true, false]);
+        drop(streams);
+        connections.close();
+        connections.wait().await;
+        assert!(connect().await.is_some());
     }
 }

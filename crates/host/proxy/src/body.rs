@@ -11,6 +11,7 @@ use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, BodyStream};
 use hyper::body::{Frame, Incoming, SizeHint};
+use skep_os::unread::Watched;
 
 pub(crate) type Request = http::Request<Body>;
 pub(crate) type Response = http::Response<Body>;
@@ -29,15 +30,18 @@ impl Default for Body {
 
 impl Body {
     /// Wraps the body of a client's request, so that reading fails if the client sends nothing for `patience`.
-    pub(crate) fn of_client(body: Incoming, patience: Duration) -> Self {
+    pub(crate) fn of_client(body: Watched<Incoming>, patience: Duration) -> Self {
         if hyper::body::Body::is_end_stream(&body) {
             return Self::default();
         }
-        let next = move |mut body: Self| async move {
-            let frame = tokio::time::timeout(patience, body.frame()).await?.transpose()?;
-            Ok(frame.map(|frame| (frame, body)))
+        let next = move |mut body: Watched<Incoming>| async move {
+            let Ok(frame) = tokio::time::timeout(patience, body.frame()).await else {
+                body.abandon();
+                return Err(io::Error::from(io::ErrorKind::TimedOut));
+            };
+            Ok(frame.transpose().map_err(io::Error::other)?.map(|frame| (frame, body)))
         };
-        Self::Stream(stream::try_unfold(Self::Incoming(body), next).fuse().boxed())
+        Self::Stream(stream::try_unfold(body, next).fuse().boxed())
     }
 
     pub(crate) fn try_clone(&self) -> Option<Self> {

@@ -13,7 +13,7 @@ use http::header::{CONNECTION, HOST};
 use http::request::Parts;
 use http::{StatusCode, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
-use skep_os::locked;
+use skep_os::{locked, unread};
 use skep_routes::config::{EntryPoint, Traffic};
 use skep_routes::rule::Subject;
 use skep_routes::service::Scheme;
@@ -38,6 +38,7 @@ pub(crate) async fn serve(
 ) -> io::Result<http::Response<Recorded>> {
     let table = client.live.load_full();
     let config = &*table.plan.config;
+    let (request, unread) = unread::watch(request);
     let (mut head, body) = request.into_parts();
     let mut record = Recorded::begin(&client, &head);
     let mut exchange = Exchange::new(&table, &client);
@@ -85,6 +86,7 @@ pub(crate) async fn serve(
         response.headers_mut().insert(header::REQUEST_ID, id);
     }
     *response.version_mut() = Version::HTTP_11;
+    unread.discard(&response);
     Ok(response.map(|body| {
         record.body = body;
         record

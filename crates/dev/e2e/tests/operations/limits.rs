@@ -66,6 +66,28 @@ fn large_bodies_are_refused_before_they_are_sent() {
 }
 
 #[test]
+fn a_refusal_reaches_a_client_that_is_still_sending() {
+    let Some(shell) = swarm(1, 1) else { return };
+    let [admin, reader] = ["admin", "read-only"].map(|role| Caller::with_token(&shell, role, role).token);
+    // Callers who are not signed in may send 16 MiB.
+    for (token, request, mebibytes, refusal) in [
+        ("unknown", "POST /build", 15, "401"),
+        (&reader, "POST /build", 20, "403"),
+        (&admin, "POST /services/create", 20, "413"),
+        (&admin, "PUT /skep/nodes/node2/skep/volumes/absent/file?path=a", 20, "404"),
+    ] {
+        let bytes = mebibytes << 20;
+        let headers = format!("HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {token}", shell.lab.address(1));
+        shell.write("first", &format!("{request} {headers}\r\nContent-Length: {bytes}\r\n\r\n"));
+        // The second request is answered only if the whole body of the first was read.
+        shell.write("second", &format!("GET / {headers}\r\nConnection: close\r\n\r\n"));
+        let send = format!("(cat first; head -c {bytes} /dev/zero; cat second) | openssl s_client -quiet $NODE1:443");
+        let statuses = shell.sh(&format!("{send} | grep -ao 'HTTP/1.1 [0-9]*'")).ok();
+        assert_eq!(statuses, format!("HTTP/1.1 {refusal}\nHTTP/1.1 200"), "{request}");
+    }
+}
+
+#[test]
 fn streams_and_terminals_use_up_only_their_callers_share() {
     let Some(shell) = swarm(1, 0) else { return };
     let files = getrlimit(Resource::Nofile);

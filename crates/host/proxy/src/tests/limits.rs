@@ -1,5 +1,9 @@
 //! Limits of rates, parallel requests, sizes and times.
 
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use hyper_util::rt::TokioExecutor;
+
 use super::*;
 
 #[tokio::test]
@@ -108,4 +112,37 @@ async fn closing_the_proxy_lets_a_current_request_finish() {
     };
     assert_eq!(tokio::join!(host.get("app/hold"), close).0.text(), "a");
     assert_eq!(host.proxy.listeners(), []);
+}
+
+/// More than the buffers of a connection hold, and less than the proxy reads of a refused body.
+const UPLOAD_BYTES: usize = 15 << 20;
+
+#[tokio::test]
+async fn a_client_that_reads_only_after_sending_gets_its_refusal() {
+    let task = Server::start("a");
+    let host = Host::serving(&format!("{APP} R.app.middlewares=m M.m.buffering.maxrequestbodybytes=10"), &[&task]);
+    let body = "x".repeat(UPLOAD_BYTES);
+    for (name, status) in [("unknown", 404), ("app", 413), ("a/b", 400)] {
+        let head = format!("POST / HTTP/1.1\r\nHost: {name}\r\nConnection: close\r\nContent-Length: {UPLOAD_BYTES}");
+        let response = host.exchange(&format!("{head}\r\n\r\n{body}")).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{name}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_upload_in_http2_is_not_reset() {
+    let task = Server::start("a");
+    let host = Host::serving(APP, &[&task]);
+    let stream = TokioIo::new(host.connect().await);
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    tokio::spawn(connection);
+    let (upload, mut chunks) = tokio::sync::mpsc::channel(1);
+    let frames = futures_util::stream::poll_fn(move |context| chunks.poll_recv(context));
+    let request = http::Request::post("http://unknown/").body(StreamBody::new(frames)).unwrap();
+    let response = sender.send_request(request).await.unwrap();
+    assert_eq!(response.status(), 404);
+    for _ in 0..UPLOAD_BYTES >> 20 {
+        let frame = Frame::data(Bytes::from(vec![0; 1 << 20]));
+        assert!(upload.send(io::Result::Ok(frame)).await.is_ok(), "the stream was reset");
+    }
 }
