@@ -2,7 +2,9 @@
 //! verifier, so any manager can finish what another began.
 //!
 //! The ID token comes straight from the provider over TLS, which stands in for its signature (OIDC Core 3.1.3.7).
+//! Checking the signature would add no trust, because its keys would come from the same provider over the same TLS.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use reqwest::Url;
@@ -16,7 +18,25 @@ use skep_telemetry::http;
 use super::token;
 
 /// The reason why a sign-in failed, which the user is shown.
-pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("oidc.issuer is not set")]
+    NoIssuer,
+    #[error(transparent)]
+    Http(#[from] skep_telemetry::Error),
+    #[error("the provider's issuer is {0}, which is not oidc.issuer")]
+    OtherIssuer(Value),
+    #[error("the provider has no {0} with https://")]
+    NoEndpoint(&'static str),
+    #[error("the provider sent no {0}")]
+    Missing(&'static str),
+    #[error("the provider's ID token is malformed")]
+    MalformedToken,
+    #[error("the ID token has a wrong {0}")]
+    WrongClaim(&'static str),
+    #[error("{user} has no role: oidc.roles names none of the {claim} {values:?}")]
+    NoRole { user: String, claim: String, values: Vec<String> },
+}
 
 pub(crate) struct Provider {
     settings: Settings,
@@ -29,19 +49,19 @@ impl Provider {
     pub(crate) async fn discover(settings: Settings) -> Result<Self, Error> {
         let issuer = settings.text(settings::OIDC_ISSUER).trim_end_matches('/');
         if issuer.is_empty() {
-            return Err("oidc.issuer is not set".into());
+            return Err(Error::NoIssuer);
         }
         let client = http::client(settings.text(settings::TRUSTED_CA))?;
         let metadata = http::send(client.get(format!("{issuer}/.well-known/openid-configuration"))).await?;
         if metadata["issuer"].as_str().map(|own| own.trim_end_matches('/')) != Some(issuer) {
-            return Err(format!("the provider's issuer is {}, which is not oidc.issuer", metadata["issuer"]).into());
+            return Err(Error::OtherIssuer(metadata["issuer"].clone()));
         }
         Ok(Self { settings, client, metadata })
     }
 
-    fn endpoint(&self, name: &str) -> Result<Url, Error> {
+    fn endpoint(&self, name: &'static str) -> Result<Url, Error> {
         let url = self.metadata[name].as_str().filter(|url| url.starts_with("https://"));
-        Ok(url.ok_or_else(|| format!("the provider has no {name} with https://"))?.parse()?)
+        url.and_then(|url| url.parse().ok()).ok_or(Error::NoEndpoint(name))
     }
 
     /// Returns the URL that the browser must open, and what the page must keep until it is back at `redirect`.
@@ -56,7 +76,7 @@ impl Provider {
             ("scope", self.settings.text(settings::OIDC_SCOPES)),
             ("state", &state),
             ("nonce", &nonce),
-            ("code_challenge", &BASE64.encode(hex::decode(&nonce)?)),
+            ("code_challenge", &BASE64.encode(digest(&SHA256, verifier.as_bytes()))),
             ("code_challenge_method", "S256"),
         ]);
         Ok(OidcStart { url: url.into(), state, verifier })
@@ -82,21 +102,24 @@ impl Provider {
             request = request.basic_auth(id, Some(secret));
         }
         let tokens = http::send(request.body(form)).await?;
-        let payload =
-            tokens["id_token"].as_str().and_then(|it| it.split('.').nth(1)).ok_or("the provider sent no ID token")?;
-        let mut claims: Value = serde_json::from_slice(&BASE64.decode(payload)?)?;
+        let id_token = tokens["id_token"].as_str().ok_or(Error::Missing("ID token"))?;
+        let mut claims = claims_of(id_token).ok_or(Error::MalformedToken)?;
         check(&claims, &self.metadata["issuer"], id, &token::digest(verifier), skep_os::clock::now())?;
         // Some providers keep all other claims out of the ID token.
         if claims[self.settings.text(settings::OIDC_CLAIM)].is_null()
             && let Ok(url) = self.endpoint("userinfo_endpoint")
         {
-            let more =
-                http::send(self.client.get(url).bearer_auth(tokens["access_token"].as_str().unwrap_or_default()))
-                    .await?;
+            let access_token = tokens["access_token"].as_str().ok_or(Error::Missing("access token"))?;
+            let more = http::send(self.client.get(url).bearer_auth(access_token)).await?;
             claims = if more["sub"] == claims["sub"] { more } else { claims };
         }
         user(&claims, &self.settings)
     }
+}
+
+fn claims_of(id_token: &str) -> Option<Value> {
+    let payload = BASE64.decode(id_token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice(&payload).ok()
 }
 
 /// A claim is one text or a list of them.
@@ -104,7 +127,7 @@ fn texts(claim: &Value) -> Vec<&str> {
     claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str).collect()
 }
 
-fn check(claims: &Value, issuer: &Value, client_id: &str, nonce: &str, now: Timestamp) -> Result<(), String> {
+fn check(claims: &Value, issuer: &Value, client_id: &str, nonce: &str, now: Timestamp) -> Result<(), Error> {
     let checks = [
         ("iss", claims["iss"] == *issuer),
         ("aud", texts(&claims["aud"]).contains(&client_id)),
@@ -113,7 +136,7 @@ fn check(claims: &Value, issuer: &Value, client_id: &str, nonce: &str, now: Time
         ("exp", claims["exp"].as_f64().is_some_and(|end| now < Timestamp::from_secs(end as i64))),
         ("sub", claims["sub"].is_string()),
     ];
-    checks.iter().find(|(_, holds)| !holds).map_or(Ok(()), |(name, _)| Err(format!("the ID token has a wrong {name}")))
+    checks.iter().find(|(_, holds)| !holds).map_or(Ok(()), |(name, _)| Err(Error::WrongClaim(name)))
 }
 
 fn user(claims: &Value, settings: &Settings) -> Result<(String, Role), Error> {
@@ -126,7 +149,10 @@ fn user(claims: &Value, settings: &Settings) -> Result<(String, Role), Error> {
     let claim = settings.text(settings::OIDC_CLAIM);
     match settings.oidc_role(&values(claim)) {
         Some(role) => Ok((name, role)),
-        None => Err(format!("{name} has no role: oidc.roles names none of the {claim} {:?}", values(claim)).into()),
+        None => {
+            let values = values(claim).into_iter().map(str::to_owned).collect();
+            Err(Error::NoRole { user: name, claim: claim.to_owned(), values })
+        }
     }
 }
 
@@ -139,7 +165,8 @@ mod tests {
     #[test]
     fn each_claim_of_an_id_token_is_checked() {
         let right = json!({ "iss": "i", "aud": ["x", "skep"], "azp": "skep", "nonce": "n", "exp": 11, "sub": "s" });
-        let verdict = |claims: &Value| check(claims, &json!("i"), "skep", "n", Timestamp::from_secs(10));
+        let now = Timestamp::from_secs(10);
+        let verdict = |claims: &Value| check(claims, &json!("i"), "skep", "n", now).map_err(|error| error.to_string());
         assert_eq!(verdict(&right), Ok(()));
         for name in right.as_object().unwrap().keys() {
             let mut wrong = right.clone();

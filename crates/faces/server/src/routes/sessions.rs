@@ -96,7 +96,7 @@ fn redirect(headers: &HeaderMap) -> String {
 }
 
 fn oidc_failed(error: crate::auth::oidc::Error) -> ApiError {
-    ApiError::forbidden(format!("single sign-on failed: {}", sentence(&*error)))
+    ApiError::forbidden(format!("single sign-on failed: {}", sentence(&error)))
 }
 
 async fn begin_oidc(

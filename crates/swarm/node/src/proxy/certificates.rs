@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use skep_consensus::{Consensus, Notice};
+use skep_consensus::{Consensus, Notice, ProposeError};
 use skep_control::certificates::{Facts, Keeper, Order, outcome};
 use skep_control::routing::Routing;
 use skep_model::certificate::{Challenge, LOCAL_ISSUER, Signer};
@@ -14,13 +14,23 @@ use skep_model::resource::Resource;
 use skep_proxy::{acme, authority, pem};
 use skep_routes::certificates::{Issuer, Validity};
 use skep_routes::settings::Resolver;
-use skep_store::{Batch, Change, View};
+use skep_store::{Batch, Change, Refused, View};
 
 use super::HostProxy;
 use crate::clock::now;
 
 /// The reason why a certificate was not issued or stored, which `skep proxy` shows.
-type Error = Box<dyn std::error::Error + Send + Sync>;
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Issuer(#[from] skep_proxy::Error),
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    #[error(transparent)]
+    NotStored(#[from] ProposeError),
+    #[error("the new authority is not in the swarm's state")]
+    AuthorityLost,
+}
 
 /// Longest sleep, in case the clock jumps.
 const MAX_REST: Duration = Duration::from_secs(3600);
@@ -92,7 +102,7 @@ impl Orders {
         let mut are_stored = true;
         for order in &orders {
             let (name, issuer) = (&order.name, order.issuer.name());
-            let result = self.issue(order).await.map_err(|error| sentence(&*error));
+            let result = self.issue(order).await.map_err(|error| sentence(&error));
             let mut failure = None;
             let stored = self.write(|view| {
                 let (change, failed) = self.with_facts(|facts| outcome(view, order, result.clone(), facts));
@@ -132,7 +142,7 @@ impl Orders {
         let publish = |subject: String, answer: String| {
             let challenge = Resource::new(&subject, Challenge { answer });
             let stored = self.write(move |view| view.put(challenge.clone()));
-            stored.map(|stored| stored.map_err(|error| skep_proxy::Error::NotPublished(sentence(&*error)))).boxed()
+            stored.map(|stored| stored.map_err(|error| skep_proxy::Error::NotPublished(sentence(&error)))).boxed()
         };
         let ordered = acme::order(resolver, &credentials, name, &publish).await;
         if ordered.as_ref().is_err_and(acme::is_account_unknown) {
@@ -151,7 +161,7 @@ impl Orders {
                 written?;
             }
         }
-        Ok(self.signer(name).ok_or("the new authority is not in the swarm's state")?)
+        self.signer(name).ok_or(Error::AuthorityLost)
     }
 
     fn signer(&self, name: &str) -> Option<String> {
