@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::Labels;
+use skep_model::text::parse_go_bool;
 
 use crate::ConvertError;
 
@@ -93,12 +94,7 @@ impl Filters {
     pub fn flag(&self, key: &str) -> Result<Option<bool>, ConvertError> {
         let mut values = self.get(key);
         let Some(first) = values.next() else { return Ok(None) };
-        let read = |text: &str| match text {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-            _ => None,
-        };
-        match (read(first), values.next()) {
+        match (parse_go_bool(first), values.next()) {
             (Some(on), None) => Ok(Some(on)),
             _ => ConvertError::invalid(format!("invalid filter '{key}={first}'")),
         }

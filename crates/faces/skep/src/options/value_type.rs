@@ -5,6 +5,7 @@
 use serde_json::{Map, Value, json};
 use skep_model::container::Ulimit;
 use skep_model::size::parse_bytes;
+use skep_model::text::parse_go_bool;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueType {
@@ -190,13 +191,9 @@ fn entries(words: &[String], read: impl Fn(&str) -> Result<Value, String>) -> Re
     words.iter().map(entry).collect::<Result<Map<_, _>, String>>().map(Value::Object)
 }
 
-/// Go's `strconv.ParseBool`.
+/// Fails with the text of Go's `strconv.ParseBool`.
 fn parse_bool(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {text:?}: invalid syntax")),
-    }
+    parse_go_bool(text).ok_or_else(|| format!("strconv.ParseBool: parsing {text:?}: invalid syntax"))
 }
 
 /// Formats a value as Go does with `%v`, for dockerd's error texts.
