@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde_json::Value;
 use skep_access::Intent;
 use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
 use skep_model::access::{Account, Token};
@@ -103,7 +102,12 @@ async fn remove_token(door: Door, Path(name): Path<String>) -> Result<StatusCode
 }
 
 /// The last lines of this manager's log.
-async fn audit(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Value>>> {
+async fn audit(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<api::AuditLine>>> {
     let count = query.number("tail")?.unwrap_or(1000).min(10_000);
-    Ok(Json(skep_os::blocking(move || state.node().audit().tail(count)).await))
+    let lines = skep_os::blocking(move || state.node().audit().tail(count)).await;
+    let decode = |line| {
+        let decoded = serde_json::from_value(line);
+        decoded.inspect_err(|error| tracing::warn!(%error, "skipping a damaged line of audit.log")).ok()
+    };
+    Ok(Json(lines.into_iter().filter_map(decode).collect()))
 }

@@ -7,11 +7,11 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
-use skep_api::monitoring::{Alert, Delivery, ScrapeLabels, ScrapeTarget};
+use skep_api::monitoring::{Alert, Chart, Delivery, ScrapeLabels, ScrapeTarget};
 use skep_model::error::sentence;
 use skep_model::overview::Overview;
 use skep_model::usage::Sample;
-use skep_monitor::{Chart, series_of};
+use skep_monitor::series_of;
 use skep_observer::{HISTORY_PATH, SAMPLE_PATH, seconds};
 use skep_os::locked;
 use skep_telemetry::notify::{Channel, Message};
@@ -43,7 +43,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 .query("service", "A service's name or id.")
                 .query("task", "A task's id.")
                 .query("day", "With `1`, the last day.")
-                .returns::<skep_api::monitoring::Chart>(),
+                .returns::<Chart>(),
         ),
         get("/skep/alerts", Need::Read, alerts).manual(doc("Lists the present alerts.").returns::<Vec<Alert>>()),
         post("/skep/alerts/test", Need::Admin, test_alert)
@@ -104,7 +104,8 @@ async fn usage(State(state): State<ServerState>, query: Params) -> Result<Json<C
         ["", "", task] if !task.is_empty() => series_of(&state.node().task_inspect(task)?),
         _ => return Err(ApiError::invalid("give one of the parameters node, service and task")),
     };
-    Ok(Json(locked(&state.observer().metrics).history.chart(&series, query.flag("day"), seconds())))
+    let chart = locked(&state.observer().metrics).history.chart(&series, query.flag("day"), seconds());
+    Ok(Json(Chart { start: chart.start, step: chart.step, points: chart.points }))
 }
 
 async fn sample(State(state): State<ServerState>) -> Json<Sample> {
