@@ -8,7 +8,8 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
-use skep_engine::volume::{VolumeFile, VolumeFiles};
+use skep_api::volume::VolumeFile;
+use skep_engine::volume::VolumeFiles;
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;
 
@@ -22,11 +23,9 @@ const PATH_MEANING: &str = "Path below the volume's root.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        get("/skep/volumes/{name}/files", Need::Volume, list).forward(Forward::ToNamedNode).manual(
-            doc("Lists a directory of a volume.")
-                .query("path", PATH_MEANING)
-                .returns::<Vec<skep_api::volume::VolumeFile>>(),
-        ),
+        get("/skep/volumes/{name}/files", Need::Volume, list)
+            .forward(Forward::ToNamedNode)
+            .manual(doc("Lists a directory of a volume.").query("path", PATH_MEANING).returns::<Vec<VolumeFile>>()),
         get("/skep/volumes/{name}/file", Need::Volume, download).forward(Forward::ToNamedNode).manual(
             doc("Reads a file of a volume.").query("path", PATH_MEANING).returns_bytes("application/octet-stream"),
         ),
@@ -47,7 +46,14 @@ async fn list(
     query: Params,
 ) -> Result<Json<Vec<VolumeFile>>> {
     let files = VolumeFiles::open(state.volumes(), &name).await?;
-    Ok(Json(try_blocking(move || files.list(&path(&query))).await?))
+    let listed = try_blocking(move || files.list(&path(&query))).await?;
+    let entries = listed.into_iter().map(|file| VolumeFile {
+        name: file.name,
+        r#type: file.r#type.to_owned(),
+        size: file.size,
+        modified_at: file.modified_at,
+    });
+    Ok(Json(entries.collect()))
 }
 
 async fn download(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
