@@ -11,18 +11,23 @@ fn number(variable: &str, default: u64) -> u64 {
 
 /// `SKEP_E2E_SEED` chooses other faults. With `SKEP_E2E_MINUTES` it goes on with the next seeds for that long.
 #[test]
-fn a_pinned_database_loses_no_row_and_outages_do_not_restart_it() {
-    let lab = Lab::up(&["--managers", "3", "--workers", "1", "--disk", "1G", "--disk-type", "ext4"]);
+fn a_database_loses_no_row_and_outages_do_not_restart_it() {
+    let lab = Lab::up(&["--managers", "3", "--workers", "2", "--disk", "1G", "--disk-type", "ext4"]);
     if lab.is_dockerd() {
         return; // It starts a second server after a long cut.
     }
-    let database = Database::start(&lab, "--constraint node.hostname==node4");
+    // The faults hit the database's host, and the test needs the managers to watch them.
+    for manager in 1..=3 {
+        lab.change(1, &format!("node update --availability drain node{manager}"));
+    }
+    let database = Database::start(&lab, "");
     let end = Instant::now() + Duration::from_secs(60 * number("SKEP_E2E_MINUTES", 0));
     let mut started_at = database.started_at();
     for seed in number("SKEP_E2E_SEED", 1).. {
         for fault in Fault::seeded(seed) {
             eprintln!("seed {seed}: {fault:?}");
-            fault.inflict(&lab, 4);
+            let host = Database::host(&lab);
+            fault.inflict(&lab, host);
             if fault.restarts_the_database() {
                 let before = started_at.clone();
                 eventually(LATER * 2, "another server runs", || {
@@ -30,9 +35,10 @@ fn a_pinned_database_loses_no_row_and_outages_do_not_restart_it() {
                     started_at != before
                 });
             }
-            // conformance: differs | docker service with a volume, pinned, through outages | its task is left alone while the node is down
+            // conformance: differs | docker service with a volume, through outages | its task is left alone while the node is down
             eprintln!("all {} committed rows are there", database.assert_whole());
             assert_eq!(database.started_at(), started_at, "{fault:?} restarted the database");
+            assert_eq!(Database::host(&lab) != host, fault.moves_the_database(), "{fault:?} on node{host}");
         }
         if Instant::now() >= end {
             break;

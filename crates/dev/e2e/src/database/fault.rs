@@ -22,6 +22,10 @@ pub enum Fault {
     ForcedUpdate,
     /// The leader's power fails.
     LeaderChange,
+    /// The node is drained until the database runs on another.
+    Drain,
+    /// A constraint excludes the node until the database runs on another.
+    ChangedConstraint,
 }
 
 impl Fault {
@@ -47,21 +51,32 @@ impl Fault {
             Self::PowerFailure,
             Self::ForcedUpdate,
             Self::LeaderChange,
+            Self::Drain,
+            Self::ChangedConstraint,
         ];
         faults.sort_by_cached_key(|fault| draw(&format!("{fault:?}")));
         faults
     }
 
-    /// Whether a database that can run nowhere else starts anew because of it.
+    /// Whether the database starts anew because of it.
     pub fn restarts_the_database(self) -> bool {
-        matches!(self, Self::PowerFailure | Self::ForcedUpdate | Self::CutDuringUpdate)
+        matches!(self, Self::PowerFailure | Self::ForcedUpdate | Self::CutDuringUpdate) || self.moves_the_database()
+    }
+
+    /// Whether the database and its volume go to another worker because of it.
+    pub fn moves_the_database(self) -> bool {
+        matches!(self, Self::Drain | Self::ChangedConstraint)
     }
 
     /// Inflicts the fault on the worker `node`, and waits until the swarm has all its nodes again. The lab's first
-    /// three hosts must be managers.
+    /// three hosts must be managers, and a move needs a second worker.
     pub fn inflict(self, lab: &Lab, node: usize) {
         let host = format!("node{node}");
-        let update = || lab.change(1, &format!("service update --detach --no-resolve-image --force {SERVICE}"));
+        let update =
+            |flags: &str| lab.change(1, &format!("service update --detach --no-resolve-image {flags} {SERVICE}"));
+        let await_move = || {
+            eventually(LATER, "the database runs elsewhere", || lab.running(SERVICE).iter().any(|(on, _)| *on != host));
+        };
         // The length of an outage is the input of the test, not a wait for something.
         let last = |seconds| std::thread::sleep(Duration::from_secs(seconds));
         let cut = |meanwhile: &dyn Fn()| {
@@ -77,7 +92,7 @@ impl Fault {
             }),
             Self::CutDuringUpdate => cut(&|| {
                 lab.await_node(1, node, "Down");
-                update();
+                update("--force");
             }),
             Self::PausedDaemon(seconds) => {
                 lab.lab(&["pause", &host]).ok();
@@ -91,8 +106,18 @@ impl Fault {
                 lab.await_node(1, node, "Down");
                 lab.lab(&["start", &host]).ok();
             }
-            Self::ForcedUpdate => update(),
+            Self::ForcedUpdate => update("--force"),
             Self::LeaderChange => change_leader(lab),
+            Self::Drain => {
+                lab.change(1, &format!("node update --availability drain {host}"));
+                await_move();
+                lab.change(1, &format!("node update --availability active {host}"));
+            }
+            Self::ChangedConstraint => {
+                update(&format!("--constraint-add node.hostname!={host}"));
+                await_move();
+                update(&format!("--constraint-rm node.hostname!={host}"));
+            }
         }
         for node in 1..=lab.size() {
             lab.await_node(1, node, "Ready");

@@ -2,9 +2,9 @@
 //! whose commit was acknowledged. Any feature that touches tasks, hosts or storage is tried against it:
 //!
 //! ```text
-//! let database = Database::start(&lab, "--constraint node.hostname==node4");
+//! let database = Database::start(&lab, "");
 //! for fault in Fault::seeded(seed) {
-//!     fault.inflict(&lab, 4);
+//!     fault.inflict(&lab, Database::host(&lab));
 //!     database.assert_whole();
 //! }
 //! ```
@@ -69,6 +69,17 @@ impl Database {
         let database = Self { shared, writer: Some(std::thread::spawn(move || writing.write())) };
         database.assert_whole();
         database
+    }
+
+    /// Waits until the swarm shows the database as running, and returns its host.
+    #[track_caller]
+    pub fn host(lab: &Lab) -> usize {
+        let mut running = Vec::new();
+        eventually(RECOVERY, "the database runs", || {
+            running = lab.running(SERVICE);
+            running.len() == 1
+        });
+        running[0].0.trim_start_matches("node").parse().expect("a host of the lab")
     }
 
     /// Waits until the database takes new rows, then checks that it has every row that was ever committed. Returns
