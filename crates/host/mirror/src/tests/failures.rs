@@ -49,16 +49,17 @@ fn a_new_connection_completes_a_copy_that_was_cut_at_any_point() {
 fn a_target_without_room_says_how_much_is_needed_before_it_copies() {
     let disks = Disks::new();
     let source = disks.tmpfs("");
-    let target = disks.tmpfs("size=2m");
-    for name in ["a", "b", "c"] {
-        fs::write(source.join(name), noise(0, 1 << 20)).unwrap();
+    // The first batch alone would fit.
+    let target = disks.tmpfs("size=8m");
+    for number in 0..2304 {
+        fs::write(source.join(number.to_string()), "one page").unwrap();
     }
     let error = Connection::open(&source, &target).round(RoundKind::Live).unwrap_err();
-    assert_eq!(error.to_string(), "not enough room on the target: the copy needs 3.0 MiB more, and 2.0 MiB are free");
+    assert_eq!(error.to_string(), "not enough room on the target: the copy needs 9.0 MiB more, and 8.0 MiB are free");
     assert_eq!(fs::read_dir(&target).unwrap().count(), 0);
 
     let error = Connection::open(&source, &disks.tmpfs("nr_inodes=4")).round(RoundKind::Live).unwrap_err();
-    assert!(matches!(error, Error::NoInodes { needed: 3, free: 2 }), "{error}");
+    assert!(matches!(error, Error::NoInodes { needed: 2304, free: 2 }), "{error}");
 }
 
 #[test]
