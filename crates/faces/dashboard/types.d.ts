@@ -46,6 +46,29 @@ interface TaskRow {
   Error: string;
 }
 
+type CopyRow = Record<"Node" | "NodeID" | "Key" | "State" | "SetAsideAt" | "RemoveAt", string> & {
+  Bytes: number | null;
+};
+type DrainedVolume = { Name: string; Bytes: number | null; Outcome: string };
+
+interface VolumeRow {
+  id: string;
+  Name: string;
+  Stack: string;
+  State: string;
+  Summary: string;
+  Failing: boolean;
+  Home: string;
+  HomeID: string;
+  Bytes: number | null;
+  Users: { Name: string; ServiceID: string }[];
+  Waiting: string[];
+  Obstacle: string;
+  Copies: CopyRow[];
+  Moving: { To: string; DoneBytes: number; TotalBytes: number; Progress: string } | null;
+  Failure: { At: string; Reason: string; RetryAt: string } | null;
+}
+
 /** A title, the value for sorting, filtering and CSV, and what is shown if that differs. */
 type Column<T> = [string, (row: T) => string | number, ((row: T) => Content)?];
 

@@ -100,7 +100,13 @@ test("the files of a worker's volume are listed, uploaded and downloaded", async
   const file = { name: "ü &#%.html", mimeType: "text/html", buffer: Buffer.alloc(3e6, "<p>\xff", "latin1") };
   sh("docker exec shop_db.1 mkdir '/data/a ?b'");
   await open("Volumes");
+  await sees(/shop_datanode2ready.*shop_db/, "tr");
   await follow("shop_data");
+  await press("Forget shop_data");
+  await sees("the task shop_db.1 uses it", "dialog");
+  await look("volume");
+  await press("Cancel");
+  await follow("Files");
   await follow("a ?b/");
   await sees("There are no files");
   await press("Upload a file");
@@ -132,6 +138,10 @@ test("nodes are drained and promoted, and the audit log says by whom", async () 
   await sees(sh("docker swarm join-token worker | grep SWMTKN"), "pre");
   await look("join");
   await press("Close");
+  await press("Drain node2");
+  await sees(/shop_data.* stays: /, "dialog");
+  await look("drain");
+  await press("Cancel");
   for (const action of ["Drain node3", "Promote node3"]) await press(action).then(() => confirm());
   await soon("docker node ls --format '{{.Availability}} {{.ManagerStatus}}'", "Drain Reachable");
   await soon("skep -H $HOST3 token create there", "skep_there");

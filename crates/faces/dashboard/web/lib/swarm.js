@@ -20,6 +20,8 @@ export const swarm = {
   Usage: new Map(),
   /** @type {Map<string, string>} */
   Alerts: new Map(),
+  /** @type {Map<string, VolumeRow>} */
+  Volumes: new Map(),
 };
 
 export const nodes = () => [...swarm.Nodes.values()].sort(byName);
@@ -48,7 +50,7 @@ export function used(field, ...objects) {
 
 /** @param {Json} message */
 function apply(message) {
-  for (const table of /** @type {const} */ (["Nodes", "Services", "Tasks", "Usage", "Alerts"])) {
+  for (const table of /** @type {const} */ (["Nodes", "Services", "Tasks", "Usage", "Alerts", "Volumes"])) {
     if (!swarm.connected) swarm[table].clear();
     for (const [id, row] of Object.entries(message[table])) {
       if (row === null) swarm[table].delete(id);

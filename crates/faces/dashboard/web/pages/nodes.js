@@ -22,6 +22,7 @@ import {
 import { Charts } from "../parts/charts.js";
 import { action, ask, field } from "../parts/dialog.js";
 import { table } from "../parts/table.js";
+import { DrainPreview } from "./homes.js";
 import { taskTable } from "./tasks.js";
 
 /** @type {(title: string, share: (node: NodeRow) => number, text?: (node: NodeRow) => string) => Column<NodeRow>} */
@@ -49,13 +50,13 @@ const COLUMNS = [
 
 /** @param {NodeRow} node */
 function actions({ id, Name, Role, Availability, State }) {
-  /** @type {(verb: string, text: string, change: Json) => Content} */
+  /** @type {(verb: string, text: Content, change: Json) => Content} */
   const set = (verb, text, change) =>
     action(verb, Name, text, () => update(`/nodes/${id}`, (spec) => Object.assign(spec, change)));
   return (
     isAdmin() && [
       Availability === "active"
-        ? set("Drain", "Its tasks move to other nodes, without their volumes.", { Availability: "drain" })
+        ? set("Drain", html`<${DrainPreview} id=${id} />`, { Availability: "drain" })
         : set("Activate", "It takes new tasks again.", { Availability: "active" }),
       Role === "worker"
         ? set("Promote", "It becomes a manager, and gets all secrets of the swarm.", { Role: "manager" })

@@ -72,7 +72,7 @@ export function ServiceTable({ rows }) {
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
   const { id, Name, Stack } = service;
-  /** @type {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[] } | undefined} */
+  /** @type {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[], Volumes?: string[] } | undefined} */
   const explanation = useGet(`/skep/services/${id}/explain`, swarm.Index).data;
   const explained = explanation?.Findings ?? [];
   const risks = (explanation?.Risks ?? []).map((risk) => `Risk to its data: ${risk.Says} ${risk.Advice ?? ""}`);
@@ -94,6 +94,7 @@ function Service({ service, view }) {
       ${Stack && link(url`#/stacks/${Stack}`, `Stack ${Stack}`)} ${link(url`#/overview/${id}`, "Show on the nodes")}
     </p>
     ${sentences.length > 0 && html`<p class=${service.Failing ? "note bad" : "note"}>${sentences.join("\n")}</p>`}
+    ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}
     ${tabs(url`#/services/${id}`, view, views)}`;

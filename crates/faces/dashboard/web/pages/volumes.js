@@ -6,6 +6,7 @@ import { reloadAll, useGet, useNodes } from "../lib/load.js";
 import { button, heading, link, nodeLink } from "../parts/basics.js";
 import { action, field } from "../parts/dialog.js";
 import { dateColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
+import { Home, homeTable } from "./homes.js";
 
 /** @param {string[]} path */
 const href = (...path) => `#/volumes/${path.map(encodeURIComponent).join("/")}`;
@@ -13,11 +14,16 @@ const href = (...path) => `#/volumes/${path.map(encodeURIComponent).join("/")}`;
 const mayBrowse = (name) => isAdmin() || ownStacks().some((stack) => name.startsWith(`${stack}_`));
 
 /** @param {PageProps} props */
-export const Volumes = ({ path }) =>
-  path[1] ? html`<${Files} key=${href(...path)} path=${path} />` : html`<${List} />`;
+export function Volumes({ path }) {
+  if (path[1]) return html`<${Files} key=${href(...path)} path=${path} />`;
+  return path[0] ? html`<${Home} name=${path[0]} />` : html`<${List} />`;
+}
 
 const List = () => [
   heading("Volumes", button("Refresh", reloadAll)),
+  html`<h2>Of services</h2>`,
+  homeTable(),
+  html`<h2>On each node</h2>`,
   table(
     "volumes",
     useNodes("/volumes", (it) => it.Volumes ?? []),
