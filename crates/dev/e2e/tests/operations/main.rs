@@ -11,3 +11,4 @@ mod openapi;
 mod port;
 mod roles;
 mod setup;
+mod volumes;
