@@ -168,8 +168,10 @@ fn a_host_that_joins_again_is_known_by_its_marker() {
 fn a_home_that_returns_after_its_data_was_given_up_keeps_it_aside() {
     let mut world = swarm(2);
     let db = world.database("db", "data", |_| {});
+    world.disk("n2").write("data");
     world.cut_off("n1");
     world.command("data", |record| record.status.forget());
+    assert!(!world.disk("n2").has_data("data"), "the new home's own files are not taken for the data");
     world.come_up("n1");
     world.pass(DAY * 2);
     assert_eq!((world.spread(&db), world.containers()), ("n2:1".into(), 1));

@@ -2,9 +2,9 @@
 
 use skep_model::STACK_LABEL;
 use skep_model::node::Availability;
-use skep_model::service::UpdateState;
+use skep_model::service::{Mode, UpdateState};
 use skep_model::task::VolumeOptions;
-use skep_model::volume::Origin;
+use skep_model::volume::{Home, HostVolumes, Origin};
 use skep_model::volume_owner::CONFINED_LABEL;
 
 use super::*;
@@ -22,6 +22,7 @@ fn moved() -> (World, ServiceId) {
     let db = world.database("db", "data", |_| {});
     world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
     world.copy();
+    assert_eq!(world.containers(), 0, "the task is stopped for the last round");
     world.copy();
     assert_eq!(world.spread(&db), "n2:1");
     (world, db)
@@ -73,7 +74,7 @@ fn a_changed_constraint_moves_the_slots_one_at_a_time_before_they_are_updated() 
     });
     world.update(&etcd, |spec| constrain(spec, "node.hostname!=n1"));
     world.pass(SECOND * 3600);
-    assert_eq!(world.spread(&etcd), "n1:3");
+    assert_eq!((world.spread(&etcd), world.tasks(&etcd).len()), ("n1:3".into(), 3));
     for _ in 0..4 {
         world.copy();
         assert!(world.containers() >= 2);
@@ -81,6 +82,68 @@ fn a_changed_constraint_moves_the_slots_one_at_a_time_before_they_are_updated() 
     world.pass(SECOND * 10);
     assert_eq!(world.spread(&etcd), "n2:2 n3:1");
     assert_eq!(world.view().service(&etcd).unwrap().update_status.as_ref().unwrap().state, UpdateState::Completed);
+}
+
+#[test]
+fn a_slot_that_has_moved_and_does_not_run_yet_holds_up_the_next_for_a_minute() {
+    let mut world = swarm(2);
+    let etcd = world.database("etcd", "etcd-{{.Task.Slot}}", |spec| {
+        replicas(spec, 2);
+        constrain(spec, "node.hostname==n1");
+    });
+    world.missing.insert("ok".into());
+    world.update(&etcd, |spec| constrain(spec, "node.hostname==n2"));
+    world.settle();
+    world.copy();
+    world.copy();
+    world.pass(SECOND * 59);
+    assert_eq!([world.home("etcd-1"), world.spread(&etcd)], ["n2", "n1:1"]);
+    world.pass(SECOND);
+    assert!(world.status("etcd-2").moving.unwrap().is_finishing());
+}
+
+#[test]
+fn a_task_runs_on_while_its_data_leaves_a_node_that_lost_a_label() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |spec| constrain(spec, "node.labels.disk!=slow"));
+    let mut spec = world.view().node(&node_id("n1")).unwrap().spec.clone();
+    spec.labels.insert("disk".into(), "slow".into());
+    world.apply(vec![Change::SetNodeSpec { node_id: node_id("n1"), spec }]);
+    world.settle();
+    assert_eq!((world.spread(&db), world.tasks(&db).len()), ("n1:1".into(), 1));
+    world.copy();
+    world.copy();
+    assert_eq!(world.spread(&db), "n2:1");
+}
+
+#[test]
+fn a_move_waits_for_a_running_job() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    let job = world.database("migrate", "data", |spec| {
+        spec.mode = Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    });
+    drain(&mut world, "n1");
+    world.copy();
+    assert_eq!(world.containers(), 2);
+    world.exit(&world.wanted_task(&job).id, 0);
+    world.settle();
+    world.copy();
+    assert_eq!((world.spread(&db), world.tasks(&job).len()), ("n2:1".into(), 1));
+}
+
+#[test]
+fn a_copy_that_was_finished_for_a_move_that_failed_is_removed() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    world.copy();
+    let marker = world.view().get::<Volume>("data").unwrap().spec.marker(world.status("data").last_epoch);
+    world.cut_off("n2");
+    world.disk("n2").write("data").marker = Some(marker);
+    world.come_up("n2");
+    world.settle();
+    assert_eq!((world.spread(&db), &world.disk("n2").report), ("n1:1".into(), &HostVolumes::default()));
 }
 
 #[test]
@@ -166,7 +229,7 @@ fn a_state_from_before_a_move_follows_the_data() {
     let (mut world, db) = moved();
     world.command("data", |record| {
         record.status = VolumeStatus::default();
-        record.status.home = skep_model::volume::Home::Node { node: node_id("n1"), epoch: 1, origin: None };
+        record.status.home = Home::Node { node: node_id("n1"), epoch: 1, origin: None };
         record.status.last_epoch = 1;
     });
     assert_eq!([world.home("data"), world.spread(&db)], ["n2", "n2:1"]);
