@@ -1,0 +1,141 @@
+//! Time of a volume's move under a writer, beside rsync and a sync of the same files between the same two hosts.
+//!
+//! rsync talks to its own daemon without encryption, and neither stops nor starts a task. Both favour rsync.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use serde_json::{Value, json};
+
+use super::lab::Lab;
+use super::services::{IMAGE, ImageTar, give_image};
+use super::{Figures, Options};
+
+const VOLUME: &str = "data";
+const FILES_PER_FOLDER: u64 = 100;
+const LOG: &str = "log";
+/// Appends the time to the log 100 times a second, after a line that marks the task's start.
+const WRITER: &str = "trap exit TERM; exec >>/data/log; echo start
+    while read now idle </proc/uptime; do echo $now; sleep 0.01; done";
+/// A move reads files that are younger than two seconds twice. The files of a real volume are older.
+const AGE_OF_FILES: Duration = Duration::from_secs(3);
+
+pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
+    let lab = Lab::up(skep, "volumes", None, 1, 1)?;
+    give_image(&lab, tar)?;
+    let mut api = lab.api(0)?;
+    let service = api.create(&json!({
+        "Name": "writer",
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": IMAGE,
+                "Command": ["/bin/sh", "-c", WRITER],
+                "Mounts": [{ "Type": "volume", "Source": VOLUME, "Target": "/data" }],
+            },
+        },
+    }))?;
+    api.await_running(&service, 1, |_| true)?;
+    let (source, target) = if mountpoint(&lab, 0).is_ok() { (0, 1) } else { (1, 0) };
+    let folder = mountpoint(&lab, source)?;
+    fill(&folder, options.volume_mib << 20, options.volume_files)?;
+    lab.shell(&folder, "sync")?;
+    std::thread::sleep(AGE_OF_FILES);
+
+    let (rsync_seconds, rsync_copy) = rsync(&lab, source, target, &folder)?;
+    let move_seconds = move_volume(&lab, target)?;
+    let moved = mountpoint(&lab, target)?;
+    let mut pause = None;
+    api.until(|_| {
+        pause = pause_seconds(&fs::read_to_string(moved.join(LOG))?);
+        Ok(pause.is_some())
+    })?;
+    let compared = Command::new("diff").args(["-rq", "-x", LOG]).arg(&rsync_copy).arg(&moved).output()?;
+    ensure!(compared.status.success(), "the moved volume differs: {}", String::from_utf8_lossy(&compared.stdout));
+
+    for (name, value) in [
+        ("volume_move_s", move_seconds),
+        ("volume_rsync_s", rsync_seconds),
+        ("volume_move_to_rsync_ratio", move_seconds / rsync_seconds),
+        ("volume_move_pause_s", pause.context("no pause in the log")?),
+        ("volume_source_daemon_peak_mib", peak_memory_mib(&lab, source)?),
+        ("volume_target_daemon_peak_mib", peak_memory_mib(&lab, target)?),
+    ] {
+        out.entry(name.into()).or_default().push(value);
+    }
+    Ok(())
+}
+
+/// Returns the volume's folder. Lab hosts keep their data on this machine's disk, so the path is valid here, too.
+fn mountpoint(lab: &Lab, host: usize) -> anyhow::Result<PathBuf> {
+    let volume = lab.api(host)?.call("GET", &format!("/volumes/{VOLUME}"), None)?;
+    Ok(volume["Mountpoint"].as_str().context("no mountpoint")?.into())
+}
+
+/// Writes random files of equal size.
+fn fill(folder: &Path, bytes: u64, files: u64) -> anyhow::Result<()> {
+    let mut random = File::open("/dev/urandom")?;
+    for number in 0..files {
+        let subfolder = folder.join((number / FILES_PER_FOLDER).to_string());
+        if number.is_multiple_of(FILES_PER_FOLDER) {
+            fs::create_dir(&subfolder)?;
+        }
+        let mut file = File::create(subfolder.join(format!("file-{number}")))?;
+        std::io::copy(&mut random.by_ref().take(bytes / files), &mut file)?;
+    }
+    Ok(())
+}
+
+/// Copies the folder to the target host. Returns the seconds that it took, and the copy.
+fn rsync(lab: &Lab, source: usize, target: usize, folder: &Path) -> anyhow::Result<(f64, PathBuf)> {
+    let info = lab.api(target)?.call("GET", "/info", None)?;
+    // The copy is removed with the lab. Removing it earlier would slow down the move's new files.
+    let copy = Path::new(info["DockerRootDir"].as_str().context("no data root")?).join("rsync");
+    fs::create_dir(&copy)?;
+    let settings = copy.with_extension("conf");
+    fs::write(&settings, format!("[copy]\npath = {}\nread only = no\nuid = 0\ngid = 0\n", copy.display()))?;
+    let listed: Vec<Value> = serde_json::from_str(&lab.run("ls", &["--format", "json"])?)?;
+    let address = listed[target]["address"].as_str().context("no address")?;
+    let module = format!("rsync://{address}/copy/");
+
+    let on =
+        |host: usize, command: &[&str]| lab.run("exec", &[&[lab.hosts[host].name.as_str(), "--"], command].concat());
+    let start_daemon = "rsync --daemon --config \"$0\" </dev/null >/dev/null 2>&1";
+    on(target, &["sh", "-c", start_daemon, &settings.to_string_lossy()]).context("rsync is needed")?;
+    lab.api(target)?.until(|_| Ok(on(source, &["rsync", &module]).is_ok()))?;
+
+    let begun = Instant::now();
+    on(source, &["rsync", "-aHAXS", "--numeric-ids", &format!("{}/", folder.display()), &module])?;
+    on(target, &["sync", "--file-system", &copy.to_string_lossy()])?;
+    Ok((begun.elapsed().as_secs_f64(), copy))
+}
+
+/// Returns the seconds until the command has reported the end of the move.
+fn move_volume(lab: &Lab, target: usize) -> anyhow::Result<f64> {
+    let mut command = Command::new(lab.skep);
+    command.env("DOCKER_HOST", format!("unix://{}", lab.hosts[0].socket));
+    command.args(["volume", "move", VOLUME, &lab.hosts[target].name]);
+    let begun = Instant::now();
+    let output = command.output()?;
+    ensure!(output.status.success(), "volume move: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(begun.elapsed().as_secs_f64())
+}
+
+/// Returns the time between the last write of the first task and the first write of the second.
+fn pause_seconds(log: &str) -> Option<f64> {
+    let (before, after) = log.split_once("\nstart\n")?;
+    let stopped: f64 = before.lines().last()?.parse().ok()?;
+    let resumed: f64 = after.split_once('\n')?.0.parse().ok()?;
+    Some(resumed - stopped)
+}
+
+/// Returns the highest resident size that the host's daemon has had.
+fn peak_memory_mib(lab: &Lab, host: usize) -> anyhow::Result<f64> {
+    let script = "awk '/^VmHWM:/ { print $2 }' /proc/$(cat /run/skep.pid)/status";
+    let answer = lab.run("exec", &[&lab.hosts[host].name, "--", "sh", "-c", script])?;
+    let kib: f64 = answer.trim().parse().context("no memory figure")?;
+    Ok(kib / 1024.0)
+}
