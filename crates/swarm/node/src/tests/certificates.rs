@@ -14,7 +14,7 @@ use skep_store::Change;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
 
-use super::cluster::{Host, cluster, eventually, service};
+use super::cluster::{Host, cluster, eventually};
 use super::identity::{HOUR, call, change, manager};
 use crate::clock::now;
 use crate::{LocalState, Node, RootRequest};
