@@ -84,7 +84,7 @@ fn is_last(order: Option<&VolumeOrder>) -> bool {
     order.is_some_and(|order| matches!(order.duty, Duty::Fetch { is_last: true, .. }))
 }
 
-/// State of a copy at the start of the round that follows `rounds`.
+/// Returns the state of a copy in the round that follows `rounds`.
 pub(super) fn copying(rounds: &[Duration], progress: Progress) -> ArrivalState {
     ArrivalState::Copying {
         round: u32::try_from(rounds.len() + 1).unwrap_or(u32::MAX),

@@ -33,8 +33,8 @@ pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
         (volume.marker.is_none(), !orders.contains_key(name), volume.is_empty)
     });
     keep_first(&mut report.set_aside, |_, copy| (!orders.contains_key(&copy.name), std::cmp::Reverse(copy.since)));
-    keep_first(&mut report.arriving, |_, _| ());
-    keep_first(&mut report.problems, |_, _| ());
+    keep_first(&mut report.arriving, |name, _| name.to_owned());
+    keep_first(&mut report.problems, |name, _| name.to_owned());
     report.removed = std::mem::take(&mut report.removed).into_iter().take(MAX_REPORTED).collect();
     report.problems.values_mut().for_each(shorten);
     report.volumes.values_mut().for_each(|volume| shorten(&mut volume.stack));

@@ -1,6 +1,7 @@
 //! The source of a move: lets the node that the leader's grant names read a volume, for as long as the grant lasts.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -109,7 +110,7 @@ impl Call {
     }
 
     /// Serves rounds until the target hangs up or the grant goes. Dropping the future ends the thread, too.
-    async fn serve(self, root: std::path::PathBuf, stream: Pipe, cancel: CancellationToken) {
+    async fn serve(self, root: PathBuf, stream: Pipe, cancel: CancellationToken) {
         let _ends_thread = cancel.clone().drop_guard();
         let (call, runtime) = (self.clone(), Handle::current());
         let before_round =
