@@ -6,6 +6,7 @@ pub(crate) mod words;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::ensure;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCandidates;
 use serde::Serialize;
@@ -32,7 +33,7 @@ pub enum VolumeCommand {
     },
     /// Show a volume's home, users, other copies and move
     Inspect {
-        #[arg(add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
         volume: String,
         #[command(flatten)]
         format: Format,
@@ -43,7 +44,7 @@ pub enum VolumeCommand {
     /// whole. After a failure they run on the old node again. The old node keeps its copy for a day. Other volumes of
     /// the same tasks move, too. Interrupting this command does not end the move.
     Move {
-        #[arg(add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
         volume: String,
         /// Hostname or id of the new home
         #[arg(add = complete::nodes())]
@@ -59,7 +60,7 @@ pub enum VolumeCommand {
     ///
     /// Everything that is not in that copy is given up. `skep volume inspect` lists the copies.
     Promote {
-        #[arg(add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
         volume: String,
         /// Hostname or id of the node that has the copy
         #[arg(add = complete::nodes())]
@@ -74,7 +75,7 @@ pub enum VolumeCommand {
     ///
     /// Without --node no data is deleted: its host sets it aside, and `skep volume promote` can bring it back.
     Forget {
-        #[arg(add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
         volume: String,
         /// Keep the volume, and delete the copies that this node has set aside
         #[arg(long, add = complete::nodes())]

@@ -95,7 +95,7 @@ pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option
     let mut status = volume.status.clone();
     status.promote(node.id.clone(), origin);
     let admitted = without_move(request, "volume.promote", format!("{name} on {host}"), &volume, status);
-    Ok(admitted.creating(&node.id).warning([format!("The data of {name} becomes {taken}."), given_up]))
+    Ok(admitted.creating(&node.id).warning([format!("The volume {name} goes on with {taken}."), given_up]))
 }
 
 /// Returns the copy and its description. An empty volume is the last choice, since any `docker run -v` makes one.
@@ -183,7 +183,7 @@ pub(crate) fn discard(request: &Request<'_>, name: &str, node: &str, key: Option
     let mut consequences = Vec::new();
     for (key, copy) in copies {
         status.discard(node.id.clone(), key.clone());
-        consequences.push(format!("This deletes {} for good.", describe(key, copy, host, request.facts.now)));
+        consequences.push(format!("This deletes for good {}.", describe(key, copy, host, request.facts.now)));
     }
     if !is_at_home(view, &volume) {
         consequences.push(format!("No node that is up is the home of {name}, so this may be the last of its data."));

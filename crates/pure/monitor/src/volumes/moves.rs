@@ -35,6 +35,7 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
     let (phase, mut progress) = match arrival {
         _ if moving.is_finishing() => ("finishing", "last round, with its tasks stopped".to_owned()),
         Some(ArrivalState::CaughtUp { .. }) => ("caught-up", format!("{amount}, ready for the last round")),
+        Some(ArrivalState::Copying { total_bytes: 0, .. }) => ("copying", format!("round {round}")),
         Some(ArrivalState::Copying { .. }) => ("copying", format!("round {round}, {amount}")),
         Some(ArrivalState::Failed(reason)) => ("copying", format!("failed: {reason}")),
         None => ("copying", "beginning to copy".to_owned()),
