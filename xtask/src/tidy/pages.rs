@@ -1,6 +1,6 @@
 //! Checks that what Markdown pages refer to exists: links with their headings, paths of the repository, and tests.
 //!
-//! A path in backticks may leave out its first folders (`schedule/filter.rs`), as long as some file ends that way.
+//! A path in backticks may leave out its first folders (`fit/filter.rs`), as long as some file ends that way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

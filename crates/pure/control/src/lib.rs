@@ -11,7 +11,8 @@
 //! socket is, or what happened before: a new leader that calls [`tick()`] with everything marked continues exactly
 //! where the last one stopped.
 //!
-//! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `schedule` (nodes), [`volumes`] (data).
+//! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
+//! [`volumes`] (data).
 #![forbid(unsafe_code)]
 
 mod claim;
@@ -22,6 +23,7 @@ mod reconcile_queue;
 mod tick;
 mod writer;
 
+mod fit;
 mod orchestrate;
 
 mod allocate;

@@ -12,7 +12,7 @@ use skep_model::{Labels, NodeId};
 use skep_store::{Event, Object, SlotKey, View};
 
 use crate::claim::{Claim, predecessors, starts_first};
-use crate::schedule::may_move;
+use crate::fit::may_move;
 
 /// Adds the guards of the tasks in `set`, and names those that may start beside an earlier task.
 pub(super) fn add_guards(view: &View, set: &mut AssignmentSet) {

@@ -12,7 +12,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
-use crate::schedule::Refusal;
+use crate::fit::Refusal;
 
 /// Advice for a task that failed or waits because of a disk.
 pub(super) const FREE_SPACE: &str =

@@ -13,7 +13,7 @@ use super::words::{hostname, list, names, span};
 use super::{ServiceContext, finding};
 use crate::claim::{Claim, own_storage, starts_first};
 use crate::dispatch::can_tell_isolation;
-use crate::schedule::may_move;
+use crate::fit::may_move;
 
 impl ServiceContext<'_> {
     /// Says why these wanted tasks stay on a node that is down.

@@ -7,13 +7,13 @@ use skep_model::task::Task;
 
 use super::ServiceReconciler;
 use crate::claim::Claim;
-use crate::schedule::Vacancies;
+use crate::fit::Vacancies;
 use crate::volumes::has_home_on_its_node;
 
 impl ServiceReconciler<'_> {
     /// Whether the task's node is down and the task waits for it: for the failover delay if it is the only writer of
-    /// shared storage, and for as long as no other node can take it or has its data. If the answer is no, the task's replacement is
-    /// counted on another node.
+    /// shared storage, and for as long as no other node can take it or has its data. If the answer is no, the task's
+    /// replacement is counted on another node.
     pub(super) fn waits_for_its_node(&mut self, service: &Service, task: &Task) -> bool {
         let view = self.plan.view();
         let Some(node) = task.node_id.as_ref().and_then(|id| view.node(id)) else { return false };

@@ -7,7 +7,7 @@ use skep_store::SlotKey;
 
 use super::slot::slots;
 use super::{ServiceReconciler, TaskStart, may_keep};
-use crate::schedule::fits_statically;
+use crate::fit::fits_statically;
 
 impl ServiceReconciler<'_> {
     pub(super) fn global(&mut self, service: &Service) {

@@ -12,7 +12,7 @@ use skep_store::SlotKey;
 use super::global::takes_new;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
-use crate::schedule::fits_statically;
+use crate::fit::fits_statically;
 
 impl ServiceReconciler<'_> {
     /// Removes tasks of earlier runs that have not ended.

@@ -25,8 +25,8 @@ use skep_store::{Change, NewTask, SlotKey, View};
 
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
+use crate::fit::Vacancies;
 use crate::plan::Plan;
-use crate::schedule::Vacancies;
 
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let keys: BTreeSet<ServiceId> = if dirty.everything {

@@ -12,9 +12,8 @@ use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{ServiceId, TaskId};
 use skep_store::{Change, View};
 
-use super::node_loads::Load;
-use super::requirements::Requirements;
 use crate::claim::Claim;
+use crate::fit::{Load, Requirements};
 use crate::plan::Plan;
 use crate::volumes::stays_for_its_move;
 

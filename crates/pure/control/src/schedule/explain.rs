@@ -2,30 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::filter::Refusal;
-use super::node_loads::{NodeLoads, ServicePlacement};
-use super::requirements::Requirements;
-
-impl Refusal {
-    pub(super) fn phrase(self) -> &'static str {
-        match self {
-            Self::NotReady => "not available for new tasks",
-            Self::Resources => "insufficient resources",
-            Self::Plugin => "missing plugin",
-            Self::Constraint => "scheduling constraints not satisfied",
-            Self::Platform => "unsupported platform",
-            Self::Kernel => "missing kernel feature",
-            Self::HostPort => "host-mode port already in use",
-            Self::MaxReplicas => "max replicas per node limit exceed",
-            Self::Disk => "disk nearly full",
-        }
-    }
-
-    /// Returns whether a pending task's error names this reason. A task's status stores its error as text only.
-    pub(crate) fn is_in(self, error: &str) -> bool {
-        error.contains(self.phrase())
-    }
-}
+use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement};
 
 fn text(refusal: Refusal, nodes: usize) -> String {
     let nodes = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };

@@ -6,13 +6,10 @@
 #[cfg(test)]
 mod tests;
 
-use skep_model::NodeId;
-use skep_model::task::{MountKind, Task, TaskState};
+use skep_model::task::{MountKind, Task};
 use skep_store::{SlotKey, View};
 
-use super::filter::Refusal;
-use super::node_loads::{NodeLoads, ServicePlacement};
-use super::requirements::Requirements;
+use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement, last_node};
 
 /// Position of a nearly full node on which a task may run, because its slot is there.
 #[derive(Clone, Copy)]
@@ -49,13 +46,6 @@ pub(super) fn home(
 /// Returns whether an earlier task of the slot had a node. For a global service, that was this task's node.
 pub(super) fn has_run_before(view: &View, task: &Task) -> bool {
     last_node(view, task).is_some() || follows_deleted_task(view, task)
-}
-
-/// Returns the node of the slot's newest task that was assigned.
-pub(crate) fn last_node(view: &View, task: &Task) -> Option<NodeId> {
-    let slot = SlotKey::of(task)?;
-    let assigned = view.tasks_of_slot(&task.service_id, &slot).filter(|it| it.status.state >= TaskState::Assigned);
-    assigned.max_by_key(|it| it.meta.created_at)?.node_id.clone()
 }
 
 /// With a history of fewer than two tasks, an ended task is deleted as soon as the next one exists. The slot may then

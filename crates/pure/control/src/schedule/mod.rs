@@ -3,16 +3,10 @@
 //! Tasks of one template are placed together: the nodes are checked once per template, and each choice takes
 //! logarithmic time in the number of nodes.
 
-mod constraint;
-mod destinations;
 mod enforce;
 mod explain;
-mod filter;
 mod full_disk;
-mod node_loads;
-mod requirements;
 mod spread;
-mod vacancies;
 mod with_volumes;
 
 #[cfg(test)]
@@ -22,20 +16,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_model::generic::GenericResource;
-use skep_model::node::Node;
-use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 
-pub(crate) use destinations::Destinations;
 pub(crate) use enforce::enforce_requirements;
-pub(crate) use filter::Refusal;
 use full_disk::Home;
-pub(crate) use full_disk::last_node;
-use node_loads::{NodeLoads, ServicePlacement};
-use requirements::Requirements;
 use spread::Candidates;
-pub(crate) use vacancies::{Vacancies, may_move};
+
+use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement};
 
 /// Waiting tasks of one template, each with its position among all waiting tasks.
 #[derive(Default)]
@@ -47,12 +36,6 @@ struct Template<'a> {
 
 /// Message of a task without a node.
 const WAITING: &str = "pending task scheduling";
-
-/// Whether a node could run tasks of this template at all, whatever else it runs. For global services.
-pub(crate) fn fits_statically(spec: &TaskSpec) -> impl Fn(&Node) -> bool + use<> {
-    let requirements = Requirements::of(spec, &[]);
-    move |node| requirements.as_ref().is_ok_and(|requirements| requirements.fits_node(node))
-}
 
 /// Result for a waiting task.
 #[derive(Clone)]

@@ -10,8 +10,7 @@ use std::ops::Bound;
 use skep_model::generic::GenericResource;
 use skep_model::node::Node;
 
-use super::node_loads::{NodeLoads, ServicePlacement};
-use super::requirements::Requirements;
+use crate::fit::{NodeLoads, Requirements, ServicePlacement};
 
 /// Rank of a node; lower is better. It compares recent failures, the service's tasks, all tasks, then the position in
 /// `NodeLoads`. All four are packed into one number, 32 bits each, because ranks are computed for many nodes and

@@ -9,12 +9,9 @@ use skep_model::task::Task;
 use skep_model::volume::{Home, HostVolumes, Origin, Volume};
 use skep_store::{Change, View};
 
-use super::constraint::Check;
-use super::filter::Refusal;
-use super::node_loads::ServicePlacement;
-use super::requirements::Requirements;
 use super::spread::Candidates;
 use super::{Outcome, Placer, explain};
+use crate::fit::{Check, Refusal, Requirements, ServicePlacement};
 use crate::volumes::{self, Place};
 
 impl Placer {

@@ -7,7 +7,7 @@ use skep_store::{Batch, Change, Store, View};
 use super::moves::{Verdict, choose};
 use super::record::{Record, Records};
 use super::uses::Uses;
-use crate::schedule::Destinations;
+use crate::fit::Destinations;
 
 /// A volume whose home is the node that would be drained.
 #[derive(Clone, Debug, PartialEq, Eq)]

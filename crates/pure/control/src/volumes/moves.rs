@@ -19,8 +19,8 @@ use skep_model::{NodeId, Timestamp};
 pub(super) use self::destination::{Verdict, choose};
 use super::record::{Record, Records};
 use super::uses::Uses;
+use crate::fit::Destinations;
 use crate::plan::Plan;
-use crate::schedule::Destinations;
 
 /// Delay after the first failed attempt. It grows fourfold with each further one.
 const FIRST_RETRY: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use skep_store::View;
 use super::adopt::filled_copies;
 use super::record::{Record, is_lost, node_name, report, reports};
 use super::uses::{Group, Uses, volumes_of};
-use crate::schedule::{fits_statically, last_node};
+use crate::fit::{fits_statically, last_node};
 
 /// The nodes that a task's volumes allow.
 pub(crate) enum Place {

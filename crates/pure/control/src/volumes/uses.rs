@@ -13,7 +13,7 @@ use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::View;
 
 use super::record::report;
-use crate::schedule::fits_statically;
+use crate::fit::fits_statically;
 
 /// A slot of a service that mounts a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]

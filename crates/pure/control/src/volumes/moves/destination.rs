@@ -5,7 +5,7 @@ use skep_model::node::{Availability, Node};
 use skep_model::volume::MoveCause;
 use skep_store::View;
 
-use crate::schedule::Destinations;
+use crate::fit::Destinations;
 use crate::volumes::record::{Record, is_lost, is_ready, node_name, report};
 use crate::volumes::uses::Group;
 

@@ -23,18 +23,39 @@ pub(crate) enum Refusal {
     Disk,
 }
 
+impl Refusal {
+    pub(crate) fn phrase(self) -> &'static str {
+        match self {
+            Self::NotReady => "not available for new tasks",
+            Self::Resources => "insufficient resources",
+            Self::Plugin => "missing plugin",
+            Self::Constraint => "scheduling constraints not satisfied",
+            Self::Platform => "unsupported platform",
+            Self::Kernel => "missing kernel feature",
+            Self::HostPort => "host-mode port already in use",
+            Self::MaxReplicas => "max replicas per node limit exceed",
+            Self::Disk => "disk nearly full",
+        }
+    }
+
+    /// Returns whether a pending task's error names this reason. A task's status stores its error as text only.
+    pub(crate) fn is_in(self, error: &str) -> bool {
+        error.contains(self.phrase())
+    }
+}
+
 impl Requirements {
     /// Checks the filters that depend on the node alone, not on its tasks.
-    pub(super) fn fits_node(&self, node: &Node) -> bool {
+    pub(crate) fn fits_node(&self, node: &Node) -> bool {
         self.constraints_hold(node) && self.runs_on(node)
     }
 
-    pub(super) fn constraints_hold(&self, node: &Node) -> bool {
+    pub(crate) fn constraints_hold(&self, node: &Node) -> bool {
         self.constraints.iter().all(|c| c.holds(node))
     }
 
     /// The first requirement that the node does not meet. `own` is the number of the service's tasks on it.
-    pub(super) fn refusal(&self, load: &Load, own: u32) -> Option<Refusal> {
+    pub(crate) fn refusal(&self, load: &Load, own: u32) -> Option<Refusal> {
         let node = &load.node;
         if !load.open {
             Some(Refusal::NotReady)

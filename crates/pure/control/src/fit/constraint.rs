@@ -8,7 +8,7 @@ use skep_model::node::{Node, Role};
 
 /// A constraint with a parsed key. Keys are case-insensitive except for the names of labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Check {
+pub(crate) struct Check {
     subject: Subject,
     equal: bool,
     value: String,
@@ -53,7 +53,7 @@ impl From<Constraint> for Check {
 }
 
 impl Check {
-    pub(super) fn holds(&self, node: &Node) -> bool {
+    pub(crate) fn holds(&self, node: &Node) -> bool {
         let description = &node.description;
         match &self.subject {
             Subject::Id => self.matches(node.id.as_str()),
@@ -91,7 +91,7 @@ impl Check {
 }
 
 /// Normalises the names of architectures, which the kernel, Go and users write differently.
-pub(super) fn normal_architecture(text: &str) -> String {
+pub(crate) fn normal_architecture(text: &str) -> String {
     match text.to_lowercase().as_str() {
         "x86_64" => "amd64".into(),
         "aarch64" => "arm64".into(),

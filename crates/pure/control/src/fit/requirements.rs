@@ -13,23 +13,23 @@ use super::constraint::Check;
 
 /// Requirements of each task of a template.
 #[derive(Clone, Debug)]
-pub(super) struct Requirements {
-    pub(super) reserved: Resources,
-    pub(super) generic: Vec<GenericResource>,
+pub(crate) struct Requirements {
+    pub(crate) reserved: Resources,
+    pub(crate) generic: Vec<GenericResource>,
     /// Volume drivers other than `local`.
-    pub(super) volume_drivers: BTreeSet<String>,
-    pub(super) constraints: Vec<Check>,
-    pub(super) platforms: Vec<Platform>,
+    pub(crate) volume_drivers: BTreeSet<String>,
+    pub(crate) constraints: Vec<Check>,
+    pub(crate) platforms: Vec<Platform>,
     /// Kernel features without a fallback.
-    pub(super) kernel: BTreeSet<&'static str>,
-    pub(super) host_ports: BTreeSet<(Protocol, u16)>,
-    pub(super) max_replicas: u64,
-    pub(super) preferences: Vec<String>,
+    pub(crate) kernel: BTreeSet<&'static str>,
+    pub(crate) host_ports: BTreeSet<(Protocol, u16)>,
+    pub(crate) max_replicas: u64,
+    pub(crate) preferences: Vec<String>,
 }
 
 impl Requirements {
     /// Includes what the task's networks need.
-    pub(super) fn of_task(view: &View, task: &Task) -> Result<Self, String> {
+    pub(crate) fn of_task(view: &View, task: &Task) -> Result<Self, String> {
         let mut requirements = Self::of(&task.spec, &task.ports)?;
         let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
         for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
@@ -39,7 +39,7 @@ impl Requirements {
         Ok(requirements)
     }
 
-    pub(super) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Result<Self, String> {
+    pub(crate) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Result<Self, String> {
         let placement = spec.placement.clone().unwrap_or_default();
         let parsed = placement.constraints.iter().map(|text| text.parse::<Constraint>().map(Check::from));
         let driver = |mount: &Mount| mount.volume.as_ref()?.driver.as_ref().map(|(name, _)| name.clone());
@@ -59,7 +59,7 @@ impl Requirements {
 }
 
 /// Ports that a task occupies on its host.
-pub(super) fn host_ports(ports: &[PortConfig]) -> BTreeSet<(Protocol, u16)> {
+pub(crate) fn host_ports(ports: &[PortConfig]) -> BTreeSet<(Protocol, u16)> {
     let taken = ports.iter().filter(|p| p.mode == PublishMode::Host && p.published_port != 0);
     taken.map(|p| (p.protocol, p.published_port)).collect()
 }

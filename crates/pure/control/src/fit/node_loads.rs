@@ -19,22 +19,22 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// A node, with what its tasks leave free.
 #[derive(Clone, Debug)]
-pub(super) struct Load {
-    pub(super) node: Arc<Node>,
+pub(crate) struct Load {
+    pub(crate) node: Arc<Node>,
     /// Whether it takes new tasks.
-    pub(super) open: bool,
-    pub(super) is_nearly_full: bool,
-    pub(super) free_nano_cpus: i64,
-    pub(super) free_memory_bytes: i64,
-    pub(super) generic: GenericStock,
-    pub(super) host_ports: BTreeSet<(Protocol, u16)>,
+    pub(crate) open: bool,
+    pub(crate) is_nearly_full: bool,
+    pub(crate) free_nano_cpus: i64,
+    pub(crate) free_memory_bytes: i64,
+    pub(crate) generic: GenericStock,
+    pub(crate) host_ports: BTreeSet<(Protocol, u16)>,
     /// Number of tasks of all services, without those that are stopping.
-    pub(super) total: u32,
+    pub(crate) total: u32,
 }
 
 impl Load {
     /// The load of a node without tasks.
-    pub(super) fn empty(node: &Arc<Node>) -> Self {
+    pub(crate) fn empty(node: &Arc<Node>) -> Self {
         let description = &node.description;
         Self {
             open: node.status.state == NodeState::Ready && node.spec.availability == Availability::Active,
@@ -49,7 +49,7 @@ impl Load {
     }
 
     /// Takes the resources and ports of a task that is being placed. Returns the generic resources that it gets.
-    pub(super) fn reserve(&mut self, requirements: &Requirements) -> Vec<GenericResource> {
+    pub(crate) fn reserve(&mut self, requirements: &Requirements) -> Vec<GenericResource> {
         self.free_nano_cpus -= requirements.reserved.nano_cpus;
         self.free_memory_bytes -= requirements.reserved.memory_bytes;
         let given = self.generic.choose(&requirements.generic).unwrap_or_default();
@@ -59,7 +59,7 @@ impl Load {
     }
 
     /// Adds a task. One that is stopping still occupies its resources, but does not count in `total`.
-    pub(super) fn add(&mut self, task: &Task) {
+    pub(crate) fn add(&mut self, task: &Task) {
         if task.status.state.is_terminal() {
             return;
         }
@@ -72,7 +72,7 @@ impl Load {
     }
 }
 
-pub(super) struct NodeLoads {
+pub(crate) struct NodeLoads {
     /// Sorted by node id.
     loads: Vec<Load>,
     /// All nodes by number of tasks, then by position in `loads`.
@@ -82,16 +82,16 @@ pub(super) struct NodeLoads {
 }
 
 /// Placement of one service. Both vectors have the positions of `NodeLoads::loads`.
-pub(super) struct ServicePlacement {
+pub(crate) struct ServicePlacement {
     /// Number of the service's tasks on each node.
-    pub(super) own: Vec<u32>,
+    pub(crate) own: Vec<u32>,
     /// Nodes on which the current template failed too often recently.
-    pub(super) failing: Vec<bool>,
+    pub(crate) failing: Vec<bool>,
 }
 
 impl NodeLoads {
     /// Collects the load of all nodes, to place tasks of `services`.
-    pub(super) fn new<'a>(view: &View, services: impl Iterator<Item = &'a ServiceId>) -> Self {
+    pub(crate) fn new<'a>(view: &View, services: impl Iterator<Item = &'a ServiceId>) -> Self {
         let mut own: BTreeMap<_, _> = services.map(|id| (id.clone(), Vec::new())).collect();
         let loads = view.nodes().enumerate().map(|(position, node)| {
             let mut load = Load::empty(node);
@@ -108,26 +108,26 @@ impl NodeLoads {
         Self { order: loads.iter().enumerate().map(|(node, load)| (load.total, node)).collect(), loads, own }
     }
 
-    pub(super) fn position(&self, node: &NodeId) -> Option<usize> {
+    pub(crate) fn position(&self, node: &NodeId) -> Option<usize> {
         self.loads.binary_search_by(|load| load.node.id.cmp(node)).ok()
     }
 
-    pub(super) fn loads(&self) -> &[Load] {
+    pub(crate) fn loads(&self) -> &[Load] {
         &self.loads
     }
 
-    pub(super) fn order(&self) -> &BTreeSet<(u32, usize)> {
+    pub(crate) fn order(&self) -> &BTreeSet<(u32, usize)> {
         &self.order
     }
 
-    pub(super) fn placement(&self, service: &ServiceId) -> ServicePlacement {
+    pub(crate) fn placement(&self, service: &ServiceId) -> ServicePlacement {
         let mut own = vec![0; self.loads.len()];
         self.own.get(service).into_iter().flatten().for_each(|node| own[*node] += 1);
         ServicePlacement { own, failing: vec![false; self.loads.len()] }
     }
 
     /// Adds a task to a node. Returns the generic resources that it gets.
-    pub(super) fn place(
+    pub(crate) fn place(
         &mut self,
         node: usize,
         placement: &mut ServicePlacement,
@@ -145,7 +145,7 @@ impl NodeLoads {
 
 impl ServicePlacement {
     /// Prepares for another template of the service.
-    pub(super) fn mark_failing(
+    pub(crate) fn mark_failing(
         &mut self,
         nodes: &NodeLoads,
         failed: Option<&FailureRecord>,

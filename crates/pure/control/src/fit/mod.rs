@@ -1,0 +1,34 @@
+//! Whether a task fits on a node: the task's requirements, the nodes' load, and the filters between them. The
+//! scheduler, the orchestrators and the moves of volumes all ask here.
+
+mod constraint;
+mod destinations;
+mod filter;
+mod node_loads;
+mod requirements;
+mod vacancies;
+
+use skep_model::NodeId;
+use skep_model::node::Node;
+use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_store::{SlotKey, View};
+
+pub(crate) use constraint::Check;
+pub(crate) use destinations::Destinations;
+pub(crate) use filter::Refusal;
+pub(crate) use node_loads::{Load, NodeLoads, ServicePlacement};
+pub(crate) use requirements::Requirements;
+pub(crate) use vacancies::{Vacancies, may_move};
+
+/// Whether a node could run tasks of this template at all, whatever else it runs. For global services.
+pub(crate) fn fits_statically(spec: &TaskSpec) -> impl Fn(&Node) -> bool + use<> {
+    let requirements = Requirements::of(spec, &[]);
+    move |node| requirements.as_ref().is_ok_and(|requirements| requirements.fits_node(node))
+}
+
+/// Returns the node of the slot's newest task that was assigned.
+pub(crate) fn last_node(view: &View, task: &Task) -> Option<NodeId> {
+    let slot = SlotKey::of(task)?;
+    let assigned = view.tasks_of_slot(&task.service_id, &slot).filter(|it| it.status.state >= TaskState::Assigned);
+    assigned.max_by_key(|it| it.meta.created_at)?.node_id.clone()
+}
