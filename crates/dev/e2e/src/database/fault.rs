@@ -116,7 +116,11 @@ impl Fault {
             Self::ChangedConstraint => {
                 update(&format!("--constraint-add node.hostname!={host}"));
                 await_move();
+                // This update replaces the task once more. The caller must not take the one before for the last.
+                let wanted = || lab.docker(1, &format!("service ps --quiet --filter desired-state=running {SERVICE}"));
+                let moved = wanted().ok();
                 update(&format!("--constraint-rm node.hostname!={host}"));
+                eventually(LATER, "the next task runs", || wanted().ok() != moved && !lab.running(SERVICE).is_empty());
             }
         }
         for node in 1..=lab.size() {
