@@ -96,6 +96,10 @@ impl Listener {
             let socket = bound.and_then(|bound| TcpListener::from_std(bound.try_clone().ok()?.into()).ok());
             if let Some(socket) = socket {
                 self.accept(&socket, &threads).await;
+                // `close` shuts the socket down, too.
+                if self.closing.is_cancelled() {
+                    return;
+                }
                 tracing::warn!(address = %self.address, "the proxy gave its port to a container");
                 *locked(&self.socket) = Err(io::ErrorKind::AddrInUse);
             }
