@@ -25,6 +25,7 @@ macro_rules! kinds {
     ($($name:literal: spec $spec:ident, status $status:ty, format $format:literal;)*) => {
         /// Spec and status of a resource.
         #[derive(Clone, PartialEq, Serialize, Deserialize)]
+        #[allow(clippy::large_enum_variant, reason = "each resource has an allocation of its own, and none is large")]
         pub enum Body {
             $($spec { spec: $spec, status: $status },)*
         }
