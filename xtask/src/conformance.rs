@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
@@ -76,13 +76,29 @@ struct Claim {
     test: String,
 }
 
+/// Returns the files of the tests, each with its module's path. A test binary is a file, or a folder of files.
+fn test_files(root: &Path) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+    let stem = |path: &Path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(root.join(FOLDER))? {
+        let binary = entry?.path();
+        if !binary.is_dir() {
+            files.insert(stem(&binary), binary);
+            continue;
+        }
+        for module in std::fs::read_dir(&binary)? {
+            let module = module?.path();
+            files.insert(format!("{}::{}", stem(&binary), stem(&module)), module);
+        }
+    }
+    files.retain(|_, path| path.extension().is_some_and(|extension| extension == "rs"));
+    Ok(files)
+}
+
 fn claims(root: &Path) -> anyhow::Result<BTreeMap<String, Claim>> {
     let mut all = BTreeMap::new();
-    let mut files: Vec<_> = std::fs::read_dir(root.join(FOLDER))?.flatten().map(|e| e.path()).collect();
-    files.sort();
-    for path in files.iter().filter(|p| p.extension().is_some_and(|e| e == "rs")) {
+    for (file, path) in &test_files(root)? {
         let text = std::fs::read_to_string(path)?;
-        let file = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let mut test = String::new();
         for line in text.lines().map(str::trim) {
             if let Some(name) = line.strip_prefix("fn ").and_then(|l| l.split('(').next()) {
