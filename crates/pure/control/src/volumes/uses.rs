@@ -85,7 +85,8 @@ impl Uses {
         while let Some(name) = unvisited.pop() {
             for position in self.by_name.get(name).into_iter().flatten() {
                 positions.insert(*position);
-                for mount in &self.all[*position].mounts {
+                let used = &self.all[*position];
+                for mount in used.mounts.iter().filter(|_| self.joins_its_volumes(used)) {
                     if homed_volume(view, &mount.name).is_some() && names.insert(mount.name.clone()) {
                         unvisited.push(&mount.name);
                     }
@@ -97,6 +98,13 @@ impl Uses {
             uses.retain(|used| used.slot.is_some());
         }
         Group { names, uses }
+    }
+
+    /// A service without tasks keeps its volumes together only if no task has any of them. Otherwise it would tie
+    /// running services to each other's constraints.
+    fn joins_its_volumes(&self, used: &Use) -> bool {
+        let has_tasks = |mount: &HomedMount| self.of_volume(&mount.name).any(|other| other.slot.is_some());
+        used.slot.is_some() || !used.mounts.iter().any(has_tasks)
     }
 
     /// The groups of all volumes that have a home.

@@ -53,6 +53,10 @@ pub(in crate::volumes) fn choose(
         _ if !is_ready(view, to) => Verdict::Wait,
         _ if report(view, to).is_none() => Verdict::Impossible(too_old(&target)),
         Some(refusal) => Verdict::Impossible(format!("{target} cannot run {refusal}")),
+        // Such a move would count as outdated at once, and begin again.
+        None if !view.node(to).is_some_and(|node| can_keep(group)(node)) => {
+            Verdict::Impossible(format!("{target} is drained, or does not meet the constraints of its services"))
+        }
         None => Verdict::Move(to.clone(), if requested.is_some() { MoveCause::Request } else { MoveCause::Companion }),
     }
 }

@@ -215,6 +215,32 @@ fn a_requested_move_against_a_constraint_is_refused() {
 }
 
 #[test]
+fn a_requested_move_of_an_unused_volume_fails_when_its_target_is_drained() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.apply(vec![Change::RemoveService { service_id: db }]);
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    drain(&mut world, "n2");
+    let status = world.status("data");
+    assert_eq!((status.moving, status.last_epoch), (None, 2));
+    assert!(status.failure.unwrap().reason.starts_with("n2 is drained"));
+}
+
+#[test]
+fn a_service_without_tasks_does_not_tie_the_volumes_of_others_together() {
+    let mut world = swarm(3);
+    world.database("db", "data", |spec| constrain(spec, "node.hostname!=n2"));
+    world.database("cache", "keys", |spec| constrain(spec, "node.hostname==n2"));
+    world.create("tool", |spec| {
+        spec.mode = Mode::Replicated { replicas: 0 };
+        mount(spec, "data");
+        mount(spec, "keys");
+    });
+    drain(&mut world, "n1");
+    assert_eq!(world.status("data").moving.map(|moving| moving.to), Some(node_id("n3")));
+}
+
+#[test]
 fn the_source_is_kept_while_the_new_home_is_down_and_can_be_promoted() {
     let (mut world, db) = moved();
     world.kill("n2");
