@@ -3,8 +3,8 @@
 //!
 //! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
 //! `Sessions`, `membership`, attachments, routing and certificates; `skep-monitor` samples and alerts; `skep-agent`
-//! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports` and `attachments`.
-//! Periods and deadlines are the daemon's own constants.
+//! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports`, `attachments` and
+//! `volumes`; `skep-access` admits requests about volumes. Periods and deadlines are the daemon's own constants.
 //!
 //! **Simulated**: everything that carries out the decisions.
 //! - hosts that crash, lose power, freeze and have clocks of their own;
@@ -13,18 +13,20 @@
 //! - users who create, update, scale, roll back and remove services and jobs, create networks (small ones, which run
 //!   out of addresses), start and stop containers on them, drain, promote, demote and remove nodes, let hosts leave and
 //!   join again, and rotate tokens;
+//! - disks with named volumes, which tasks write to and hosts copy in rounds. In two worlds of three, most requests
+//!   make volumes move or choose their copy, and faults are aimed at the moments of a move;
 //! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
 //! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places`
 //! follows `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`. `chores` follows `proxy/certificates.rs` and the
-//! crate `observer`.
+//! crate `observer`, and `volumes` follows `volumes/`.
 //!
 //! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens;
 //! gRPC and its framing (a session is an ordered stream that stalls while its wire is cut, and ends with its process);
-//! the data plane, DNS and logs; real containers; the code of `skep-node`'s I/O layer. `skep-node`'s own tests and
-//! `e2e` on lab hosts test those.
+//! the data plane, DNS and logs; real containers and files (a volume's content is the set of its writes); the code of
+//! `skep-node`'s I/O layer. `skep-node`'s own tests and `e2e` on lab hosts test those.
 //!
 //! Gossip and the probes of silent nodes are answered at once, according to the state of the wires. All members of
 //! consensus share one clock, so that of a frozen host keeps running, but the host sends and receives nothing.

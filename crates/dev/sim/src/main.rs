@@ -87,6 +87,7 @@ struct Total {
     done: u64,
     entries: u64,
     acknowledged: u64,
+    moves: u64,
     simulated: Duration,
     failed: Vec<u64>,
 }
@@ -110,10 +111,11 @@ fn many(from: u64, seeds: u64, log: LogKind) -> ExitCode {
         }
     });
     let total = total.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let Total { done, entries, acknowledged, simulated, mut failed } = total;
+    let Total { done, entries, acknowledged, moves, simulated, mut failed } = total;
     let (hours, took) = (simulated.as_secs_f64() / 3600.0, began.elapsed().as_secs_f64());
     println!(
-        "{done} seeds from {from} in {took:.0} s: {hours:.1} simulated hours, {entries} log entries, {acknowledged} acknowledged requests"
+        "{done} seeds from {from} in {took:.0} s: {hours:.1} simulated hours, {entries} log entries, \
+         {acknowledged} acknowledged requests, {moves} moves of volumes"
     );
     failed.sort_unstable();
     if failed.is_empty() {
@@ -133,6 +135,7 @@ fn note(total: &Mutex<Total>, seed: u64, log: LogKind, outcome: Option<Outcome>,
         Some(outcome) => {
             total.entries += outcome.entries;
             total.acknowledged += outcome.acknowledged;
+            total.moves += outcome.moves;
             total.simulated += outcome.simulated;
             outcome.violation
         }

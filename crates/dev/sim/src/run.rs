@@ -8,7 +8,7 @@ use crate::HostId;
 use crate::dice::Dice;
 use crate::trace::Detail;
 use crate::world::client::any_wish;
-use crate::world::faults::any_fault;
+use crate::world::faults::{Fault, any_fault};
 use crate::world::places::container;
 use crate::world::{LogKind, Setup, World};
 
@@ -38,6 +38,8 @@ pub struct Outcome {
     pub violation: Option<String>,
     pub entries: u64,
     pub acknowledged: u64,
+    /// Number of times that a volume has moved.
+    pub moves: u64,
     pub simulated: Duration,
 }
 
@@ -56,7 +58,7 @@ pub fn run(options: Options) -> Outcome {
     };
     let mut world = World::new(&setup);
     world.run_for(Duration::from_secs(2));
-    storm(&mut world, &mut dice);
+    storm(&mut world, &mut dice, !options.seed.is_multiple_of(3));
     world.make_calm();
     settle(&mut world);
     Outcome {
@@ -66,17 +68,20 @@ pub fn run(options: Options) -> Outcome {
         violation: world.violation.take(),
         entries: world.watch.entries(),
         acknowledged: world.client.acknowledged,
+        moves: world.volumes.moves,
         simulated: world.now,
     }
 }
 
-/// Runs the world with load and faults.
-fn storm(world: &mut World, dice: &mut Dice) {
+/// Runs the world with load and faults. With `has_volumes`, most requests concern volumes with a home.
+fn storm(world: &mut World, dice: &mut Dice, has_volumes: bool) {
     world.calm = false;
     // Some storms outlast the failover delay several times.
     let longest_ms = if dice.percent(20) { 45_000 } else { 20_000 };
     let end = world.now + dice.millis(5_000, longest_ms);
     let (wish_gap, fault_gap) = (dice.millis(100, 1_500), dice.millis(200, 4_000));
+    // It takes several requests to make a volume move.
+    let wish_gap = if has_volumes { wish_gap * 2 / 3 } else { wish_gap };
     let mut next_wish = world.now;
     let mut next_fault = world.now + dice.between(Duration::ZERO, fault_gap * 2);
     while world.now < end && world.violation.is_none() {
@@ -85,7 +90,10 @@ fn storm(world: &mut World, dice: &mut Dice) {
             let managers = world.all_managers();
             let host = world.dice.client.pick(&managers).copied().unwrap_or(HostId(0));
             let view = world.log.view(host);
-            let wish = any_wish(&view, world.hosts.len(), &mut world.dice.client);
+            let wish = match has_volumes && world.volumes.dice.percent(65) {
+                true => world.any_volume_wish(&view),
+                false => any_wish(&view, world.hosts.len(), &mut world.dice.client),
+            };
             world.wish(host, wish);
             if let Some(wish) = world.chores.any_wish(&view) {
                 world.wish(host, wish);
@@ -94,8 +102,13 @@ fn storm(world: &mut World, dice: &mut Dice) {
             next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
         }
         if world.now >= next_fault {
+            if has_volumes {
+                world.any_volume_fault();
+            }
             let fault = any_fault(world.hosts.len(), &world.all_managers(), &mut world.dice.faults);
-            world.fault(fault);
+            // A move needs some seconds in which its hosts reach each other.
+            let is_spared = has_volumes && world.volumes.dice.percent(30);
+            world.fault(if is_spared { Fault::Heal } else { fault });
             next_fault = world.now + dice.between(Duration::ZERO, fault_gap * 2);
         }
     }

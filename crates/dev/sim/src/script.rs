@@ -3,11 +3,16 @@
 //! ```text
 //! managers 3                     first, the number of managers and of other nodes
 //! agents 2
+//! model                          also first: the model of the log, which is faster than the real consensus
 //! create web replicas=3 image=ok:1 port=8080 parallelism=1
 //! create db stop-after=3s        a service whose task never runs twice
 //! create db storage=nfs on=n4    a pinned service with storage: local, nfs, external or bind
 //! create db image=stubborn:1 grace=5s    a service whose task takes five seconds to stop
 //! scale web 5 | update web ok:2 | rollback web | remove web
+//! constrain db node.hostname==n4 | move local-db n4
+//! ambush copying source crash 2s a fault at the next such moment of a move: copying, caught-up, stopping, last-round,
+//!                                installed or switched; of source, target or leader; crash, power or isolate
+//! no-room n4 | next-day          the host has no room for volumes until `calm`; all clocks are set ahead
 //! drain n4 | pause n4 | activate n4 | promote n4 | demote leader
 //! leave n4 | remove-node n4      the host joins again soon
 //! restart n4 8s                  stops the daemon in order, and starts it again after this time
@@ -30,10 +35,13 @@ use crate::trace::Detail;
 use crate::world::client::{Wish, spec};
 use crate::world::faults::Fault;
 use crate::world::storage::{Kind, pin};
+use crate::world::volume_load::{Ambush, Blow, Victim};
+use crate::world::volume_requests::VolumeAction;
+use crate::world::volumes::Stage;
 use crate::world::{LogKind, Setup, World};
 
-/// Plays a script with the real consensus. It executes every line that begins with `> `, and writes the events that
-/// follow below it, in place of the previous ones. Lines before the first command are kept.
+/// Plays a script. It executes every line that begins with `> `, and writes the events that follow below it, in place
+/// of the previous ones. Lines before the first command are kept.
 ///
 /// # Errors
 /// Fails if a command is malformed, or an invariant is violated.
@@ -41,14 +49,16 @@ pub fn play(text: &str) -> Result<String, String> {
     let head = text.lines().take_while(|line| !line.starts_with("> "));
     let mut out: Vec<String> = head.map(str::to_owned).collect();
     let (mut managers, mut agents, mut world) = (3, 0, None);
+    let mut log = LogKind::Consensus;
     for line in text.lines().filter_map(|line| line.strip_prefix("> ")) {
         out.push(format!("> {line}"));
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             ["managers", count] => managers = number(count)?,
             ["agents", count] => agents = number(count)?,
+            ["model"] => log = LogKind::Model,
             _ => {
-                let world = world.get_or_insert_with(|| begin(managers, agents));
+                let world = world.get_or_insert_with(|| begin(managers, agents, log));
                 act(world, &words).map_err(|why| format!("{line}: {why}"))?;
                 out.append(&mut world.trace.take_lines());
                 if let Some(violation) = &world.violation {
@@ -60,15 +70,8 @@ pub fn play(text: &str) -> Result<String, String> {
     Ok(out.join("\n") + "\n")
 }
 
-fn begin(managers: usize, agents: usize) -> World {
-    World::new(&Setup {
-        seed: 1,
-        managers,
-        agents,
-        trace: Some(Detail::Story),
-        log: LogKind::Consensus,
-        has_chores: false,
-    })
+fn begin(managers: usize, agents: usize, log: LogKind) -> World {
+    World::new(&Setup { seed: 1, managers, agents, trace: Some(Detail::Story), log, has_chores: false })
 }
 
 fn number<T: std::str::FromStr>(word: &str) -> Result<T, String> {
@@ -84,8 +87,7 @@ fn time(word: &str) -> Result<Duration, String> {
 
 fn host(world: &World, word: &str) -> Result<HostId, String> {
     if word == "leader" {
-        let leads = |h: &&crate::world::host::Host| h.daemon.as_ref().is_some_and(|d| d.leader.is_some());
-        return world.hosts.iter().rfind(leads).map(|h| h.id).ok_or_else(|| "nobody leads".into());
+        return world.leading_host().ok_or_else(|| "nobody leads".into());
     }
     let count: usize = number(word.trim_start_matches('n'))?;
     if (1..=world.hosts.len()).contains(&count) { Ok(HostId(count - 1)) } else { Err(format!("there is no {word}")) }
@@ -119,6 +121,19 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
         }
         ["update", service, image] => return wish(world, Wish::Image { name: name(service), image: name(image) }),
         ["rollback", service] => return wish(world, Wish::Rollback { name: name(service) }),
+        ["constrain", service, constraint] => {
+            return wish(world, Wish::Constrain { name: name(service), constraints: vec![name(constraint)] });
+        }
+        ["move", volume, node] => {
+            let action = VolumeAction::Move(host(world, node)?);
+            return wish(world, Wish::Volume { name: name(volume), action });
+        }
+        ["ambush", stage, victim, ref blow @ ..] => world.ambush = Some(ambush(stage, victim, blow)?),
+        ["no-room", node] => {
+            let host = host(world, node)?;
+            world.fault(Fault::NoRoom { host });
+        }
+        ["next-day"] => world.fault(Fault::NextDay),
         ["remove", service] => return wish(world, Wish::Remove { name: name(service) }),
         [word @ ("drain" | "pause" | "activate"), node] => {
             let availability = match word {
@@ -180,6 +195,31 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
         _ => return Err("not understood".into()),
     }
     Ok(())
+}
+
+fn ambush(stage: &str, victim: &str, blow: &[&str]) -> Result<Ambush, String> {
+    let stage = match stage {
+        "copying" => Stage::Copying,
+        "caught-up" => Stage::CaughtUp,
+        "stopping" => Stage::Stopping,
+        "last-round" => Stage::LastRound,
+        "installed" => Stage::Installed,
+        "switched" => Stage::Switched,
+        _ => return Err(format!("{stage} is no moment of a move")),
+    };
+    let victim = match victim {
+        "source" => Victim::Source,
+        "target" => Victim::Target,
+        "leader" => Victim::Leader,
+        _ => return Err(format!("{victim} has no part in a move")),
+    };
+    let (blow, back_after) = match *blow {
+        ["crash", back] => (Blow::Crash(Crash::Process), time(back)?),
+        ["power", back] => (Blow::Crash(Crash::Power), time(back)?),
+        ["isolate"] => (Blow::Isolate, Duration::ZERO),
+        _ => return Err("the fault is not understood".into()),
+    };
+    Ok(Ambush { stage, victim, blow, back_after })
 }
 
 fn service_spec(world: &World, name: &str, settings: &[&str]) -> Result<skep_model::service::ServiceSpec, String> {

@@ -39,6 +39,8 @@ golden! {
     shared_storage_waits_for_the_failover_delay
     the_loss_of_the_managers_stops_no_writer
     hosts_find_out_that_a_volume_is_shared
+    a_drain_takes_the_data_along
+    a_host_that_joins_again_brings_its_data_back
 }
 
 /// Returns the story of a worker whose daemon is away for eight seconds.

@@ -68,6 +68,7 @@ impl World {
         self.perform(host, effects);
         if fresh {
             self.assignments_came(host);
+            self.orders_came(host);
         }
     }
 
@@ -92,7 +93,8 @@ impl World {
 
     fn perform(&mut self, host: HostId, effects: Effects) {
         for (task, effect) in effects {
-            let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
+            let there = &mut self.hosts[host.0];
+            let Some(daemon) = &mut there.daemon else { return };
             match effect {
                 Effect::Report(status) => {
                     if self.trace_on {
@@ -110,6 +112,7 @@ impl World {
                 effect => {
                     let Some(known) = daemon.agent.worker.task(&task) else { continue };
                     self.storage.note(known, host);
+                    self.volumes.note(known, &self.names, host, there.saved.as_ref());
                     let (name, image) = (known.name(), known.spec.container.image.clone());
                     self.hosts[host.0].engine.names.insert(task.clone(), name);
                     match effect {

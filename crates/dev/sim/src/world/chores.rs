@@ -26,7 +26,7 @@ pub(crate) enum Chore {
 }
 
 pub(crate) struct Chores {
-    is_on: bool,
+    pub(crate) is_on: bool,
     dice: Dice,
     certificates: Certificates,
     monitoring: Monitoring,

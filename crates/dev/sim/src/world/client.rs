@@ -8,14 +8,14 @@ use skep_control::{IdSource, membership};
 use skep_model::access::{self, Token};
 use skep_model::cluster::JoinTokens;
 use skep_model::network::{Network, NetworkSpec};
-use skep_model::node::{Availability, NodeState, Role};
+use skep_model::node::{Availability, Node, NodeSpec, NodeState, Role};
 use skep_model::resource::Resource;
 use skep_model::secret::{Secret, SecretBytes};
 use skep_model::service::{
     EndpointSpec, FailureAction, Mode, NetworkAttachmentConfig, PortConfig, Service, ServiceSpec, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus,
 };
-use skep_model::task::{RestartCondition, RestartPolicy};
+use skep_model::task::{Placement, RestartCondition, RestartPolicy};
 use skep_model::validate::STOP_AFTER_LABEL;
 use skep_model::{Labels, Meta, NetworkId, NodeId, SecretId, ServiceId, Timestamp};
 use skep_store::{Batch, Change, ObjectKey, Refused, View};
@@ -27,7 +27,8 @@ use crate::node_ids::node_of;
 use crate::trace::Detail;
 use crate::world::invariants::{Evidence, TAG};
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
-use crate::world::storage::{give_storage, most_replicas};
+use crate::world::storage::{MOST_SLOTS, give_storage, most_replicas};
+use crate::world::volume_requests::VolumeAction;
 use crate::world::{Asker, Event, World};
 
 /// Deadline of a write, interval for looking for a leader, and time to wait for a leader that may be gone
@@ -51,6 +52,10 @@ pub(crate) enum Wish {
         name: String,
         image: String,
     },
+    Constrain {
+        name: String,
+        constraints: Vec<String>,
+    },
     Rollback {
         name: String,
     },
@@ -66,6 +71,11 @@ pub(crate) enum Wish {
     Availability {
         host: HostId,
         availability: Availability,
+    },
+    /// Sets the node's label `zone`.
+    Zone {
+        host: HostId,
+        zone: &'static str,
     },
     Role {
         host: HostId,
@@ -86,6 +96,10 @@ pub(crate) enum Wish {
     },
     Secret {
         name: String,
+    },
+    Volume {
+        name: String,
+        action: VolumeAction,
     },
     Rotate,
     /// Sets a label that gives a service a route.
@@ -124,7 +138,7 @@ pub(crate) struct Client {
     pub(crate) acknowledged: u64,
 }
 
-fn update_config(dice: &mut Dice) -> UpdateConfig {
+pub(crate) fn update_config(dice: &mut Dice) -> UpdateConfig {
     UpdateConfig {
         parallelism: dice.below(3) as u64,
         delay: dice.millis(0, 400),
@@ -138,7 +152,7 @@ fn update_config(dice: &mut Dice) -> UpdateConfig {
 }
 
 /// Returns a random image. Its name decides how its containers behave (see `engine`).
-fn image(dice: &mut Dice) -> String {
+pub(crate) fn image(dice: &mut Dice) -> String {
     const TEMPERS: &[&str] = &["ok", "ok", "ok", "ok", "flaky", "short", "broken", "missing", "stubborn"];
     format!("{}:{}", dice.pick(TEMPERS).unwrap_or(&"ok"), dice.below(1000))
 }
@@ -211,7 +225,7 @@ pub(crate) fn any_wish(view: &View, hosts: usize, dice: &mut Dice) -> Wish {
             let spec = Box::new(random_spec(&name, view, hosts, dice));
             Wish::Create { name, spec }
         }
-        30..50 => Wish::Scale { name: known(dice), replicas: dice.below(7) as u64 },
+        30..50 => Wish::Scale { name: known(dice), replicas: dice.number() % (MOST_SLOTS + 1) },
         50..65 => Wish::Image { name: known(dice), image: image(dice) },
         65..70 => Wish::Rollback { name: known(dice) },
         70..78 => Wish::Remove { name: known(dice) },
@@ -249,6 +263,15 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
         let batch = Batch::new(at, vec![change]).if_version(ObjectKey::Service(id.clone()), service.meta.version);
         Some((batch, Evidence::Service { id, tag: tag.clone() }))
     };
+    let update_node = |node: &Node, edit: &dyn Fn(&mut NodeSpec)| {
+        let mut spec = node.spec.clone();
+        edit(&mut spec);
+        tagged(&mut spec.labels);
+        let id = node.id.clone();
+        let change = Change::SetNodeSpec { node_id: id.clone(), spec };
+        let batch = Batch::new(at, vec![change]).if_version(ObjectKey::Node(id.clone()), node.meta.version);
+        Some((batch, Evidence::Node { id, tag: tag.clone() }))
+    };
     let one = |change: Change, evidence: Evidence| Some((Batch::new(at, vec![change]), evidence));
     match wish {
         Wish::Create { spec, .. } => {
@@ -268,6 +291,12 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             let image = if spec.mode.is_job() { format!("job:{version}") } else { image.clone() };
             spec.task.container.image = image;
         }),
+        Wish::Constrain { name, constraints } => update(name, &|spec| {
+            spec.task.placement = Some(Placement { constraints: constraints.clone(), ..Placement::default() });
+        }),
+        Wish::Volume { name, action } => {
+            Some((action.admit(view, name, number, at)?, Evidence::Volume { name: name.clone() }))
+        }
         Wish::Rollback { name } => {
             let service = view.find_service(name).ok().filter(|s| s.previous_spec.is_some())?;
             let status = UpdateStatus {
@@ -300,24 +329,13 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             one(Change::RemoveNetwork { network_id: id.clone() }, Evidence::Network { id, there: false })
         }
         Wish::Availability { host, availability } => {
-            let node = node_of(view, *host)?;
-            let mut spec = node.spec.clone();
-            spec.availability = *availability;
-            tagged(&mut spec.labels);
-            let id = node.id.clone();
-            let change = Change::SetNodeSpec { node_id: id.clone(), spec };
-            let batch = Batch::new(at, vec![change]).if_version(ObjectKey::Node(id.clone()), node.meta.version);
-            Some((batch, Evidence::Node { id, tag }))
+            update_node(node_of(view, *host)?, &|spec| spec.availability = *availability)
         }
+        Wish::Zone { host, zone } => update_node(node_of(view, *host)?, &|spec| {
+            spec.labels.insert("zone".to_owned(), (*zone).to_owned());
+        }),
         Wish::Role { host, role } => {
-            let node = node_of(view, *host).filter(|n| n.spec.role != *role)?;
-            let mut spec = node.spec.clone();
-            spec.role = *role;
-            tagged(&mut spec.labels);
-            let id = node.id.clone();
-            let change = Change::SetNodeSpec { node_id: id.clone(), spec };
-            let batch = Batch::new(at, vec![change]).if_version(ObjectKey::Node(id.clone()), node.meta.version);
-            Some((batch, Evidence::Node { id, tag }))
+            update_node(node_of(view, *host).filter(|n| n.spec.role != *role)?, &|spec| spec.role = *role)
         }
         Wish::Join { host, node_id } => {
             let name = host.to_string();
@@ -371,6 +389,9 @@ impl World {
     pub(crate) fn wish(&mut self, host: HostId, wish: Wish) {
         if let Wish::Leave { host } = wish {
             return self.leave(host);
+        }
+        if let Wish::Create { spec, .. } = &wish {
+            self.create_external_volumes(spec);
         }
         self.client.next += 1;
         let (number, since) = (self.client.next, self.now);
@@ -503,6 +524,9 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::Create { name, .. } => format!("create {name}"),
         Wish::Scale { name, replicas } => format!("scale {name} to {replicas}"),
         Wish::Image { name, image } => format!("update {name} to {image}"),
+        Wish::Constrain { name, constraints } => format!("constrain {name} to {constraints:?}"),
+        Wish::Zone { host, zone } => format!("{host} is in zone {zone}"),
+        Wish::Volume { name, action } => action.words(name),
         Wish::Rollback { name } => format!("roll back {name}"),
         Wish::Remove { name } => format!("remove {name}"),
         Wish::Network { name } => format!("create network {name}"),

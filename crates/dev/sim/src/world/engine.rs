@@ -180,8 +180,11 @@ impl World {
             Effect::Pull => Some(TaskEvent::Pulled(Ok(()))),
             Effect::Create if unlucky => Some(TaskEvent::Created(Err("the disk is full".into()))),
             Effect::Create => {
+                if let Err(refused) = self.mount_volumes(host, task) {
+                    return Some(TaskEvent::Created(Err(refused)));
+                }
                 let new = Container { state: State::Created, image: image.into(), watched_in: 0, starts: 0 };
-                containers.entry(task.clone()).or_insert(new);
+                self.hosts[host.0].engine.containers.entry(task.clone()).or_insert(new);
                 Some(TaskEvent::Created(Ok(task.to_string())))
             }
             Effect::Start if unlucky => Some(TaskEvent::Started(Err("the runtime failed".into()))),
@@ -243,6 +246,9 @@ impl World {
         if self.lease_is_over(host, task) {
             return TaskEvent::Started(Err("this host has not been in touch with a manager for too long".into()));
         }
+        if let Err(refused) = self.mount_volumes(host, task).and_then(|()| self.check_seals(host, task)) {
+            return TaskEvent::Started(Err(refused));
+        }
         let Some(container) = self.hosts[host.0].engine.containers.get_mut(task) else {
             return TaskEvent::Started(Err("No such container".into()));
         };
@@ -258,6 +264,7 @@ impl World {
             self.violated(violation);
         }
         self.begins_to_write(task);
+        self.write_volumes(task);
         let ends = match temper {
             Temper::Flaky if self.dice.engine.percent(50) => Some((self.dice.engine.millis(300, 6_000), 1)),
             Temper::Broken => Some((self.dice.engine.millis(1, 50), 1)),
@@ -292,6 +299,7 @@ impl World {
         container.state = State::Exited(code);
         self.watch.ended(task);
         let (watched, image) = (container.watched_in == life, container.image.clone());
+        self.write_volumes(task);
         if self.trace_on {
             let name = self.names.task(task);
             self.tell(Detail::Step, format!("{host}: container of {name} ({image}) exited with {code}"));
@@ -303,6 +311,9 @@ impl World {
 
     /// Removes a container that no task needs.
     pub(crate) fn remove_container(&mut self, host: HostId, task: &TaskId) {
+        if self.hosts[host.0].engine.running().any(|running| running == task) {
+            self.write_volumes(task);
+        }
         self.hosts[host.0].engine.containers.remove(task);
         self.hosts[host.0].engine.leases.remove(task);
     }

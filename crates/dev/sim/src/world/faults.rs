@@ -9,6 +9,8 @@ use crate::net::Weather;
 use crate::trace::Detail;
 use crate::world::{BEGIN_AGAIN, Event, World};
 
+const NEXT_DAY_MS: i64 = 25 * 3_600_000;
+
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
     Crash {
@@ -55,6 +57,12 @@ pub(crate) enum Fault {
     Engine {
         trouble: u32,
     },
+    /// The host has no room for a volume that is moved to it.
+    NoRoom {
+        host: HostId,
+    },
+    /// Every clock is set ahead by more than the time for which old copies of volumes are kept.
+    NextDay,
 }
 
 pub(crate) fn any_fault(hosts: usize, managers: &[HostId], dice: &mut Dice) -> Fault {
@@ -119,9 +127,16 @@ impl World {
                 self.set_disk(host, disk);
             }
             Fault::Clock { host, skew_ms, drift_ppm } => {
-                self.set_clock(host, skew_ms, drift_ppm);
+                self.set_clock(host, skew_ms + self.days_passed * NEXT_DAY_MS, drift_ppm);
             }
             Fault::Engine { trouble } => self.engine_trouble = trouble,
+            Fault::NoRoom { host } => self.volumes.set_full(host, true),
+            Fault::NextDay => {
+                for host in all {
+                    self.set_clock(host, self.hosts[host.0].skew_ms + NEXT_DAY_MS, self.hosts[host.0].drift_ppm);
+                }
+                self.days_passed += 1;
+            }
         }
         self.note_isolation();
     }
@@ -162,11 +177,13 @@ impl World {
         self.tell(Detail::Story, "the faults end".into());
         self.calm = true;
         self.engine_trouble = 0;
+        self.ambush = None;
         self.net.heal();
         for host in self.all_hosts() {
             self.set_clock(host, self.hosts[host.0].skew_ms, 0);
             self.set_disk(host, Disk::Fine);
             self.boot(host);
+            self.mend_volumes(host);
         }
         self.note_isolation();
     }
@@ -196,5 +213,7 @@ fn words(fault: &Fault) -> String {
             format!("{host}: its clock is {skew_ms} ms ahead and {drift_ppm} ppm fast")
         }
         Fault::Engine { trouble } => format!("of 100 things the engines do, {trouble} fail"),
+        Fault::NoRoom { host } => format!("{host} has no room for volumes"),
+        Fault::NextDay => "a day passes".into(),
     }
 }

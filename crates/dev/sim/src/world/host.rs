@@ -20,6 +20,10 @@ use crate::world::places::Keeper;
 /// Time at which every simulation starts, by a correct clock.
 const EPOCH: Timestamp = Timestamp::from_secs(1_800_000_000);
 
+/// Time by which the assignments reach the disk late: `SAVE_PAUSE` and `SAVE_PERIOD` of `agent_loop/plane.rs`.
+const SAVE_PAUSE: Duration = Duration::from_millis(500);
+const SAVE_PERIOD: Duration = Duration::from_secs(2);
+
 pub(crate) struct Host {
     pub(crate) id: HostId,
     pub(crate) node_id: NodeId,
@@ -48,8 +52,10 @@ pub(crate) struct Host {
     pub(crate) engine: Engine,
     /// Addresses of running containers that are not tasks.
     pub(crate) placed: BTreeMap<Key, Ipv4Addr>,
-    /// `worker/assignments`: the last assignments from the leader.
+    /// The last assignments from the leader.
     pub(crate) saved: Option<AssignmentSet>,
+    /// The older content of `worker/assignments`, and the time at which the daemon replaces it with `saved`.
+    pub(crate) unsaved: Option<(Duration, Option<AssignmentSet>)>,
     /// The daemon; `None` while it is down.
     pub(crate) daemon: Option<Daemon>,
 }
@@ -90,7 +96,25 @@ impl Host {
             engine: Engine::default(),
             placed: BTreeMap::new(),
             saved: None,
+            unsaved: None,
             daemon: None,
+        }
+    }
+
+    /// Returns the assignments for a change, which the daemon writes to the disk a little later.
+    pub(crate) fn change_assignments(&mut self, now: Duration) -> &mut Option<AssignmentSet> {
+        let last_save = self.unsaved.as_ref().map(|(at, _)| *at);
+        if last_save.is_none_or(|at| at <= now) {
+            let at = last_save.map_or(now, |at| at + SAVE_PERIOD).max(now + SAVE_PAUSE);
+            self.unsaved = Some((at, self.saved.clone()));
+        }
+        &mut self.saved
+    }
+
+    /// Leaves only what a daemon that dies now has written to the disk.
+    pub(crate) fn lose_unsaved_assignments(&mut self, now: Duration) {
+        if let Some((_, older)) = self.unsaved.take().filter(|(at, _)| *at > now) {
+            self.saved = older;
         }
     }
 

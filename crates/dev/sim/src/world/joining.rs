@@ -42,7 +42,8 @@ impl World {
         // Nothing that is in progress concerns the next node.
         there.life += 1;
         there.is_outside = true;
-        there.saved = None;
+        (there.saved, there.unsaved) = (None, None);
+        self.volumes.forget(host);
         if let Some(daemon) = &mut there.daemon {
             (daemon.agent, daemon.keeper, daemon.asks_to_join) =
                 (Agent::new(now, Vec::new()), Keeper::default(), false);
@@ -90,7 +91,7 @@ impl World {
         let there = &mut self.hosts[host.0];
         let Some(daemon) = &mut there.daemon else { return };
         if !std::mem::replace(&mut daemon.agent.is_removed, true) {
-            there.saved = Some(AssignmentSet::default());
+            *there.change_assignments(self.now) = Some(AssignmentSet::default());
             let life = there.life;
             self.tell(Detail::Story, format!("{host} learns that it was removed"));
             self.take_assignments(host, true);

@@ -118,6 +118,7 @@ impl World {
         match leader.writer.next(&view, &mut Ctx { now: clock, steady_since: leader.steady_since, ids }) {
             Some(Step::Write(batch)) => {
                 let term = leader.term;
+                self.volumes.note_decision(&view, &batch);
                 let ticket = self.log.propose(host, Some(term), batch);
                 self.asked.insert(ticket, Asker::Leader { host, term });
                 if let Some(leader) = self.leader(host) {

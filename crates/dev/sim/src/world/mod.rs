@@ -15,6 +15,9 @@ pub(crate) mod places;
 mod roles;
 mod session;
 pub(crate) mod storage;
+pub(crate) mod volume_load;
+pub(crate) mod volume_requests;
+pub(crate) mod volumes;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -31,11 +34,14 @@ use skep_store::{Batch, Change, Store};
 use self::agent::Agent;
 use self::chores::{Chore, Chores};
 use self::client::Client;
+use self::faults::Fault;
 use self::host::{Daemon, Host};
-use self::invariants::Watch;
+use self::invariants::{Holds, Watch};
 use self::places::{Calls, Due, Keeper};
 use self::roles::{JOIN_AGAIN, manager_info};
 use self::storage::Storage;
+use self::volume_load::Ambush;
+use self::volumes::{VolumeDue, Volumes};
 use self::wire::{Stream, Way};
 use crate::HostId;
 use crate::dice::Dice;
@@ -69,6 +75,8 @@ pub(crate) enum Event {
     Start { host: HostId },
     Place { host: HostId, life: u64, what: Due },
     Chore { host: HostId, life: u64, chore: Chore },
+    Volumes { host: HostId, life: u64, what: VolumeDue },
+    Fault(Fault),
 }
 
 /// Proposer of a batch.
@@ -107,10 +115,14 @@ pub(crate) struct World {
     pub(crate) calls: Calls,
     pub(crate) storage: Storage,
     pub(crate) chores: Chores,
+    pub(crate) volumes: Volumes,
+    pub(crate) ambush: Option<Ambush>,
     pub(crate) watch: Watch,
     pub(crate) names: crate::trace::Names,
     /// Percentage of the engine's effects that fail.
     pub(crate) engine_trouble: u32,
+    /// Number of times that every clock was set ahead by a day.
+    pub(crate) days_passed: i64,
     /// True after the faults have ended: nothing fails by itself any more.
     pub(crate) calm: bool,
     /// The first violation of an invariant.
@@ -179,9 +191,12 @@ impl World {
             calls: Calls::default(),
             storage: Storage::default(),
             chores: Chores::new(setup.has_chores, dice.fork()),
+            volumes: Volumes::new(count, dice.fork()),
+            ambush: None,
             watch: Watch::new(),
             names: crate::trace::Names::default(),
             engine_trouble: 0,
+            days_passed: 0,
             calm: true,
             violation,
         };
@@ -210,6 +225,12 @@ impl World {
 
     pub(crate) fn all_managers(&self) -> Vec<HostId> {
         self.all_hosts().into_iter().filter(|h| self.hosts[h.0].has_log).collect()
+    }
+
+    /// Returns the last of the hosts that believe that they lead.
+    pub(crate) fn leading_host(&self) -> Option<HostId> {
+        let leads = |host: &&Host| host.daemon.as_ref().is_some_and(|daemon| daemon.leader.is_some());
+        self.hosts.iter().rfind(leads).map(|host| host.id)
     }
 
     /// Advances the time to `end`, or to the first violation.
@@ -262,6 +283,7 @@ impl World {
             | Event::BeginAgain { host, .. }
             | Event::Place { host, .. }
             | Event::Chore { host, .. }
+            | Event::Volumes { host, .. }
             | Event::Leave { host, .. }
             | Event::Join { host }
             | Event::CheckNodes { host, .. } => *host,
@@ -271,6 +293,7 @@ impl World {
             | Event::ContainerEnds { .. }
             | Event::Ask { .. }
             | Event::TryAgain { .. }
+            | Event::Fault(_)
             | Event::Start { .. } => {
                 return None;
             }
@@ -301,6 +324,8 @@ impl World {
             Event::Place { host, life, what } if self.lives(host, life) => self.place_due(host, what),
             Event::Chore { host, life, chore } if self.lives(host, life) => self.chore_due(host, chore),
             Event::Leave { host, life } if self.lives(host, life) => self.leave(host),
+            Event::Volumes { host, life, what } if self.lives(host, life) => self.volumes_due(host, what),
+            Event::Fault(fault) => self.fault(fault),
             Event::Join { host } => self.join(host),
             Event::LeaseEnds { host, task } => self.lease_ends(host, &task),
             Event::Ask { number, host, hops } => self.ask(number, host, hops),
@@ -315,6 +340,7 @@ impl World {
             | Event::AskToJoin { .. }
             | Event::Place { .. }
             | Event::Chore { .. }
+            | Event::Volumes { .. }
             | Event::Leave { .. }
             | Event::BeginAgain { .. } => {}
         }
@@ -329,14 +355,15 @@ impl World {
                         self.tell(detail, line);
                     }
                 }
-                if let Err(violation) = self.watch.applied(host, index, &events, &view) {
-                    self.violated(violation);
-                }
+                self.follow_records(&view, Some(&events));
+                let holds = self.watch.applied(host, index, &events, &view);
+                self.check(holds);
                 self.leader_sees(host, Some(&events));
                 self.chores_see(host, Some(&events));
             }
             LogEvent::Resync { host, index } => {
                 let view = self.log.view(host);
+                self.follow_records(&view, None);
                 self.watch.resync(host, index, &view);
                 self.leader_sees(host, None);
                 self.chores_see(host, None);
@@ -365,6 +392,12 @@ impl World {
                 let life = self.hosts[host.0].life;
                 self.after(BEGIN_AGAIN, Event::BeginAgain { host, life });
             }
+        }
+    }
+
+    pub(crate) fn check(&mut self, holds: Holds) {
+        if let Err(violation) = holds {
+            self.violated(violation);
         }
     }
 
@@ -429,6 +462,8 @@ impl World {
         let there = &mut self.hosts[host.0];
         let Some(_) = there.daemon.take() else { return };
         there.frozen_until = Duration::ZERO;
+        there.lose_unsaved_assignments(self.now);
+        self.volumes.forget(host);
         self.log.freeze(host, Duration::ZERO);
         self.log.crash(host, how);
         match how {
@@ -452,6 +487,8 @@ impl World {
             }
             Crash::Power => {
                 self.hosts[host.0].has_power = false;
+                let running: Vec<TaskId> = self.hosts[host.0].engine.running().cloned().collect();
+                running.iter().for_each(|task| self.write_volumes(task));
                 let watch = &mut self.watch;
                 self.hosts[host.0].engine.power_off(|task| watch.ended(task));
                 std::mem::take(&mut self.hosts[host.0].placed).into_keys().for_each(|key| watch.left(&key));

@@ -113,6 +113,7 @@ impl World {
             daemon.agent.reports.send_all_again();
         }
         self.report(host);
+        self.report_volumes_again(host);
         self.send_heartbeat(host);
         self.plan_check(host);
     }
@@ -220,7 +221,7 @@ impl World {
             Down::Tell(Tell::Role(role)) => self.told_role(host, role),
             Down::Tell(Tell::Complete { results_in, set, .. }) => {
                 line.session.complete(results_in);
-                self.hosts[host.0].saved = Some(*set);
+                *self.hosts[host.0].change_assignments(now) = Some(*set);
                 self.take_assignments(host, true);
                 self.send_up(id, Up::Said(Heard::Applied(results_in)));
             }
@@ -228,7 +229,7 @@ impl World {
                 if !line.session.incremental(applies_to, results_in) {
                     return self.send_up(id, Up::Said(Heard::Resync));
                 }
-                if let Some(set) = &mut self.hosts[host.0].saved {
+                if let Some(set) = self.hosts[host.0].change_assignments(now) {
                     set.apply(*change);
                 }
                 self.take_assignments(host, true);

@@ -50,7 +50,7 @@ impl Kind {
 
     pub(crate) fn mount(self, name: &str) -> Mount {
         let source = format!("{}-{name}", self.word());
-        let volume = Mount { source, target: "/data".into(), ..Mount::default() };
+        let volume = Mount { source, target: format!("/{name}"), ..Mount::default() };
         match self {
             Self::Local | Self::External => volume,
             Self::Nfs => {
@@ -63,7 +63,17 @@ impl Kind {
     }
 }
 
-const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
+/// Most replicas that a simulated user asks for.
+pub(crate) const MOST_SLOTS: u64 = 6;
+
+pub(crate) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
+
+pub(crate) fn source_in_slot(mount: &Mount, slot: Option<u64>) -> String {
+    mount.source.replace(SLOT_TEMPLATE, &slot.unwrap_or(0).to_string())
+}
+
+/// Label of a service that may write beside other tasks on its host: it shares a volume, or is updated start-first.
+pub(crate) const SHARES_LABEL: &str = "shares-storage";
 
 /// A container that writes to storage, as the invariant sees it.
 #[derive(Clone, Debug)]
@@ -143,14 +153,17 @@ pub(crate) fn most_replicas(spec: &ServiceSpec) -> u64 {
 }
 
 impl Storage {
-    /// Records a task that a host works on, if it has storage.
+    /// Records a task that a host works on, if it should be the only writer of its storage.
     pub(crate) fn note(&mut self, task: &Task, host: HostId) {
         let Some(mount) = task.spec.container.mounts.first() else { return };
+        if task.service_labels.contains_key(SHARES_LABEL) {
+            return;
+        }
         self.writers.entry(task.id.clone()).or_insert_with(|| Writer {
             name: task.name(),
             service: task.service_id.clone(),
             host,
-            storage: mount.source.replace(SLOT_TEMPLATE, &task.slot.unwrap_or(0).to_string()),
+            storage: source_in_slot(mount, task.slot),
             is_shared: Kind::named(&mount.source) != Some(Kind::Local),
             away: Duration::ZERO,
             could_tell: false,

@@ -3,8 +3,10 @@
 
 mod acknowledged;
 mod addresses;
+mod homes;
 mod jobs;
 mod members;
+mod newest_data;
 mod once;
 mod one_leader;
 mod one_writer;
@@ -30,6 +32,7 @@ use skep_model::network::Network;
 use skep_model::node::Node;
 use skep_model::service::Service;
 use skep_model::task::Task;
+use skep_model::volume::Volume;
 use skep_model::{NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 use skep_store::{Event, Object, View};
 
@@ -37,6 +40,7 @@ use crate::HostId;
 use crate::world::World;
 use crate::world::engine::Place;
 use crate::world::storage::Writer;
+use crate::world::volumes::DataEvent;
 
 /// Result of a check: `Ok` if the invariant holds, otherwise a sentence that says what is wrong.
 pub(crate) type Holds = Result<(), String>;
@@ -70,6 +74,10 @@ pub(crate) trait Invariant {
 
     /// A container with storage was started while these others, which have storage too, were running.
     fn writes(&mut self, _new: &Writer, _others: &[Writer]) -> Holds {
+        Ok(())
+    }
+
+    fn data(&mut self, _event: &DataEvent<'_>) -> Holds {
         Ok(())
     }
 
@@ -165,6 +173,7 @@ pub(crate) enum Evidence {
     Secret { id: SecretId },
     Tokens { tokens: JoinTokens },
     ApiToken { digest: String },
+    Volume { name: String },
 }
 
 impl Evidence {
@@ -186,6 +195,9 @@ impl Evidence {
             (Self::Tokens { tokens }, Object::Cluster(_, Some(new))) => new.join_tokens == *tokens,
             (Self::ApiToken { digest }, Object::Resource(_, Some(new))) => {
                 new.of_kind::<Token>().is_some_and(|token| token.spec.digest == *digest)
+            }
+            (Self::Volume { name }, Object::Resource(_, Some(new))) => {
+                new.of_kind::<Volume>().is_some_and(|volume| volume.name == name)
             }
             (_, _) => false,
         })
@@ -228,6 +240,7 @@ impl Watch {
                 ("no two services share a published port", Box::new(ports::Ports)),
                 ("task status only moves up", Box::new(status_up::StatusUp::default())),
                 ("restart counts survive failover", Box::new(restarts::Restarts::default())),
+                ("every move ends", Box::new(homes::Homes)),
                 ("replicas are exact", Box::new(replicas::Replicas)),
                 ("no task without a service", Box::new(orphans::Orphans)),
                 ("what a job has completed is not run again", Box::new(jobs::Jobs::default())),
@@ -236,6 +249,7 @@ impl Watch {
                 ("a living container's address is its own", Box::new(places::Places::default())),
                 ("what may not run twice does not", Box::new(twice::Twice::default())),
                 ("storage has one writer", Box::new(one_writer::OneWriter)),
+                ("a volume loses no write", Box::new(newest_data::NewestData::default())),
                 ("every reconcile of a settled world is empty", Box::new(quiet::Quiet)),
             ],
             entries: 0,
@@ -302,6 +316,10 @@ impl Watch {
         self.each(|invariant| invariant.writes(new, others))
     }
 
+    pub(crate) fn data(&mut self, event: &DataEvent<'_>) -> Holds {
+        self.each(|invariant| invariant.data(event))
+    }
+
     pub(crate) fn placed(&mut self, key: &Key, address: Ipv4Addr, node: &NodeId) -> Holds {
         let state = std::mem::take(&mut self.state);
         let holds = self.each(|invariant| invariant.placed(key, address, node, &state));
@@ -339,3 +357,5 @@ impl World {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod volume_tests;

@@ -1,17 +1,17 @@
 //! After the faults end, the number of replicas becomes exact within a time limit. Every service has the requested
-//! number of running tasks (or fewer, where its policy lets tasks end or its network has no free address), the hosts
-//! run exactly those containers, and no update is in progress.
+//! number of running tasks (or fewer, where its policy lets tasks end, its network has no free address or its
+//! volumes have no place), the hosts run exactly those containers, and no update is in progress.
 
 use std::collections::BTreeSet;
 
 use skep_model::NetworkId;
 use skep_model::network::Network;
-use skep_model::node::{Availability, NodeState};
+use skep_model::node::NodeState;
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
 use skep_store::View;
 
-use super::{Holds, Invariant, Settled, addresses};
+use super::{Holds, Invariant, Settled, addresses, homes};
 
 pub(crate) struct Replicas;
 
@@ -83,20 +83,16 @@ fn exact(view: &View, service: &Service) -> Holds {
     if slots.len() != running.len() {
         return Err(format!("{name} has two running tasks in one slot"));
     }
-    let takes = |availability| availability == Availability::Active;
-    let open = || view.nodes().filter(|n| takes(n.spec.availability) && n.status.state == NodeState::Ready);
+    let open = || view.nodes().filter(|node| homes::takes(node, &service.spec.task));
     let wanted = match service.spec.mode {
         Mode::Replicated { replicas } => usize::try_from(replicas).unwrap_or(usize::MAX),
         Mode::Global => open().count(),
         Mode::ReplicatedJob { .. } | Mode::GlobalJob => return Ok(()),
     };
-    // A pinned service needs its one host.
-    let constraints = service.spec.task.placement.iter().flat_map(|placement| &placement.constraints);
-    let pinned_to = constraints.filter_map(|constraint| constraint.strip_prefix("node.hostname==")).next();
-    let can_run = open().any(|node| pinned_to.is_none_or(|name| node.description.hostname == name));
+    let can_run = open().next().is_some();
     // A paused node keeps its task of a global service, but gets no new one.
     let most = if service.spec.mode == Mode::Global { view.nodes_len() } else { wanted };
-    let waiting = waiting_for_an_address(view, service);
+    let waiting = waiting_for_an_address(view, service) + homes::without_a_place(view, service);
     let least = if may_end(service) || !can_run { 0 } else { wanted.saturating_sub(waiting) };
     if running.len() < least || running.len() > most {
         return Err(format!("{name} has {} running tasks of {wanted}", running.len()));

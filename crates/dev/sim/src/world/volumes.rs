@@ -1,0 +1,265 @@
+//! The hosts' side of volumes with a home (after `skep-node`'s `volumes/`): they report their disks, and take the steps
+//! that `skep_agent::volumes` decides.
+//!
+//! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a
+//! move, and `records` follows the leader's records in the log.
+
+mod containers;
+mod copying;
+mod disk;
+mod records;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_agent::volumes::{Step, next_step, settled_removals};
+use skep_control::dispatch::Heard;
+use skep_model::TaskId;
+use skep_model::service::ServiceSpec;
+use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
+
+pub(crate) use self::containers::{Mounter, local_volumes};
+use self::copying::{Fetch, Round};
+use self::disk::VolumeDisk;
+pub(crate) use self::disk::{Folder, Writes};
+use self::records::Records;
+pub(crate) use self::records::{CHOICE, DataEvent, FirstHome};
+use crate::HostId;
+use crate::dice::Dice;
+use crate::trace::Detail;
+use crate::world::storage::{Kind, MOST_SLOTS, source_in_slot};
+use crate::world::wire::Up;
+use crate::world::{Event, World};
+
+/// A timer of a host's daemon.
+pub(crate) enum VolumeDue {
+    /// The daemon takes its next step, and reports.
+    Keep,
+    Round(Round),
+}
+
+/// Moments of a move, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The source has read a round while tasks run, and the data is in transit.
+    Copying,
+    /// The target waits for the last round.
+    CaughtUp,
+    /// The leader has decided to stop the tasks.
+    Stopping,
+    /// The source has read the last round, and the data is in transit.
+    LastRound,
+    /// The target has made its copy the volume, and has not reported that yet.
+    Installed,
+    /// The log names the target as the home.
+    Switched,
+}
+
+impl Stage {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Copying, Self::CaughtUp, Self::Stopping, Self::LastRound, Self::Installed, Self::Switched];
+}
+
+pub(crate) struct Volumes {
+    pub(crate) dice: Dice,
+    disks: Vec<VolumeDisk>,
+    keepers: Vec<Keeper>,
+    /// All tasks with local volumes that hosts have begun to prepare.
+    mounters: BTreeMap<TaskId, Mounter>,
+    records: Records,
+    /// Last number that was given to a folder, a write or an attempt to copy.
+    serial: u64,
+    /// Number of moves that have succeeded.
+    pub(crate) moves: u64,
+}
+
+/// A daemon's memory of volumes.
+#[derive(Default)]
+struct Keeper {
+    /// The orders that a leader has sent to this daemon; `None` until one has.
+    orders: Option<BTreeMap<String, VolumeOrder>>,
+    fetches: BTreeMap<String, Fetch>,
+    problems: BTreeMap<String, String>,
+    /// The last report in the present session.
+    reported: Option<HostVolumes>,
+    is_due: bool,
+}
+
+impl Volumes {
+    pub(crate) fn new(hosts: usize, dice: Dice) -> Self {
+        Self {
+            dice,
+            disks: std::iter::repeat_with(VolumeDisk::default).take(hosts).collect(),
+            keepers: std::iter::repeat_with(Keeper::default).take(hosts).collect(),
+            mounters: BTreeMap::new(),
+            records: Records::default(),
+            serial: 0,
+            moves: 0,
+        }
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    /// Drops the memory of a daemon that has ended or has left the swarm.
+    pub(crate) fn forget(&mut self, host: HostId) {
+        self.keepers[host.0] = Keeper::default();
+    }
+
+    pub(crate) fn set_full(&mut self, host: HostId, is_full: bool) {
+        self.disks[host.0].is_full = is_full;
+    }
+
+    /// Returns the leader's present order, never one from the disk.
+    fn order(&self, host: HostId, name: &str) -> Option<&VolumeOrder> {
+        self.keepers[host.0].orders.as_ref()?.get(name)
+    }
+}
+
+impl World {
+    fn plan_volumes(&mut self, host: HostId, delay: Duration, what: VolumeDue) {
+        let life = self.hosts[host.0].life;
+        self.after(delay, Event::Volumes { host, life, what });
+    }
+
+    pub(crate) fn volumes_due(&mut self, host: HostId, what: VolumeDue) {
+        match what {
+            VolumeDue::Keep => self.keep_volumes(host),
+            VolumeDue::Round(round) => self.round_due(host, round),
+        }
+    }
+
+    /// Takes the orders in the assignments that a leader has just sent.
+    pub(crate) fn orders_came(&mut self, host: HostId) {
+        let Some(set) = &self.hosts[host.0].saved else { return };
+        let keeper = &mut self.volumes.keepers[host.0];
+        if keeper.orders.as_ref() != Some(&set.volumes) {
+            keeper.orders = Some(set.volumes.clone());
+            self.wake_volumes(host);
+        }
+    }
+
+    /// Sends the whole report, because a session has begun.
+    pub(crate) fn report_volumes_again(&mut self, host: HostId) {
+        self.volumes.keepers[host.0].reported = None;
+        self.wake_volumes(host);
+    }
+
+    /// Plans a look at the disk. It takes a moment, so the daemon can die between a change and its report.
+    fn wake_volumes(&mut self, host: HostId) {
+        if self.hosts[host.0].daemon.is_some() && !std::mem::replace(&mut self.volumes.keepers[host.0].is_due, true) {
+            let delay = self.volumes.dice.millis(1, 20);
+            self.plan_volumes(host, delay, VolumeDue::Keep);
+        }
+    }
+
+    fn keep_volumes(&mut self, host: HostId) {
+        self.volumes.keepers[host.0].is_due = false;
+        self.follow_fetch_orders(host);
+        let seen = self.host_volumes(host);
+        if let Some(orders) = self.volumes.keepers[host.0].orders.clone() {
+            self.volumes.keepers[host.0].problems.clear();
+            let mut steps = orders.iter().filter_map(|(name, order)| Some((name, next_step(name, order, &seen)?)));
+            if steps.any(|(name, step)| self.take_step(host, name, step)) {
+                return self.wake_volumes(host);
+            }
+            for marker in settled_removals(&orders, &seen) {
+                self.volumes.disks[host.0].removed.remove(&marker);
+            }
+        }
+        let Some(stream) = self.open_stream(host) else { return };
+        let report = self.host_volumes(host);
+        if self.volumes.keepers[host.0].reported.as_ref() != Some(&report) {
+            self.volumes.keepers[host.0].reported = Some(report.clone());
+            self.send_up(stream, Up::Said(Heard::Volumes(Box::new(report))));
+        }
+    }
+
+    fn host_volumes(&self, host: HostId) -> HostVolumes {
+        let keeper = &self.volumes.keepers[host.0];
+        HostVolumes {
+            arriving: keeper.fetches.iter().map(|(name, fetch)| (name.clone(), fetch.arrival.clone())).collect(),
+            problems: keeper.problems.clone(),
+            ..self.volumes.disks[host.0].report(|name| self.is_mounted(host, name))
+        }
+    }
+
+    /// Returns false if the step has to wait.
+    fn take_step(&mut self, host: HostId, name: &str, step: Step) -> bool {
+        if step == Step::SetAside && self.is_mounted(host, name) {
+            self.volumes.keepers[host.0].problems.insert(name.to_owned(), "a container uses the volume".to_owned());
+            return false;
+        }
+        self.tell(Detail::Step, format!("{host}: {name}: {step:?}"));
+        let (serial, clock) = (self.volumes.next_serial(), self.hosts[host.0].clock(self.now));
+        let disk = &mut self.volumes.disks[host.0];
+        match step {
+            Step::Create(_) => disk.create(name, serial),
+            Step::Mark(marker) => disk.mark(name, marker),
+            Step::SetAside => disk.set_aside(name, clock),
+            Step::BringBack { key, marker } => disk.bring_back(&key, marker),
+            Step::Discard { key } => {
+                if let Some(folder) = disk.discard(&key) {
+                    self.tell(Detail::Story, format!("{host} discards a copy of {name}"));
+                    let rest = self.volumes.disks.iter().flat_map(|disk| disk.copies(name)).collect();
+                    let holds = self.watch.data(&DataEvent::Discarded { name, host, folder: &folder, rest });
+                    self.check(holds);
+                }
+            }
+        }
+        true
+    }
+
+    /// Creates the service's external volumes on every host, as its user does before creating the service.
+    pub(crate) fn create_external_volumes(&mut self, spec: &ServiceSpec) {
+        let external = spec.task.container.mounts.iter().filter(|m| Kind::named(&m.source) == Some(Kind::External));
+        for mount in external {
+            for host in self.all_hosts() {
+                let names = (1..=MOST_SLOTS).map(|slot| source_in_slot(mount, Some(slot)));
+                self.volumes.disks[host.0].external.extend(names);
+                self.wake_volumes(host);
+            }
+        }
+    }
+
+    /// Runs `docker volume rm` for one of the host's volumes. The engine refuses it while any container has it.
+    pub(crate) fn remove_any_volume(&mut self, host: HostId) {
+        let names = self.volumes.disks[host.0].names();
+        let Some(name) = self.volumes.dice.pick(&names) else { return };
+        let mut containers = self.hosts[host.0].engine.containers.keys();
+        let is_needed = containers.any(|task| self.volumes.mounters.get(task).is_some_and(|task| task.mounts(name)));
+        if is_needed || self.hosts[host.0].daemon.is_none() {
+            return;
+        }
+        let Some(folder) = self.volumes.disks[host.0].remove(name) else { return };
+        self.tell(Detail::Story, format!("{host}: a user removes the volume {name}"));
+        let holds = self.watch.data(&DataEvent::RemovedByUser { name, folder: &folder });
+        self.check(holds);
+        self.wake_volumes(host);
+    }
+
+    /// Makes the folders of the host's homes vanish, as when it starts before their disk is mounted.
+    pub(crate) fn hide_volumes(&mut self, host: HostId) {
+        let orders = self.volumes.keepers[host.0].orders.iter().flatten();
+        let homes = orders.filter(|(_, order)| matches!(order.duty, Duty::Keep { origin: None, .. }));
+        let idle: Vec<String> = homes.map(|(name, _)| name.clone()).filter(|n| !self.is_mounted(host, n)).collect();
+        for name in idle {
+            self.tell(Detail::Story, format!("{host}: the folder of {name} vanishes"));
+            self.volumes.disks[host.0].hide(&name);
+        }
+        self.wake_volumes(host);
+    }
+
+    /// Brings back the host's folders that have vanished, and frees its disk.
+    pub(crate) fn mend_volumes(&mut self, host: HostId) {
+        self.volumes.set_full(host, false);
+        for name in self.volumes.disks[host.0].hidden_names() {
+            self.tell(Detail::Story, format!("{host}: the folder of {name} is back"));
+            let clock = self.hosts[host.0].clock(self.now);
+            self.volumes.disks[host.0].unhide(&name, clock);
+            self.wake_volumes(host);
+        }
+    }
+}

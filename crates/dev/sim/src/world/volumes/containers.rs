@@ -1,0 +1,110 @@
+//! Containers that mount local volumes: the checks before they are created and started, and their writes.
+//!
+//! A running container writes when it starts, when it ends, and right after each round of a move has read its volume.
+//! Writes at other moments would show no further fault.
+
+use std::collections::BTreeSet;
+
+use skep_agent::volumes::may_use;
+use skep_model::assignment::AssignmentSet;
+use skep_model::task::{ContainerSpec, Task};
+use skep_model::{ServiceId, TaskId};
+
+use super::{DataEvent, Volumes};
+use crate::HostId;
+use crate::trace::Names;
+use crate::world::World;
+use crate::world::storage::{Kind, source_in_slot};
+
+/// A task with local volumes.
+#[derive(Clone, Debug)]
+pub(crate) struct Mounter {
+    pub(crate) id: TaskId,
+    pub(crate) service: ServiceId,
+    pub(crate) name: String,
+    pub(crate) host: HostId,
+    pub(crate) volumes: Vec<String>,
+    /// False for a task of a global service, which uses its own host's copy.
+    pub(crate) needs_the_data: bool,
+    /// Its volumes that the leader named when the daemon began the last effect. Newer assignments may lack the task.
+    pub(crate) homed: BTreeSet<String>,
+}
+
+impl Mounter {
+    pub(super) fn mounts(&self, name: &str) -> bool {
+        self.volumes.iter().any(|volume| volume == name)
+    }
+}
+
+/// Returns the names of a task's local volumes, without asking the product.
+pub(crate) fn local_volumes(container: &ContainerSpec, slot: Option<u64>) -> Vec<String> {
+    let local = container.mounts.iter().filter(|mount| Kind::named(&mount.source) == Some(Kind::Local));
+    local.map(|mount| source_in_slot(mount, slot)).collect()
+}
+
+impl Volumes {
+    /// Records a task that a host works on, if it has local volumes.
+    pub(crate) fn note(&mut self, task: &Task, names: &Names, host: HostId, set: Option<&AssignmentSet>) {
+        let volumes = local_volumes(&task.spec.container, task.slot);
+        if !volumes.is_empty() {
+            let name = names.task(&task.id);
+            let (id, service) = (task.id.clone(), task.service_id.clone());
+            let homed = set.and_then(|set| set.homed.get(&id)).cloned().unwrap_or_default();
+            let mounter = Mounter { id, service, name, host, volumes, needs_the_data: task.slot.is_some(), homed };
+            self.mounters.insert(task.id.clone(), mounter);
+        }
+    }
+}
+
+impl World {
+    /// Returns the running containers of a host that mount the volume.
+    pub(super) fn writers<'a>(&'a self, host: HostId, name: &'a str) -> impl Iterator<Item = &'a Mounter> {
+        let running = self.hosts[host.0].engine.running().filter_map(|task| self.volumes.mounters.get(task));
+        running.filter(move |mounter| mounter.mounts(name))
+    }
+
+    pub(super) fn is_mounted(&self, host: HostId, name: &str) -> bool {
+        self.writers(host, name).next().is_some()
+    }
+
+    /// Makes the daemon's check before it creates or starts a container. The engine then creates missing volumes.
+    pub(crate) fn mount_volumes(&mut self, host: HostId, task: &TaskId) -> Result<(), String> {
+        let Some(mounter) = self.volumes.mounters.get(task).cloned() else { return Ok(()) };
+        if let Some(set) = &self.hosts[host.0].saved {
+            for name in set.homed.get(task).into_iter().flatten().chain(&mounter.homed) {
+                may_use(name, set.volumes.get(name), self.volumes.disks[host.0].marker(name))?;
+            }
+        }
+        for name in &mounter.volumes {
+            let id = self.volumes.next_serial();
+            self.volumes.disks[host.0].create(name, id);
+        }
+        self.wake_volumes(host);
+        Ok(())
+    }
+
+    /// Makes the engine's check that no volume of a container that starts is sealed.
+    pub(crate) fn check_seals(&self, host: HostId, task: &TaskId) -> Result<(), String> {
+        let mut names = self.volumes.mounters.get(task).into_iter().flat_map(|mounter| &mounter.volumes);
+        let order = |name: &str| self.hosts[host.0].saved.as_ref()?.volumes.get(name);
+        match names.find(|name| order(name).is_some_and(|order| order.is_sealed())) {
+            Some(name) => Err(format!("the volume {name} is sealed")),
+            None => Ok(()),
+        }
+    }
+
+    /// Lets a container write once to each of its volumes.
+    pub(crate) fn write_volumes(&mut self, task: &TaskId) {
+        let Some(writer) = self.volumes.mounters.get(task).cloned() else { return };
+        for name in &writer.volumes {
+            let write = self.volumes.next_serial();
+            let elsewhere = self.all_hosts().into_iter().filter(|host| *host != writer.host);
+            let elsewhere: Vec<Mounter> = elsewhere.flat_map(|host| self.writers(host, name).cloned()).collect();
+            let Some(folder) = self.volumes.disks[writer.host.0].volumes.get_mut(name) else { continue };
+            folder.writes.insert(write);
+            let holds = self.watch.data(&DataEvent::Written { name, writer: &writer, folder, write, elsewhere });
+            self.check(holds);
+        }
+        self.wake_volumes(writer.host);
+    }
+}

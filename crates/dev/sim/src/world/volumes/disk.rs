@@ -1,0 +1,141 @@
+//! A host's named volumes. Every change is atomic and durable, and the disk survives leaving the swarm.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::Timestamp;
+use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy};
+
+/// Content of a copy: the numbers of its writes. No number is used twice in a world.
+pub(crate) type Writes = BTreeSet<u64>;
+
+/// One copy of a volume.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Folder {
+    /// Identity in the world, which stays when the folder is marked, set aside or brought back.
+    pub(crate) id: u64,
+    pub(crate) marker: Option<Marker>,
+    pub(crate) writes: Writes,
+}
+
+impl Folder {
+    fn spare_key(&self) -> String {
+        format!("folder{}", self.id)
+    }
+
+    /// Whether the folder has this key, or would have it once it is set aside.
+    pub(super) fn has_key(&self, key: &str) -> bool {
+        self.spare_key() == key || self.marker.as_ref().is_some_and(|marker| marker.key() == key)
+    }
+}
+
+struct SetAside {
+    name: String,
+    since: Timestamp,
+    folder: Folder,
+}
+
+#[derive(Default)]
+pub(super) struct VolumeDisk {
+    pub(super) volumes: BTreeMap<String, Folder>,
+    set_aside: BTreeMap<String, SetAside>,
+    /// Volumes that the daemon cannot see for a while, by name.
+    hidden: BTreeMap<String, Folder>,
+    /// Names of volumes whose data is on a server.
+    pub(super) external: BTreeSet<String>,
+    pub(super) removed: BTreeSet<Marker>,
+    /// True if the disk has no room for a volume that arrives.
+    pub(super) is_full: bool,
+}
+
+impl VolumeDisk {
+    pub(super) fn report(&self, is_mounted: impl Fn(&str) -> bool) -> HostVolumes {
+        let volume = |(name, folder): (&String, &Folder)| {
+            let is_empty = folder.writes.is_empty() && !is_mounted(name);
+            (name.clone(), LocalVolume { marker: folder.marker.clone(), is_empty, ..LocalVolume::default() })
+        };
+        let copy = |(key, SetAside { name, since, folder }): (&String, &SetAside)| {
+            let marker = folder.marker.clone();
+            (key.clone(), SetAsideCopy { name: name.clone(), marker, since: *since, bytes: None })
+        };
+        let external = |name: &String| (name.clone(), LocalVolume { is_homeless: true, ..LocalVolume::default() });
+        HostVolumes {
+            volumes: self.volumes.iter().map(volume).chain(self.external.iter().map(external)).collect(),
+            set_aside: self.set_aside.iter().map(copy).collect(),
+            removed: self.removed.clone(),
+            ..HostVolumes::default()
+        }
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.volumes.keys().cloned().collect()
+    }
+
+    pub(super) fn marker(&self, name: &str) -> Option<&Marker> {
+        self.volumes.get(name)?.marker.as_ref()
+    }
+
+    /// Returns every folder that has data of this name, whether or not a container can mount it.
+    pub(super) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Folder> {
+        let set_aside = self.set_aside.values().filter(move |copy| copy.name == name).map(|copy| &copy.folder);
+        self.volumes.get(name).into_iter().chain(self.hidden.get(name)).chain(set_aside)
+    }
+
+    /// Creates the volume, unless it exists.
+    pub(super) fn create(&mut self, name: &str, id: u64) {
+        self.volumes.entry(name.to_owned()).or_insert_with(|| Folder { id, ..Folder::default() });
+    }
+
+    pub(super) fn mark(&mut self, name: &str, marker: Marker) {
+        if let Some(folder) = self.volumes.get_mut(name) {
+            folder.marker = Some(marker);
+        }
+    }
+
+    pub(super) fn set_aside(&mut self, name: &str, since: Timestamp) {
+        if let Some(folder) = self.volumes.remove(name) {
+            self.keep(SetAside { name: name.to_owned(), since, folder });
+        }
+    }
+
+    fn keep(&mut self, copy: SetAside) {
+        let free_key = copy.folder.marker.as_ref().map(Marker::key).filter(|key| !self.set_aside.contains_key(key));
+        self.set_aside.insert(free_key.unwrap_or_else(|| copy.folder.spare_key()), copy);
+    }
+
+    pub(super) fn bring_back(&mut self, key: &str, marker: Marker) {
+        if let Some(SetAside { name, folder, .. }) = self.set_aside.remove(key) {
+            self.volumes.insert(name, Folder { marker: Some(marker), ..folder });
+        }
+    }
+
+    pub(super) fn discard(&mut self, key: &str) -> Option<Folder> {
+        self.set_aside.remove(key).map(|copy| copy.folder)
+    }
+
+    /// Removes a volume for a user, and remembers its marker.
+    pub(super) fn remove(&mut self, name: &str) -> Option<Folder> {
+        let folder = self.volumes.remove(name)?;
+        self.removed.extend(folder.marker.clone());
+        Some(folder)
+    }
+
+    pub(super) fn hide(&mut self, name: &str) {
+        if !self.hidden.contains_key(name) {
+            self.hidden.extend(self.volumes.remove_entry(name));
+        }
+    }
+
+    pub(super) fn hidden_names(&self) -> Vec<String> {
+        self.hidden.keys().cloned().collect()
+    }
+
+    /// Puts a hidden folder back in its place. If the swarm has made another volume there meanwhile, that one stays.
+    pub(super) fn unhide(&mut self, name: &str, since: Timestamp) {
+        let Some(folder) = self.hidden.remove(name) else { return };
+        if self.marker(name).is_some() {
+            return self.keep(SetAside { name: name.to_owned(), since, folder });
+        }
+        self.set_aside(name, since);
+        self.volumes.insert(name.to_owned(), folder);
+    }
+}
