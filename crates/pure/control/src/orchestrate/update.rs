@@ -19,7 +19,7 @@ use super::global::takes_new;
 use super::restart::extra_grace;
 use super::slot::{Slot, ended_by_itself, slots};
 use super::{ServiceReconciler, TaskStart, may_keep, on_lost_node};
-use crate::volumes::holds_update;
+use crate::volumes::{holds_update, stays_for_its_move};
 
 /// Progress of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,8 +109,11 @@ impl ServiceReconciler<'_> {
     /// one: an update that started that task first may have been followed by another before it could stop them.
     fn retire_old(&mut self, service: &Service, slots: &[&Slot]) {
         for slot in slots {
-            // A task on a draining node stays until its replacement runs, so it does not count as running here.
-            let stays = |t: &Task| t.node_id.as_ref().is_some_and(|id| may_keep(self.plan.view().node(id)));
+            // A task on a draining node stays until its replacement runs, so it does not count as running here,
+            // unless it waits there for its data to move: no replacement comes before that.
+            let view = self.plan.view();
+            let is_kept = |t: &Task| t.node_id.as_ref().is_some_and(|id| may_keep(view.node(id)));
+            let stays = |t: &Task| is_kept(t) || stays_for_its_move(view, t);
             let live: Vec<&Arc<Task>> = slot.live().collect();
             let runs = |t: &Task| t.status.state == TaskState::Running && stays(t);
             let is_new = |t: &Task| t.spec_version == service.spec_version;

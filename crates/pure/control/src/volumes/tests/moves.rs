@@ -2,7 +2,7 @@
 
 use skep_model::STACK_LABEL;
 use skep_model::node::Availability;
-use skep_model::service::{Mode, UpdateState};
+use skep_model::service::{Mode, UpdateConfig, UpdateOrder, UpdateState};
 use skep_model::task::VolumeOptions;
 use skep_model::volume::{Home, HostVolumes, Origin};
 use skep_model::volume_owner::CONFINED_LABEL;
@@ -238,6 +238,18 @@ fn a_service_without_tasks_does_not_tie_the_volumes_of_others_together() {
     });
     drain(&mut world, "n1");
     assert_eq!(world.status("data").moving.map(|moving| moving.to), Some(node_id("n3")));
+}
+
+#[test]
+fn a_start_first_update_stops_the_old_task_while_the_data_is_copied() {
+    let mut world = swarm(2);
+    let update = UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() };
+    let db = world.database("db", "data", |spec| spec.update = Some(update));
+    drain(&mut world, "n1");
+    world.update(&db, |spec| spec.task.container.image = "db:2".into());
+    world.settle();
+    let images = Vec::from_iter(world.running(&db).iter().map(|task| task.spec.container.image.clone()));
+    assert_eq!((images, world.containers()), (vec!["db:2".to_owned()], 1));
 }
 
 #[test]
