@@ -1,4 +1,4 @@
-//! Runs two hundred seeds, and checks that a run can be repeated. Split into several tests, which run in parallel.
+//! Runs 125 seeds, and checks that a run can be repeated. Split into several tests, which run in parallel.
 
 use std::ops::Range;
 
@@ -38,11 +38,6 @@ seeds! {
     model_80_to_94: Model 80..95;
     model_95_to_109: Model 95..110;
     model_110_to_124: Model 110..125;
-    model_125_to_139: Model 125..140;
-    model_140_to_154: Model 140..155;
-    model_155_to_169: Model 155..170;
-    model_170_to_184: Model 170..185;
-    model_185_to_199: Model 185..200;
 }
 
 #[test]

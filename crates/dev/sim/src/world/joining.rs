@@ -54,6 +54,7 @@ impl World {
         }
         std::mem::take(&mut self.hosts[host.0].placed).into_keys().for_each(|key| self.watch.left(&key));
         self.tell(Detail::Story, format!("{host} leaves the swarm"));
+        self.begin_chores(host);
         self.after(OPERATOR, Event::Join { host });
     }
 

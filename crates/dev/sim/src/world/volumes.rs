@@ -2,11 +2,12 @@
 //! that `skep_agent::volumes` decides.
 //!
 //! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a
-//! move, and `records` follows the leader's records in the log.
+//! move, and `records` follows the leader's records in the log. All of them show the invariants their `events`.
 
 mod containers;
 mod copying;
 mod disk;
+mod events;
 mod records;
 
 use std::collections::BTreeMap;
@@ -18,12 +19,13 @@ use skep_model::TaskId;
 use skep_model::service::ServiceSpec;
 use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
 
-pub(crate) use self::containers::{Mounter, local_volumes};
+pub(crate) use self::containers::local_volumes;
 use self::copying::{Fetch, Round};
 use self::disk::VolumeDisk;
 pub(crate) use self::disk::{Folder, Writes};
+pub(crate) use self::events::{DataEvent, FirstHome, Mounter};
+pub(crate) use self::records::CHOICE;
 use self::records::Records;
-pub(crate) use self::records::{CHOICE, DataEvent, FirstHome};
 use crate::HostId;
 use crate::dice::Dice;
 use crate::trace::Detail;

@@ -27,6 +27,12 @@
 //!   10 seeds of 100, the first is 12; this was a real fault);
 //! - places: a daemon detaches a container that is being started (`--model`, seed 89 of 160; the first is 3). Not
 //!   found: a manager writes an attachment although another one leads by then; 160 seeds have no such moment;
+//! - newest_data (`--model --from 1000`): a daemon starts tasks from the assignments on its disk (seed 1033; this was a
+//!   real fault); a host does not check the marker (1006); a volume whose home is down gets a new one (6 seeds of
+//!   24, the first is 1001); the home is switched before the last round, and the source is not kept (12 seeds of 24);
+//! - homes: the tasks are not stopped for the last round (1000). Seeds found three real faults: a move that began
+//!   and was cancelled without end, a service without tasks that tied two groups of volumes together, and a start-first
+//!   update that left its old task on a draining home;
 //! - quiet: a plan keeps changes that have no effect (`--model`, 40 seeds, the first is 1).
 
 use std::collections::BTreeMap;

@@ -3,38 +3,16 @@
 //! A running container writes when it starts, when it ends, and right after each round of a move has read its volume.
 //! Writes at other moments would show no further fault.
 
-use std::collections::BTreeSet;
-
 use skep_agent::volumes::may_use;
+use skep_model::TaskId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::task::{ContainerSpec, Task};
-use skep_model::{ServiceId, TaskId};
 
-use super::{DataEvent, Volumes};
+use super::{DataEvent, Mounter, Volumes};
 use crate::HostId;
 use crate::trace::Names;
 use crate::world::World;
 use crate::world::storage::{Kind, source_in_slot};
-
-/// A task with local volumes.
-#[derive(Clone, Debug)]
-pub(crate) struct Mounter {
-    pub(crate) id: TaskId,
-    pub(crate) service: ServiceId,
-    pub(crate) name: String,
-    pub(crate) host: HostId,
-    pub(crate) volumes: Vec<String>,
-    /// False for a task of a global service, which uses its own host's copy.
-    pub(crate) needs_the_data: bool,
-    /// Its volumes that the leader named when the daemon began the last effect. Newer assignments may lack the task.
-    pub(crate) homed: BTreeSet<String>,
-}
-
-impl Mounter {
-    pub(super) fn mounts(&self, name: &str) -> bool {
-        self.volumes.iter().any(|volume| volume == name)
-    }
-}
 
 /// Returns the names of a task's local volumes, without asking the product.
 pub(crate) fn local_volumes(container: &ContainerSpec, slot: Option<u64>) -> Vec<String> {

@@ -10,7 +10,7 @@ use skep_model::volume::{Home, Volume, VolumeStatus};
 use skep_model::{NodeId, TaskId};
 use skep_store::{Batch, Change, Event, Object, View};
 
-use super::{Folder, Mounter, Stage, Volumes, local_volumes};
+use super::{DataEvent, FirstHome, Stage, Volumes, local_volumes};
 use crate::HostId;
 use crate::node_ids::host_of;
 use crate::trace::Detail;
@@ -20,59 +20,6 @@ use crate::world::storage::Kind;
 /// Label of a volume's record, which tells a user's decision from the leader's. It names the last request that promoted
 /// a copy or forgot the data: `NUMBER`, or `NUMBER HOST KEY`. The key is empty for a volume without a marker.
 pub(crate) const CHOICE: &str = "choice";
-
-/// Something that happened to the data of the volume `name`.
-pub(crate) enum DataEvent<'a> {
-    /// The swarm begins to keep homes. The `earlier` tasks got their nodes before that.
-    Migrated {
-        earlier: &'a BTreeSet<TaskId>,
-    },
-    FirstHome {
-        name: &'a str,
-        home: &'a FirstHome,
-        folder: Option<&'a Folder>,
-    },
-    /// The leader decided that every host keeps its own copy.
-    EveryHost {
-        name: &'a str,
-    },
-    /// A user promoted `folder`, or gave the data up. The `earlier` tasks got their nodes before that.
-    Chosen {
-        name: &'a str,
-        folder: Option<&'a Folder>,
-        earlier: &'a BTreeSet<TaskId>,
-    },
-    /// A container added `write` to `folder`, while others had a volume of this name mounted on other hosts.
-    Written {
-        name: &'a str,
-        writer: &'a Mounter,
-        folder: &'a Folder,
-        write: u64,
-        elsewhere: Vec<Mounter>,
-    },
-    /// A host deleted `folder`. The `rest` are all copies that any host still has.
-    Discarded {
-        name: &'a str,
-        host: HostId,
-        folder: &'a Folder,
-        rest: Vec<&'a Folder>,
-    },
-    RemovedByUser {
-        name: &'a str,
-        folder: &'a Folder,
-    },
-}
-
-/// The leader's first choice of a home, and what it could have chosen.
-#[derive(Debug)]
-pub(crate) struct FirstHome {
-    pub(crate) host: HostId,
-    /// Hosts whose tasks from before the migration are wanted, and those of them on which one runs.
-    pub(crate) placed_on: BTreeSet<HostId>,
-    pub(crate) running_on: BTreeSet<HostId>,
-    /// Ready hosts that have data from before the migration.
-    pub(crate) data_on: BTreeSet<HostId>,
-}
 
 #[derive(Default)]
 pub(super) struct Records {
