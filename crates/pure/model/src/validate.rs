@@ -15,9 +15,9 @@ use crate::node::BUILDER_LABEL;
 use crate::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
 pub use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
 use crate::storage::{FAILOVER_DELAY_LABEL, failover_delay};
-use crate::volume::mounts::check_scope;
 use crate::task::{ContainerSpec, CredentialSpec, FileTarget, Resources, RestartPolicy, TaskSpec};
 use crate::traffic;
+use crate::volume::mounts::check_scope;
 
 /// Names of secrets and configs: 1 to 64 of `[a-zA-Z0-9-_.]`, beginning and ending with a letter or digit.
 pub fn blob_name(text: &str) -> Result<(), Invalid> {
