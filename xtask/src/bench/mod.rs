@@ -139,7 +139,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One build of skep, and the daemon that it is compared with.
+/// The build of skep that is measured, and the daemon that it is compared with.
 struct Run<'a> {
     skep: &'a Path,
     peer: Option<&'a str>,

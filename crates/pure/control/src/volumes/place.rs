@@ -27,7 +27,7 @@ pub(crate) enum Place {
         /// True if the task may start there although the node is drained or does not meet its constraints: it ran
         /// there, and its data could not leave yet.
         is_excused: bool,
-        /// One of the volumes that are there, for messages.
+        /// Name of a volume that is there, for messages.
         volume: String,
         /// Its volumes that get their home with this task.
         unplaced: Vec<String>,

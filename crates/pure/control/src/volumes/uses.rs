@@ -23,7 +23,7 @@ pub struct User {
     pub slot: Option<u64>,
 }
 
-/// One slot of a service, with the mounts of its present template.
+/// A slot of a service, with the mounts of its present template.
 pub(super) struct Use {
     pub(super) service: Arc<Service>,
     /// `None` if the service has no tasks.

@@ -38,7 +38,7 @@ const BULK_FRAME_BYTES: u32 = 256 << 10;
 enum Load {
     /// Several calls share the connection, and none may fill it.
     Calls,
-    /// One call receives as fast as it can.
+    /// A single call receives as fast as it can.
     Bulk,
 }
 

@@ -38,7 +38,7 @@ const PULL_DEADLINE: Duration = Duration::from_secs(600);
 /// Each report of progress is a write to the swarm's log.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
-/// One attempt to copy one volume.
+/// An attempt to copy a volume.
 pub(super) struct Fetch {
     pub(super) member: Arc<Member>,
     pub(super) store: VolumeStore,

@@ -8,7 +8,7 @@ use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy};
 /// Content of a copy: the numbers of its writes. No number is used twice in a world.
 pub(crate) type Writes = BTreeSet<u64>;
 
-/// One copy of a volume.
+/// A copy of a volume.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Folder {
     /// Identity in the world, which stays when the folder is marked, set aside or brought back.

@@ -61,7 +61,7 @@ pub(in crate::volumes) fn choose(
     }
 }
 
-/// Of the group's homes that can keep it, the one with the most data. Volumes that no service uses stay where they are.
+/// The home with the most data, among those that can keep the group. Volumes that no service uses stay where they are.
 pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record]) -> Option<&'a NodeId> {
     let can_keep = can_keep(group);
     let homes = volumes.iter().filter_map(|volume| Some((volume.bytes(view), volume.status.home.node()?)));
