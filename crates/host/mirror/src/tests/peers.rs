@@ -200,7 +200,7 @@ fn no_damaged_byte_makes_a_side_panic_or_write_outside() {
         symlink("link", "../outside"),
         entry("linj", EntryKind::Folder),
         Reply::FolderEnd,
-        // One bit away from the symbolic link.
+        // This name differs from that of the symbolic link in one bit.
         folder("linj"),
         hard_link("other", "file"),
     ];

@@ -94,7 +94,7 @@ async fn a_rotation_waits_for_who_is_down_and_survives_its_leader() {
     })
     .await;
     assert!(rotating(&node), "the leader's going neither ends nor undoes it");
-    // One host returns, two never do.
+    // The first host returns, and the other two never do.
     hosts[0].restart().await;
     eventually("who was down is back", 15, || converged(&node) == 4).await;
     assert!(rotating(&node));
