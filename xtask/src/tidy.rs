@@ -33,6 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-os", &["skep-model"]),
     ("skep-client", &[]),
     ("skep-mirror", &[]),
+    ("skep-backup", &["skep-os"]),
     ("skep-build", &["skep-model"]),
     ("skep-builder", &["skep-build", "skep-engine", "skep-image", "skep-os", "skep-model"]),
     ("skep-image", &["skep-build", "skep-os", "skep-model"]),

@@ -1,0 +1,185 @@
+//! One repository's files on a target, as rustic_core reads and writes them.
+//!
+//! Every change passes here, so this is where a job that has failed or lost its lock is stopped.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+use skep_os::locked;
+
+use crate::cipher::sha256;
+use crate::error::{Error, ErrorKind, Result};
+use crate::store::{DRAFTS, Store};
+use crate::watch::Watch;
+
+pub(crate) struct Backend {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) name: String,
+    pub(crate) watch: Watch,
+    /// End of the time in which others respect the job's lock. `None` before it has one.
+    locked_until: Mutex<Option<Timestamp>>,
+    /// Packs of this job that no index can name yet.
+    unindexed: Mutex<Vec<Id>>,
+    /// A failed read does not fail the job: rustic_core does without an earlier snapshot that it cannot read.
+    last_read_error: Mutex<Option<Error>>,
+}
+
+impl Backend {
+    pub(crate) fn new(store: Arc<dyn Store>, name: &str, watch: &Watch) -> Self {
+        Self {
+            store,
+            name: name.to_owned(),
+            watch: watch.clone(),
+            locked_until: Mutex::default(),
+            unindexed: Mutex::default(),
+            last_read_error: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn path(&self, kind: FileType, id: &Id) -> String {
+        let hex = id.to_hex();
+        match kind {
+            FileType::Config => format!("{}/config", self.name),
+            FileType::Pack => format!("{}/data/{}/{}", self.name, &hex[..2], hex.as_str()),
+            _ => format!("{}/{}/{}", self.name, kind.dirname(), hex.as_str()),
+        }
+    }
+
+    pub(crate) fn ids(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        self.watch.check()?;
+        if kind == FileType::Config {
+            let config = self.store.read(&self.path(kind, &Id::default()), None)?;
+            return Ok(config.map(|config| (Id::default(), config.len() as u32)).into_iter().collect());
+        }
+        let files = self.store.files(&format!("{}/{}", self.name, kind.dirname()))?;
+        Ok(files.iter().filter_map(|file| file.name.parse().ok().zip(file.size.try_into().ok())).collect())
+    }
+
+    pub(crate) fn get(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Bytes> {
+        self.watch.check()?;
+        let path = self.path(kind, id);
+        let data =
+            self.store.read(&path, range.clone())?.ok_or_else(|| Error::damaged(format!("{path} is missing")))?;
+        if range.is_some_and(|range| range.end - range.start != data.len() as u64) {
+            return Err(Error::damaged(format!("{path} is too short")));
+        }
+        Ok(data)
+    }
+
+    /// Writes a file under the hash of its content.
+    pub(crate) fn add(&self, kind: FileType, content: Vec<u8>) -> Result<Id> {
+        let id = Id::new(sha256(&content));
+        self.put(kind, &id, &[content.into()])?;
+        Ok(id)
+    }
+
+    fn put(&self, kind: FileType, id: &Id, parts: &[Bytes]) -> Result<()> {
+        {
+            let mut unindexed = locked(&self.unindexed);
+            self.check_may_change()?;
+            match kind {
+                FileType::Pack => unindexed.push(*id),
+                // An index may arrive although its write reports an error.
+                FileType::Index => unindexed.clear(),
+                _ => {}
+            }
+        }
+        self.store.write(&self.path(kind, id), parts).map_err(|error| self.watch.fail(error))
+    }
+
+    pub(crate) fn delete(&self, kind: FileType, id: &Id) -> Result<()> {
+        self.check_may_change()?;
+        self.store.remove(&self.path(kind, id)).map_err(|error| self.watch.fail(error))
+    }
+
+    /// Removes the packs of a failed job that no index names, so that the job does not leave the target full.
+    pub(crate) fn abandon_packs(&self) -> Result<()> {
+        let packs = std::mem::take(&mut *locked(&self.unindexed));
+        packs.iter().try_for_each(|id| self.store.remove(&self.path(FileType::Pack, id)))
+    }
+
+    /// Removes the files that killed jobs were writing. It needs the exclusive lock.
+    pub(crate) fn remove_drafts(&self) -> Result<()> {
+        let folder = format!("{}/{DRAFTS}", self.name);
+        self.store.files(&folder)?.iter().try_for_each(|draft| self.store.remove(&format!("{folder}/{}", draft.name)))
+    }
+
+    pub(crate) fn set_locked_until(&self, end: Timestamp) {
+        *locked(&self.locked_until) = Some(end);
+    }
+
+    pub(crate) fn check_lock(&self) -> Result<()> {
+        match *locked(&self.locked_until) {
+            Some(end) if end < Timestamp::now() => {
+                Err(Error::new(ErrorKind::Locked, "the job's lock was removed or has expired"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_may_change(&self) -> Result<()> {
+        self.watch.check()?;
+        self.check_lock().map_err(|error| self.watch.fail(error))
+    }
+
+    /// Returns the cause of an error of rustic_core.
+    pub(crate) fn explain(&self, error: &RusticError) -> Error {
+        if let Some(cause) = self.watch.check().err().or_else(|| locked(&self.last_read_error).take()) {
+            return cause;
+        }
+        if error.is_incorrect_password() {
+            return Error::new(ErrorKind::WrongKey, "the key does not open the repository");
+        }
+        let text = error.display_log();
+        let text = text.trim_start_matches("Error: ").split(" (kind: ").next().unwrap_or_default();
+        Error::damaged(text.trim_end_matches('.').replace('\n', " "))
+    }
+
+    fn noting<T>(&self, result: Result<T>) -> RusticResult<T> {
+        result.inspect_err(|error| *locked(&self.last_read_error) = Some(error.clone())).map_err(to_rustic)
+    }
+}
+
+fn to_rustic(error: Error) -> Box<RusticError> {
+    RusticError::new(rustic_core::ErrorKind::Backend, error.message)
+}
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        self.name.clone()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        self.noting(self.ids(kind))
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        self.noting(self.get(kind, id, None))
+    }
+
+    fn read_partial(&self, kind: FileType, id: &Id, _cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+        let start = u64::from(offset);
+        self.noting(self.get(kind, id, Some(start..start + u64::from(length))))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        self.path(kind, id)
+    }
+}
+
+impl WriteBackend for Backend {
+    /// Drops snapshots. rustic_core writes one even if it has skipped files, so `backup.rs` writes it after its checks.
+    fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
+        match kind {
+            FileType::Snapshot => Ok(()),
+            _ => self.put(kind, id, content.slice()).map_err(to_rustic),
+        }
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
+        self.delete(kind, id).map_err(to_rustic)
+    }
+}

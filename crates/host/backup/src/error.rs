@@ -1,0 +1,101 @@
+//! Errors of a job: a kind for programs, and a message that ends with what to do.
+
+use std::{fmt, io};
+
+use serde::{Deserialize, Serialize};
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Error {
+    pub kind: ErrorKind,
+    /// The message holds no secret.
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ErrorKind {
+    Invalid,
+    /// The target does not exist, does not answer, or failed.
+    Unavailable,
+    /// The target refused the credentials, or is read-only.
+    Denied,
+    Full,
+    WrongKey,
+    NoRepository,
+    NoSnapshot,
+    /// Another job or restic holds a lock. The job can be repeated later.
+    Locked,
+    Damaged,
+    /// A file of the volume could not be read.
+    Source,
+    Hook,
+    /// The restored files could not be written.
+    Destination,
+    Cancelled,
+    Internal,
+}
+
+impl ErrorKind {
+    /// Returns the remedy, for the kinds that have the same one in every case.
+    fn advice(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Unavailable => "check that the target exists and that this host reaches it",
+            Self::Denied => "check the target's credentials and permissions",
+            Self::Full => "make room on the target",
+            Self::WrongKey => "use the recovery key that was shown when this target was set",
+            Self::NoRepository => "check the volume's name, and that the target is the right one and mounted",
+            Self::NoSnapshot => "list the volume's snapshots and choose one",
+            Self::Locked => "try again later; a lock that is not refreshed expires after 30 minutes",
+            Self::Damaged => "run `restic check --read-data` on the repository",
+            Self::Source => "check the file and its disk",
+            Self::Hook => "check the hook's command and its log",
+            Self::Destination => "choose a new folder on a disk with enough room",
+            Self::Internal => "report this as a fault of skep",
+            Self::Invalid | Self::Cancelled => return None,
+        })
+    }
+}
+
+impl Error {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Invalid, message)
+    }
+
+    pub(crate) fn damaged(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Damaged, message)
+    }
+
+    pub(crate) fn internal(cause: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Internal, cause.to_string())
+    }
+
+    /// Classifies the failure of a target that is a folder.
+    pub(crate) fn of_folder(action: impl fmt::Display, cause: &io::Error) -> Self {
+        let kind = match cause.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::Full,
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::Denied,
+            _ => ErrorKind::Unavailable,
+        };
+        Self::new(kind, format!("{action}: {cause}"))
+    }
+
+    /// Puts the job's description before the message, and the remedy after it.
+    pub(crate) fn in_job(self, description: &str) -> Self {
+        let advice = self.kind.advice().map(|advice| format!(": {advice}")).unwrap_or_default();
+        Self::new(self.kind, format!("cannot {description}: {}{advice}", self.message))
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}

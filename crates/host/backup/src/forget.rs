@@ -1,0 +1,41 @@
+//! Removes expired snapshots, and then the data that no snapshot uses.
+
+use jiff::Timestamp;
+use rustic_core::{FileType, LimitOption, PruneOptions};
+
+use crate::error::{Error, Result};
+use crate::job::{Outcome, Phase};
+use crate::lock::{Access, Lock};
+use crate::repository::Session;
+use crate::retention::Retention;
+
+pub(crate) fn forget(session: &Session, retention: &Retention, keep: &[String]) -> Result<Outcome> {
+    let lock = Lock::take(session, Access::Exclusive)?;
+    let (mut snapshots, damaged) = session.snapshots()?;
+    if let Some(id) = damaged.first() {
+        return Err(Error::damaged(format!("snapshot {id} cannot be decrypted")));
+    }
+    let expired = retention.expired(&snapshots, keep, Timestamp::now().as_millisecond());
+    let removed: Vec<String> = expired.into_iter().map(|snapshot| snapshot.id.clone()).collect();
+
+    session.backend.watch.update(|progress| progress.phase = Phase::Pruning);
+    let mut options = PruneOptions::default();
+    // rustic_core would delay the removal, in place of a lock and with marks that restic does not know.
+    options.instant_delete = true;
+    options.max_repack = LimitOption::Unlimited;
+    // Blobs are copied as they are, without being decrypted.
+    options.fast_repack = true;
+    options.ignore_snaps = session.checked(removed.iter().map(|id| id.parse()).collect())?;
+    // The plan fails if a snapshot that stays lacks a pack, so it is made before anything is removed.
+    let rustic = session.rustic()?;
+    let plan = session.checked(rustic.prune_plan(&options))?;
+    lock.confirm()?;
+    for id in &options.ignore_snaps {
+        session.backend.delete(FileType::Snapshot, id)?;
+    }
+    session.backend.remove_drafts()?;
+    session.checked(rustic.prune(&options, plan))?;
+
+    snapshots.retain(|snapshot| !removed.contains(&snapshot.id));
+    Ok(Outcome::Forgotten { removed, kept: snapshots })
+}

@@ -1,0 +1,284 @@
+//! restic's lock files. rustic_core takes none, so a prune during a backup would remove the backup's data.
+//!
+//! A job writes its lock and then lists the others. Of two jobs that conflict, at least one sees the other.
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use rustix::process::{Pid, test_kill_process};
+use serde::{Deserialize, Serialize};
+use skep_os::locked;
+
+use crate::backend::Backend;
+use crate::cipher::{Cipher, sha256};
+use crate::error::{Error, ErrorKind, Result};
+use crate::repository::Session;
+
+/// restic's refresh period, and the age at which it takes a lock for stale.
+const REFRESH_PERIOD: Duration = Duration::from_mins(5);
+const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
+/// Age at which a job gives up its own lock. The rest is a margin for clocks and for requests under way.
+const TRUSTED_FOR: SignedDuration = SignedDuration::from_mins(20);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Shared,
+    Exclusive,
+}
+
+#[derive(Serialize, Deserialize)]
+struct LockFile {
+    time: Timestamp,
+    exclusive: bool,
+    #[serde(default)]
+    hostname: String,
+    #[serde(default)]
+    username: String,
+    #[serde(default)]
+    pid: i32,
+    /// The boot and the PID namespace in which `pid` is valid. restic's locks lack it.
+    #[serde(default)]
+    skep_processes: Option<String>,
+}
+
+impl LockFile {
+    fn new(access: Access) -> Self {
+        Self {
+            time: Timestamp::now(),
+            exclusive: access == Access::Exclusive,
+            // `restic unlock` sends SIGHUP to the process of a lock that has its own host's name.
+            hostname: format!("{} (skep)", rustix::system::uname().nodename().to_string_lossy()),
+            username: "skep".to_owned(),
+            pid: rustix::process::getpid().as_raw_pid(),
+            skep_processes: process_space(),
+        }
+    }
+
+    fn is_stale(&self) -> bool {
+        let is_local = self.skep_processes.is_some() && self.skep_processes == process_space();
+        let has_ended = |pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH);
+        Timestamp::now().duration_since(self.time) > STALE_AFTER
+            || (is_local && Pid::from_raw(self.pid.max(0)).is_some_and(has_ended))
+    }
+}
+
+fn process_space() -> Option<String> {
+    let namespace = std::fs::read_link("/proc/self/ns/pid").ok()?;
+    Some(format!("{} {}", skep_os::boot::of_kernel(), namespace.display()))
+}
+
+/// A lock that is refreshed until it is dropped.
+pub(crate) struct Lock {
+    holder: Arc<Holder>,
+    refresher: Option<(Sender<()>, JoinHandle<()>)>,
+}
+
+struct Holder {
+    backend: Arc<Backend>,
+    cipher: Cipher,
+    access: Access,
+    path: Mutex<String>,
+}
+
+impl Lock {
+    pub(crate) fn take(session: &Session, access: Access) -> Result<Self> {
+        Self::take_with_period(session, access, REFRESH_PERIOD)
+    }
+
+    /// Takes a shared lock if the target can be written. A full or read-only target must still restore.
+    pub(crate) fn take_for_reading(session: &Session) -> Result<Option<Self>> {
+        match Self::take(session, Access::Shared) {
+            Err(error) if error.kind != ErrorKind::Locked => {
+                Holder::new(session, Access::Shared).yield_to_others().map(|()| None)
+            }
+            other => other.map(Some),
+        }
+    }
+
+    fn take_with_period(session: &Session, access: Access, period: Duration) -> Result<Self> {
+        let holder = Arc::new(Holder::new(session, access));
+        *locked(&holder.path) = holder.write()?;
+        let mut lock = Self { holder: holder.clone(), refresher: None };
+        holder.yield_to_others()?;
+        let (stop, stopped) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+                // After a failure the next period tries again, until the lock expires and stops the job's writes.
+                let _ = holder.refresh();
+            }
+        });
+        lock.refresher = Some((stop, thread));
+        Ok(lock)
+    }
+
+    /// Fails unless the lock has been held without a gap.
+    pub(crate) fn confirm(&self) -> Result<()> {
+        self.holder.confirm(&locked(&self.holder.path))
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.refresher.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+        // A lock that stays becomes stale.
+        let _ = self.holder.backend.store.remove(&locked(&self.holder.path));
+    }
+}
+
+impl Holder {
+    fn new(session: &Session, access: Access) -> Self {
+        Self { backend: session.backend.clone(), cipher: session.cipher.clone(), access, path: Mutex::default() }
+    }
+
+    fn folder(&self) -> String {
+        format!("{}/locks", self.backend.name)
+    }
+
+    /// Writes a new lock file, and returns its path.
+    fn write(&self) -> Result<String> {
+        let file = LockFile::new(self.access);
+        let sealed = self.cipher.seal(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
+        let path = format!("{}/{}", self.folder(), hex::encode(sha256(&sealed)));
+        self.backend.store.write(&path, &[sealed.into()])?;
+        self.backend.set_locked_until(file.time + TRUSTED_FOR);
+        Ok(path)
+    }
+
+    fn confirm(&self, path: &str) -> Result<()> {
+        if self.backend.store.read(path, None)?.is_none() {
+            self.backend.set_locked_until(Timestamp::MIN);
+        }
+        self.backend.check_lock()
+    }
+
+    fn refresh(&self) -> Result<()> {
+        let mut path = locked(&self.path);
+        self.confirm(&path)?;
+        let old = std::mem::replace(&mut *path, self.write()?);
+        self.backend.store.remove(&old)
+    }
+
+    /// Fails if another lock conflicts with this one, and removes the stale ones.
+    fn yield_to_others(&self) -> Result<()> {
+        let store = &self.backend.store;
+        let mut seen = vec![locked(&self.path).clone()];
+        // A lock that vanishes may have been refreshed under a new name, so the folder is listed again.
+        let mut has_changed = true;
+        while std::mem::take(&mut has_changed) {
+            for entry in store.files(&self.folder())? {
+                let path = format!("{}/{}", self.folder(), entry.name);
+                if seen.contains(&path) {
+                    continue;
+                }
+                match store.read(&path, None)? {
+                    Some(sealed) => self.yield_to(&path, &sealed)?,
+                    None => has_changed = true,
+                }
+                seen.push(path);
+            }
+        }
+        Ok(())
+    }
+
+    fn yield_to(&self, path: &str, sealed: &[u8]) -> Result<()> {
+        // An unreadable lock is still being written, and its owner will see ours.
+        let other = self.cipher.open_json(sealed).and_then(|json| serde_json::from_slice::<LockFile>(&json).ok());
+        let Some(other) = other else { return Ok(()) };
+        if other.is_stale() {
+            // A read-only target keeps it.
+            let _ = self.backend.store.remove(path);
+        } else if other.exclusive || self.access == Access::Exclusive {
+            let LockFile { pid, hostname, time, .. } = other;
+            return Err(Error::new(ErrorKind::Locked, format!("process {pid} on {hostname} locked it at {time:.0}")));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::{RecoveryKey, Repository, Target};
+
+    fn session() -> (tempfile::TempDir, Session) {
+        let folder = tempfile::tempdir().unwrap();
+        let store = crate::store::connect(&Target::Folder(folder.path().to_owned())).unwrap();
+        let repository = Repository::new(&RecoveryKey::generate(), "db");
+        (folder, Session::open_or_create(store, &repository, &Default::default(), true).unwrap())
+    }
+
+    fn names(session: &Session) -> Vec<String> {
+        session.backend.store.files("db/locks").unwrap().into_iter().map(|entry| entry.name).collect()
+    }
+
+    fn refusal(session: &Session, access: Access) -> Option<ErrorKind> {
+        Lock::take(session, access).err().map(|error| error.kind)
+    }
+
+    #[test]
+    fn only_shared_locks_go_together() {
+        let (_folder, session) = session();
+        let shared = Lock::take(&session, Access::Shared).unwrap();
+        assert_eq!(refusal(&session, Access::Shared), None);
+        assert_eq!(refusal(&session, Access::Exclusive), Some(ErrorKind::Locked));
+        drop(shared);
+        let exclusive = Lock::take(&session, Access::Exclusive).unwrap();
+        assert_eq!(refusal(&session, Access::Shared), Some(ErrorKind::Locked));
+        assert!(Lock::take_for_reading(&session).is_err());
+        drop(exclusive);
+        assert_eq!(names(&session), [""; 0]);
+    }
+
+    #[test]
+    fn a_lock_is_stale_when_it_is_old_or_its_local_process_has_ended() {
+        let (_folder, session) = session();
+        let blocks = |file: LockFile| {
+            let sealed = session.cipher.seal(&serde_json::to_vec(&file).unwrap()).unwrap();
+            session.backend.store.write("db/locks/other", &[sealed.into()]).unwrap();
+            let is_refused = refusal(&session, Access::Shared).is_some();
+            assert_eq!(names(&session).len(), usize::from(is_refused), "a stale lock is removed");
+            is_refused
+        };
+        let ours = || LockFile::new(Access::Exclusive);
+        let aged = |minutes| Timestamp::now() - SignedDuration::from_mins(minutes);
+        assert!(blocks(LockFile { time: aged(29), ..ours() }));
+        assert!(!blocks(LockFile { time: aged(31), ..ours() }));
+        assert!(!blocks(LockFile { pid: i32::MAX, ..ours() }));
+        assert!(blocks(LockFile { pid: i32::MAX, skep_processes: None, ..ours() }));
+        assert!(blocks(LockFile { pid: i32::MAX, skep_processes: Some("another host".to_owned()), ..ours() }));
+    }
+
+    #[test]
+    fn a_lock_is_refreshed_under_a_new_name() {
+        let (_folder, session) = session();
+        let lock = Lock::take_with_period(&session, Access::Shared, Duration::from_millis(5)).unwrap();
+        let first = locked(&lock.holder.path).clone();
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while session.backend.store.read(&first, None).unwrap().is_some() {
+            assert!(Instant::now() < deadline, "the lock was not refreshed");
+            std::thread::yield_now();
+        }
+        assert_eq!(lock.confirm(), Ok(()));
+        drop(lock);
+        assert_eq!(names(&session), [""; 0]);
+    }
+
+    #[test]
+    fn a_job_whose_lock_was_removed_takes_no_new_one_and_writes_nothing() {
+        let (_folder, session) = session();
+        let lock = Lock::take(&session, Access::Exclusive).unwrap();
+        session.backend.store.remove(&locked(&lock.holder.path)).unwrap();
+        assert!(lock.holder.refresh().is_err());
+        assert_eq!(names(&session), [""; 0]);
+        let written = session.backend.add(rustic_core::FileType::Index, vec![1]);
+        assert_eq!(written.unwrap_err().kind, ErrorKind::Locked);
+    }
+}

@@ -1,0 +1,82 @@
+//! Files on a target. Paths are relative to the target, with `/` between their parts.
+
+mod folder;
+mod http;
+mod s3;
+mod sftp;
+mod ssh;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::{Error, Result};
+use crate::target::Target;
+
+/// Folder of a repository for files that are being written. restic ignores it.
+pub(crate) const DRAFTS: &str = "tmp";
+
+pub(crate) struct Entry {
+    /// The last part of the path.
+    pub(crate) name: String,
+    pub(crate) size: u64,
+}
+
+pub(crate) trait Store: Send + Sync {
+    /// Returns the names of the target's own folders.
+    fn folders(&self) -> Result<Vec<String>>;
+
+    /// Returns the files in a folder and in its subfolders. A missing folder is empty.
+    fn files(&self, folder: &str) -> Result<Vec<Entry>>;
+
+    /// Returns a file or a part of it, or `None` if it does not exist. The part is shorter if the file ends early.
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;
+
+    /// Writes a file durably, and whole or not at all. Missing folders are created, but never the target's own.
+    fn write(&self, path: &str, parts: &[Bytes]) -> Result<()>;
+
+    /// Removes a file, if it exists.
+    fn remove(&self, path: &str) -> Result<()>;
+}
+
+/// Connects to a target, and fails if it does not exist.
+pub(crate) fn connect(target: &Target) -> Result<Arc<dyn Store>> {
+    target.validate()?;
+    Ok(match target {
+        Target::Folder(path) => Arc::new(folder::Folder::open(path)?),
+        Target::S3(target) => Arc::new(s3::Bucket::connect(target)?),
+        Target::Sftp(target) => Arc::new(sftp::Sftp::connect(target)?),
+    })
+}
+
+pub(crate) fn repositories(store: &dyn Store) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for name in store.folders()? {
+        if check_repository_name(&name).is_ok() && store.read(&format!("{name}/config"), None)?.is_some() {
+            names.push(name);
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+pub(crate) fn check_repository_name(name: &str) -> Result<()> {
+    crate::target::check_word("volume name", name, "._-")
+}
+
+/// Returns a new path to write a file to, before it is renamed to `path`.
+fn draft_of(path: &str) -> String {
+    let repository = path.split('/').next().unwrap_or(path);
+    format!("{repository}/{DRAFTS}/{:032x}", rand::random::<u128>())
+}
+
+/// Returns the folders on the way to a file, outermost first.
+fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').map(|(end, _)| &path[..end])
+}
+
+/// Returns a runtime for a client's connections. Any thread of the job may block on it.
+fn runtime() -> Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(Error::internal)
+}

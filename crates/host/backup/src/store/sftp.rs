@@ -1,0 +1,224 @@
+//! A target on an SFTP server.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use russh_sftp::client::RawSftpSession;
+use russh_sftp::client::error::Error as SftpError;
+use russh_sftp::extensions::FSYNC;
+use russh_sftp::protocol::{File, FileAttributes, OpenFlags, StatusCode};
+use tokio::runtime::Runtime;
+
+use super::ssh::Ssh;
+use super::{Entry, Store, ancestors, draft_of};
+use crate::error::{Error, ErrorKind, Result};
+use crate::target::SftpTarget;
+
+/// Size of a read or write that every server must accept.
+const BLOCK_BYTES: usize = 32 << 10;
+/// Requests in flight for one file. Together they fill ssh's window of 2 MiB.
+const WINDOW: usize = 64;
+const REQUEST_TIMEOUT_SECONDS: u64 = 300;
+/// A server with less free space counts as full when a write fails: SFTP has no error code for it.
+const FULL_BELOW_BYTES: u64 = 1 << 20;
+
+type Answer<T> = std::result::Result<T, SftpError>;
+
+pub(super) struct Sftp {
+    session: RawSftpSession,
+    root: String,
+    can_sync: bool,
+    _ssh: Ssh,
+    runtime: Runtime,
+}
+
+impl Sftp {
+    pub(super) fn connect(target: &SftpTarget) -> Result<Self> {
+        let runtime = super::runtime()?;
+        let (ssh, session, can_sync) = runtime.block_on(async {
+            let (ssh, streams) = Ssh::start(target)?;
+            let session = RawSftpSession::new(streams);
+            session.set_timeout(REQUEST_TIMEOUT_SECONDS);
+            let version = match session.init().await {
+                Ok(version) => version,
+                Err(error) => return Err(ssh.failure(format!("starting SFTP: {error}")).await),
+            };
+            let folder = session.opendir(&target.path).await.map_err(|error| explain("opening the folder", &error))?;
+            session.close(folder.handle).await.map_err(|error| explain("closing the folder", &error))?;
+            Ok((ssh, session, version.extensions.contains_key(FSYNC)))
+        })?;
+        Ok(Self { session, root: target.path.clone(), can_sync, _ssh: ssh, runtime })
+    }
+
+    fn path(&self, path: &str) -> String {
+        format!("{}/{path}", self.root)
+    }
+
+    async fn list(&self, folder: &str) -> Answer<Vec<File>> {
+        let handle = self.session.opendir(self.path(folder)).await?.handle;
+        let mut entries = Vec::new();
+        while let Some(names) = unless(StatusCode::Eof, self.session.readdir(&handle).await)? {
+            entries.extend(names.files.into_iter().filter(|entry| !matches!(entry.filename.as_str(), "." | "..")));
+        }
+        self.session.close(handle).await?;
+        Ok(entries)
+    }
+
+    async fn list_deep(&self, folder: &str) -> Answer<Vec<Entry>> {
+        let mut files = Vec::new();
+        let mut open = vec![folder.to_owned()];
+        while let Some(folder) = open.pop() {
+            for entry in unless(StatusCode::NoSuchFile, self.list(&folder).await)?.into_iter().flatten() {
+                match entry.attrs.file_type().is_dir() {
+                    true => open.push(format!("{folder}/{}", entry.filename)),
+                    false => files.push(Entry { size: entry.attrs.len(), name: entry.filename }),
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    async fn download(&self, path: &str, range: Option<Range<u64>>) -> Answer<Bytes> {
+        let handle = self.session.open(self.path(path), OpenFlags::READ, FileAttributes::empty()).await?.handle;
+        let range = match range {
+            Some(range) => range,
+            None => 0..self.session.fstat(&handle).await?.attrs.len(),
+        };
+        let starts = stream::iter(range.clone().step_by(BLOCK_BYTES));
+        let blocks = starts.map(|start| self.read_block(&handle, start..range.end.min(start + BLOCK_BYTES as u64)));
+        let data: Answer<Vec<u8>> = blocks.buffered(WINDOW).try_concat().await;
+        self.session.close(&handle).await?;
+        Ok(data?.into())
+    }
+
+    /// Reads until the range or the file ends: a server may answer with less than was asked.
+    async fn read_block(&self, handle: &str, mut range: Range<u64>) -> Answer<Vec<u8>> {
+        let mut block = Vec::new();
+        while !range.is_empty() {
+            let answer = self.session.read(handle, range.start, (range.end - range.start) as u32).await;
+            let Some(part) = unless(StatusCode::Eof, answer)?.filter(|part| !part.data.is_empty()) else { break };
+            range.start += part.data.len() as u64;
+            block.extend(part.data);
+        }
+        Ok(block)
+    }
+
+    async fn upload(&self, path: &str, draft: &str, parts: &[Bytes]) -> Answer<()> {
+        self.create_folders(draft).await?;
+        let folder = self.create_folders(path).await?;
+        let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::EXCLUDE;
+        let handle = self.session.open(self.path(draft), flags, with_mode(0o600)).await?.handle;
+        let written = self.write_blocks(&handle, &parts.concat()).await;
+        let closed = self.session.close(&handle).await;
+        written.and(closed)?;
+        self.session.rename(self.path(draft), self.path(path)).await?;
+        self.sync_folder(folder).await;
+        Ok(())
+    }
+
+    async fn write_blocks(&self, handle: &str, data: &[u8]) -> Answer<()> {
+        let blocks = stream::iter((0..).step_by(BLOCK_BYTES).zip(data.chunks(BLOCK_BYTES)));
+        let writes = blocks.map(|(offset, block)| self.session.write(handle, offset, block.to_vec()));
+        writes.buffered(WINDOW).map_ok(drop).try_collect::<()>().await?;
+        if self.can_sync {
+            self.session.fsync(handle).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the folders of a file, and returns the innermost.
+    async fn create_folders<'a>(&self, path: &'a str) -> Answer<&'a str> {
+        let innermost = ancestors(path).last().unwrap_or_default();
+        if self.session.stat(self.path(innermost)).await.is_ok() {
+            return Ok(innermost);
+        }
+        let mut parent = "";
+        for folder in ancestors(path) {
+            match self.session.mkdir(self.path(folder), with_mode(0o700)).await {
+                Ok(_) => self.sync_folder(parent).await,
+                Err(_) if self.session.stat(self.path(folder)).await.is_ok() => {}
+                Err(error) => return Err(error),
+            }
+            parent = folder;
+        }
+        Ok(innermost)
+    }
+
+    /// Syncs a folder if the server opens it as a file, as OpenSSH does. SFTP has no request for it.
+    async fn sync_folder(&self, folder: &str) {
+        if self.can_sync
+            && let Ok(opened) = self.session.open(self.path(folder), OpenFlags::READ, FileAttributes::empty()).await
+        {
+            let _ = self.session.fsync(&opened.handle).await;
+            let _ = self.session.close(opened.handle).await;
+        }
+    }
+
+    async fn is_full(&self) -> bool {
+        let space = self.session.statvfs(&self.root).await;
+        space.is_ok_and(|space| space.blocks_avail.saturating_mul(space.fragment_size) < FULL_BELOW_BYTES)
+    }
+}
+
+impl Store for Sftp {
+    fn folders(&self) -> Result<Vec<String>> {
+        let entries = self.runtime.block_on(self.list("")).map_err(|error| explain("listing the folder", &error))?;
+        Ok(entries.into_iter().filter(|entry| entry.attrs.file_type().is_dir()).map(|entry| entry.filename).collect())
+    }
+
+    fn files(&self, folder: &str) -> Result<Vec<Entry>> {
+        self.runtime.block_on(self.list_deep(folder)).map_err(|error| explain(&format!("listing {folder}"), &error))
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        let data = unless(StatusCode::NoSuchFile, self.runtime.block_on(self.download(path, range)));
+        data.map_err(|error| explain(&format!("reading {path}"), &error))
+    }
+
+    fn write(&self, path: &str, parts: &[Bytes]) -> Result<()> {
+        let draft = draft_of(path);
+        self.runtime.block_on(async {
+            let Err(error) = self.upload(path, &draft, parts).await else { return Ok(()) };
+            let is_full = self.is_full().await;
+            // The next prune removes a draft that stays.
+            let _ = self.session.remove(self.path(&draft)).await;
+            match is_full {
+                true => Err(Error::new(ErrorKind::Full, format!("writing {path}: the server's disk is full"))),
+                false => Err(explain(&format!("writing {path}"), &error)),
+            }
+        })
+    }
+
+    fn remove(&self, path: &str) -> Result<()> {
+        self.runtime.block_on(async {
+            let removed = unless(StatusCode::NoSuchFile, self.session.remove(self.path(path)).await);
+            removed.map_err(|error| explain(&format!("removing {path}"), &error))?;
+            self.sync_folder(ancestors(path).last().unwrap_or_default()).await;
+            Ok(())
+        })
+    }
+}
+
+fn with_mode(mode: u32) -> FileAttributes {
+    FileAttributes { permissions: Some(mode), ..FileAttributes::empty() }
+}
+
+/// Turns the error with this code into `None`.
+fn unless<T>(code: StatusCode, answer: Answer<T>) -> Answer<Option<T>> {
+    match answer {
+        Err(SftpError::Status(status)) if status.status_code == code => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+fn explain(action: &str, error: &SftpError) -> Error {
+    let (kind, cause) = match error {
+        SftpError::Status(status) if status.status_code == StatusCode::PermissionDenied => {
+            (ErrorKind::Denied, status.error_message.clone())
+        }
+        SftpError::Status(status) => (ErrorKind::Unavailable, status.error_message.clone()),
+        other => (ErrorKind::Unavailable, format!("the connection failed ({other})")),
+    };
+    Error::new(kind, format!("{action}: {cause}"))
+}

@@ -1,0 +1,95 @@
+//! The ssh process that carries SFTP. It uses the target's key and host key, and nothing of the user's configuration.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::io::{AsyncReadExt, Join};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::target::SftpTarget;
+
+const OPTIONS: [&str; 14] = [
+    "BatchMode=yes",
+    "PreferredAuthentications=publickey",
+    "IdentitiesOnly=yes",
+    "IdentityAgent=none",
+    "StrictHostKeyChecking=yes",
+    "HostKeyAlias=target",
+    "GlobalKnownHostsFile=/dev/null",
+    "CheckHostIP=no",
+    "UpdateHostKeys=no",
+    "ClearAllForwardings=yes",
+    "ConnectTimeout=15",
+    "ServerAliveInterval=15",
+    "ServerAliveCountMax=4",
+    "LogLevel=ERROR",
+];
+const MAX_LOG_BYTES: u64 = 4096;
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Ssh {
+    child: Child,
+    _files: [MemoryFile; 2],
+}
+
+impl Ssh {
+    /// Starts ssh, and returns its standard streams. It must be called in a runtime.
+    pub(super) fn start(target: &SftpTarget) -> Result<(Self, Join<ChildStdout, ChildStdin>)> {
+        let key = MemoryFile::new(target.private_key.expose().trim()).map_err(Error::internal)?;
+        let known_hosts = MemoryFile::new(&format!("target {}", target.host_key.trim())).map_err(Error::internal)?;
+        let mut child = Command::new("ssh")
+            .args(["-F", "/dev/null"])
+            .args(OPTIONS.iter().flat_map(|option| ["-o", option]))
+            .args(["-o", &format!("UserKnownHostsFile={}", known_hosts.path), "-i", &key.path])
+            .args(["-p", &target.port.to_string(), "-l", &target.user, "-s", "--", &target.host, "sftp"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| Error::invalid(format!("starting ssh: {error}: install OpenSSH's client on this host")))?;
+        let (output, input) = child.stdout.take().zip(child.stdin.take()).ok_or(Error::internal("ssh has no pipes"))?;
+        Ok((Self { child, _files: [key, known_hosts] }, tokio::io::join(output, input)))
+    }
+
+    /// Returns the reason why no session began, from the log of ssh if it has one.
+    pub(super) async fn failure(mut self, fallback: String) -> Error {
+        let mut log = Vec::new();
+        if let Some(errors) = self.child.stderr.take() {
+            // An ssh that still runs has logged all that it is going to.
+            let _ = tokio::time::timeout(LOG_TIMEOUT, errors.take(MAX_LOG_BYTES).read_to_end(&mut log)).await;
+        }
+        let log = String::from_utf8_lossy(&log);
+        if log.contains("Host key verification failed") {
+            return Error::new(ErrorKind::Denied, "the server's host key is not the one in the target's settings");
+        }
+        if log.contains("Load key") {
+            return Error::new(ErrorKind::Denied, "ssh cannot read the private key, which must have no passphrase");
+        }
+        let kind = if log.contains("Permission denied") { ErrorKind::Denied } else { ErrorKind::Unavailable };
+        Error::new(kind, log.lines().last().map_or(fallback, |line| line.trim_end_matches('.').to_owned()))
+    }
+}
+
+/// A file that is never on a disk, and that ends with this process.
+struct MemoryFile {
+    _file: File,
+    /// ssh closes the descriptors that it inherits, so the path leads through this process.
+    path: String,
+}
+
+impl MemoryFile {
+    fn new(text: &str) -> io::Result<Self> {
+        let mut file = File::from(memfd_create("ssh", MemfdFlags::CLOEXEC)?);
+        file.set_permissions(Permissions::from_mode(0o600))?;
+        writeln!(file, "{text}")?;
+        let path = format!("/proc/{}/fd/{}", fs::read_link("/proc/self")?.display(), file.as_raw_fd());
+        Ok(Self { _file: file, path })
+    }
+}

@@ -1,0 +1,64 @@
+//! State that all threads of a job share: its progress, and the first error, which stops the others.
+
+use std::sync::{Arc, Mutex, OnceLock};
+
+use rustic_core::{ProgressBars, ProgressType, RusticProgress};
+use skep_os::locked;
+
+use crate::error::{Error, Result};
+use crate::job::Progress;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Watch(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    progress: Mutex<Progress>,
+    failure: OnceLock<Error>,
+}
+
+impl Watch {
+    /// Fails the job, and returns its first error. rustic_core only logs some errors, so they are recorded here.
+    pub(crate) fn fail(&self, error: Error) -> Error {
+        self.0.failure.get_or_init(|| error).clone()
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        self.0.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        *locked(&self.0.progress)
+    }
+
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Progress)) {
+        change(&mut locked(&self.0.progress));
+    }
+}
+
+impl ProgressBars for Watch {
+    fn progress(&self, kind: ProgressType, _title: &str) -> rustic_core::Progress {
+        match kind {
+            ProgressType::Bytes => rustic_core::Progress::new(self.clone()),
+            ProgressType::Spinner | ProgressType::Counter => rustic_core::Progress::hidden(),
+        }
+    }
+}
+
+impl RusticProgress for Watch {
+    fn is_hidden(&self) -> bool {
+        false
+    }
+
+    fn set_length(&self, bytes: u64) {
+        self.update(|progress| progress.total_bytes = Some(bytes));
+    }
+
+    fn set_title(&self, _title: &str) {}
+
+    fn inc(&self, bytes: u64) {
+        self.update(|progress| progress.bytes += bytes);
+    }
+
+    fn finish(&self) {}
+}

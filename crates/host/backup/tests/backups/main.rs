@@ -1,0 +1,10 @@
+//! Backups against real servers, judged by restic. The tests need root, restic, sshd, setfacl, setcap and weed.
+
+#![allow(clippy::unwrap_used)]
+
+mod child;
+mod failures;
+mod files;
+mod fixture;
+mod format;
+mod servers;
