@@ -27,7 +27,10 @@ fn round_trip(fixture: &Fixture) {
 
     fixture.check_by_restic();
     assert_same(&volume, &fixture.restore_by_restic(&second).join("_data"));
-    let restored = fixture.restore(&second, "restored").unwrap();
+    fs::create_dir(fixture.path("parent")).unwrap();
+    // The restored files must not inherit this.
+    output_of(Command::new("setfacl").args(["-d", "-m", "u:55:rwx"]).arg(fixture.path("parent")));
+    let restored = fixture.restore(&second, "parent/restored").unwrap();
     assert_same(&volume, &restored);
     assert!(restored.join("sparse").metadata().unwrap().blocks() * 512 < SPARSE_BYTES / 8, "the holes are filled");
 
@@ -41,8 +44,6 @@ fn round_trip(fixture: &Fixture) {
 fn restic_and_skep_restore_every_kind_of_file_from_a_folder() {
     let fixture = Fixture::new();
     fs::create_dir(fixture.path("target/unrelated")).unwrap();
-    // The restored files must not inherit this.
-    output_of(Command::new("setfacl").args(["-d", "-m", "u:55:rwx"]).arg(fixture.path("")));
     round_trip(&fixture);
     let stored: u64 = files_in(&fixture.path("target")).iter().map(|file| file.metadata().unwrap().len()).sum();
     assert!(stored < 800_000, "the forgotten file still takes room: {stored}");
