@@ -4,6 +4,8 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
 use rustic_core::{BackupOptions, FileType, TreeId};
 
@@ -12,7 +14,7 @@ use crate::hook::Dump;
 use crate::job::{Backup, Outcome, Phase, Repository, Source};
 use crate::lock::{Access, Lock};
 use crate::repository::Session;
-use crate::snapshot::{self, DATA_FOLDER, Snapshot};
+use crate::snapshot::{Consistency, DATA_FOLDER, Snapshot};
 use crate::store::Store;
 use crate::target::check_word;
 use crate::walk::Volume;
@@ -20,6 +22,7 @@ use crate::watch::Watch;
 
 /// Type of an uncompressed tree in a pack's header.
 const TREE_BLOB: u8 = 1;
+const MAX_DETAILS_BYTES: usize = 256 << 10;
 
 enum Input {
     Volume(Volume),
@@ -33,7 +36,7 @@ pub(crate) fn save(
     hook_output: Box<dyn Read + Send>,
     watch: &Watch,
 ) -> Result<Outcome> {
-    let draft = snapshot::draft(backup)?;
+    let draft = draft(backup)?;
     let input = match &backup.source {
         Source::Paused { folder } => Input::Volume(Volume::open(folder, true, watch)?),
         Source::Live { folder } => Input::Volume(Volume::open(folder, false, watch)?),
@@ -52,6 +55,33 @@ pub(crate) fn save(
         let _ = lock.confirm().and_then(|()| session.backend.abandon_packs());
         error
     })
+}
+
+/// Returns the snapshot of a backup, still without its files.
+fn draft(backup: &Backup) -> Result<SnapshotFile> {
+    let moment = Timestamp::from_millisecond(backup.moment_ms).ok().filter(|moment| *moment > Timestamp::UNIX_EPOCH);
+    let moment = moment.ok_or_else(|| Error::invalid("invalid moment: give milliseconds since 1970"))?;
+    let description = serde_json::to_string(&backup.details).map_err(Error::internal)?;
+    if description.len() > MAX_DETAILS_BYTES {
+        return Err(Error::invalid("the volume's labels and options exceed 256 KiB: remove some"));
+    }
+    let mut file = SnapshotFile {
+        time: moment.to_zoned(TimeZone::UTC),
+        program_version: concat!("skep ", env!("CARGO_PKG_VERSION")).to_owned(),
+        hostname: backup.host.clone(),
+        description: Some(description),
+        ..SnapshotFile::default()
+    };
+    let consistency = match backup.source {
+        Source::Hook { .. } => Consistency::Hook,
+        Source::Paused { .. } => Consistency::Paused,
+        Source::Live { .. } => Consistency::Live,
+    };
+    file.tags.add(consistency.tag().to_owned());
+    if let Some(stack) = &backup.details.stack {
+        file.tags.add(format!("skep.stack={stack}"));
+    }
+    Ok(file)
 }
 
 /// Stores the data and its index, and returns the snapshot that is still to be written.

@@ -6,7 +6,6 @@ use aws_lc_rs::{digest, hmac};
 use rustic_core::repofile::{KeyFile, MasterKey};
 
 use crate::error::{Error, Result};
-use crate::key::Secret;
 
 const NONCE_BYTES: usize = 16;
 /// First byte of a file whose JSON is compressed.
@@ -65,9 +64,8 @@ impl Cipher {
 ///
 /// The master key is derived from the password. With a random one, a creation that is interrupted or runs twice would
 /// leave two key files that the password opens, of which only one fits the data.
-pub(crate) fn new_key(password: &Secret) -> Result<(MasterKey, Vec<u8>)> {
-    let derived =
-        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, password.expose().as_bytes()), b"skep backup master key");
+pub(crate) fn new_key(password: &str) -> Result<(MasterKey, Vec<u8>)> {
+    let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, password.as_bytes()), b"skep backup master key");
     let mut master = MasterKey::new();
     master.encrypt = derived.as_ref()[..32].to_vec();
     master.mac.k = derived.as_ref()[32..48].to_vec();
@@ -84,8 +82,7 @@ pub(crate) fn new_key(password: &Secret) -> Result<(MasterKey, Vec<u8>)> {
         data: Vec::new(),
         salt: rand::random::<[u8; 64]>().to_vec(),
     };
-    let (encrypt, k, r) =
-        file.kdf_key(&password.expose()).map_err(|error| Error::internal(error.display_log()))?.to_keys();
+    let (encrypt, k, r) = file.kdf_key(&password).map_err(|error| Error::internal(error.display_log()))?.to_keys();
     file.data = Cipher::from_parts(&encrypt, &k, &r)?.seal(&serde_json::to_vec(&master).map_err(Error::internal)?)?;
     Ok((master, serde_json::to_vec(&file).map_err(Error::internal)?))
 }

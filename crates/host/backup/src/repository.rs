@@ -47,7 +47,7 @@ impl Session {
         } else if !backend.ids(FileType::Index)?.is_empty() {
             return Err(Error::damaged(format!("{}/config is missing", repository.name)));
         } else if may_create {
-            let (master, key_file) = new_key(&repository.password)?;
+            let (master, key_file) = new_key(repository.password.expose())?;
             backend.add(FileType::Key, key_file)?;
             closed.init(&Credentials::Masterkey(master), &KeyOptions::default(), &new_config())
         } else {

@@ -3,17 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
-use crate::job::{Backup, Source};
-
 /// Name of the volume's folder in a snapshot. A snapshot's root has no owner or mode, so the folder is an entry of it.
 pub(crate) const DATA_FOLDER: &str = "_data";
-const MAX_DETAILS_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -40,7 +34,7 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    fn tag(self) -> &'static str {
+    pub(crate) fn tag(self) -> &'static str {
         match self {
             Self::Hook => "skep.consistency=hook",
             Self::Paused => "skep.consistency=paused",
@@ -81,31 +75,4 @@ impl Snapshot {
             bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
         }
     }
-}
-
-/// Returns the snapshot of a backup, still without its files.
-pub(crate) fn draft(backup: &Backup) -> Result<SnapshotFile> {
-    let moment = Timestamp::from_millisecond(backup.moment_ms).ok().filter(|moment| *moment > Timestamp::UNIX_EPOCH);
-    let moment = moment.ok_or_else(|| Error::invalid("invalid moment: give milliseconds since 1970"))?;
-    let description = serde_json::to_string(&backup.details).map_err(Error::internal)?;
-    if description.len() > MAX_DETAILS_BYTES {
-        return Err(Error::invalid("the volume's labels and options exceed 256 KiB: remove some"));
-    }
-    let mut file = SnapshotFile {
-        time: moment.to_zoned(TimeZone::UTC),
-        program_version: concat!("skep ", env!("CARGO_PKG_VERSION")).to_owned(),
-        hostname: backup.host.clone(),
-        description: Some(description),
-        ..SnapshotFile::default()
-    };
-    let consistency = match backup.source {
-        Source::Hook { .. } => Consistency::Hook,
-        Source::Paused { .. } => Consistency::Paused,
-        Source::Live { .. } => Consistency::Live,
-    };
-    file.tags.add(consistency.tag().to_owned());
-    if let Some(stack) = &backup.details.stack {
-        file.tags.add(format!("skep.stack={stack}"));
-    }
-    Ok(file)
 }

@@ -1,8 +1,8 @@
 //! Restores and trial restores.
 //!
-//! rustic_core's own restore holds a plan of all files and 20 packs in memory, panics when a disk is full, and only logs
-//! an owner that it could not set. So `tree.rs` walks the snapshot and creates the entries, `content.rs` fetches and
-//! checks their data, and `entry.rs` has the system calls.
+//! rustic_core's own restore holds a plan of all files and 20 packs in memory, panics when a disk is full, and only
+//! logs an owner that it could not set. So `tree.rs` walks the snapshot and creates the entries, `content.rs` fetches
+//! and checks their data, and `entry.rs` has the system calls.
 
 mod content;
 mod entry;
