@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use rustix::fs::{SeekFrom, seek};
+use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 
@@ -60,5 +60,26 @@ impl Content {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Frees the data within `hole`, and leaves the file's size as it is.
+    pub(crate) fn make_hole(&mut self, hole: Span) -> io::Result<()> {
+        if self.first_data(hole)?.is_none() {
+            return Ok(());
+        }
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        match fallocate(&self.file, flags, hole.start, hole.length()) {
+            Err(Errno::NOTSUP) => self.write_zeros(hole),
+            punched => Ok(punched?),
+        }
+    }
+
+    fn write_zeros(&mut self, mut rest: Span) -> io::Result<()> {
+        let zeros = vec![0; BLOCK_BYTES];
+        while let Some(block) = self.first_block(rest)? {
+            self.file.write_all_at(&zeros[..block.length() as usize], block.start)?;
+            rest.start = block.end;
+        }
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Paths in errors are relative to the root folder, and shortened if they are very long.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The text that the source's `before_round` returned. The connection can be used for another round.
+    /// The text that one of the source's [`Hooks`](crate::Hooks) returned. Connection and update can take more rounds.
     #[error("{0}")]
     Refused(String),
     /// The text of the error with which the source's `serve` ended.
@@ -29,6 +29,13 @@ pub enum Error {
     Protocol(String),
     #[error("an earlier round failed on this connection: open a new one")]
     Unusable,
+    /// The caller broke the order of an update's steps. Nothing was changed.
+    #[error("cannot update the copy: {0}")]
+    Update(&'static str),
+    #[error("the journal of the copy is damaged: remove the copy and the journal, and copy again")]
+    DamagedJournal,
+    #[error("the journal of the copy has version {found}, and this build reads {known}: run the build that wrote it")]
+    JournalVersion { found: u64, known: u64 },
 }
 
 impl Error {
@@ -52,6 +59,9 @@ pub(crate) trait Context<T> {
 
 impl<T, E: Into<io::Error>> Context<T> for Result<T, E> {
     fn context(self, action: &'static str, path: &[u8]) -> Result<T> {
+        // Every system call on a file passes here, so tests can interrupt the work after each.
+        #[cfg(test)]
+        crate::tests::after_system_call(action)?;
         self.map_err(|cause| Error::File { action, path: shown(path), cause: cause.into() })
     }
 }

@@ -4,6 +4,9 @@
 //! folder is in use, then for a [`RoundKind::Last`] round when its writers have stopped. Both sides block and need
 //! root: run each on a thread, and end it by closing its stream.
 //!
+//! Rounds change the copy in place. A copy that must stay whole gets them in *updates*: [`Receiver::begin_update`],
+//! rounds, [`Receiver::commit`]. Whatever interrupts an update, [`recover`] restores the last committed state.
+//!
 //! A copy keeps contents, holes, numeric owners, modes, modification times, hard links, extended attributes (with ACLs
 //! and capabilities), symbolic links, FIFOs, sockets and devices, and the root folder's own metadata. It leaves out
 //! mounts below the root and the flags of `chattr`.
@@ -26,5 +29,5 @@ mod tests;
 
 pub use error::{Error, Result};
 pub use round::{Progress, RoundKind, RoundSummary};
-pub use source::serve;
-pub use target::Receiver;
+pub use source::{Hooks, serve};
+pub use target::{Receiver, recover};

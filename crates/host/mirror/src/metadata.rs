@@ -201,6 +201,16 @@ impl Inode<'_> {
         Ok(Xattrs(xattrs))
     }
 
+    /// Whether the inode, whose status is `current`, has the wanted metadata, so that `set` would change nothing.
+    pub(crate) fn has(self, current: &Status, wanted: &Metadata, xattrs: &Xattrs, path: &[u8]) -> Result<bool> {
+        if !current.metadata.matches(wanted) {
+            return Ok(false);
+        }
+        let present = self.xattrs(path)?;
+        let has_no_others = present.0.iter().all(|(name, _)| xattrs.get(name).is_some() || name == SELINUX_LABEL);
+        Ok(has_no_others && xattrs.0.iter().all(|(name, value)| present.get(name) == Some(value)))
+    }
+
     /// Gives the inode, whose status is `current`, the wanted metadata. Returns whether anything changed.
     ///
     /// The order matters: `chown` clears setuid and capabilities, and an ACL changes the mode.
@@ -240,8 +250,9 @@ impl Inode<'_> {
     fn set_xattrs(self, wanted: &Xattrs, path: &[u8]) -> Result<bool> {
         let current = self.xattrs(path)?;
         let mut has_changed = false;
-        for (name, _) in &current.0 {
-            if wanted.get(name).is_none() && name != SELINUX_LABEL {
+        // Outdated values go first: ext4 has one block for all, which a mix of old and new ones can overflow.
+        for (name, value) in &current.0 {
+            if wanted.get(name) != Some(value) && name != SELINUX_LABEL {
                 let result = match self {
                     Inode::Open(fd) => fs::fremovexattr(fd, name.as_slice()),
                     Inode::Pinned(fd) => fs::removexattr(proc_path(fd), name.as_slice()),

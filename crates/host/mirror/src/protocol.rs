@@ -8,7 +8,7 @@
 //! | `Begin` | `Accepted` or `Refused` |
 //! | `List` | a batch of `Folder`, `Entry` and `FolderEnd`, then `BatchEnd` |
 //! | `Hash` | for each file: a `Digest` for each block that holds data, then `FileEnd`; or only `FileGone` |
-//! | `Read` | the same, with `Data` in place of `Digest` |
+//! | `Read` | the same, with `Data` in place of `Digest`; then `Accepted` or `Refused`, if it ends the round |
 //!
 //! `Failed` can replace any reply, and ends the connection. Parts of a file for which no block is sent are holes.
 
@@ -50,7 +50,11 @@ pub(crate) enum Request {
     List,
     /// Asks for the digests of files, given by their rising positions among the files of the batch.
     Hash(Vec<usize>),
-    Read(Vec<Wanted>),
+    Read {
+        files: Vec<Wanted>,
+        /// The round's last request is always a `Read`, even of no files.
+        ends_round: bool,
+    },
 }
 
 /// Parts of a file that the target asks for, in rising order.
@@ -71,6 +75,12 @@ pub(crate) struct Span {
 impl Span {
     pub(crate) fn length(self) -> u64 {
         self.end.saturating_sub(self.start)
+    }
+
+    /// Extends a span that ends a file of this size. The last disk block is freed only by a hole that covers all of it.
+    pub(crate) fn to_block_end_at(self, size: u64) -> Span {
+        let end = if self.end == size { size.next_multiple_of(BLOCK_BYTES as u64) } else { self.end };
+        Span { end, ..self }
     }
 }
 
@@ -216,7 +226,7 @@ fn check_name(name: &[u8]) -> Result<()> {
     Ok(())
 }
 
-fn check_path(path: &[u8]) -> Result<()> {
+pub(crate) fn check_path(path: &[u8]) -> Result<()> {
     if path.len() > MAX_PATH_BYTES {
         return Err(Error::protocol("a path that is too long"));
     }

@@ -35,6 +35,6 @@ pub struct RoundSummary {
     pub read_bytes: u64,
     /// File content that crossed the stream.
     pub sent_bytes: u64,
-    /// Time from the source's consent until the copy was synced. The wait in `before_round` is not part of it.
+    /// Time from the source's consent to the round's end. The wait in `before_round` is not part of it.
     pub duration: Duration,
 }

@@ -46,6 +46,13 @@ impl Tree {
         identity.device == self.device
     }
 
+    /// Whether a path of the host, which need not exist, leads through the root.
+    pub(crate) fn contains(&self, path: &Path) -> Result<bool> {
+        let root = fs::fstat(&self.root).context("examine", b"")?;
+        let is_root = |found: fs::Stat| found.st_dev == root.st_dev && found.st_ino == root.st_ino;
+        Ok(path.ancestors().any(|ancestor| fs::stat(ancestor).is_ok_and(is_root)))
+    }
+
     pub(crate) fn sync(&self) -> Result<()> {
         fs::syncfs(&self.root).context("sync the file system of", b"")
     }

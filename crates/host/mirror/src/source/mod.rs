@@ -25,29 +25,44 @@ use walk::{ListedFile, Walk};
 /// Listings and digests are flushed after this many, so that the target works on them while the source goes on.
 const FLUSH_MESSAGES: usize = 64;
 
-/// Answers the rounds that a [`Receiver`](crate::Receiver) asks for, until the stream ends.
+/// The caller's part in each round. Both methods may block, and their errors reach the target as [`Error::Refused`].
 ///
-/// `before_round` runs before each round and may block: before a [`RoundKind::Last`] round it returns once the folder's
-/// writers have stopped. Its error refuses the round, and reaches the target as [`Error::Refused`].
+/// A closure serves as `before_round` alone.
+pub trait Hooks {
+    /// Runs before each round. Before a [`RoundKind::Last`] round it returns once the folder's writers have stopped.
+    fn before_round(&mut self, kind: RoundKind) -> Result<(), String>;
+
+    /// Runs as soon as the round has read its last byte, so that the writers need not wait for the target's disk. After
+    /// an error the round does not count as a last one. A round that fails or is cut earlier does not get here.
+    fn after_reading(&mut self, kind: RoundKind) -> Result<(), String>;
+}
+
+impl<F: FnMut(RoundKind) -> Result<(), String>> Hooks for F {
+    fn before_round(&mut self, kind: RoundKind) -> Result<(), String> {
+        self(kind)
+    }
+
+    fn after_reading(&mut self, _: RoundKind) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// Answers the rounds that a [`Receiver`](crate::Receiver) asks for, until the stream ends.
 ///
 /// A live round syncs the whole file system that holds `root`. `Ok` does not mean that the copy is complete:
 /// only the target knows that. Errors are also sent to the target.
-pub fn serve(
-    root: &Path,
-    mut stream: impl Read + Write,
-    mut before_round: impl FnMut(RoundKind) -> Result<(), String>,
-) -> Result<()> {
-    serve_with_margin(root, &mut stream, &mut before_round, changes::MARGIN)
+pub fn serve(root: &Path, mut stream: impl Read + Write, mut hooks: impl Hooks) -> Result<()> {
+    serve_with_margin(root, &mut stream, &mut hooks, changes::MARGIN)
 }
 
 pub(crate) fn serve_with_margin(
     root: &Path,
     stream: &mut dyn Stream,
-    before_round: &mut dyn FnMut(RoundKind) -> Result<(), String>,
+    hooks: &mut dyn Hooks,
     margin: Duration,
 ) -> Result<()> {
     let mut wire = Wire::new(stream);
-    let result = answer_requests(root, &mut wire, before_round, margin);
+    let result = answer_requests(root, &mut wire, hooks, margin);
     if let Err(error) = &result
         && !matches!(error, Error::Connection(_))
     {
@@ -57,24 +72,20 @@ pub(crate) fn serve_with_margin(
     result
 }
 
-fn answer_requests(
-    root: &Path,
-    wire: &mut Wire<'_>,
-    before_round: &mut dyn FnMut(RoundKind) -> Result<(), String>,
-    margin: Duration,
-) -> Result<()> {
+fn answer_requests(root: &Path, wire: &mut Wire<'_>, hooks: &mut dyn Hooks, margin: Duration) -> Result<()> {
     let mut source: Option<Source> = None;
-    let mut is_accepted = false;
+    // The round that was accepted and has not ended.
+    let mut round: Option<RoundKind> = None;
     while !wire.has_ended()? {
-        match (wire.receive()?, &mut source) {
-            (Request::Begin { version, .. }, _) if version != VERSION => {
+        match (wire.receive()?, &mut source, round) {
+            (Request::Begin { version, .. }, ..) if version != VERSION => {
                 return Err(Error::Protocol(format!(
                     "version {version} of the copy protocol; this host has {VERSION}"
                 )));
             }
-            (Request::Begin { kind, .. }, source) => {
-                let consent = before_round(kind);
-                is_accepted = consent.is_ok();
+            (Request::Begin { kind, .. }, source, _) => {
+                let consent = hooks.before_round(kind);
+                round = consent.is_ok().then_some(kind);
                 if let Err(text) = consent {
                     wire.send(&Reply::Refused(shortened(&text)))?;
                     continue;
@@ -85,9 +96,19 @@ fn answer_requests(
                 };
                 source.begin(kind, wire)?;
             }
-            (Request::List, Some(source)) if is_accepted => source.list(wire)?,
-            (Request::Hash(files), Some(source)) if is_accepted => source.hash(&files, wire)?,
-            (Request::Read(wanted), Some(source)) if is_accepted => source.read(&wanted, wire)?,
+            (Request::List, Some(source), Some(_)) => source.list(wire)?,
+            (Request::Hash(files), Some(source), Some(_)) => source.hash(&files, wire)?,
+            (Request::Read { files, ends_round }, Some(source), Some(kind)) => {
+                source.read(&files, wire)?;
+                if ends_round {
+                    round = None;
+                    // Nothing is flushed before the hook, because that could wait for the target.
+                    wire.send(&match hooks.after_reading(kind) {
+                        Ok(()) => Reply::Accepted,
+                        Err(text) => Reply::Refused(shortened(&text)),
+                    })?;
+                }
+            }
             _ => return Err(Error::protocol("a request outside a round")),
         }
     }

@@ -4,7 +4,9 @@
 //! totals and the room that the copy needs. The second pass copies. A last round that follows another round skips the
 //! survey, to keep the pause short.
 
+mod batch;
 mod files;
+mod journal;
 mod ledger;
 mod meter;
 mod pass;
@@ -23,6 +25,9 @@ use crate::protocol::{Reply, Request, VERSION, shortened};
 use crate::round::{Progress, RoundKind, RoundSummary};
 use crate::tree::Tree;
 use crate::wire::{Stream, Wire};
+use batch::Editor;
+use journal::Journal;
+pub use journal::recover;
 use ledger::Ledger;
 use meter::{Meter, Totals};
 use pass::{Pass, Purpose};
@@ -43,6 +48,27 @@ struct Replica {
     /// Totals of the latest round.
     totals: Option<Totals>,
     has_failed: bool,
+    protection: Protection,
+}
+
+enum Protection {
+    /// No update has begun, so the copy has no state to lose.
+    None,
+    Updating {
+        journal: Box<Journal>,
+        /// The latest round was a last round, and succeeded.
+        is_whole: bool,
+    },
+    Committed,
+}
+
+impl Protection {
+    fn journal(&mut self) -> Option<&mut Journal> {
+        match self {
+            Protection::Updating { journal, .. } => Some(journal),
+            Protection::None | Protection::Committed => None,
+        }
+    }
 }
 
 impl<S: Read + Write> Receiver<S> {
@@ -54,9 +80,26 @@ impl<S: Read + Write> Receiver<S> {
     /// Copies what has changed, and syncs it to disk. After a [`RoundKind::Last`] round the copy is exact.
     ///
     /// `progress` is called up to 20 times a second, and at the end. After an error other than [`Error::Refused`] the
-    /// copy is partial and this receiver is unusable; a new one on a new connection completes the copy.
+    /// copy is partial and this receiver is unusable; a new one on a new connection completes the copy. In an update,
+    /// drop the receiver and call [`recover`] first.
     pub fn round(&mut self, kind: RoundKind, progress: &mut dyn FnMut(Progress)) -> Result<RoundSummary> {
         self.replica.round(kind, &mut self.stream, progress)
+    }
+
+    /// Begins an update: until [`commit`](Self::commit), [`recover`] can undo all further rounds.
+    ///
+    /// `journal` is a folder to create, outside the copy and on its mount. `number` must be higher than that of every
+    /// committed update. From now on this receiver refuses rounds outside an update.
+    pub fn begin_update(&mut self, journal: &Path, number: u64) -> Result<()> {
+        self.replica.begin_update(journal, number)
+    }
+
+    /// Ends the update, whose latest round must be a successful [`RoundKind::Last`] one, and removes its journal.
+    ///
+    /// The caller stores the update's number first. That is the moment of the commit, which several copies can share:
+    /// from then on [`recover`] keeps the update, whether or not this call succeeds.
+    pub fn commit(&mut self) -> Result<()> {
+        self.replica.commit()
     }
 }
 
@@ -66,7 +109,38 @@ impl Replica {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             made => made.context("create", root.as_os_str().as_bytes())?,
         }
-        Ok(Replica { tree: Tree::open(root)?, ledger: Ledger::default(), totals: None, has_failed: false })
+        let tree = Tree::open(root)?;
+        Ok(Replica { tree, ledger: Ledger::default(), totals: None, has_failed: false, protection: Protection::None })
+    }
+
+    fn begin_update(&mut self, journal: &Path, number: u64) -> Result<()> {
+        if self.has_failed {
+            return Err(Error::Unusable);
+        }
+        if self.protection.journal().is_some() {
+            return Err(Error::Update("the previous update is not committed"));
+        }
+        if number == 0 {
+            return Err(Error::Update("the numbers of updates start at 1"));
+        }
+        if self.tree.contains(journal)? {
+            return Err(Error::Update("the journal must not be inside the copy"));
+        }
+        let journal = Box::new(Journal::create(journal, number)?);
+        self.protection = Protection::Updating { journal, is_whole: false };
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        match std::mem::replace(&mut self.protection, Protection::Committed) {
+            Protection::Updating { journal, is_whole: true } => {
+                journal.discard(&mut |identity| self.ledger.forget(&self.tree, identity))
+            }
+            unfinished => {
+                self.protection = unfinished;
+                Err(Error::Update("only an update that ends with a successful last round can be committed"))
+            }
+        }
     }
 
     fn round(
@@ -78,7 +152,13 @@ impl Replica {
         if self.has_failed {
             return Err(Error::Unusable);
         }
+        if matches!(self.protection, Protection::Committed) {
+            return Err(Error::Update("a round outside an update would spoil the committed state"));
+        }
         let result = self.copy(kind, &mut Wire::new(stream), progress);
+        if let Protection::Updating { is_whole, .. } = &mut self.protection {
+            *is_whole = kind == RoundKind::Last && result.is_ok();
+        }
         self.has_failed = !matches!(result, Ok(_) | Err(Error::Refused(_)));
         result
     }
@@ -90,11 +170,7 @@ impl Replica {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<RoundSummary> {
         wire.send(&Request::Begin { version: VERSION, kind })?;
-        match wire.receive()? {
-            Reply::Accepted => {}
-            Reply::Refused(text) => return Err(Error::Refused(shortened(&text))),
-            other => return Err(other.into_error()),
-        }
+        receive_consent(wire)?;
         let started = Instant::now();
         let expected = match self.totals {
             Some(totals) if kind == RoundKind::Last => totals,
@@ -102,8 +178,9 @@ impl Replica {
         };
 
         let mut meter = Meter::new(expected, progress);
-        Pass::new(&self.tree, &mut self.ledger, &mut meter, kind, Purpose::Copy).run(wire)?;
+        self.pass(kind, Purpose::Copy, &mut meter, wire)?;
         self.ledger.unsynced.sync(&self.tree)?;
+        receive_consent(wire)?;
         let summary = meter.finish(started.elapsed());
         self.totals = Some(Totals { files: summary.files, bytes: summary.total_bytes });
         Ok(summary)
@@ -112,7 +189,21 @@ impl Replica {
     fn survey(&mut self, kind: RoundKind, wire: &mut Wire<'_>) -> Result<Totals> {
         let mut unreported = |_| {};
         let mut meter = Meter::new(Totals::default(), &mut unreported);
-        Pass::new(&self.tree, &mut self.ledger, &mut meter, kind, Purpose::Survey).run(wire)?;
+        self.pass(kind, Purpose::Survey, &mut meter, wire)?;
         Ok(meter.done())
+    }
+
+    fn pass(&mut self, kind: RoundKind, purpose: Purpose, meter: &mut Meter<'_>, wire: &mut Wire<'_>) -> Result<()> {
+        let journal = self.protection.journal();
+        Pass::new(Editor { tree: &self.tree, ledger: &mut self.ledger, journal, meter, kind }, purpose).run(wire)
+    }
+}
+
+/// Receives the answer of one of the source's hooks.
+fn receive_consent(wire: &mut Wire<'_>) -> Result<()> {
+    match wire.receive()? {
+        Reply::Accepted => Ok(()),
+        Reply::Refused(text) => Err(Error::Refused(shortened(&text))),
+        other => Err(other.into_error()),
     }
 }

@@ -4,10 +4,9 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{AtFlags, FileType, unlinkat};
 
-use super::ledger::Ledger;
 use crate::error::{Context, Result};
-use crate::metadata::Status;
-use crate::tree::{Names, Tree, join};
+use crate::metadata::{Identity, Status};
+use crate::tree::{Names, Tree, join, split};
 
 /// An entry of the target, which need not exist.
 #[derive(Clone, Copy)]
@@ -27,29 +26,37 @@ impl Place<'_> {
         Ok(status)
     }
 
-    /// Removes the entry, whose status is `status`, with everything below it.
-    pub(super) fn remove(self, status: &Status, tree: &Tree, ledger: &mut Ledger) -> Result<()> {
-        ledger.unsynced.add_parent(self.path);
-        if status.file_type == FileType::Directory {
-            return remove_folder(self.path, tree, ledger);
-        }
+    fn unlink(self, status: &Status, on_freed: &mut dyn FnMut(Identity)) -> Result<()> {
         unlinkat(self.folder, self.name, AtFlags::empty()).context("remove", self.path)?;
         if status.links == 1 {
-            ledger.forget(tree, status.identity);
+            on_freed(status.identity);
         }
         Ok(())
     }
 }
 
-fn remove_folder(top: &[u8], tree: &Tree, ledger: &mut Ledger) -> Result<()> {
+/// Removes the entry at `path`, if there is one, with everything below it. `on_freed` gets each inode but those of
+/// folders that has lost its last name.
+pub(super) fn remove(tree: &Tree, path: &[u8], on_freed: &mut dyn FnMut(Identity)) -> Result<()> {
+    let (folder_path, name) = split(path);
+    let Some(folder) = tree.folder(folder_path)? else { return Ok(()) };
+    let place = Place { folder: &folder, name, path };
+    match place.look_up()? {
+        Some(status) if status.file_type == FileType::Directory => remove_folder(path, tree, on_freed),
+        Some(status) => place.unlink(&status, on_freed),
+        None => Ok(()),
+    }
+}
+
+fn remove_folder(top: &[u8], tree: &Tree, on_freed: &mut dyn FnMut(Identity)) -> Result<()> {
     let mut path = top.to_vec();
     // Each level has the length of its folder's path, and the subfolders that are left in it.
-    let mut levels = vec![(path.len(), remove_files(&path, tree, ledger)?)];
+    let mut levels = vec![(path.len(), remove_files(&path, tree, on_freed)?)];
     while let Some((path_length, subfolders)) = levels.last_mut() {
         path.truncate(*path_length);
         if let Some(name) = subfolders.pop() {
             path = join(&path, &name);
-            levels.push((path.len(), remove_files(&path, tree, ledger)?));
+            levels.push((path.len(), remove_files(&path, tree, on_freed)?));
         } else {
             let (parent, name) = tree.parent(&path)?;
             unlinkat(&parent, name, AtFlags::REMOVEDIR).context("remove", &path)?;
@@ -60,7 +67,7 @@ fn remove_folder(top: &[u8], tree: &Tree, ledger: &mut Ledger) -> Result<()> {
 }
 
 /// Removes all entries of a folder but its subfolders, and returns their names.
-fn remove_files(folder_path: &[u8], tree: &Tree, ledger: &mut Ledger) -> Result<Vec<Vec<u8>>> {
+fn remove_files(folder_path: &[u8], tree: &Tree, on_freed: &mut dyn FnMut(Identity)) -> Result<Vec<Vec<u8>>> {
     let mut subfolders = Vec::new();
     let Some(folder) = tree.folder(folder_path)? else { return Ok(subfolders) };
     let mut names = Names::of(&folder, folder_path)?;
@@ -68,7 +75,7 @@ fn remove_files(folder_path: &[u8], tree: &Tree, ledger: &mut Ledger) -> Result<
         let place = Place { folder: &folder, name: &name, path: &join(folder_path, &name) };
         match place.look_up()? {
             Some(status) if status.file_type == FileType::Directory => subfolders.push(name),
-            Some(status) => place.remove(&status, tree, ledger)?,
+            Some(status) => place.unlink(&status, on_freed)?,
             None => {}
         }
     }

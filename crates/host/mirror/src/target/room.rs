@@ -15,7 +15,7 @@ pub(super) struct Need {
 
 impl Need {
     pub(super) fn add_folder(&mut self) {
-        self.bytes = self.bytes.saturating_add(DISK_BLOCK_BYTES);
+        self.add_bytes(DISK_BLOCK_BYTES);
         self.inodes += 1;
     }
 
@@ -23,10 +23,14 @@ impl Need {
         self.inodes += 1;
     }
 
+    pub(super) fn add_bytes(&mut self, bytes: u64) {
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+
     /// Adds a file's content, less what its older copy occupies. Holes and blocks past the end are not copied.
     pub(super) fn add_content(&mut self, facts: &FileFacts, occupied: u64) {
         let wanted = facts.allocated.min(facts.size).next_multiple_of(DISK_BLOCK_BYTES);
-        self.bytes = self.bytes.saturating_add(wanted.saturating_sub(occupied));
+        self.add_bytes(wanted.saturating_sub(occupied));
     }
 
     /// Fails unless the room is free. The blocks that are reserved for root are left to the host.

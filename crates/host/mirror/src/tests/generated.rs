@@ -20,10 +20,11 @@ use super::snapshot::assert_same;
 const NAMES: [&[u8]; 4] = [b"a", b"b", b"not \xff\xfe UTF-8\n", &[b'n'; 255]];
 
 /// Owner rwx, user 1234 r-x, group r--, mask r-x, others nothing.
-const ACL: &[u8] = b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x05\0\xd2\x04\0\0\x04\0\x04\0\xff\xff\xff\xff\
+pub(super) const ACL: &[u8] =
+    b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x05\0\xd2\x04\0\0\x04\0\x04\0\xff\xff\xff\xff\
     \x10\0\x05\0\xff\xff\xff\xff\x20\0\0\0\xff\xff\xff\xff";
 /// CAP_NET_BIND_SERVICE, permitted and effective.
-const CAPABILITY: &[u8] = b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+pub(super) const CAPABILITY: &[u8] = b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 const XATTRS: [(&str, &[u8]); 7] = [
     ("user.a", b"one"),
     ("user.a", b"two"),
@@ -36,10 +37,10 @@ const XATTRS: [(&str, &[u8]); 7] = [
 
 /// A name in one of the folders that exist.
 #[derive(Clone, Debug)]
-struct Place(Index, usize);
+pub(super) struct Place(Index, usize);
 
 #[derive(Clone, Debug)]
-enum Change {
+pub(super) enum Change {
     MakeFolder(Place),
     MakeFile(Place, u8, usize),
     MakeSymlink(Place, &'static str),
@@ -58,7 +59,7 @@ enum Change {
     RemoveXattr(Index, usize),
 }
 
-fn change() -> impl Strategy<Value = Change> {
+pub(super) fn change() -> impl Strategy<Value = Change> {
     let place = || (any::<Index>(), 0..NAMES.len()).prop_map(|(folder, name)| Place(folder, name));
     let entry = any::<Index>;
     let offset = || prop_oneof![0..300_000u64, (0..5u64).prop_map(|block| block << 16)];
@@ -85,7 +86,7 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-fn list(path: PathBuf, entries: &mut Vec<(PathBuf, fs::FileType)>) {
+pub(super) fn list(path: PathBuf, entries: &mut Vec<(PathBuf, fs::FileType)>) {
     let kind = fs::symlink_metadata(&path).unwrap().file_type();
     entries.push((path.clone(), kind));
     if kind.is_dir() {
@@ -98,7 +99,7 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Fails for a change that is impossible in this tree, such as a default ACL on a file.
-fn apply(root: &Path, change: &Change) -> io::Result<()> {
+pub(super) fn apply(root: &Path, change: &Change) -> io::Result<()> {
     let mut entries = Vec::new();
     list(root.to_owned(), &mut entries);
     entries.sort_by(|left, right| left.0.cmp(&right.0));

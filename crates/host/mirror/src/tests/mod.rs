@@ -4,6 +4,11 @@ mod changes;
 mod copies;
 mod failures;
 mod generated;
+mod interruptions;
 mod peers;
+mod recovery;
 mod rig;
 mod snapshot;
+mod updates;
+
+pub(crate) use interruptions::after_system_call;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde_bytes::{ByteBuf, Bytes};
 
-use super::rig::Disks;
+use super::rig::{Disks, journal_of};
 use super::snapshot::Snapshot;
 use crate::metadata::{Metadata, Time, Xattrs};
 use crate::protocol::{
     BATCH_MESSAGES, Entry, EntryKind, FileFacts, Folder, Reply, Request, Span, Special, SpecialKind, VERSION, Wanted,
 };
-use crate::{Error, Receiver, Result, RoundKind, serve};
+use crate::{Error, Receiver, Result, RoundKind, recover, serve};
 
 struct Script(Cursor<Vec<u8>>);
 
@@ -81,7 +81,8 @@ fn file_end(xattr: &str) -> Reply<'static> {
 fn round(listing: &[Reply<'_>], contents: &[Reply<'_>]) -> Vec<u8> {
     let end = frames(&[Reply::FolderEnd, Reply::BatchEnd { is_last: true }]);
     let root = frames(&[folder("")]);
-    [frames(&[Reply::Accepted]), root.clone(), end.clone(), root, frames(listing), end, frames(contents)].concat()
+    let accepted = frames(&[Reply::Accepted]);
+    [accepted.clone(), root.clone(), end.clone(), root, frames(listing), end, frames(contents), accepted].concat()
 }
 
 fn receive(target: &Path, script: Vec<u8>) -> Result<()> {
@@ -154,6 +155,40 @@ fn a_source_cannot_reach_through_a_link_that_it_has_sent() {
     }
 }
 
+#[test]
+fn an_update_from_a_source_that_contradicts_itself_is_rolled_back() {
+    let disks = Disks::new();
+    let (target, outside) = root_and_outside(&disks);
+    fs::create_dir(target.join("old")).unwrap();
+    fs::write(target.join("old/file"), "").unwrap();
+    fs::hard_link(outside.join("file"), target.join("shared")).unwrap();
+    let before = [Snapshot::of(&target), Snapshot::of(&outside)];
+    let old = || entry("old", EntryKind::Folder);
+    let again = |path| [Reply::FolderEnd, folder(path)];
+    let listings: [Vec<Reply<'_>>; 5] = [
+        [symlink("old", "../outside")].into_iter().chain(again("old")).chain([file("file")]).collect(),
+        [file("old")].into_iter().chain(again("")).chain([old()]).chain(again("old")).chain([file("file")]).collect(),
+        [old()].into_iter().chain(again("old")).chain([file("file")]).chain(again("")).chain([file("old")]).collect(),
+        vec![old(), hard_link("a", "old/file"), hard_link("shared", "a"), hard_link("b", "shared")],
+        vec![old(), file("shared"), hard_link("a", "../journal/log")],
+    ];
+    for (listing, has_survey) in listings.iter().flat_map(|listing| [(listing, true), (listing, false)]) {
+        let contents = [data(0, b"four"), file_end("user.a"), data(0, b"more"), file_end("user.b")];
+        let end = frames(&[Reply::FolderEnd, Reply::BatchEnd { is_last: true }]);
+        // The survey either shows the same listing, or lists nothing and so removes nothing.
+        let pass = [frames(&[folder("")]), frames(listing), end].concat();
+        let survey = if has_survey { pass.clone() } else { frames(&[Reply::BatchEnd { is_last: true }]) };
+        let script = [frames(&[Reply::Accepted]), survey, pass, frames(&contents)].concat();
+        let mut receiver = Receiver::new(&target, Script(Cursor::new(script))).unwrap();
+        receiver.begin_update(&journal_of(&target), 1).unwrap();
+        receiver.round(RoundKind::Live, &mut |_| {}).unwrap_err();
+        drop(receiver);
+        recover(&target, &journal_of(&target), 0).unwrap();
+        before[0].assert_shown_by(&target);
+        before[1].assert_shown_by(&outside);
+    }
+}
+
 fn answer(source: &Path, script: Vec<u8>) -> Result<()> {
     serve(
         source,
@@ -165,7 +200,8 @@ fn answer(source: &Path, script: Vec<u8>) -> Result<()> {
 const BEGIN: Request = Request::Begin { version: VERSION, kind: RoundKind::Last };
 
 fn read(spans: &[(u64, u64)]) -> Request {
-    Request::Read(vec![Wanted { file: 0, spans: spans.iter().map(|&(start, end)| Span { start, end }).collect() }])
+    let spans = spans.iter().map(|&(start, end)| Span { start, end }).collect();
+    Request::Read { files: vec![Wanted { file: 0, spans }], ends_round: true }
 }
 
 #[test]
@@ -177,6 +213,7 @@ fn invalid_requests_from_a_target_are_refused() {
     for (fault, requests) in [
         ("outside a round", vec![Request::List]),
         ("outside a round", vec![BEGIN, refused(), Request::List]),
+        ("outside a round", vec![BEGIN, Request::List, read(&[]), Request::List]),
         ("version 2", vec![Request::Begin { version: 2, kind: RoundKind::Last }]),
         ("not listed", vec![BEGIN, Request::Hash(vec![0])]),
         ("not listed", vec![BEGIN, Request::List, Request::Hash(vec![1])]),

@@ -49,9 +49,13 @@ impl Disks {
 
     /// Returns an empty folder on a new ext4.
     pub(super) fn ext4(&self) -> PathBuf {
+        self.ext4_of(256 << 20)
+    }
+
+    pub(super) fn ext4_of(&self, bytes: u64) -> PathBuf {
         let top = self.new_folder();
         let image = top.with_extension("img");
-        File::create(&image).unwrap().set_len(256 << 20).unwrap();
+        File::create(&image).unwrap().set_len(bytes).unwrap();
         run(Command::new("mkfs.ext4").args(["-q", "-b", "4096", "-I", "256"]).arg(&image));
         mount_image(&top);
         fs::create_dir(top.join("root")).unwrap();
@@ -62,10 +66,29 @@ impl Disks {
     pub(super) fn after_power_failure(&self, root: &Path) -> PathBuf {
         let top = self.new_folder();
         let image = root.parent().unwrap().with_extension("img");
-        run(Command::new("cp").arg("--sparse=always").arg(image).arg(top.with_extension("img")));
+        let modified = || fs::metadata(&image).unwrap().modified().unwrap();
+        // A copy during which the kernel wrote to the disk shows no single moment.
+        loop {
+            let before = modified();
+            run(Command::new("cp").arg("--sparse=always").arg(&image).arg(top.with_extension("img")));
+            if modified() == before {
+                break;
+            }
+        }
         mount_image(&top);
         top.join("root")
     }
+
+    /// Frees the memory and the loop device of a folder from `after_power_failure`.
+    pub(super) fn discard(&self, root: &Path) {
+        let top = root.parent().unwrap();
+        unmount(top, UnmountFlags::DETACH).unwrap();
+        fs::remove_file(top.with_extension("img")).unwrap();
+    }
+}
+
+pub(super) fn journal_of(root: &Path) -> PathBuf {
+    root.with_file_name("journal")
 }
 
 impl Drop for Disks {
@@ -80,7 +103,7 @@ pub(super) fn mount_tmpfs(folder: &Path, options: &str) {
 }
 
 fn mount_image(top: &Path) {
-    run(Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(top.with_extension("img")).arg(top));
+    run(Command::new("mount").args(["-o", "loop,noinit_itable,commit=600"]).arg(top.with_extension("img")).arg(top));
 }
 
 fn run(command: &mut Command) {
@@ -152,7 +175,7 @@ impl Connection {
         let mut tap = Tap { stream: far, on_request: Box::new(|_| {}), requests: 0, bytes_left: usize::MAX };
         prepare(&mut tap);
         let root = source.to_owned();
-        let source = std::thread::spawn(move || serve_with_margin(&root, &mut tap, &mut |_| Ok(()), MARGIN));
+        let source = std::thread::spawn(move || serve_with_margin(&root, &mut tap, &mut |_: RoundKind| Ok(()), MARGIN));
         Connection { receiver: Receiver::new(target, near).unwrap(), source }
     }
 

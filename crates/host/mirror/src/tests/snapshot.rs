@@ -39,6 +39,16 @@ impl Snapshot {
         self.entries.values().any(|(_, content)| content == wanted)
     }
 
+    #[track_caller]
+    pub(super) fn assert_shown_by(&self, root: &Path) {
+        let found = Snapshot::of(root).entries;
+        assert_eq!(self.entries.keys().collect::<Vec<_>>(), found.keys().collect::<Vec<_>>());
+        for ((path, (facts, content)), (found_facts, found_content)) in self.entries.iter().zip(found.values()) {
+            assert_eq!(facts, found_facts, "{path:?}");
+            assert!(content == found_content, "the content of {path:?} differs");
+        }
+    }
+
     fn add(&mut self, root: &Path, relative: PathBuf, first_names: &mut BTreeMap<u64, PathBuf>) {
         let path = root.join(&relative);
         let status = fs::symlink_metadata(&path).unwrap();
@@ -87,11 +97,5 @@ fn extents(path: &Path) -> Vec<u64> {
 
 #[track_caller]
 pub(super) fn assert_same(source: &Path, target: &Path) {
-    let source = Snapshot::of(source).entries;
-    let target = Snapshot::of(target).entries;
-    assert_eq!(source.keys().collect::<Vec<_>>(), target.keys().collect::<Vec<_>>());
-    for ((path, (facts, content)), (copied_facts, copied_content)) in source.iter().zip(target.values()) {
-        assert_eq!(facts, copied_facts, "{path:?}");
-        assert!(content == copied_content, "the content of {path:?} differs");
-    }
+    Snapshot::of(source).assert_shown_by(target);
 }
