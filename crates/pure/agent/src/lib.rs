@@ -4,13 +4,14 @@
 //! of this host is ([`dataplane`]), what a container's resolver answers ([`dns`]), which manager the agent asks for a
 //! session ([`search`]), when it gives up a silent one ([`session`]), what it reports ([`reports`]), which containers
 //! the swarm has to record ([`attachments`]), when a task may start beside another ([`slot`], `guard`), what becomes of
-//! its volumes ([`volumes`]), and until when it may run on a host that no manager answers ([`fence`], `isolation`).
-//! Must not know how any of it is done: effects come out as values, their results go in as events, and time is an
-//! argument.
+//! its volumes ([`volumes`]) and their backups ([`backups`]), and until when it may run on a host that no manager
+//! answers ([`fence`], `isolation`). Must not know how any of it is done: effects come out as values, their results go
+//! in as events, and time is an argument.
 //!
 //! Read first: [`task`], then [`worker`], which has one state machine per task.
 #![forbid(unsafe_code)]
 
+pub mod backups;
 mod guard;
 mod isolation;
 pub mod slot;
