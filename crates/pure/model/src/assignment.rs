@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup::RunOrder;
 use crate::network::Network;
 use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
@@ -47,6 +48,8 @@ pub struct AssignmentSet {
     pub volumes: BTreeMap<String, VolumeOrder>,
     /// For each task, the names of its volumes that have a home. It starts only on their data.
     pub homed: BTreeMap<TaskId, BTreeSet<String>>,
+    /// Orders about backups and restores, by the run's name.
+    pub runs: BTreeMap<String, RunOrder>,
     /// Services that the proxy routes to. Every node has their networks.
     pub routed: BTreeMap<ServiceId, Arc<RoutedService>>,
     pub proxy_settings: Labels,
@@ -158,6 +161,7 @@ pub struct AssignmentKeys {
     pub guards: Vec<TaskId>,
     pub volumes: Vec<String>,
     pub homed: Vec<TaskId>,
+    pub runs: Vec<String>,
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
@@ -216,6 +220,7 @@ macro_rules! each_table {
         $do!(guards);
         $do!(volumes);
         $do!(homed);
+        $do!(runs);
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);

@@ -72,6 +72,8 @@ const fn by_skep(key: &'static str, on: Object, value: &'static str, meaning: &'
     Label { key, on, set_by_user: false, value, meaning }
 }
 
+const AS_ON_A_SERVICE: &str = "As on a service, for this volume alone";
+
 pub const ALL: &[Label] = &[
     by_user(
         "skep.http",
@@ -168,6 +170,54 @@ pub const ALL: &[Label] = &[
          node, and uses that node's copy, as with Docker",
     ),
     by_user(
+        "skep.backup",
+        Object::Service,
+        "a schedule in UTC, such as `30 2 * * *`, `@daily` or `@every 6h`; or `off`. Default: the target's",
+        "Times at which the service's volumes are [backed up](../howto/backing-up-volumes.md)",
+    ),
+    by_user(
+        "skep.backup.keep",
+        Object::Service,
+        "counts such as `last=3,daily=7`, also `hourly`, `weekly`, `monthly`, `yearly`. Default: the target's",
+        "Snapshots that are kept",
+    ),
+    by_user(
+        "skep.backup.consistency",
+        Object::Service,
+        "`paused` (default), `live`",
+        "With `live`, no task is frozen, and the files of a backup may be of different instants",
+    ),
+    by_user(
+        "skep.backup.hook",
+        Object::Service,
+        "a shell command",
+        "Command in the task, such as `pg_dumpall -U postgres`, whose output is backed up instead of the files",
+    ),
+    by_user(
+        "skep.backup.hook.file",
+        Object::Service,
+        "a file name; default: `dump`",
+        "Name of the hook's output in the snapshot",
+    ),
+    by_user(
+        "skep.volume.max-pause",
+        Object::Service,
+        "1 s to 10 min; default: `30s`",
+        "Time after which tasks that are frozen for a backup or a standby are thawed, and that attempt fails",
+    ),
+    by_user(
+        "skep.volume.standby",
+        Object::Service,
+        "1 s to 24 h, or `off` (default)",
+        "Time between the updates of [a standby](../howto/keeping-a-standby.md) of the service's volumes",
+    ),
+    by_user(
+        "skep.volume.standby.promote",
+        Object::Service,
+        "1 s to 168 h",
+        "Greatest age at which a standby takes over by itself when its home is down. Needs `skep.stop-after`",
+    ),
+    by_user(
         "skep.update-deadline",
         Object::Service,
         "1 s to 168 h; default: `10m`",
@@ -194,7 +244,15 @@ pub const ALL: &[Label] = &[
     ),
     by_skep("skep.disk", Object::Engine, "`nearly-full`", "The node [gets no new tasks](../howto/disk-space.md)"),
     by_skep("skep.kernel.*", Object::Engine, "`missing`", "The node's kernel lacks this feature"),
-    by_user("skep.volume.scope", Object::Volume, "`swarm` (default), `node`", "As on a service, for this volume alone"),
+    by_user("skep.volume.scope", Object::Volume, "`swarm` (default), `node`", AS_ON_A_SERVICE),
+    by_user("skep.backup", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.backup.keep", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.backup.consistency", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.backup.hook", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.backup.hook.file", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.volume.max-pause", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.volume.standby", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_user("skep.volume.standby.promote", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
     by_skep(
         "skep.confined",

@@ -18,6 +18,7 @@ pub mod labels;
 pub mod names;
 pub mod path;
 pub mod reference;
+pub mod schedule;
 pub mod size;
 pub mod text;
 pub mod time;
@@ -41,6 +42,7 @@ pub mod volume_owner;
 
 pub mod access;
 pub mod alerts;
+pub mod backup;
 pub mod certificate;
 pub mod overview;
 pub mod resource;

@@ -15,10 +15,9 @@ const STOP_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Value of [`STOP_AFTER_LABEL`], if it is present.
 pub fn stop_after(labels: &Labels) -> Result<Option<Duration>, Invalid> {
     let Some(text) = labels.get(STOP_AFTER_LABEL) else { return Ok(None) };
-    let nanos = crate::time::parse_go_duration(text).and_then(|nanos| u64::try_from(nanos).ok());
-    match nanos.map(Duration::from_nanos) {
-        Some(after) if (STOP_AFTER_MIN..=STOP_AFTER_MAX).contains(&after) => Ok(Some(after)),
-        Some(_) | None => {
+    match crate::time::duration_within(text, STOP_AFTER_MIN..=STOP_AFTER_MAX) {
+        Some(after) => Ok(Some(after)),
+        None => {
             invalid(format!("label {STOP_AFTER_LABEL}={text}: must be a duration from 3s to 24h, such as 5s or 1m30s"))
         }
     }

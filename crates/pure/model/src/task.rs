@@ -138,6 +138,11 @@ impl Task {
         crate::stop_after::stop_after(&self.service_labels).ok().flatten()
     }
 
+    /// Whether its container may run. Nobody has seen the end of an orphaned task.
+    pub fn may_be_running(&self) -> bool {
+        !self.status.state.is_terminal() || self.status.state == TaskState::Orphaned
+    }
+
     /// Time between its stop signal and its kill.
     pub fn stop_grace_period(&self) -> Duration {
         self.spec.container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD)

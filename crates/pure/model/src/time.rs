@@ -1,6 +1,7 @@
 //! Points in time as plain numbers. Nothing here reads a clock.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,12 @@ impl Timestamp {
 
     pub const fn from_secs(secs: i64) -> Self {
         Self(secs.saturating_mul(1_000_000_000))
+    }
+
+    /// Drops the fraction of a second, for a time in a sentence.
+    #[must_use]
+    pub fn whole_seconds(self) -> Self {
+        Self::from_secs(self.0.div_euclid(1_000_000_000))
     }
 
     pub fn is_zero(self) -> bool {
@@ -61,6 +68,12 @@ pub fn in_words(time: Duration) -> String {
         _ => (seconds / 86_400, "day"),
     };
     format!("{number} {unit}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Parses a duration as Go writes it. Returns `None` if it is outside the range.
+pub fn duration_within(text: &str, range: RangeInclusive<Duration>) -> Option<Duration> {
+    let nanos = u64::try_from(parse_go_duration(text)?).ok()?;
+    Some(Duration::from_nanos(nanos)).filter(|duration| range.contains(duration))
 }
 
 /// Parses a duration such as `1h2m3.5s` into nanoseconds, by the rules of Go's `time.ParseDuration`.

@@ -202,6 +202,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     traffic::check_service(&spec.labels)?;
     stop_after(&spec.labels)?;
     check_scope(spec)?;
+    crate::backup::policy::check(spec)?;
     if failover_delay(&spec.labels)?.is_some() && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
         return invalid(format!(
             "label {FAILOVER_DELAY_LABEL}: the tasks of a global service never fail over; remove it"

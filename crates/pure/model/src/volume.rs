@@ -7,12 +7,19 @@
 mod host;
 pub mod mounts;
 mod order;
+mod standby;
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::host::{Arrival, ArrivalState, HostVolumes, LocalVolume, MAX_REPORTED, SetAsideCopy};
 pub use self::order::{Duty, Grant, ImagePull, VolumeOrder};
+pub use self::standby::{Failover, Standby, StandbyCopy, StandbyGrant};
 use crate::{Labels, NodeId, Timestamp, VolumeId};
+
+/// Time for which a spent copy is kept, so that a user can notice a mistake.
+const SPENT_KEPT: Duration = Duration::from_hours(24);
 
 /// Spec of the resource that has the volume's name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +44,11 @@ pub struct VolumeStatus {
     pub failure: Option<MoveFailure>,
     /// Copies that are no longer needed, and are removed in time.
     pub spent: Vec<SpentCopy>,
+    pub standby: Option<Standby>,
+    /// The reason why it has no standby although a label asks for one.
+    pub lacks_standby: Option<String>,
+    /// The last automatic promotion, for a day.
+    pub failover: Option<Failover>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +139,18 @@ pub struct SpentCopy {
     pub kept_until: Option<Timestamp>,
 }
 
+impl SpentCopy {
+    /// A copy whose data is elsewhere, or was replaced on purpose.
+    pub fn for_a_day(node: NodeId, marker: &Marker, now: Timestamp) -> Self {
+        Self { node, key: marker.key(), kept_until: Some(now.plus(SPENT_KEPT)) }
+    }
+
+    /// Keeps it for a day from `now`, unless it is being removed.
+    pub fn keep_a_day_longer(&mut self, now: Timestamp) {
+        self.kept_until = self.kept_until.map(|until| until.max(now.plus(SPENT_KEPT)));
+    }
+}
+
 impl Marker {
     /// Key that a copy with this marker has once it is set aside.
     pub fn key(&self) -> String {
@@ -161,8 +185,9 @@ impl VolumeStatus {
         self.last_epoch
     }
 
-    /// Makes `node` the home, in a new epoch.
+    /// Makes `node` the home, in a new epoch. A standby of the earlier data is set aside, not overwritten.
     pub fn settle(&mut self, node: NodeId, origin: Origin) {
+        self.standby = None;
         self.home = Home::Node { node, epoch: self.next_epoch(), origin: Some(origin) };
     }
 

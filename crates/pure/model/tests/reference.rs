@@ -6,7 +6,15 @@ use std::path::{Path, PathBuf};
 use skep_model::{labels, settings};
 
 /// Texts in the code that begin like a label and are none.
-const NOT_LABELS: &[&str] = &["skep.cache.v1", "skep.cluster.v1", "skep.dashboard", "skep.internal", "skep.invalid"];
+const NOT_LABELS: &[&str] = &[
+    "skep.cache.v1",
+    "skep.cluster.v1",
+    "skep.consistency",
+    "skep.dashboard",
+    "skep.internal",
+    "skep.invalid",
+    "skep.stack",
+];
 /// The tables of a page follow this line.
 const MARK: &str = "<!-- The rest is made from the code: UPDATE_DOCS=1 cargo nextest run -p skep-model page -->\n";
 

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
+use crate::backup::{BackupHistory, BackupRun, BackupTarget, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
 use crate::proxy::ProxySettings;
 use crate::settings::Settings;
@@ -73,4 +74,7 @@ kinds! {
     "signer": spec Signer, status (), format 2;
     "volume": spec Volume, status VolumeStatus, format 2;
     "host-volumes": spec HostVolumes, status (), format 2;
+    "backup-target": spec BackupTarget, status (), format 2;
+    "backup-history": spec BackupHistory, status (), format 2;
+    "backup-run": spec BackupRun, status RunStatus, format 2;
 }

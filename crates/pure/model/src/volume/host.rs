@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Marker;
+use super::{Marker, StandbyCopy};
 use crate::Timestamp;
+use crate::backup::JobState;
 
 /// Limit of entries in each table of a report. A host with more volumes leaves out those without a marker first.
 pub const MAX_REPORTED: usize = 2_000;
@@ -26,6 +27,10 @@ pub struct HostVolumes {
     pub arriving: BTreeMap<String, Arrival>,
     /// The reason why the host cannot carry out its order, by the volume's name.
     pub problems: BTreeMap<String, String>,
+    /// Standbys of other hosts' volumes, by name.
+    pub standbys: BTreeMap<String, StandbyCopy>,
+    /// Jobs of backups and restores, by the run's name and then by the volume's.
+    pub jobs: BTreeMap<String, BTreeMap<String, JobState>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +94,15 @@ impl HostVolumes {
     /// State of the move with this epoch, if the host has begun it.
     pub fn arrival(&self, name: &str, epoch: u64) -> Option<&ArrivalState> {
         self.arriving.get(name).filter(|arrival| arrival.epoch == epoch).map(|arrival| &arrival.state)
+    }
+
+    /// The standby of a volume, if it has this marker.
+    pub fn standby(&self, name: &str, marker: &Marker) -> Option<&StandbyCopy> {
+        self.standbys.get(name).filter(|copy| copy.marker == *marker)
+    }
+
+    pub fn job(&self, run: &str, volume: &str) -> Option<&JobState> {
+        self.jobs.get(run)?.get(volume)
     }
 
     /// The copies of a volume that are set aside, with their keys.

@@ -75,6 +75,12 @@ pub fn may_have_homes(spec: &ServiceSpec, container: &ContainerSpec) -> bool {
     local_mounts(spec, container).any(|mount| !has_several_slots(spec.mode) || mount.source.contains("{{"))
 }
 
+/// Whether the service's template writes to a volume that can have a home.
+pub fn has_mount_with_home(spec: &ServiceSpec) -> bool {
+    let mut written = local_mounts(spec, &spec.task.container).filter(|mount| !mount.read_only);
+    written.any(|mount| !has_several_slots(spec.mode) || mount.source.contains("{{"))
+}
+
 /// The mounts of a task that follow a home.
 pub fn of_task(service: &Service, task: &Task) -> Vec<HomedMount> {
     task.slot.map_or_else(Vec::new, |slot| homed(service, &task.spec.container, &task.service_labels, slot))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Marker, Origin};
+use super::{Marker, Origin, StandbyGrant};
 use crate::secret::SecretBytes;
 use crate::{Labels, NodeId, ServiceId, VolumeId};
 
@@ -27,6 +27,8 @@ pub enum Duty {
         /// Labels of the volume, if the host creates it.
         labels: Labels,
         grant: Option<Grant>,
+        /// Absent while the volume moves.
+        standby: Option<StandbyGrant>,
     },
     /// The host is the target of a move. After the last round it makes the copy a volume with this epoch.
     Fetch {
@@ -36,6 +38,21 @@ pub enum Duty {
         is_last: bool,
         /// Images of the volume's services. They are pulled beforehand, so that they do not lengthen the pause.
         images: Vec<ImagePull>,
+    },
+    /// The host keeps the volume's standby, whose marker has this epoch. Under any other duty a standby is set aside.
+    Standby {
+        /// The home. `None` while no round is to be made, because the volume moves or its group is not on one node.
+        from: Option<NodeId>,
+        epoch: u64,
+        /// Names of the volumes that are copied at one moment, with this one.
+        group: BTreeSet<String>,
+        every: Duration,
+        /// Labels of the volume.
+        labels: Labels,
+        /// Images of the volume's services. They are pulled beforehand, so that a promotion needs no registry.
+        images: Vec<ImagePull>,
+        /// As in [`Duty::Release`], for a volume of this name that the host has beside the standby.
+        up_to: u64,
     },
     /// The host's copy is not the volume's data, and is set aside. A copy with an epoch above `up_to` stays, because
     /// the leader's record is older than that copy.
@@ -71,7 +88,15 @@ impl VolumeOrder {
     pub fn grant(&self) -> Option<&Grant> {
         match &self.duty {
             Duty::Keep { grant, .. } => grant.as_ref(),
-            Duty::Fetch { .. } | Duty::Release { .. } => None,
+            Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
+        }
+    }
+
+    /// The grant of a home whose volume has a standby.
+    pub fn standby_grant(&self) -> Option<&StandbyGrant> {
+        match &self.duty {
+            Duty::Keep { standby, .. } => standby.as_ref(),
+            Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
         }
     }
 

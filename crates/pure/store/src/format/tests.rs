@@ -53,8 +53,10 @@ const SKIPPABLE: &[&str] = &[
 const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     // An older host reports no volumes, and so gets no orders about them.
     ("AssignmentKeys.homed", Format(2)),
+    ("AssignmentKeys.runs", Format(2)),
     ("AssignmentKeys.volumes", Format(2)),
     ("AssignmentSet.homed", Format(2)),
+    ("AssignmentSet.runs", Format(2)),
     ("AssignmentSet.volumes", Format(2)),
 ];
 

@@ -3,18 +3,18 @@
 use std::fmt;
 use std::str::FromStr;
 
-use aws_lc_rs::hmac;
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
-use crate::cipher::sha256;
-use crate::error::{Error, Result};
+use crate::error::Invalid;
 
 /// A password or key. `Debug` hides it; serde writes it as it is.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Secret(String);
+pub struct Credential(String);
 
-impl Secret {
+impl Credential {
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
@@ -24,7 +24,7 @@ impl Secret {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for Credential {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("<hidden>")
     }
@@ -39,23 +39,24 @@ const DIGITS_PER_GROUP: usize = 7;
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 /// The key of all repositories of a target. It is written as `SKEP1` and eight groups of seven characters.
-#[derive(Clone, PartialEq, Eq)]
-pub struct RecoveryKey([u8; KEY_BYTES]);
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RecoveryKey(#[serde(with = "serde_bytes")] Vec<u8>);
 
 impl RecoveryKey {
-    pub fn generate() -> Self {
-        Self(rand::random())
+    pub fn new(random: [u8; KEY_BYTES]) -> Self {
+        Self(random.to_vec())
     }
 
     /// Returns the password that restic opens a volume's repository with. It gives away no other volume's password.
-    pub fn restic_password(&self, repository: &str) -> Secret {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        Secret(hex::encode(hmac::sign(&key, format!("skep backup password:{repository}").as_bytes())))
+    pub fn restic_password(&self, repository: &str) -> Credential {
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("HMAC takes a key of any length");
+        Credential(hex::encode(mac.chain_update(format!("skep backup password:{repository}")).finalize().into_bytes()))
     }
 
     /// Returns the printable form, which [`FromStr`] reads.
-    pub fn printable(&self) -> Secret {
-        let bytes = [&self.0[..], &sha256(&self.0)[..CHECKSUM_BYTES]].concat();
+    pub fn printable(&self) -> Credential {
+        let bytes = [&self.0[..], &Sha256::digest(&self.0)[..CHECKSUM_BYTES]].concat();
         let mut text = PREFIX.to_owned();
         for (position, digit) in regroup(&bytes, 8, 5).into_iter().enumerate() {
             if position % DIGITS_PER_GROUP == 0 {
@@ -63,16 +64,16 @@ impl RecoveryKey {
             }
             text.push(char::from(ALPHABET[usize::from(digit)]));
         }
-        Secret(text)
+        Credential(text)
     }
 }
 
 impl FromStr for RecoveryKey {
-    type Err = Error;
+    type Err = Invalid;
 
     /// Ignores case, hyphens and white space, and reads O as 0, and I and L as 1.
-    fn from_str(text: &str) -> Result<Self> {
-        let invalid = |fault: &str| Error::invalid(format!("invalid recovery key: {fault}: compare it with your copy"));
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        let invalid = |fault: &str| Invalid(format!("invalid recovery key: {fault}: compare it with your copy"));
         let plain: String = text
             .chars()
             .filter(|character| *character != '-' && !character.is_whitespace())
@@ -90,7 +91,7 @@ impl FromStr for RecoveryKey {
             return Err(invalid(&format!("it has {} characters after {PREFIX}, not {DIGITS}", digits.len())));
         }
         match regroup(&digits, 5, 8).split_first_chunk::<KEY_BYTES>() {
-            Some((key, checksum)) if sha256(key).starts_with(checksum) => Ok(Self(*key)),
+            Some((key, checksum)) if Sha256::digest(key).starts_with(checksum) => Ok(Self::new(*key)),
             _ => Err(invalid("its checksum is wrong, so a character is mistyped")),
         }
     }
@@ -117,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_key_gives_the_same_passwords_in_every_release() {
-        let key = RecoveryKey(std::array::from_fn(|index| index as u8));
+        let key = RecoveryKey::new(std::array::from_fn(|index| index as u8));
         assert_eq!(key.printable().expose(), KNOWN);
         assert_eq!(
             key.restic_password("db").expose(),
@@ -130,8 +131,8 @@ mod tests {
     fn a_key_is_read_as_people_copy_it() {
         let copied = KNOWN.to_lowercase().replace('-', " ").replace('0', "O").replace('1', "l") + "\n";
         assert_eq!(copied.parse::<RecoveryKey>().unwrap().printable().expose(), KNOWN);
-        let fresh = RecoveryKey::generate();
-        assert_eq!(fresh.printable().expose().parse(), Ok(fresh));
+        let other = RecoveryKey::new([0xa7; KEY_BYTES]);
+        assert_eq!(other.printable().expose().parse(), Ok(other));
     }
 
     #[test]

@@ -1,25 +1,22 @@
 //! Targets: the places that hold repositories, one for each volume, in a folder with the volume's name.
 
 use std::fmt;
-use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
-use crate::key::Secret;
+use super::Credential;
+use crate::error::{Invalid, invalid};
 
 /// `Display` names the target without its credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Target {
-    /// The absolute path of a folder that exists.
-    Folder(PathBuf),
+    /// The absolute path of a folder that exists, and is the same on every host.
+    Folder(String),
     S3(S3Target),
     Sftp(SftpTarget),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct S3Target {
     /// `https://HOST[:PORT]` or `http://HOST[:PORT]`, without the bucket.
     pub endpoint: String,
@@ -30,12 +27,11 @@ pub struct S3Target {
     pub prefix: String,
     /// True to name the bucket in the path of requests, false to name it in the host.
     pub path_style: bool,
-    pub access_key: Secret,
-    pub secret_key: Secret,
+    pub access_key: Credential,
+    pub secret_key: Credential,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct SftpTarget {
     pub host: String,
     pub port: u16,
@@ -43,17 +39,17 @@ pub struct SftpTarget {
     /// A folder that exists: absolute, or relative to the user's home.
     pub path: String,
     /// Text of a private key without a passphrase, in a format that OpenSSH reads.
-    pub private_key: Secret,
+    pub private_key: Credential,
     /// The server's public key, as `ssh-ed25519 AAAA…`.
     pub host_key: String,
 }
 
 impl Target {
     /// Checks the form of the settings, without contacting the target.
-    pub fn validate(&self) -> Result<()> {
+    pub fn validate(&self) -> Result<(), Invalid> {
         match self {
-            Self::Folder(path) if path.is_absolute() => Ok(()),
-            Self::Folder(_) => Err(Error::invalid("the target's folder is relative: give an absolute path")),
+            Self::Folder(path) if path.starts_with('/') && !path.contains('\0') => Ok(()),
+            Self::Folder(_) => invalid("the target's folder is relative: give an absolute path"),
             Self::S3(target) => target.validate(),
             Self::Sftp(target) => target.validate(),
         }
@@ -61,7 +57,7 @@ impl Target {
 }
 
 impl S3Target {
-    fn validate(&self) -> Result<()> {
+    fn validate(&self) -> Result<(), Invalid> {
         self.request_endpoint()?;
         check_word("bucket", &self.bucket, "._-")?;
         check_word("region", &self.region, "_-")?;
@@ -70,11 +66,9 @@ impl S3Target {
             .filter(|part| !part.is_empty())
             .try_for_each(|part| check_word("prefix", part, "._-"))?;
         let is_printable =
-            |key: &Secret| !key.expose().is_empty() && key.expose().bytes().all(|b| b.is_ascii_graphic());
+            |key: &Credential| !key.expose().is_empty() && key.expose().bytes().all(|b| b.is_ascii_graphic());
         if !is_printable(&self.access_key) || !is_printable(&self.secret_key) {
-            return Err(Error::invalid(
-                "an S3 key is empty or has white space: give the access key and the secret key",
-            ));
+            return invalid("an S3 key is empty or has white space: give the access key and the secret key");
         }
         Ok(())
     }
@@ -87,26 +81,24 @@ impl S3Target {
     }
 
     /// Returns the scheme and host that requests go to.
-    pub(crate) fn request_endpoint(&self) -> Result<String> {
+    pub fn request_endpoint(&self) -> Result<String, Invalid> {
         let endpoint = self.scheme_and_host().map(|(scheme, host)| match self.path_style {
             true => format!("{scheme}://{host}"),
             false => format!("{scheme}://{}.{host}", self.bucket),
         });
-        endpoint.filter(|endpoint| reqwest::Url::parse(endpoint).is_ok()).ok_or_else(|| {
-            Error::invalid("invalid S3 endpoint: use https://HOST[:PORT], and path style if HOST is an IP address")
-        })
+        endpoint.ok_or_else(|| Invalid("invalid S3 endpoint: use https://HOST[:PORT]".to_owned()))
     }
 }
 
 impl SftpTarget {
-    fn validate(&self) -> Result<()> {
+    fn validate(&self) -> Result<(), Invalid> {
         check_word("host", &self.host, "._-:")?;
         check_word("user", &self.user, "._-@")?;
         if self.port == 0 || self.path.is_empty() || self.private_key.expose().trim().is_empty() {
-            return Err(Error::invalid("the SFTP target is incomplete: give a port, a path and a private key"));
+            return invalid("the SFTP target is incomplete: give a port, a path and a private key");
         }
         if self.host_key.trim().lines().count() != 1 || self.host_key.split_whitespace().count() < 2 {
-            return Err(Error::invalid("invalid SFTP host key: give one line such as `ssh-ed25519 AAAA…`"));
+            return invalid("invalid SFTP host key: give one line such as `ssh-ed25519 AAAA…`");
         }
         Ok(())
     }
@@ -115,7 +107,7 @@ impl SftpTarget {
 impl fmt::Display for Target {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(path) => write!(formatter, "{}", path.display()),
+            Self::Folder(path) => formatter.write_str(path),
             Self::S3(target) => {
                 // An invalid endpoint may hold a password.
                 let (scheme, host) = target.scheme_and_host().unwrap_or(("?", "?"));
@@ -131,14 +123,14 @@ impl fmt::Display for Target {
 }
 
 /// Checks a name that becomes part of a path or an argument of ssh.
-pub(crate) fn check_word(what: &str, word: &str, punctuation: &str) -> Result<()> {
+pub fn check_word(what: &str, word: &str, punctuation: &str) -> Result<(), Invalid> {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || punctuation.contains(character);
     if (1..=255).contains(&word.len()) && word.chars().all(is_allowed) && !word.starts_with(['-', '.']) {
         return Ok(());
     }
-    Err(Error::invalid(format!(
+    invalid(format!(
         "invalid {what} {word:?}: use 1 to 255 letters, digits or {punctuation:?}, and no hyphen or dot first"
-    )))
+    ))
 }
 
 #[cfg(test)]
@@ -152,8 +144,8 @@ mod tests {
             bucket: "backups".to_owned(),
             prefix: "/shop/".to_owned(),
             path_style: true,
-            access_key: Secret::new("access-4711"),
-            secret_key: Secret::new("secret-4711"),
+            access_key: Credential::new("access-4711"),
+            secret_key: Credential::new("secret-4711"),
         }
     }
 
@@ -167,8 +159,8 @@ mod tests {
     #[test]
     fn s3_needs_both_keys() {
         assert_eq!(Target::S3(s3()).validate(), Ok(()));
-        assert!(Target::S3(S3Target { access_key: Secret::new(""), ..s3() }).validate().is_err());
-        assert!(Target::S3(S3Target { secret_key: Secret::new(""), ..s3() }).validate().is_err());
+        assert!(Target::S3(S3Target { access_key: Credential::new(""), ..s3() }).validate().is_err());
+        assert!(Target::S3(S3Target { secret_key: Credential::new(""), ..s3() }).validate().is_err());
     }
 
     #[test]

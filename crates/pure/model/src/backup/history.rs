@@ -1,0 +1,66 @@
+//! The record of one volume's backups, or of those of the swarm's state.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Snapshot;
+use crate::Timestamp;
+use crate::schedule::Schedule;
+
+/// Time after its due time at which a backup is late, unless the next is due sooner.
+const GRACE: Duration = Duration::from_hours(6);
+
+/// The resource that has the volume's name, or [`super::SWARM_STATE`]. Only the leader writes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupHistory {
+    /// Creation time of the [`super::BackupTarget`] that has the snapshots.
+    pub target_since: Timestamp,
+    /// The schedule in force, also if the swarm has no target.
+    pub schedule: Option<Schedule>,
+    /// Time since which the volume has had this schedule.
+    pub scheduled_since: Timestamp,
+    /// Time up to which every due time has had its run.
+    pub covered_until: Timestamp,
+    pub last_good: Option<Snapshot>,
+    /// The last backup, if it failed.
+    pub failure: Option<BackupFailure>,
+    /// The last trial restore that succeeded.
+    pub trial: Option<Trial>,
+    /// The last trial restore or removal of old snapshots, if it failed.
+    pub upkeep_failure: Option<BackupFailure>,
+    /// True if a backup has succeeded since the last upkeep began.
+    pub needs_upkeep: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupFailure {
+    pub at: Timestamp,
+    pub reason: String,
+    /// Number of attempts in a row that failed.
+    pub attempts: u32,
+    /// Time of an attempt before the next due time.
+    pub retry_at: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    pub at: Timestamp,
+    /// Id of the snapshot. Retention keeps it.
+    pub snapshot: String,
+}
+
+impl BackupHistory {
+    pub fn next_due(&self) -> Option<Timestamp> {
+        self.schedule.as_ref()?.next_after(self.covered_until)
+    }
+
+    /// Time from which the last good backup is too old. `None` without a schedule.
+    pub fn overdue_at(&self) -> Option<Timestamp> {
+        let schedule = self.schedule.as_ref()?;
+        let last_good = self.last_good.as_ref().map_or(Timestamp::ZERO, |snapshot| snapshot.moment);
+        let missed = schedule.next_after(last_good.max(self.scheduled_since))?;
+        Some(schedule.next_after(missed)?.min(missed.plus(GRACE)))
+    }
+}

@@ -1,0 +1,238 @@
+//! Reads the labels that say when and how a volume is backed up, and whether it has a standby.
+//!
+//! Each label may be on the volume or on a service that writes to it. The volume's goes first.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Retention;
+use crate::error::{Invalid, invalid};
+use crate::schedule::Schedule;
+use crate::service::ServiceSpec;
+use crate::stop_after::{STOP_AFTER_LABEL, stop_after};
+use crate::time::duration_within;
+use crate::volume::mounts::has_mount_with_home;
+use crate::{Labels, ServiceId};
+
+pub const SCHEDULE_LABEL: &str = "skep.backup";
+pub const KEEP_LABEL: &str = "skep.backup.keep";
+pub const CONSISTENCY_LABEL: &str = "skep.backup.consistency";
+pub const HOOK_LABEL: &str = "skep.backup.hook";
+pub const HOOK_FILE_LABEL: &str = "skep.backup.hook.file";
+pub const MAX_PAUSE_LABEL: &str = "skep.volume.max-pause";
+pub const STANDBY_LABEL: &str = "skep.volume.standby";
+pub const PROMOTE_LABEL: &str = "skep.volume.standby.promote";
+pub const LABELS: [&str; 8] = [
+    SCHEDULE_LABEL,
+    KEEP_LABEL,
+    CONSISTENCY_LABEL,
+    HOOK_LABEL,
+    HOOK_FILE_LABEL,
+    MAX_PAUSE_LABEL,
+    STANDBY_LABEL,
+    PROMOTE_LABEL,
+];
+
+pub const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(30);
+const DEFAULT_HOOK_FILE: &str = "dump";
+const MAX_HOOK_BYTES: usize = 4096;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The labels of one mount of a volume. `None` stands for a label that is not set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// True if the volume is left out of scheduled backups, and of those of its companions.
+    pub is_off: bool,
+    pub schedule: Option<Schedule>,
+    pub retention: Option<Retention>,
+    pub is_live: bool,
+    pub hook: Option<String>,
+    pub hook_file: Option<String>,
+    pub max_pause: Option<Duration>,
+    /// Time between the rounds of a standby.
+    pub standby: Option<Duration>,
+    /// Greatest age of a standby that is promoted without a user.
+    pub promote_within: Option<Duration>,
+}
+
+/// The way in which a backup is made consistent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Method {
+    /// The volume's writers are frozen, for at most this time.
+    Paused {
+        max_pause: Duration,
+    },
+    Live,
+    /// `sh -c COMMAND` runs in the task of `service` that mounts the volume. Its output is stored as one file.
+    Hook {
+        service: ServiceId,
+        command: String,
+        file_name: String,
+    },
+}
+
+impl Policy {
+    pub fn of(volume: &Labels, service: &Labels) -> Result<Self, Invalid> {
+        let labels = Layers([volume, service]);
+        let is_off = labels.get(SCHEDULE_LABEL) == Some("off");
+        let policy = Self {
+            is_off,
+            schedule: if is_off { None } else { labels.read(SCHEDULE_LABEL, str::parse)? },
+            retention: labels.read(KEEP_LABEL, str::parse)?,
+            is_live: labels.read(CONSISTENCY_LABEL, is_live)?.unwrap_or(false),
+            hook: labels.read(HOOK_LABEL, hook)?,
+            hook_file: labels.read(HOOK_FILE_LABEL, file_name)?,
+            max_pause: labels.duration(MAX_PAUSE_LABEL, Duration::from_mins(10), "1s to 10m, such as 30s")?,
+            standby: match labels.get(STANDBY_LABEL) {
+                Some("off") => None,
+                _ => labels.duration(STANDBY_LABEL, Duration::from_hours(24), "1s to 24h, such as 1m, or off")?,
+            },
+            promote_within: labels.duration(PROMOTE_LABEL, Duration::from_hours(168), "1s to 168h, such as 5m")?,
+        };
+        if policy.hook.is_some() && labels.get(CONSISTENCY_LABEL).is_some() {
+            return invalid(format!("the labels {HOOK_LABEL} and {CONSISTENCY_LABEL} exclude each other: remove one"));
+        }
+        for (key, needed) in [(HOOK_FILE_LABEL, HOOK_LABEL), (PROMOTE_LABEL, STANDBY_LABEL)] {
+            if labels.get(key).is_some() && labels.get(needed).is_none() {
+                return invalid(format!("label {key} has no effect without {needed}: add that"));
+            }
+        }
+        Ok(policy)
+    }
+
+    /// `service` is the one whose mount has this policy.
+    pub fn method(&self, service: &ServiceId) -> Method {
+        match &self.hook {
+            Some(command) => Method::Hook {
+                service: service.clone(),
+                command: command.clone(),
+                file_name: self.hook_file.as_deref().unwrap_or(DEFAULT_HOOK_FILE).to_owned(),
+            },
+            None if self.is_live => Method::Live,
+            None => Method::Paused { max_pause: self.max_pause.unwrap_or(DEFAULT_MAX_PAUSE) },
+        }
+    }
+}
+
+/// Checks the labels of a service and of its volumes.
+pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
+    let none = Labels::new();
+    let of_volumes = spec.task.container.mounts.iter().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+    for volume in of_volumes.chain([&none]) {
+        check_promotion(&Policy::of(volume, &spec.labels)?, stop_after(&spec.labels)?)?;
+    }
+    match LABELS.into_iter().find(|key| spec.labels.get(*key).is_some_and(|value| value != "off")) {
+        Some(key) if !has_mount_with_home(spec) => invalid(format!(
+            "label {key} has no effect, because the service writes to no volume that has a home: mount a named local \
+             volume, with one replica or with {{{{.Task.Slot}}}} in its name"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// The old task may write until `stop_after` has passed, so that time counts towards the standby's age.
+fn check_promotion(policy: &Policy, stop_after: Option<Duration>) -> Result<(), Invalid> {
+    match (policy.promote_within.zip(policy.standby), stop_after) {
+        (Some(_), None) => invalid(format!(
+            "label {PROMOTE_LABEL} needs {STOP_AFTER_LABEL} on the service, so that the old task has surely stopped"
+        )),
+        (Some((age, every)), Some(stop_after)) if age <= every + stop_after => invalid(format!(
+            "label {PROMOTE_LABEL}: no standby would be that young; give more than {STANDBY_LABEL} and \
+             {STOP_AFTER_LABEL} together"
+        )),
+        (Some(_), Some(_)) | (None, _) => Ok(()),
+    }
+}
+
+/// Labels in the order in which they count.
+struct Layers<'a>([&'a Labels; 2]);
+
+impl Layers<'_> {
+    fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().find_map(|labels| labels.get(key)).map(String::as_str)
+    }
+
+    fn read<T>(&self, key: &str, parse: impl Fn(&str) -> Result<T, Invalid>) -> Result<Option<T>, Invalid> {
+        let Some(text) = self.get(key) else { return Ok(None) };
+        parse(text).map(Some).map_err(|problem| Invalid(format!("label {key}={text:.200}: {problem}")))
+    }
+
+    fn duration(&self, key: &str, longest: Duration, range: &str) -> Result<Option<Duration>, Invalid> {
+        let refusal = || Invalid(format!("must be a duration from {range}"));
+        self.read(key, |text| duration_within(text, SECOND..=longest).ok_or_else(refusal))
+    }
+}
+
+fn is_live(text: &str) -> Result<bool, Invalid> {
+    match text {
+        "live" => Ok(true),
+        "paused" => Ok(false),
+        _ => invalid(format!("must be paused or live; for a dump, set {HOOK_LABEL} instead")),
+    }
+}
+
+fn hook(text: &str) -> Result<String, Invalid> {
+    if text.trim().is_empty() || text.len() > MAX_HOOK_BYTES || text.contains('\0') {
+        return invalid(format!(
+            "must be a command of at most {MAX_HOOK_BYTES} bytes, such as `pg_dumpall -U postgres`"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
+fn file_name(text: &str) -> Result<String, Invalid> {
+    super::check_word("file name", text, "._-").map(|()| text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Mode;
+    use crate::task::Mount;
+
+    fn labels(pairs: &[(&str, &str)]) -> Labels {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    fn database(pairs: &[(&str, &str)]) -> ServiceSpec {
+        let mut spec = ServiceSpec { labels: labels(pairs), ..ServiceSpec::default() };
+        spec.task.container.mounts.push(Mount { source: "data".into(), target: "/data".into(), ..Mount::default() });
+        spec
+    }
+
+    #[test]
+    fn a_volumes_label_goes_before_its_services() {
+        let service = labels(&[(SCHEDULE_LABEL, "@daily"), (STANDBY_LABEL, "1m"), (KEEP_LABEL, "last=3")]);
+        let policy = Policy::of(&labels(&[(SCHEDULE_LABEL, "off"), (STANDBY_LABEL, "off")]), &service).unwrap();
+        assert!(policy.is_off && policy.schedule.is_none() && policy.standby.is_none());
+        assert_eq!(policy.retention, Some(Retention { last: 3, ..Retention::default() }));
+    }
+
+    #[test]
+    fn a_label_that_is_wrong_or_would_do_nothing_is_refused_by_name() {
+        let wrong: [&[(&str, &str)]; 9] = [
+            &[(SCHEDULE_LABEL, "true")],
+            &[(KEEP_LABEL, "7")],
+            &[(CONSISTENCY_LABEL, "hook")],
+            &[(CONSISTENCY_LABEL, "live"), (HOOK_LABEL, "dump")],
+            &[(HOOK_FILE_LABEL, "../dump"), (HOOK_LABEL, "dump")],
+            &[(HOOK_FILE_LABEL, "dump")],
+            &[(MAX_PAUSE_LABEL, "1h")],
+            &[(PROMOTE_LABEL, "5m"), (STANDBY_LABEL, "1m")],
+            &[(PROMOTE_LABEL, "65s"), (STANDBY_LABEL, "1m"), (STOP_AFTER_LABEL, "5s")],
+        ];
+        for pairs in wrong {
+            assert!(check(&database(pairs)).unwrap_err().0.contains(pairs[0].0), "{pairs:?}");
+        }
+        assert_eq!(check(&database(&[(PROMOTE_LABEL, "5m"), (STANDBY_LABEL, "1m"), (STOP_AFTER_LABEL, "5s")])), Ok(()));
+    }
+
+    #[test]
+    fn a_service_whose_volumes_have_no_home_cannot_ask_for_backups() {
+        let mut spec = database(&[(SCHEDULE_LABEL, "@daily")]);
+        assert_eq!(check(&spec), Ok(()));
+        spec.mode = Mode::Replicated { replicas: 2 };
+        assert!(check(&spec).unwrap_err().0.contains("{{.Task.Slot}}"));
+    }
+}
