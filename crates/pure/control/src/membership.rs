@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use skep_model::backup::BackupRun;
 use skep_model::cluster::Cluster;
 use skep_model::network::{INGRESS_NETWORK_NAME, Network, NetworkSpec};
 use skep_model::node::{Availability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};
@@ -143,7 +144,7 @@ pub fn manages(view: &View, node_id: &NodeId, manager: ManagerInfo) -> Option<Ch
 
 /// Makes this node the only manager, after the others were lost (`--force-new-cluster`) or the state came from a
 /// backup. The others stay listed: as workers, so that one that comes back gives up its old log, and as down, so that
-/// their tasks are replaced at once.
+/// their tasks are replaced at once. Backups and restores that were under way are dropped: their time has passed.
 pub fn alone(view: &View, node_id: &NodeId, manager: ManagerInfo, now: Timestamp) -> Vec<Change> {
     let mut changes: Vec<Change> = manages(view, node_id, manager).into_iter().collect();
     for node in view.nodes() {
@@ -159,6 +160,7 @@ pub fn alone(view: &View, node_id: &NodeId, manager: ManagerInfo, now: Timestamp
             changes.extend(down(view, &node.id, "a manager of the swarm before it was started anew", now));
         }
     }
+    changes.extend(view.all::<BackupRun>().filter_map(|run| view.delete::<BackupRun>(run.name)));
     changes
 }
 

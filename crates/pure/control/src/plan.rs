@@ -51,6 +51,14 @@ impl Plan {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 
+    /// Whether `at` has come. If not, the leader decides again then.
+    pub(crate) fn has_come(&mut self, at: Timestamp) -> bool {
+        if at > self.now {
+            self.wake(at);
+        }
+        at <= self.now
+    }
+
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
         self.wake_at
     }
@@ -144,6 +152,8 @@ impl Plan {
 }
 
 /// Splits a decision into batches that fit into log entries. Each batch is valid once those before it are applied.
+/// Changes of resources that follow each other stay in one batch if they fit, because the volumes of a group change
+/// together.
 pub fn split(changes: Vec<Change>, at: Timestamp, term: u64) -> Vec<Batch> {
     // Leaves room for the envelope, and for what a change can gain after its size was estimated.
     const BUDGET: usize = MAX_BATCH_BYTES * 3 / 4;
@@ -151,9 +161,10 @@ pub fn split(changes: Vec<Change>, at: Timestamp, term: u64) -> Vec<Batch> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for change in changes {
         let size = estimate(&change);
-        if !batch.is_empty() && (batch.len() == MAX_CHANGES_PER_BATCH || bytes + size > BUDGET) {
-            batches.push(Batch::new(at, std::mem::take(&mut batch)).in_term(term));
-            bytes = 0;
+        while !batch.is_empty() && (batch.len() == MAX_CHANGES_PER_BATCH || bytes + size > BUDGET) {
+            let together = if is_about_a_resource(&change) { take_last_resources(&mut batch) } else { Vec::new() };
+            batches.push(Batch::new(at, std::mem::replace(&mut batch, together)).in_term(term));
+            bytes = batch.iter().map(estimate).sum();
         }
         bytes += size;
         batch.push(change);
@@ -162,6 +173,16 @@ pub fn split(changes: Vec<Change>, at: Timestamp, term: u64) -> Vec<Batch> {
         batches.push(Batch::new(at, batch).in_term(term));
     }
     batches
+}
+
+fn is_about_a_resource(change: &Change) -> bool {
+    matches!(change, Change::Put(_) | Change::Delete { .. })
+}
+
+/// Takes the changes of resources from the end of a batch that has others, too.
+fn take_last_resources(batch: &mut Vec<Change>) -> Vec<Change> {
+    let last_other = batch.iter().rposition(|change| !is_about_a_resource(change));
+    last_other.map_or_else(Vec::new, |position| batch.split_off(position + 1))
 }
 
 /// Estimated encoded size of a change: never much too low.

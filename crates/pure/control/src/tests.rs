@@ -194,6 +194,8 @@ impl World {
             // Here the balancers of every host always comply at once.
             set.left = set.tasks.keys().cloned().collect();
             if let Some(disk) = self.disks.get_mut(id).filter(|_| view.is_migrated()) {
+                let running = host.running.iter().filter_map(|task| set.homed.get(task));
+                disk.in_use = running.flatten().cloned().collect();
                 disk.obey(&set);
                 volume_reports.extend(record_report(&view, id, disk.report.clone()));
             }

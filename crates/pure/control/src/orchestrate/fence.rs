@@ -51,11 +51,16 @@ pub(super) fn needed_until(plan: &Plan, service: &Service, task: &Task) -> Optio
     ends_at(plan, task, || Claim::of(plan.view(), service, task))
 }
 
+/// Time after its node was declared down within which a task with this `stop-after` has surely ended.
+pub(crate) fn killed_within(stop_after: Duration) -> Duration {
+    stop_after + stop_after / CLOCKS + KILL
+}
+
 fn ends_at(plan: &Plan, task: &Task, claim: impl FnOnce() -> Option<Claim>) -> Option<Timestamp> {
-    if task.status.state.is_terminal() && task.status.state != TaskState::Orphaned {
+    if !task.may_be_running() {
         return None;
     }
-    let killed_after = task.stop_after().map(|after| after + after / CLOCKS + KILL);
+    let killed_after = task.stop_after().map(killed_within);
     let wait = killed_after.max(claim().map(|claim| claim.delay))?;
     let surely = |since: Timestamp| plan.at_the_latest(since).plus(wait);
     let view = plan.view();

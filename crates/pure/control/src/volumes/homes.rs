@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use skep_model::Timestamp;
 use skep_model::volume::{Home, HostVolumes, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_store::View;
 
+use super::backups::is_being_restored;
 use super::record::{Record, is_homeless_somewhere, is_lost, is_ready, report, reports};
 use super::uses::Uses;
 use crate::plan::Plan;
@@ -12,13 +14,19 @@ use crate::plan::Plan;
 /// Time for which the failure of a requested move is shown.
 const FAILURE_SHOWN: Duration = Duration::from_hours(24);
 
-pub(super) fn follow_reports(view: &View, record: &mut Record) {
+pub(super) fn follow_reports(view: &View, record: &mut Record, now: Timestamp) {
+    let was_unconfirmed = matches!(record.status.home, Home::Node { origin: Some(_), .. });
     follow_home(view, record);
+    if was_unconfirmed && record.is_at_hand(view) {
+        // The day for which replaced data is kept begins when its replacement is in use.
+        record.status.spent.iter_mut().for_each(|copy| copy.keep_a_day_longer(now));
+    }
     if !record.is_at_hand(view) {
         follow_marker(view, record);
     }
     if record.home().is_none() {
         (record.spec.move_to, record.status.moving, record.status.failure) = (None, None, None);
+        (record.status.standby, record.status.lacks_standby, record.status.failover) = (None, None, None);
     }
 }
 
@@ -78,7 +86,10 @@ fn is_gone(view: &View, name: &str, spec: &Volume, copy: &SpentCopy) -> bool {
     let Some(report) = report(view, &copy.node) else { return true };
     let is_volume = report.marker(name).is_some_and(|marker| marker.key() == copy.key);
     let is_arriving = report.arriving.get(name).is_some_and(|arrival| spec.marker(arrival.epoch).key() == copy.key);
-    is_ready(view, &copy.node) && !is_volume && !is_arriving && !report.set_aside.contains_key(&copy.key)
+    let is_standby = report.standbys.get(name).is_some_and(|standby| standby.marker.key() == copy.key);
+    let may_be_restored = report.jobs.values().any(|jobs| jobs.contains_key(name));
+    let may_come = is_volume || is_arriving || is_standby || may_be_restored;
+    is_ready(view, &copy.node) && !may_come && !report.set_aside.contains_key(&copy.key)
 }
 
 /// Whether a record can go, because it has no home and nothing is left to list or to decide.
@@ -89,11 +100,12 @@ pub(super) fn is_obsolete(view: &View, uses: &Uses, record: &Record) -> bool {
             Home::Unused => report.marker(name).is_some_and(|marker| marker.id == record.spec.id),
             Home::Forgotten | Home::EveryHost | Home::Node { .. } => report.volumes.contains_key(name),
         };
-        !is_listed && report.set_aside_of(name).next().is_none()
+        !is_listed && report.set_aside_of(name).next().is_none() && !report.standbys.contains_key(name)
     };
     let is_unneeded = || uses.of_volume(name).next().is_none() && reports(view).all(|(_, report)| has_no_copy(report));
     match record.status.home {
         Home::Node { .. } => false,
+        _ if is_being_restored(view, name) => false,
         Home::Unused => is_homeless_somewhere(view, name) || is_unneeded(),
         Home::Forgotten | Home::EveryHost => is_unneeded(),
     }

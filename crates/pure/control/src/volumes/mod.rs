@@ -3,25 +3,28 @@
 //! `uses` finds the services of each volume, and the groups of volumes that must be on one node. `homes` keeps each
 //! record in line with the hosts' reports, and `adopt` makes the records. `moves` takes a group to another node.
 //! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
-//! `agent::volumes`.
+//! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
 
 mod adopt;
+mod backups;
 mod drain;
 mod homes;
 mod moves;
 mod orders;
 mod place;
+mod policies;
 mod record;
+mod standby;
 #[cfg(test)]
 pub(crate) mod tests;
 mod uses;
 
 use skep_model::NodeId;
-use skep_model::resource::{Owner, Resource};
+use skep_model::resource::{Owner, Resource, Stored};
 use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_model::volume::mounts::may_have_homes;
-use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Move, Volume};
+use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Move, Origin, Volume};
 use skep_store::{Change, View};
 
 pub(crate) use self::adopt::register;
@@ -33,27 +36,33 @@ pub(crate) use self::place::{Place, has_home_on_its_node, holds_update, place, s
 use self::record::Records;
 pub use self::uses::{User, users};
 use self::uses::{Uses, volumes_of};
+use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
 
 /// Limit of a host's encoded report. It fits into a log entry with room to spare.
 const MAX_REPORT_BYTES: usize = 1 << 20;
 
-/// Advances homes and moves, and stops the tasks that are not with their data. It runs before the orchestrators, which
+/// Advances homes, moves, backups and standbys, and stops the tasks that are not with their data. It runs before the orchestrators, which
 /// leave a task on a drained node while its data is copied.
-pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty) {
+pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let view = plan.view().clone();
-    if view.all::<Volume>().next().is_none() || !is_due(&view, dirty) {
+    let has_work = view.all::<Volume>().next().is_some() || backups::has_state(&view);
+    if !has_work || !is_due(&view, dirty) {
         return;
     }
     let uses = Uses::of(&view);
     let mut records = Records::of(&view);
     for record in records.iter_mut() {
-        homes::follow_reports(&view, record);
+        homes::follow_reports(&view, record, plan.now());
         homes::expire(plan, record);
     }
     moves::advance(plan, &uses, &mut records);
-    records.write(plan, |record| homes::is_obsolete(&view, &uses, record));
+    let histories = backups::advance(plan, &uses, &mut records, ids);
+    standby::advance(plan, &uses, &mut records);
+    let with_runs = plan.view().clone();
+    records.write(plan, |record| homes::is_obsolete(&with_runs, &uses, record));
+    histories.write(plan);
     stop_tasks_without_their_data(plan);
 }
 
@@ -74,16 +83,20 @@ fn stop_tasks_without_their_data(plan: &mut Plan) {
     let view = plan.view().clone();
     let services = view.services().filter(|service| has_had_volumes(service));
     let of_services = services.flat_map(|service| view.tasks_of_service(&service.id));
-    // A task of a still older template can run only on its home, so it matters only when that is left.
-    let moving = view.all::<Volume>().filter(|volume| volume.status.moving.is_some());
-    let on_sources = moving.filter_map(|volume| volume.status.home.node()).flat_map(|home| view.tasks_of_node(home));
+    // A task of a still older template can run only on its home, so it matters only when that is left or restored.
+    let changing = view.all::<Volume>().filter(|volume| volume.status.moving.is_some() || is_being_swapped(volume));
+    let on_sources = changing.filter_map(|volume| volume.status.home.node()).flat_map(|home| view.tasks_of_node(home));
     for task in of_services.chain(on_sources) {
         if !task.is_live() || task.status.state < TaskState::Assigned {
             continue;
         }
         let is_misplaced = volumes_of(&view, task).iter().any(|volume| {
             let is_leaving = volume.status.moving.as_ref().is_some_and(Move::is_finishing);
-            is_leaving || !matches!(&volume.status.home, Home::Node { node, .. } if task.node_id.as_ref() == Some(node))
+            // A task that is only assigned is held back until the swap is done.
+            let has_old_data = is_being_swapped(volume) && task.status.state > TaskState::Assigned;
+            is_leaving
+                || has_old_data
+                || !matches!(&volume.status.home, Home::Node { node, .. } if task.node_id.as_ref() == Some(node))
         });
         if is_misplaced {
             plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Shutdown });
@@ -91,10 +104,17 @@ fn stop_tasks_without_their_data(plan: &mut Plan) {
     }
 }
 
+/// Whether the home has yet to put another copy in the volume's place.
+fn is_being_swapped(volume: &Stored<'_, Volume>) -> bool {
+    matches!(volume.status.home, Home::Node { origin: Some(Origin::SetAside(_)), .. })
+}
+
 /// Returns the change that stores a node's report, unless it is stored already or beyond the limits.
 pub(crate) fn record_report(view: &View, node: &NodeId, volumes: HostVolumes) -> Option<Change> {
     view.node(node)?;
-    let tables = [volumes.volumes.len(), volumes.set_aside.len(), volumes.removed.len(), volumes.arriving.len()];
+    let HostVolumes { volumes: present, set_aside, removed, arriving, problems, standbys, jobs } = &volumes;
+    let tables =
+        [present.len(), set_aside.len(), removed.len(), arriving.len(), problems.len(), standbys.len(), jobs.len()];
     if record::report(view, node) == Some(&volumes) || tables.into_iter().any(|entries| entries > MAX_REPORTED) {
         return None;
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use skep_model::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 
-pub(super) use self::destination::{Verdict, choose};
+pub(super) use self::destination::{Verdict, can_keep, choose};
 use super::record::{Record, Records};
 use super::uses::Uses;
 use crate::fit::Destinations;
@@ -81,7 +81,7 @@ fn refuse_request(volumes: &mut [Record], reason: &str, now: Timestamp) {
 }
 
 /// Ends an attempt without a switch. The target may have completed its copy meanwhile, which is then of no use.
-fn cancel(volume: &mut Record, now: Timestamp) -> Option<Move> {
+pub(super) fn cancel(volume: &mut Record, now: Timestamp) -> Option<Move> {
     let moving = volume.status.moving.take()?;
     if moving.is_finishing() {
         let key = volume.spec.marker(moving.epoch).key();

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
+use skep_model::backup::BackupRun;
 use skep_model::resource::{Resource, Stored};
 use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, Task, TaskState};
-use skep_model::volume::{Duty, Grant, Home, HostVolumes, ImagePull, Marker, Origin, Volume, VolumeOrder};
+use skep_model::volume::{
+    Duty, Grant, Home, HostVolumes, ImagePull, Marker, Origin, Standby, StandbyGrant, Volume, VolumeOrder, VolumeStatus,
+};
 use skep_store::View;
 
+use super::backups;
 use super::record::{Record, report};
 use super::uses::{Uses, volumes_of};
 
@@ -19,7 +23,7 @@ const STOP_MARGIN: Duration = Duration::from_secs(30);
 /// The orders of all nodes, from one view.
 pub(crate) struct Orders<'a> {
     view: &'a View,
-    /// The volumes that each node is the home or the target of.
+    /// The volumes that each node is the home or the target of, or has the standby of.
     by_node: BTreeMap<&'a NodeId, Vec<&'a str>>,
 }
 
@@ -27,7 +31,7 @@ impl<'a> Orders<'a> {
     pub(crate) fn new(view: &'a View) -> Self {
         let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for Stored { name, status, .. } in view.all::<Volume>() {
-            for node in status.home.node().into_iter().chain(status.moving.as_ref().map(|moving| &moving.to)) {
+            for node in nodes_with_a_duty(status) {
                 by_node.entry(node).or_default().push(name);
             }
         }
@@ -39,11 +43,13 @@ impl<'a> Orders<'a> {
         let view = self.view;
         let Some(report) = report(view, node) else { return };
         let marked = report.volumes.iter().filter(|(_, volume)| volume.marker.is_some()).map(|(name, _)| name);
-        let copies = marked.chain(report.set_aside.values().map(|copy| &copy.name)).map(String::as_str);
+        let copies = marked.chain(report.set_aside.values().map(|copy| &copy.name));
+        let copies = copies.chain(report.standbys.keys()).map(String::as_str);
         let names: BTreeSet<&str> = copies.chain(self.by_node.get(node).into_iter().flatten().copied()).collect();
         for volume in names.into_iter().filter_map(|name| view.get::<Volume>(name)) {
             set.volumes.insert(volume.name.to_owned(), order(view, node, &volume));
         }
+        backups::add_orders(view, node, set);
         set.tasks.retain(|_, task| !is_held_back(view, task));
         for task in set.tasks.values().filter(|task| !task.status.state.is_terminal()) {
             let names: BTreeSet<String> = volumes_of(view, task).iter().map(|volume| volume.name.to_owned()).collect();
@@ -52,6 +58,15 @@ impl<'a> Orders<'a> {
             }
         }
     }
+}
+
+fn nodes_with_a_duty(status: &VolumeStatus) -> impl Iterator<Item = &NodeId> {
+    status.home.node().into_iter().chain(nodes_with_a_copy_to_make(status))
+}
+
+fn nodes_with_a_copy_to_make(status: &VolumeStatus) -> impl Iterator<Item = &NodeId> {
+    let target = status.moving.as_ref().map(|moving| &moving.to);
+    target.into_iter().chain(status.standby.as_ref().map(|standby| &standby.node))
 }
 
 /// Whether a new task waits for its host to report a volume. Until then the volume surely has no data, so the leader
@@ -79,7 +94,13 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
                     stop_within: moving.is_finishing().then(|| stop_within(view, name)),
                 }
             });
-            Duty::Keep { epoch: *epoch, origin: origin.clone(), labels: spec.labels.clone(), grant }
+            let standby = status.standby.as_ref().filter(|standby| standby_source(view, standby).is_some());
+            let standby = standby.map(|standby| StandbyGrant {
+                node: standby.node.clone(),
+                epoch: standby.epoch,
+                max_pause: standby.max_pause,
+            });
+            Duty::Keep { epoch: *epoch, origin: origin.clone(), labels: spec.labels.clone(), grant, standby }
         }
         (Home::Node { node: home, .. }, Some(moving)) if moving.to == *node => Duty::Fetch {
             from: home.clone(),
@@ -87,10 +108,40 @@ fn order(view: &View, node: &NodeId, volume: &Stored<'_, Volume>) -> VolumeOrder
             is_last: moving.is_finishing(),
             images: images(view, name),
         },
-        (_, _) => Duty::Release { up_to: last_outdated_epoch(view, node, &Record::of(volume)) },
+        (_, _) => {
+            let up_to = last_outdated_epoch(view, node, &Record::of(volume));
+            match status.standby.as_ref().filter(|standby| standby.node == *node) {
+                Some(standby) => Duty::Standby {
+                    from: standby_source(view, standby).cloned(),
+                    epoch: standby.epoch,
+                    group: standby_group(view, standby).map(|volume| volume.name.to_owned()).collect(),
+                    every: standby.every,
+                    labels: spec.labels.clone(),
+                    images: images(view, name),
+                    up_to,
+                },
+                None => Duty::Release { up_to },
+            }
+        }
     };
     let due = status.spent.iter().filter(|copy| copy.node == *node && copy.kept_until.is_none());
     VolumeOrder { id: spec.id.clone(), duty, discard: due.map(|copy| copy.key.clone()).collect() }
+}
+
+/// The volumes of a standby's group that still have theirs on its node.
+fn standby_group<'a>(view: &'a View, standby: &'a Standby) -> impl Iterator<Item = Stored<'a, Volume>> {
+    let volumes = standby.group.iter().filter_map(|name| view.get::<Volume>(name));
+    volumes.filter(|volume| volume.status.standby.as_ref().is_some_and(|own| own.node == standby.node))
+}
+
+/// The home of a standby's group, unless one of its volumes is elsewhere or moves.
+fn standby_source<'a>(view: &'a View, standby: &'a Standby) -> Option<&'a NodeId> {
+    let mut homes = standby_group(view, standby).map(|volume| {
+        let status = volume.status;
+        status.home.node().filter(|_| status.moving.is_none())
+    });
+    let first = homes.next()??;
+    homes.all(|home| home == Some(first)).then_some(first)
 }
 
 /// A node that has the home's own marker is a clone if the home is up. Otherwise it is the home, which has joined again
@@ -124,10 +175,10 @@ fn images(view: &View, name: &str) -> Vec<ImagePull> {
     by_image.into_iter().map(|(image, auth)| ImagePull { image: image.clone(), auth: auth.clone() }).collect()
 }
 
-/// Whether a node is the target of a move, and one of the volume's services has this image.
+/// Whether a node is the target of a move or has a standby, and one of the volume's services has this image.
 pub fn awaits_image(view: &View, node: &NodeId, image: &str) -> bool {
     let mut arriving =
-        view.all::<Volume>().filter(|volume| volume.status.moving.as_ref().is_some_and(|m| m.to == *node));
+        view.all::<Volume>().filter(|volume| nodes_with_a_copy_to_make(volume.status).any(|own| own == node));
     arriving.any(|volume| images(view, volume.name).iter().any(|pull| pull.image == image))
 }
 
@@ -136,7 +187,9 @@ pub(crate) fn nodes_concerned(resource: &Resource) -> Vec<NodeId> {
     if let Some(report) = resource.of_kind::<HostVolumes>() {
         return report.name.parse().into_iter().collect();
     }
+    if let Some(run) = resource.of_kind::<BackupRun>() {
+        return run.status.parts.values().map(|part| part.node.clone()).collect();
+    }
     let Some(Stored { status, .. }) = resource.of_kind::<Volume>() else { return Vec::new() };
-    let nodes = status.home.node().into_iter().chain(status.moving.as_ref().map(|moving| &moving.to));
-    nodes.chain(status.spent.iter().map(|copy| &copy.node)).cloned().collect()
+    nodes_with_a_duty(status).chain(status.spent.iter().map(|copy| &copy.node)).cloned().collect()
 }

@@ -12,6 +12,7 @@ use skep_model::volume::{Home, HostVolumes, Volume, VolumeStatus};
 use skep_store::View;
 
 use super::adopt::filled_copies;
+use super::backups::is_being_restored;
 use super::record::{Record, is_lost, node_name, report, reports};
 use super::uses::{Group, Uses, volumes_of};
 use crate::fit::{fits_statically, last_node};
@@ -84,13 +85,20 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
 
 /// The reason why no task can start on a volume now, wherever it is.
 fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
-    let (name, home) = (volume.name, volume.status.home.node()?);
+    let (name, home) = (volume.name, volume.status.home.node());
+    if home.is_none_or(|home| is_lost(view, home)) && is_being_restored(view, name) {
+        return Some(format!("the volume {name} is being restored from a backup"));
+    }
+    let home = home?;
     if is_lost(view, home) {
         let (home, state) = (node_name(view, home), if view.node(home).is_some() { "is down" } else { "was removed" });
-        return Some(format!(
-            "the volume {name} is on {home}, which {state}; bring that host back, or see `skep volume inspect {name}` \
-             for other copies"
-        ));
+        let other_way = match &volume.status.standby {
+            Some(standby) => {
+                format!("take the standby on {} with `skep volume promote {name}`", node_name(view, &standby.node))
+            }
+            None => format!("see `skep volume inspect {name}` for other copies"),
+        };
+        return Some(format!("the volume {name} is on {home}, which {state}; bring that host back, or {other_way}"));
     }
     let moving = volume.status.moving.as_ref().filter(|moving| moving.is_finishing())?;
     Some(format!("the rest of the volume {name} is being moved to {}", node_name(view, &moving.to)))

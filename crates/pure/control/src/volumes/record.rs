@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::NodeId;
 use skep_model::node::NodeState;
 use skep_model::resource::{Resource, Stored};
-use skep_model::volume::{Home, HostVolumes, Marker, Volume, VolumeStatus};
+use skep_model::volume::{Home, HostVolumes, Marker, SpentCopy, Volume, VolumeStatus};
+use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
 use crate::plan::Plan;
@@ -40,6 +40,37 @@ impl Record {
         })
     }
 
+    /// The reason why the home cannot send the data now.
+    pub(super) fn out_of_hand(&self, view: &View) -> Option<String> {
+        let home = self.status.home.node().filter(|_| !self.is_at_hand(view))?;
+        let (name, host) = (&self.name, node_name(view, home));
+        Some(if is_lost(view, home) {
+            format!("{host}, which has the volume {name}, is down")
+        } else if report(view, home).is_none() {
+            too_old(&host)
+        } else {
+            format!("{host} does not report the data of the volume {name}")
+        })
+    }
+
+    /// Whether the home is about to show the data: the leader is new, or the home is.
+    pub(super) fn awaits_report(&self, view: &View) -> bool {
+        let Home::Node { node, origin, .. } = &self.status.home else { return false };
+        !is_lost(view, node) && (!is_ready(view, node) || origin.is_some())
+    }
+
+    /// The standby's node, and the marker that its copy has.
+    pub(super) fn standby(&self) -> Option<(&NodeId, Marker)> {
+        self.status.standby.as_ref().map(|standby| (&standby.node, self.spec.marker(standby.epoch)))
+    }
+
+    /// Ends the standby. Its node sets the copy aside, and removes it after a day.
+    pub(super) fn retire_standby(&mut self, now: Timestamp) {
+        if let Some(standby) = self.status.standby.take() {
+            self.status.spent.push(SpentCopy::for_a_day(standby.node, &self.spec.marker(standby.epoch), now));
+        }
+    }
+
     /// Size of the data, if its home has measured it.
     pub(super) fn bytes(&self, view: &View) -> Option<u64> {
         report(view, self.status.home.node()?)?.volumes.get(&self.name)?.bytes
@@ -57,6 +88,10 @@ impl Records {
 
     pub(super) fn get(&self, name: &str) -> Option<&Record> {
         self.0.get(name)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
+        self.0.values()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Record> {
@@ -114,6 +149,10 @@ pub(super) fn is_lost(view: &View, node: &NodeId) -> bool {
 /// A node's hostname, or its id once it is removed.
 pub(super) fn node_name(view: &View, node: &NodeId) -> String {
     view.node(node).map_or_else(|| node.to_string(), |node| node.description.hostname.clone())
+}
+
+pub(super) fn too_old(node: &str) -> String {
+    format!("{node} runs a release of skep that cannot copy volumes; upgrade it")
 }
 
 /// Whether some host has a volume of this name that cannot have a home, such as one on NFS.

@@ -1,8 +1,11 @@
 //! Homes and moves, with hosts whose disks take the agent's steps and whose copies advance when the test says so.
 
+mod backups;
 mod disks;
 mod homes;
 mod moves;
+mod restores;
+mod standbys;
 
 use std::time::Duration;
 
@@ -34,6 +37,10 @@ fn constrain(spec: &mut ServiceSpec, constraint: &str) {
     spec.task.placement = Some(Placement { constraints: vec![constraint.into()], ..Placement::default() });
 }
 
+fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+    spec.labels.insert(key.to_owned(), value.to_owned());
+}
+
 impl World {
     fn upgrade(&mut self) {
         self.apply(vec![Change::Migrate]);
@@ -57,6 +64,11 @@ impl World {
         }
         self.settle();
         id
+    }
+
+    fn remove(&mut self, service: &ServiceId) {
+        self.apply(vec![Change::RemoveService { service_id: service.clone() }]);
+        self.settle();
     }
 
     fn disk(&mut self, node: &str) -> &mut Disk {

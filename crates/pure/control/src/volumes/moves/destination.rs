@@ -6,7 +6,7 @@ use skep_model::volume::MoveCause;
 use skep_store::View;
 
 use crate::fit::Destinations;
-use crate::volumes::record::{Record, is_lost, is_ready, node_name, report};
+use crate::volumes::record::{Record, is_lost, is_ready, node_name, report, too_old};
 use crate::volumes::uses::Group;
 
 pub(in crate::volumes) enum Verdict {
@@ -40,6 +40,8 @@ pub(in crate::volumes) fn choose(
         let attempts = volumes.iter().filter_map(|volume| Some(volume.status.failure.as_ref()?.attempts)).max();
         let mut nodes = destinations.ranked(&group.services());
         nodes.retain(|node| report(view, node).is_some());
+        // The standby would have to make way, and leave the volume without one during the move.
+        nodes.sort_by_key(|node| volumes.iter().filter_map(Record::standby).any(|(standby, _)| standby == node));
         return match nodes.into_iter().cycle().nth(attempts.unwrap_or(0) as usize % 1024) {
             Some(to) => Verdict::Move(to, cause_of_leaving(view, volumes)),
             None => Verdict::Impossible("no other node can run all services that use it".to_owned()),
@@ -70,28 +72,16 @@ pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record
 }
 
 /// Whether a node is not drained, and meets the constraints of all the group's services.
-pub(super) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
+pub(in crate::volumes) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
     let fits = group.fits();
     move |node| node.spec.availability != Availability::Drain && fits(node)
 }
 
 /// Returns `None` if the volume's home can send it.
 fn source_problem(view: &View, volume: &Record) -> Option<Verdict> {
-    let home = volume.status.home.node().filter(|_| !volume.is_at_hand(view))?;
-    let (name, source) = (&volume.name, node_name(view, home));
-    Some(if is_lost(view, home) {
-        Verdict::Impossible(format!("{source}, which has the volume {name}, is down"))
-    } else if !is_ready(view, home) {
-        Verdict::Wait
-    } else if report(view, home).is_none() {
-        Verdict::Impossible(too_old(&source))
-    } else {
-        Verdict::Impossible(format!("{source} does not report the data of the volume {name}"))
-    })
-}
-
-fn too_old(node: &str) -> String {
-    format!("{node} runs a release of skep that cannot move volumes; upgrade it")
+    let reason = volume.out_of_hand(view)?;
+    let is_silent = volume.status.home.node().is_some_and(|home| !is_lost(view, home) && !is_ready(view, home));
+    Some(if is_silent { Verdict::Wait } else { Verdict::Impossible(reason) })
 }
 
 fn cause_of_leaving(view: &View, volumes: &[Record]) -> MoveCause {

@@ -14,8 +14,6 @@ use crate::volumes::orders::stop_within;
 use crate::volumes::record::{Record, Records, is_lost, is_ready, node_name, report};
 use crate::volumes::uses::{Group, Use, Uses};
 
-/// Time for which the source of a move is kept.
-const SOURCE_KEPT: Duration = Duration::from_hours(24);
 /// The hosts report a last round that fails. This limit is for one that hangs: so long, and as much longer as reading
 /// the whole volume takes at [`SLOWEST_BYTES_PER_SECOND`].
 const LAST_ROUND_LIMIT: Duration = Duration::from_mins(5);
@@ -139,10 +137,10 @@ fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>)
 /// Makes the target the home.
 fn switch(volume: &mut Record, now: Timestamp) {
     volume.spec.move_to = None;
-    let source = volume.home().map(|(node, marker)| (node.clone(), marker.key()));
-    let Some((moving, (node, key))) = volume.status.moving.take().zip(source) else { return };
+    let source = volume.home().map(|(node, marker)| SpentCopy::for_a_day(node.clone(), &marker, now));
+    let Some((moving, source)) = volume.status.moving.take().zip(source) else { return };
     let status = &mut volume.status;
-    status.spent.push(SpentCopy { node, key, kept_until: Some(now.plus(SOURCE_KEPT)) });
+    status.spent.push(source);
     status.home = Home::Node { node: moving.to, epoch: moving.epoch, origin: None };
     (status.moved_at, status.failure) = (Some(now), None);
 }

@@ -1,10 +1,12 @@
 //! The volumes of a host in the tests.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_agent::volumes::{Step, may_use, must_fetch, next_step, settled_removals};
 use skep_model::assignment::AssignmentSet;
-use skep_model::volume::{Arrival, ArrivalState, Duty, HostVolumes, LocalVolume, SetAsideCopy};
+use skep_model::backup::RunOrder;
+use skep_model::volume::{Arrival, ArrivalState, Duty, HostVolumes, LocalVolume, SetAsideCopy, StandbyCopy};
 use skep_model::{STACK_LABEL, TaskId};
 
 #[derive(Default)]
@@ -14,6 +16,10 @@ pub(crate) struct Disk {
     pub(super) may_copy: bool,
     /// True if those rounds fail.
     pub(super) is_full: bool,
+    /// The last orders about runs. The jobs change their state only when a test says so.
+    pub(super) runs: BTreeMap<String, RunOrder>,
+    /// Names of the volumes that a running task has. They cannot be set aside.
+    pub(crate) in_use: BTreeSet<String>,
 }
 
 impl Disk {
@@ -35,6 +41,8 @@ impl Disk {
 
     pub(crate) fn obey(&mut self, set: &AssignmentSet) {
         let may_copy = std::mem::take(&mut self.may_copy);
+        self.runs = set.runs.clone();
+        self.report.jobs.retain(|run, _| set.runs.contains_key(run));
         let is_ordered = |name: &String, epoch: u64| {
             set.volumes.get(name).is_some_and(|order| matches!(order.duty, Duty::Fetch { epoch: e, .. } if e == epoch))
         };
@@ -44,6 +52,9 @@ impl Disk {
         }
         for (name, order) in &set.volumes {
             while let Some(step) = next_step(name, order, &self.report) {
+                if step == Step::SetAside && self.in_use.contains(name) {
+                    break;
+                }
                 self.take(name, step);
             }
             let Duty::Fetch { epoch, is_last, .. } = order.duty else { continue };
@@ -64,7 +75,7 @@ impl Disk {
     }
 
     fn take(&mut self, name: &str, step: Step) {
-        let HostVolumes { volumes, set_aside, .. } = &mut self.report;
+        let HostVolumes { volumes, set_aside, standbys, .. } = &mut self.report;
         match step {
             Step::Create(labels) => {
                 let stack = labels.get(STACK_LABEL).cloned().unwrap_or_default();
@@ -79,6 +90,13 @@ impl Disk {
             Step::BringBack { key, marker } => {
                 set_aside.remove(&key).unwrap();
                 self.write(name).marker = Some(marker);
+            }
+            Step::EndStandby => {
+                let StandbyCopy { marker, moment, .. } = standbys.remove(name).unwrap();
+                if let Some(since) = moment {
+                    let copy = SetAsideCopy { name: name.to_owned(), marker: Some(marker.clone()), since, bytes: None };
+                    set_aside.insert(marker.key(), copy);
+                }
             }
             Step::Discard { key } => drop(set_aside.remove(&key).unwrap()),
         }

@@ -1,0 +1,138 @@
+//! Keeps the history of each volume's backups: its schedule, and the results of its runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::backup::{BackupFailure, BackupHistory, Job, JobResult, SWARM_STATE, Trial};
+use skep_model::resource::Resource;
+use skep_model::schedule::Schedule;
+use skep_store::View;
+
+use super::run::Scene;
+use crate::plan::Plan;
+use crate::volumes::policies;
+
+/// Delays before the attempts that follow a failed backup. After the last, the next due time is awaited.
+const RETRIES: [Duration; 3] = [Duration::from_mins(1), Duration::from_mins(5), Duration::from_mins(30)];
+/// Time for which a failure is shown if no schedule will try again.
+const FAILURE_SHOWN: Duration = Duration::from_hours(24);
+/// A stored time that is further ahead than this comes from a wrong clock, and would hold the schedule up.
+const CLOCK_MARGIN: Duration = Duration::from_hours(1);
+
+/// Working copies of all histories, by name.
+pub(in crate::volumes) struct Histories(BTreeMap<String, BackupHistory>);
+
+impl Histories {
+    pub(super) fn of(view: &View) -> Self {
+        Self(view.all::<BackupHistory>().map(|stored| (stored.name.to_owned(), stored.spec.clone())).collect())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &BackupHistory)> {
+        self.0.iter()
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&BackupHistory> {
+        self.0.get(name)
+    }
+
+    pub(super) fn edit(&mut self, name: &str) -> &mut BackupHistory {
+        self.0.entry(name.to_owned()).or_default()
+    }
+
+    pub(super) fn note_success(&mut self, name: &str, job: &Job, result: &JobResult, now: Timestamp) {
+        match (job, result) {
+            (_, JobResult::Saved { snapshot, .. }) => {
+                let history = self.edit(name);
+                (history.last_good, history.failure, history.needs_upkeep) = (Some(snapshot.clone()), None, true);
+            }
+            (Job::Upkeep { trial, .. }, _) => {
+                let history = self.edit(name);
+                history.upkeep_failure = None;
+                if let Some(snapshot) = trial {
+                    history.trial = Some(Trial { at: now, snapshot: snapshot.clone() });
+                }
+            }
+            (_, JobResult::Restored | JobResult::Tidied { .. }) => {}
+        }
+    }
+
+    pub(super) fn note_failed_backup(&mut self, name: &str, reason: &str, now: Timestamp) {
+        let history = self.edit(name);
+        let earlier = history.failure.as_ref().map_or(0, |failure| failure.attempts);
+        let delay = RETRIES.get(earlier as usize).filter(|_| history.schedule.is_some());
+        let retry_at = delay.map(|delay| now.plus(*delay));
+        history.failure = Some(BackupFailure { retry_at, ..failure(reason, earlier, now) });
+    }
+
+    pub(super) fn note_failed_upkeep(&mut self, name: &str, reason: &str, now: Timestamp) {
+        let history = self.edit(name);
+        let earlier = history.upkeep_failure.as_ref().map_or(0, |failure| failure.attempts);
+        history.upkeep_failure = Some(failure(reason, earlier, now));
+    }
+
+    /// Plans the histories that have changed, and the removal of those that say nothing.
+    pub(in crate::volumes) fn write(self, plan: &mut Plan) {
+        for (name, history) in self.0 {
+            let view = plan.view();
+            let is_blank = history.schedule.is_none() && history.last_good.is_none() && history.failure.is_none();
+            let change = if is_blank {
+                view.delete::<BackupHistory>(&name)
+            } else if view.get::<BackupHistory>(&name).is_some_and(|stored| *stored.spec == history) {
+                None
+            } else {
+                Some(view.put(Resource::new(&name, history)))
+            };
+            if let Some(change) = change {
+                plan.push(change);
+            }
+        }
+    }
+}
+
+fn failure(reason: &str, earlier_attempts: u32, now: Timestamp) -> BackupFailure {
+    BackupFailure { at: now, reason: reason.to_owned(), attempts: earlier_attempts.saturating_add(1), retry_at: None }
+}
+
+/// Enters the schedules that the labels and the target give, and empties the histories of volumes that are gone.
+pub(super) fn follow_policies(scene: &mut Scene<'_>) {
+    let (now, usual) = (scene.plan.now(), scene.target.and_then(|target| target.schedule.as_ref()));
+    let mut schedules = BTreeMap::from([(SWARM_STATE, usual.cloned())]);
+    for volume in scene.records.iter() {
+        let policy = policies::for_backups(scene.uses, &volume.name).map(|(policy, _)| policy);
+        let policy = policy.filter(|policy| !policy.is_off && volume.home().is_some());
+        schedules.insert(&volume.name, policy.and_then(|policy| policy.schedule.or(usual.cloned())));
+    }
+    for (_, history) in scene.histories.0.iter_mut().filter(|(name, _)| !schedules.contains_key(name.as_str())) {
+        *history = BackupHistory::default();
+    }
+    for (name, schedule) in schedules {
+        let history = scene.histories.edit(name);
+        if history.target_since != scene.target_since {
+            follow_target(history, scene.target_since);
+        }
+        follow_schedule(history, schedule, now);
+    }
+}
+
+/// A new target has none of the earlier snapshots.
+fn follow_target(history: &mut BackupHistory, target_since: Timestamp) {
+    *history = BackupHistory {
+        target_since,
+        schedule: history.schedule.take(),
+        scheduled_since: history.scheduled_since,
+        covered_until: history.covered_until,
+        ..BackupHistory::default()
+    };
+}
+
+fn follow_schedule(history: &mut BackupHistory, schedule: Option<Schedule>, now: Timestamp) {
+    if history.schedule != schedule || history.covered_until > now.plus(CLOCK_MARGIN) {
+        (history.schedule, history.scheduled_since, history.covered_until) = (schedule, now, now);
+    }
+    if history.schedule.is_none() {
+        for failure in [&mut history.failure, &mut history.upkeep_failure] {
+            failure.take_if(|failure| failure.at.plus(FAILURE_SHOWN) <= now);
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Restores: each volume is restored beside its data, and when all copies are whole they take its place together.
+
+use std::collections::BTreeMap;
+
+use skep_model::backup::{Job, JobResult, Part, Restoration};
+use skep_model::volume::{Marker, Origin, SpentCopy, Volume, VolumeStatus};
+use skep_model::{NodeId, VolumeId};
+use skep_store::View;
+
+use super::progress;
+use super::run::{Run, Scene};
+use crate::fit::Destinations;
+use crate::volumes::moves;
+use crate::volumes::record::{Record, is_homeless_somewhere, is_ready, node_name, report};
+
+pub(super) fn begin(
+    scene: &mut Scene<'_>,
+    run: &mut Run,
+    volumes: &BTreeMap<String, Restoration>,
+    requested: Option<&NodeId>,
+) {
+    let nodes = match choose_nodes(scene, volumes, requested) {
+        Ok(nodes) => nodes,
+        Err(reason) => return progress::fail_all(scene, run, &reason),
+    };
+    for ((name, Restoration { from, snapshot }), node) in volumes.iter().zip(nodes) {
+        let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
+            let (id, labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
+            Record { name: name.clone(), spec: Volume { id, labels, move_to: None }, status: VolumeStatus::default() }
+        });
+        let (marker, labels) = (volume.spec.marker(volume.status.next_epoch()), volume.spec.labels.clone());
+        let job = Job::Restore { from: from.clone(), snapshot: snapshot.id.clone(), marker, labels };
+        run.status.parts.insert(name.clone(), Part { node, job, has_begun: false });
+        scene.records.replace(vec![volume]);
+    }
+}
+
+/// Returns a node for each volume. The volumes of a group get the same.
+fn choose_nodes(
+    scene: &Scene<'_>,
+    volumes: &BTreeMap<String, Restoration>,
+    requested: Option<&NodeId>,
+) -> Result<Vec<NodeId>, String> {
+    let view = scene.view;
+    let can_restore = |node: &NodeId| is_ready(view, node) && report(view, node).is_some();
+    if let Some(node) = requested.filter(|node| !can_restore(node)) {
+        return Err(format!("{} is down, or runs a release of skep that cannot restore", node_name(view, node)));
+    }
+    let mut destinations = Destinations::new(view);
+    let mut chosen: BTreeMap<&String, NodeId> = BTreeMap::new();
+    for (name, restoration) in volumes {
+        if is_homeless_somewhere(view, name) {
+            return Err(format!("a host has a volume {name} that can have no home; restore under another name"));
+        }
+        let group = scene.uses.group(view, name);
+        let of_group = || [name].into_iter().chain(&group.names);
+        let companions = of_group().chain(&restoration.snapshot.details.companions);
+        let of_companion = companions.filter_map(|other| chosen.get(other)).next();
+        let mut homes =
+            of_group().chain([&restoration.from]).filter_map(|name| scene.records.get(name)?.status.home.node());
+        let node = match requested.or(of_companion).or_else(|| homes.find(|home| can_restore(home))) {
+            Some(node) => node.clone(),
+            None => {
+                let fitting = destinations.ranked(&group.services()).into_iter().find(can_restore);
+                let node = fitting.ok_or_else(|| {
+                    format!("no node can run all services that use the volume {name}; name one with --node")
+                })?;
+                destinations.take(&group.services(), &node);
+                node
+            }
+        };
+        chosen.insert(name, node);
+    }
+    Ok(chosen.into_values().collect())
+}
+
+fn marker_of(part: &Part) -> Option<&Marker> {
+    match &part.job {
+        Job::Restore { marker, .. } => Some(marker),
+        Job::Save { .. } | Job::SaveState { .. } | Job::Upkeep { .. } => None,
+    }
+}
+
+/// Whether the node has the restored copy. That outlasts a restart of its daemon, unlike the job's report.
+pub(super) fn has_copy(view: &View, part: &Part) -> bool {
+    let report = report(view, &part.node).filter(|_| is_ready(view, &part.node));
+    report.zip(marker_of(part)).is_some_and(|(report, marker)| report.set_aside.contains_key(&marker.key()))
+}
+
+/// Whether a user has asked the node to delete the restored copy.
+pub(super) fn is_doomed(scene: &Scene<'_>, name: &str, part: &Part) -> bool {
+    let Some((volume, marker)) = scene.records.get(name).zip(marker_of(part)) else { return false };
+    volume.status.spent.iter().any(|copy| copy.node == part.node && copy.key == marker.key())
+}
+
+/// Makes the restored copies the volumes' data. The tasks are stopped for it by `stop_tasks_without_their_data`.
+pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
+    let now = scene.plan.now();
+    for (name, part) in std::mem::take(&mut run.status.parts) {
+        let Some((mut volume, marker)) = scene.records.get(&name).cloned().zip(marker_of(&part)) else {
+            run.status.failures.insert(name, "the swarm has no record of the volume any more".to_owned());
+            continue;
+        };
+        moves::cancel(&mut volume, now);
+        volume.retire_standby(now);
+        // Data that is out of reach was not given up knowingly, so it stays until a user deletes it.
+        if let Some((node, old)) = volume.home().filter(|_| volume.is_at_hand(scene.view)) {
+            let spent = SpentCopy::for_a_day(node.clone(), &old, now);
+            volume.status.spent.push(spent);
+        }
+        (volume.spec.move_to, volume.status.failure) = (None, None);
+        volume.status.settle(part.node.clone(), Origin::SetAside(marker.key()));
+        scene.records.replace(vec![volume]);
+        run.status.results.insert(name, JobResult::Restored);
+    }
+}
+
+/// Has the copy of a restore that failed removed, in case its node has made or completes one.
+pub(super) fn discard(scene: &mut Scene<'_>, name: &str, part: &Part) {
+    if let Some((mut volume, marker)) = scene.records.get(name).cloned().zip(marker_of(part)) {
+        volume.status.discard(part.node.clone(), marker.key());
+        scene.records.replace(vec![volume]);
+    }
+}

@@ -1,0 +1,82 @@
+//! Working copies of the runs, and all else that a decision about them reads and changes.
+
+use skep_model::backup::{BackupRun, BackupTarget, RunStatus, Stage, Work};
+use skep_model::id::base36_25;
+use skep_model::resource::Resource;
+use skep_model::{NodeId, Timestamp};
+use skep_store::View;
+
+use super::histories::Histories;
+use crate::ctx::IdSource;
+use crate::plan::Plan;
+use crate::volumes::record::{Records, is_ready, report};
+use crate::volumes::uses::Uses;
+
+pub(super) struct Scene<'a> {
+    pub(super) view: &'a View,
+    pub(super) plan: &'a mut Plan,
+    pub(super) uses: &'a Uses,
+    pub(super) records: &'a mut Records,
+    pub(super) histories: Histories,
+    pub(super) ids: &'a mut dyn IdSource,
+    pub(super) target: Option<&'a BackupTarget>,
+    /// Creation time of the target, which tells it from its predecessor. Zero without one.
+    pub(super) target_since: Timestamp,
+}
+
+pub(super) struct Run {
+    pub(super) name: String,
+    pub(super) created_at: Timestamp,
+    pub(super) spec: BackupRun,
+    pub(super) status: RunStatus,
+}
+
+impl Scene<'_> {
+    pub(super) fn swarm_id(&self) -> String {
+        self.view.cluster().map_or_else(String::new, |cluster| cluster.id.to_string())
+    }
+
+    /// A manager that can take an order.
+    pub(super) fn manager(&self) -> Option<NodeId> {
+        let mut managers = self.view.nodes().filter(|node| node.manager.is_some()).map(|node| &node.id);
+        managers.find(|node| is_ready(self.view, node) && report(self.view, node).is_some()).cloned()
+    }
+}
+
+impl Run {
+    /// Makes a run of the leader's own.
+    pub(super) fn new(scene: &mut Scene<'_>, work: Work) -> Self {
+        let (name, spec) = (base36_25(scene.ids.next_id()), BackupRun::new(work, false));
+        Self { name, created_at: scene.plan.now(), spec, status: RunStatus::default() }
+    }
+
+    /// The stored runs that have not ended, oldest first.
+    pub(super) fn unfinished(view: &View) -> Vec<Self> {
+        let mut stored = Vec::from_iter(view.all::<BackupRun>().filter(|run| !run.status.stage.has_ended()));
+        stored.sort_by_key(|run| run.meta.created_at);
+        let runs = stored.into_iter().map(|run| Self {
+            name: run.name.to_owned(),
+            created_at: run.meta.created_at,
+            spec: run.spec.clone(),
+            status: run.status.clone(),
+        });
+        runs.collect()
+    }
+
+    pub(super) fn is_under_way(&self) -> bool {
+        self.status.stage != Stage::Waiting && !self.status.stage.has_ended()
+    }
+
+    pub(super) fn end_if_done(&mut self, now: Timestamp) {
+        if self.status.parts.is_empty() {
+            self.status.stage = Stage::Ended(now);
+        }
+    }
+
+    /// Plans the run, if it is new or has changed.
+    pub(super) fn write(self, plan: &mut Plan) {
+        if plan.view().get::<BackupRun>(&self.name).is_none_or(|stored| *stored.status != self.status) {
+            plan.push(plan.view().put(Resource::with_status(&self.name, self.spec, self.status)));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Makes the runs that schedules call for. Due times that were missed together get one run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::backup::{BackupHistory, MAX_VOLUMES_PER_RUN, SWARM_STATE, Work};
+
+use super::run::{Run, Scene};
+use crate::volumes::policies::stack_of;
+
+/// Volumes that are backed up at one moment if they have the same schedule. The swarm's state sorts first, so that
+/// the runs of volumes need not save it again.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Circle {
+    SwarmState,
+    Stack(String),
+    /// A group without a stack, by its first volume.
+    Group(String),
+}
+
+pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
+    if scene.target.is_none() {
+        return;
+    }
+    let mut circles: BTreeMap<(Circle, String), Vec<(String, BackupHistory)>> = BTreeMap::new();
+    for (name, history) in scene.histories.iter() {
+        if let Some(schedule) = &history.schedule {
+            let key = (circle(scene, name), schedule.to_string());
+            circles.entry(key).or_default().push((name.clone(), history.clone()));
+        }
+    }
+    let mut due: BTreeMap<Circle, BTreeSet<String>> = BTreeMap::new();
+    for ((circle, _), members) in circles {
+        let is_any_due = members.iter().any(|(name, history)| is_due(scene, name, history));
+        if is_any_due && !members.iter().any(|(name, _)| is_being_saved(runs, name)) {
+            due.entry(circle).or_default().extend(members.into_iter().map(|(name, _)| name));
+        }
+    }
+    for names in due.into_values() {
+        names.iter().for_each(|name| cover(scene, name));
+        for names in Vec::from_iter(names).chunks(MAX_VOLUMES_PER_RUN) {
+            runs.push(Run::new(scene, Work::Backup(names.iter().cloned().collect())));
+        }
+    }
+}
+
+fn circle(scene: &Scene<'_>, name: &str) -> Circle {
+    let Some(volume) = scene.records.get(name) else { return Circle::SwarmState };
+    match stack_of(scene.uses, volume) {
+        Some(stack) => Circle::Stack(stack),
+        None => Circle::Group(scene.uses.group(scene.view, name).names.pop_first().unwrap_or_else(|| name.to_owned())),
+    }
+}
+
+/// A failed backup is tried again only when the volume's data is within reach, because its whole stack pauses for it.
+fn is_due(scene: &mut Scene<'_>, name: &str, history: &BackupHistory) -> bool {
+    let is_at_hand = name == SWARM_STATE || scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view));
+    let retry_at = history.failure.as_ref().and_then(|failure| failure.retry_at).filter(|_| is_at_hand);
+    history.next_due().into_iter().chain(retry_at).min().is_some_and(|at| scene.plan.has_come(at))
+}
+
+fn is_being_saved(runs: &[Run], name: &str) -> bool {
+    let mut unfinished = runs.iter().filter(|run| !run.status.stage.has_ended());
+    unfinished.any(|run| matches!(&run.spec.work, Work::Backup(names) if names.contains(name)))
+}
+
+/// Records that the due times so far have their run. It is written together with the run.
+fn cover(scene: &mut Scene<'_>, name: &str) {
+    let history = scene.histories.edit(name);
+    history.covered_until = history.covered_until.max(scene.plan.now());
+    if let Some(failure) = &mut history.failure {
+        failure.retry_at = None;
+    }
+    if let Some(next) = history.next_due() {
+        scene.plan.wake(next);
+    }
+}

@@ -1,0 +1,88 @@
+//! Follows each good backup with the upkeep of its repository: a trial restore now and then, and retention.
+
+use std::time::Duration;
+
+use skep_model::NodeId;
+use skep_model::backup::{BackupRun, Job, Part, Retention, SWARM_STATE, Work};
+use skep_store::View;
+
+use super::progress;
+use super::run::{Run, Scene};
+use crate::volumes::policies;
+
+/// Time between trial restores.
+const TRIAL_PERIOD: Duration = Duration::from_hours(7 * 24);
+
+pub(super) fn add_due(scene: &mut Scene<'_>, runs: &mut Vec<Run>) {
+    let unfinished = || runs.iter().filter(|run| !run.status.stage.has_ended());
+    let is_in_a_run = |name: &str| {
+        unfinished().any(|run| run.status.results.contains_key(name) || run.spec.work == Work::Upkeep(name.to_owned()))
+    };
+    let needy = scene.histories.iter().filter(|(_, history)| history.needs_upkeep).map(|(name, _)| name);
+    let due = needy.filter(|name| scene.target.is_some() && !is_in_a_run(name) && node_for(scene, name).is_some());
+    for name in Vec::from_iter(due.cloned()) {
+        runs.push(Run::new(scene, Work::Upkeep(name)));
+    }
+}
+
+/// The node that has had the repository's password before.
+fn node_for(scene: &Scene<'_>, name: &str) -> Option<NodeId> {
+    if name == SWARM_STATE {
+        return scene.manager();
+    }
+    scene.records.get(name).filter(|volume| volume.is_at_hand(scene.view))?.status.home.node().cloned()
+}
+
+/// After a failure the trial is repeated, so that nothing old is removed while new snapshots cannot be restored.
+pub(super) fn begin(scene: &mut Scene<'_>, run: &mut Run, name: &str) {
+    let Some(node) = node_for(scene, name) else {
+        // The history still asks for it, so a new run is made when there is a node.
+        run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
+        return;
+    };
+    let (now, retention) = (scene.plan.now(), retention(scene, name).unwrap_or(Retention::EVERYTHING));
+    let history = scene.histories.edit(name);
+    history.needs_upkeep = false;
+    let Some(last_good) = &history.last_good else {
+        run.status.failures.insert(name.to_owned(), progress::CANCELLED.to_owned());
+        return;
+    };
+    let recent_trial = history.trial.as_ref().filter(|trial| (trial.at..trial.at.plus(TRIAL_PERIOD)).contains(&now));
+    let proven = recent_trial.filter(|_| history.upkeep_failure.is_none()).map(|trial| trial.snapshot.clone());
+    let trial = proven.is_none().then(|| last_good.id.clone());
+    let keep = proven.into_iter().chain([last_good.id.clone()]).chain(awaited(scene.view, name)).collect();
+    let job = Job::Upkeep { trial, retention, keep, owner: last_good.details.owner() };
+    run.status.parts.insert(name.to_owned(), Part { node, job, has_begun: false });
+}
+
+/// Ids of the repository's snapshots that restores are waiting for.
+fn awaited(view: &View, name: &str) -> Vec<String> {
+    let unfinished = view.all::<BackupRun>().filter(|run| !run.status.stage.has_ended());
+    let restorations = unfinished.filter_map(|run| match &run.spec.work {
+        Work::Restore { volumes, .. } => Some(volumes.values()),
+        Work::Backup(_) | Work::Upkeep(_) => None,
+    });
+    restorations.flatten().filter(|source| source.from == name).map(|source| source.snapshot.id.clone()).collect()
+}
+
+/// Returns `None` if nothing may be removed. The label with the retention may have gone with the volume's service.
+fn retention(scene: &Scene<'_>, name: &str) -> Option<Retention> {
+    let of_target = scene.target.map(|target| target.retention);
+    if name == SWARM_STATE {
+        return of_target;
+    }
+    let policy = policies::for_backups(scene.uses, name)?.0;
+    policy.retention.or(of_target).filter(|_| !has_failing_partner(scene, name))
+}
+
+/// Whether the backups of a companion, or of a scheduled volume of the same stack, fail. The last moment that all of
+/// them have must stay.
+fn has_failing_partner(scene: &Scene<'_>, name: &str) -> bool {
+    let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
+    let Some(details) = last_good.map(|snapshot| &snapshot.details) else { return false };
+    let stack = |other: &str| policies::stack_of(scene.uses, scene.records.get(other)?);
+    scene.histories.iter().filter(|(_, history)| history.failure.is_some()).any(|(other, history)| {
+        let is_of_stack = history.schedule.is_some() && details.stack.is_some() && stack(other) == details.stack;
+        is_of_stack || details.companions.contains(other)
+    })
+}

@@ -1,0 +1,175 @@
+//! Gives a group of volumes a standby on a second node, and promotes it when the home is down (ADR 0031).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_model::node::{Availability, Node, NodeState};
+use skep_model::task::{MountKind, Task};
+use skep_model::validate::stop_after;
+use skep_model::volume::{Failover, Origin, Standby, Volume};
+use skep_model::{NodeId, Timestamp};
+use skep_store::View;
+
+use super::moves::can_keep;
+use super::policies::{self, StandbyWish};
+use super::record::{Record, Records, is_lost, is_ready, report};
+use super::uses::{Group, Uses, volumes_of};
+use crate::fit::Destinations;
+use crate::orchestrate::killed_within;
+use crate::plan::Plan;
+
+/// Time for which a standby's node may be down before another node gets the standby.
+const OUTAGE_AWAITED: Duration = Duration::from_hours(1);
+/// Time for which an automatic promotion is shown.
+const FAILOVER_SHOWN: Duration = Duration::from_hours(24);
+/// A copy whose time is further ahead of the leader's clock than this has an unknown age.
+const CLOCK_MARGIN: Duration = Duration::from_secs(10);
+
+pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
+    let (view, now) = (plan.view().clone(), plan.now());
+    let mut destinations = Destinations::new(&view);
+    for group in uses.groups(&view) {
+        let mut volumes = records.with_home(&group.names);
+        for volume in &mut volumes {
+            volume.status.failover.take_if(|failover| failover.at.plus(FAILOVER_SHOWN) <= now);
+            volume.status.lacks_standby = None;
+            if is_in_the_way(volume) {
+                volume.retire_standby(now);
+            }
+        }
+        match policies::for_standby(uses, &group) {
+            // A stack that is removed and deployed again keeps its standby.
+            None if group.uses.is_empty() => {}
+            None => volumes.iter_mut().for_each(|volume| volume.retire_standby(now)),
+            Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
+                provide(plan, &group, &wish, &mut volumes, &mut destinations);
+            }
+            Some(wish) => fail_over(plan, &group, &wish, &mut volumes),
+        }
+        records.replace(volumes);
+    }
+}
+
+/// Whether the volume itself is on the standby's node, or on its way there.
+fn is_in_the_way(volume: &Record) -> bool {
+    let Some(standby) = &volume.status.standby else { return false };
+    let target = volume.status.moving.as_ref().map(|moving| &moving.to);
+    volume.status.home.node().into_iter().chain(target).any(|node| *node == standby.node)
+}
+
+/// The node that has all the volumes, unless one is moving.
+fn resting_home(volumes: &[Record]) -> Option<&NodeId> {
+    let home = volumes.first()?.status.home.node()?;
+    let rests = |volume: &Record| volume.status.home.node() == Some(home) && volume.status.moving.is_none();
+    volumes.iter().all(rests).then_some(home)
+}
+
+/// Keeps the standby's node if it still fits, or chooses another. A standby on a node that no longer fits is better
+/// than none.
+fn provide(
+    plan: &mut Plan,
+    group: &Group<'_>,
+    wish: &StandbyWish,
+    volumes: &mut [Record],
+    destinations: &mut Destinations<'_>,
+) {
+    let (view, now) = (plan.view().clone(), plan.now());
+    let Some(home) = resting_home(volumes) else { return };
+    let present = volumes.iter().find_map(|volume| view.node(&volume.status.standby.as_ref()?.node));
+    let node = match present {
+        Some(node) if can_keep(group)(node) && !is_given_up(plan, node) => Some(node.id.clone()),
+        _ => choose(&view, group, home, destinations).or(present.map(|node| node.id.clone())),
+    };
+    let names = BTreeSet::from_iter(volumes.iter().map(|volume| volume.name.clone()));
+    for volume in volumes {
+        if volume.status.standby.as_ref().map(|standby| &standby.node) != node.as_ref() {
+            volume.retire_standby(now);
+        }
+        let Some(node) = node.clone() else {
+            volume.status.lacks_standby = Some("no other node can run all services that use it".to_owned());
+            continue;
+        };
+        let (epoch, since) = match &volume.status.standby {
+            Some(standby) => (standby.epoch, standby.since),
+            None => (volume.status.next_epoch(), now),
+        };
+        let (group, every, max_pause) = (names.clone(), wish.every, wish.max_pause);
+        volume.status.standby = Some(Standby { node, epoch, group, every, max_pause, since });
+    }
+}
+
+fn is_given_up(plan: &mut Plan, node: &Node) -> bool {
+    if node.status.state != NodeState::Down {
+        return false;
+    }
+    let awaited_until = plan.at_the_latest(node.status.since).plus(OUTAGE_AWAITED);
+    node.status.has_left() || plan.has_come(awaited_until)
+}
+
+/// The node with the fewest standbys, among those that could run the group's services.
+fn choose(view: &View, group: &Group<'_>, home: &NodeId, destinations: &mut Destinations<'_>) -> Option<NodeId> {
+    let standbys_on = |node: &NodeId| {
+        let standbys = view.all::<Volume>().filter_map(|volume| volume.status.standby.as_ref());
+        standbys.filter(|standby| standby.node == *node).count()
+    };
+    let fits = |node: &NodeId| view.node(node).is_some_and(|node| can_keep(group)(node));
+    let nodes = destinations.ranked(&group.services()).into_iter();
+    let others = nodes.filter(|node| node != home && is_ready(view, node) && report(view, node).is_some());
+    others.filter(fits).min_by_key(standbys_on)
+}
+
+/// Promotes the standby if a label allows it, the home's tasks have surely stopped, and the copy lacks no more of
+/// their writes than the label says.
+fn fail_over(plan: &mut Plan, group: &Group<'_>, wish: &StandbyWish, volumes: &mut [Record]) {
+    let (view, now) = (plan.view().clone(), plan.now());
+    let is_wanted = group.uses.iter().any(|used| used.slot.is_some());
+    let Some(greatest_loss) = wish.promote_within.filter(|_| is_wanted) else { return };
+    let Some(home) = resting_home(volumes).filter(|home| is_lost(&view, home)).and_then(|home| view.node(home)) else {
+        return;
+    };
+    let Some((node, moment)) = whole_copy(&view, volumes).filter(|(node, _)| can_take_over(&view, group, node)) else {
+        return;
+    };
+    let Some(lease) = longest_lease(&view, group, &home.id) else { return };
+    let last_write = home.status.since.plus(lease);
+    if last_write.since(moment) > greatest_loss || moment > now.plus(CLOCK_MARGIN) {
+        return;
+    }
+    if !plan.has_come(plan.at_the_latest(home.status.since).plus(killed_within(lease))) {
+        return;
+    }
+    for volume in volumes {
+        let Some(marker) = volume.standby().map(|(_, marker)| marker) else { continue };
+        volume.spec.move_to = None;
+        volume.status.promote(node.clone(), Origin::SetAside(marker.key()));
+        volume.status.failover = Some(Failover { at: now, from: home.id.clone(), moment });
+    }
+}
+
+/// The longest `stop-after` of the group's services and of their tasks on the home. `None` if any of them lacks it. A
+/// task of a removed service counts if it mounts any volume, since its volumes' names are no longer known for sure.
+fn longest_lease(view: &View, group: &Group<'_>, home: &NodeId) -> Option<Duration> {
+    let may_write = |task: &Task| match view.service(&task.service_id) {
+        Some(_) => volumes_of(view, task).iter().any(|volume| group.names.contains(volume.name)),
+        None => task.spec.container.mounts.iter().any(|mount| mount.kind == MountKind::Volume && !mount.read_only),
+    };
+    let tasks = view.tasks_of_node(home).filter(|task| task.may_be_running() && may_write(task));
+    let of_services = group.services().into_iter().map(|service| stop_after(&service.spec.labels).ok().flatten());
+    let mut leases = tasks.map(|task| task.stop_after()).chain(of_services);
+    leases.try_fold(Duration::ZERO, |longest, lease| Some(longest.max(lease?)))
+}
+
+/// The node and the moment of the standby, if it has all the volumes at the same moment.
+fn whole_copy(view: &View, volumes: &[Record]) -> Option<(NodeId, Timestamp)> {
+    let mut copies = volumes.iter().map(|volume| {
+        let (node, marker) = volume.standby()?;
+        Some((node.clone(), report(view, node)?.standby(&volume.name, &marker)?.moment?))
+    });
+    let first = copies.next()??;
+    copies.all(|copy| copy.as_ref() == Some(&first)).then_some(first)
+}
+
+fn can_take_over(view: &View, group: &Group<'_>, node: &NodeId) -> bool {
+    let is_fit = |node: &Node| node.spec.availability == Availability::Active && group.fits()(node);
+    is_ready(view, node) && view.node(node).is_some_and(|node| is_fit(node))
+}

@@ -1,0 +1,326 @@
+//! Schedules, stages and upkeep of backups.
+
+use std::time::Duration;
+
+use skep_model::backup::{
+    BackupHistory, BackupRun, BackupTarget, Consistency, Job, JobResult, JobState, RecoveryKey, Retention, RunStatus,
+    SWARM_STATE, Snapshot, Stage, Target, Work,
+};
+use skep_model::node::ManagerInfo;
+use skep_model::resource::{ONLY, Resource};
+use skep_model::service::ServiceSpec;
+use skep_model::{STACK_LABEL, Timestamp};
+use skep_store::Change;
+
+use super::{DAY, SECOND, constrain, label, mount, swarm};
+use crate::membership;
+use crate::tests::{World, node_id};
+
+const HOUR: Duration = Duration::from_hours(1);
+const MINUTE: Duration = Duration::from_mins(1);
+
+fn key() -> RecoveryKey {
+    RecoveryKey::new([7; 32])
+}
+
+fn manager() -> ManagerInfo {
+    ManagerInfo { raft_id: 1, address: ([192, 168, 0, 1], 2377).into() }
+}
+
+pub(super) fn snapshot(moment: Timestamp) -> Snapshot {
+    let (id, consistency) = (moment.0.to_string(), Some(Consistency::Paused));
+    Snapshot { id, moment, host: String::new(), consistency, details: Default::default(), files: 1, bytes: 1 }
+}
+
+/// A swarm with a target. Its last node is the manager.
+pub(super) fn swarm_with_target(nodes: usize) -> World {
+    let mut world = swarm(nodes);
+    world.apply(vec![Change::SetNodeManager { node_id: node_id(&format!("n{nodes}")), manager: Some(manager()) }]);
+    world.set_target("/backups", None);
+    world
+}
+
+fn hourly_on(node: &'static str) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| {
+        constrain(spec, &format!("node.hostname=={node}"));
+        label(spec, "skep.backup", "@hourly");
+        label(spec, STACK_LABEL, "shop");
+    }
+}
+
+impl World {
+    fn set_target(&mut self, folder: &str, schedule: Option<&str>) {
+        let (target, schedule) = (Target::Folder(folder.to_owned()), schedule.map(|text| text.parse().unwrap()));
+        let target = BackupTarget { target, key: key(), schedule, retention: Retention::USUAL };
+        self.now = self.now.plus(SECOND);
+        self.apply(self.view().delete::<BackupTarget>(ONLY).into_iter().collect());
+        self.apply(vec![self.view().put(Resource::new(ONLY, target))]);
+        self.settle();
+    }
+
+    pub(super) fn request(&mut self, run: &str, work: Work) {
+        self.now = self.now.plus(SECOND);
+        self.apply(vec![self.view().put(Resource::new(run, BackupRun::new(work, true)))]);
+        self.settle();
+    }
+
+    pub(super) fn back_up(&mut self, run: &str, volume: &str) {
+        self.request(run, Work::Backup([volume.to_owned()].into()));
+    }
+
+    pub(super) fn run(&self, name: &str) -> RunStatus {
+        self.view().get::<BackupRun>(name).unwrap().status.clone()
+    }
+
+    fn history(&self, name: &str) -> BackupHistory {
+        self.view().get::<BackupHistory>(name).unwrap().spec.clone()
+    }
+
+    /// The stage and the job that some host is told for a volume.
+    pub(super) fn job(&self, volume: &str) -> Option<(Stage, Job)> {
+        let mut orders = self.disks.values().flat_map(|disk| disk.runs.values());
+        orders.find_map(|order| Some((order.stage, order.jobs.get(volume)?.job.clone())))
+    }
+
+    pub(super) fn report_job(&mut self, volume: &str, state: JobState) {
+        let mut disks = self.disks.values_mut();
+        let with_job = disks.find_map(|disk| {
+            let run = disk.runs.iter().find(|(_, order)| order.jobs.contains_key(volume))?.0.clone();
+            Some(disk.report.jobs.entry(run).or_default())
+        });
+        with_job.unwrap().insert(volume.to_owned(), state);
+        self.settle();
+    }
+
+    fn save(&mut self, volume: &str) {
+        let mut snapshot = snapshot(self.now);
+        if let Some((_, Job::Save { details, .. })) = self.job(volume) {
+            snapshot.details = details;
+        }
+        let result = JobResult::Saved { snapshot, added_bytes: 1, pause: None };
+        self.report_job(volume, JobState::Done(result));
+    }
+
+    /// Lets the backup of these volumes and of the state succeed, and returns the upkeep of the first.
+    fn save_all(&mut self, volumes: &[&str]) -> Job {
+        volumes.iter().chain([&SWARM_STATE]).for_each(|volume| self.save(volume));
+        self.tidy(SWARM_STATE);
+        self.job(volumes[0]).unwrap().1
+    }
+
+    fn tidy(&mut self, volume: &str) {
+        self.report_job(volume, JobState::Done(JobResult::Tidied { kept: 1, removed: 0 }));
+    }
+
+    fn pass_to_next_hour(&mut self) {
+        let into_hour = Duration::from_secs(self.now.since(Timestamp::ZERO).as_secs() % 3600);
+        self.pass(HOUR - into_hour);
+    }
+}
+
+#[test]
+fn the_hosts_of_a_stack_freeze_when_all_are_prepared_and_thaw_when_all_are_frozen() {
+    let mut world = swarm_with_target(3);
+    world.database("db", "data", hourly_on("n1"));
+    world.database("files", "uploads", hourly_on("n2"));
+    assert_eq!(world.job("data"), None);
+    world.pass_to_next_hour();
+    let stage = |world: &World| world.job("uploads").unwrap().0;
+    world.report_job("data", JobState::Prepared);
+    assert_eq!(stage(&world), Stage::Preparing);
+    world.report_job("uploads", JobState::Prepared);
+    world.report_job("data", JobState::Frozen);
+    assert_eq!(stage(&world), Stage::Freezing(world.now));
+    world.report_job("uploads", JobState::Frozen);
+    assert_eq!(stage(&world), Stage::Thawing(world.now));
+}
+
+#[test]
+fn a_host_that_dies_in_the_freeze_holds_up_no_other() {
+    let mut world = swarm_with_target(3);
+    world.database("db", "data", hourly_on("n1"));
+    world.database("files", "uploads", hourly_on("n2"));
+    world.pass_to_next_hour();
+    world.report_job("data", JobState::Prepared);
+    world.report_job("uploads", JobState::Prepared);
+    world.report_job("uploads", JobState::Frozen);
+    world.kill("n1");
+    world.settle();
+    assert_eq!(world.job("uploads").unwrap().0, Stage::Thawing(world.now));
+    assert_eq!(world.history("data").failure.unwrap().reason, "n1 went down");
+}
+
+#[test]
+fn a_volume_is_backed_up_with_the_others_of_its_task_in_one_freeze() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |spec| mount(spec, "wal"));
+    world.back_up("run", "data");
+    assert_eq!(Vec::from_iter(world.run("run").parts.into_keys()), [SWARM_STATE, "data", "wal"]);
+    assert!(matches!(world.job("wal"), Some((_, Job::Save { details, .. })) if details.companions == ["data"]));
+    world.report_job("data", JobState::Prepared);
+    world.report_job("wal", JobState::Prepared);
+    assert_eq!(world.run("run").stage, Stage::Thawing(world.now));
+}
+
+#[test]
+fn a_host_gets_only_the_passwords_of_its_jobs_and_only_while_they_last() {
+    let mut world = swarm_with_target(3);
+    world.database("db", "data", hourly_on("n1"));
+    world.back_up("run", "data");
+    let passwords = Vec::from_iter(world.disk("n1").runs["run"].jobs.values().map(|job| job.password.clone()));
+    assert_eq!(passwords, [key().restic_password("data")]);
+    assert!(world.disk("n2").runs.is_empty());
+    world.save_all(&["data"]);
+    world.tidy("data");
+    assert!(world.disks.values().all(|disk| disk.runs.is_empty()));
+}
+
+#[test]
+fn due_times_that_pass_during_a_run_get_one_run_after_it() {
+    let mut world = swarm_with_target(2);
+    world.forgetful = true;
+    world.database("db", "data", hourly_on("n1"));
+    world.pass_to_next_hour();
+    world.report_job("data", JobState::Prepared);
+    world.report_job(SWARM_STATE, JobState::Working(Default::default()));
+    world.pass(5 * HOUR + MINUTE);
+    assert_eq!(world.view().all::<BackupRun>().count(), 1);
+    world.save_all(&["data"]);
+    world.tidy("data");
+    world.save_all(&["data"]);
+    world.tidy("data");
+    assert_eq!(world.view().all::<BackupRun>().count(), 0);
+}
+
+#[test]
+fn a_failed_backup_removes_nothing_and_is_tried_again_when_its_home_is_back() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", hourly_on("n1"));
+    world.kill("n1");
+    world.pass_to_next_hour();
+    world.pass(10 * MINUTE);
+    let failure = world.history("data").failure.unwrap();
+    assert_eq!((failure.reason.as_str(), failure.attempts), ("n1, which has the volume data, is down", 1));
+    world.come_up("n1");
+    world.settle();
+    world.report_job("data", JobState::Failed("no space left on device".into()));
+    assert_eq!(world.history("data").failure.unwrap().reason, "n1: no space left on device");
+    assert_eq!(world.job("data"), None);
+}
+
+#[test]
+fn a_short_outage_ends_no_backup_but_a_restarted_daemon_does() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", hourly_on("n1"));
+    world.back_up("run", "data");
+    world.report_job("data", JobState::Working(Default::default()));
+    world.cut_off("n1");
+    world.pass(5 * SECOND);
+    world.come_up("n1");
+    world.settle();
+    assert!(world.run("run").failures.is_empty() && !world.disk("n1").runs["run"].jobs["data"].may_begin);
+    world.disk("n1").report.jobs.clear();
+    world.settle();
+    assert_eq!(world.run("run").failures["data"], "the daemon of n1 was restarted");
+}
+
+#[test]
+fn a_restore_is_tried_after_the_first_backup_after_a_failed_trial_and_after_a_week() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |spec| label(spec, "skep.backup.keep", "last=2"));
+    let mut runs = 0;
+    let mut next_trial = |world: &mut World| {
+        runs += 1;
+        world.back_up(&format!("run{runs}"), "data");
+        let Job::Upkeep { trial, keep, retention, .. } = world.save_all(&["data"]) else { panic!("no upkeep") };
+        assert_eq!(retention.to_string(), "last=2");
+        assert!(keep.contains(&world.history("data").last_good.unwrap().id));
+        trial
+    };
+    assert!(next_trial(&mut world).is_some());
+    world.tidy("data");
+    assert!(next_trial(&mut world).is_none());
+    world.report_job("data", JobState::Failed("a pack is damaged".into()));
+    assert!(next_trial(&mut world).is_some());
+    world.tidy("data");
+    assert_eq!(world.history("data").upkeep_failure, None);
+    world.pass(7 * DAY);
+    assert!(next_trial(&mut world).is_some());
+}
+
+#[test]
+fn no_snapshot_is_removed_while_the_service_with_the_retention_is_gone() {
+    let mut world = swarm_with_target(2);
+    let db = world.database("db", "data", |spec| label(spec, "skep.backup.keep", "daily=365"));
+    world.remove(&db);
+    world.back_up("run", "data");
+    assert!(matches!(world.save_all(&["data"]), Job::Upkeep { retention: Retention::EVERYTHING, .. }));
+}
+
+#[test]
+fn no_snapshot_is_removed_while_the_backups_of_a_companion_fail() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |spec| mount(spec, "wal"));
+    world.back_up("run", "data");
+    world.report_job("wal", JobState::Failed("a file cannot be read".into()));
+    assert!(matches!(world.save_all(&["data"]), Job::Upkeep { retention: Retention::EVERYTHING, .. }));
+}
+
+#[test]
+fn the_longest_retention_of_a_volumes_services_counts() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |spec| label(spec, "skep.backup.keep", "last=9,monthly=120"));
+    world.database("other", "data", |spec| {
+        label(spec, "skep.backup", "@daily");
+        label(spec, "skep.backup.keep", "last=1,daily=3");
+    });
+    world.back_up("run", "data");
+    let Job::Upkeep { retention, .. } = world.save_all(&["data"]) else { panic!("no upkeep") };
+    assert_eq!(retention.to_string(), "last=9,daily=3,monthly=120");
+}
+
+#[test]
+fn a_run_fails_when_its_target_is_replaced() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |_| {});
+    world.back_up("run", "data");
+    world.set_target("/elsewhere", None);
+    assert_eq!(world.run("run").failures["data"], "the backup target was replaced or removed meanwhile");
+}
+
+#[test]
+fn the_targets_schedule_counts_for_the_state_and_for_volumes_that_are_not_off() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |_| {});
+    world.database("cache", "cache", |spec| label(spec, "skep.backup", "off"));
+    world.set_target("/backups", Some("@hourly"));
+    world.pass_to_next_hour();
+    assert_eq!(world.job("cache"), None);
+    world.save_all(&["data"]);
+    assert_eq!(world.history("data").overdue_at(), Some(world.now.plus(2 * HOUR)));
+    world.tidy("data");
+    world.set_target("/elsewhere", Some("@hourly"));
+    assert_eq!(world.history("data").last_good, None);
+}
+
+#[test]
+fn a_backup_waits_for_a_move_and_then_runs_on_the_new_home() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |_| {});
+    let target = if world.home("data") == "n1" { "n2" } else { "n1" };
+    world.command("data", |volume| volume.spec.move_to = Some(node_id(target)));
+    world.back_up("run", "data");
+    assert_eq!(world.run("run").stage, Stage::Waiting);
+    world.copy();
+    world.copy();
+    assert_eq!(world.run("run").parts["data"].node, node_id(target));
+}
+
+#[test]
+fn a_swarm_that_is_restored_drops_the_runs_of_its_backup() {
+    let mut world = swarm_with_target(2);
+    world.database("db", "data", |_| {});
+    world.back_up("run", "data");
+    world.apply(membership::alone(world.view(), &node_id("n2"), manager(), world.now));
+    assert_eq!(world.view().all::<BackupRun>().count(), 0);
+}
