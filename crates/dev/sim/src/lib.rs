@@ -3,8 +3,9 @@
 //!
 //! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
 //! `Sessions`, `membership`, attachments, routing and certificates; `skep-monitor` samples and alerts; `skep-agent`
-//! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports`, `attachments` and
-//! `volumes`; `skep-access` admits requests about volumes. Periods and deadlines are the daemon's own constants.
+//! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports`, `attachments`,
+//! `volumes` and `backups`; `skep-access` admits requests about volumes and backups. Periods and deadlines are the
+//! daemon's own constants.
 //!
 //! **Simulated**: everything that carries out the decisions.
 //! - hosts that crash, lose power, freeze and have clocks of their own;
@@ -15,13 +16,14 @@
 //!   join again, and rotate tokens;
 //! - disks with named volumes, which tasks write to and hosts copy in rounds. In two worlds of three, most requests
 //!   make volumes move or choose their copy, and faults are aimed at the moments of a move;
+//! - in half of those worlds also backup targets, the processes that back up and restore, freezes and standbys;
 //! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
 //! `Manager::settle`, `joining` follows `lifecycle.rs`, `session` and `agent` follow `agent_loop/`, and `places`
 //! follows `attachments.rs`, `sandboxes.rs` and `manager/attach.rs`. `chores` follows `proxy/certificates.rs` and the
-//! crate `observer`, and `volumes` follows `volumes/`.
+//! crate `observer`, and `volumes` follows `volumes/` and `backups/`.
 //!
 //! **Not simulated**: cryptography (a certificate is its role; it does not expire), rotation of the root, join tokens;
 //! gRPC and its framing (a session is an ordered stream that stalls while its wire is cut, and ends with its process);
@@ -49,6 +51,7 @@ use std::fmt;
 
 pub use run::{Options, Outcome, run};
 pub use script::play;
+pub use world::volumes::Tally;
 pub use world::{LogKind, invariants};
 
 /// Index of a host. Managers come first.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep_sim::{LogKind, Options, Outcome, run};
+use skep_sim::{LogKind, Options, Outcome, Tally, run};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", about = "Run the control plane through simulated bad days")]
@@ -87,7 +87,7 @@ struct Total {
     done: u64,
     entries: u64,
     acknowledged: u64,
-    moves: u64,
+    tally: Tally,
     simulated: Duration,
     failed: Vec<u64>,
 }
@@ -111,12 +111,14 @@ fn many(from: u64, seeds: u64, log: LogKind) -> ExitCode {
         }
     });
     let total = total.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let Total { done, entries, acknowledged, moves, simulated, mut failed } = total;
+    let Total { done, entries, acknowledged, tally, simulated, mut failed } = total;
     let (hours, took) = (simulated.as_secs_f64() / 3600.0, began.elapsed().as_secs_f64());
     println!(
         "{done} seeds from {from} in {took:.0} s: {hours:.1} simulated hours, {entries} log entries, \
-         {acknowledged} acknowledged requests, {moves} moves of volumes"
+         {acknowledged} acknowledged requests"
     );
+    let Tally { moves, snapshots, restores, failovers } = tally;
+    println!("volumes: {moves} moves, {snapshots} snapshots, {restores} restores, {failovers} automatic promotions");
     failed.sort_unstable();
     if failed.is_empty() {
         println!("every invariant held");
@@ -135,7 +137,7 @@ fn note(total: &Mutex<Total>, seed: u64, log: LogKind, outcome: Option<Outcome>,
         Some(outcome) => {
             total.entries += outcome.entries;
             total.acknowledged += outcome.acknowledged;
-            total.moves += outcome.moves;
+            total.tally += outcome.tally;
             total.simulated += outcome.simulated;
             outcome.violation
         }

@@ -7,9 +7,12 @@ use skep_store::View;
 use crate::HostId;
 use crate::dice::Dice;
 use crate::trace::Detail;
-use crate::world::client::any_wish;
+use crate::world::care::give_any_care;
+use crate::world::client::{Wish, any_wish};
 use crate::world::faults::{Fault, any_fault};
 use crate::world::places::container;
+use crate::world::storage::SHARES_LABEL;
+use crate::world::volumes::Tally;
 use crate::world::{LogKind, Setup, World};
 
 /// Time limit for reaching the users' desired state after the last fault.
@@ -38,8 +41,7 @@ pub struct Outcome {
     pub violation: Option<String>,
     pub entries: u64,
     pub acknowledged: u64,
-    /// Number of times that a volume has moved.
-    pub moves: u64,
+    pub tally: Tally,
     pub simulated: Duration,
 }
 
@@ -58,7 +60,8 @@ pub fn run(options: Options) -> Outcome {
     };
     let mut world = World::new(&setup);
     world.run_for(Duration::from_secs(2));
-    storm(&mut world, &mut dice, !options.seed.is_multiple_of(3));
+    let has_volumes = !options.seed.is_multiple_of(3);
+    storm(&mut world, &mut dice, has_volumes, has_volumes && options.seed.is_multiple_of(2));
     world.make_calm();
     settle(&mut world);
     Outcome {
@@ -68,13 +71,14 @@ pub fn run(options: Options) -> Outcome {
         violation: world.violation.take(),
         entries: world.watch.entries(),
         acknowledged: world.client.acknowledged,
-        moves: world.volumes.moves,
+        tally: world.volumes.tally,
         simulated: world.now,
     }
 }
 
-/// Runs the world with load and faults. With `has_volumes`, most requests concern volumes with a home.
-fn storm(world: &mut World, dice: &mut Dice, has_volumes: bool) {
+/// Runs the world with load and faults. With `has_volumes`, most requests concern volumes with a home. With
+/// `has_backups` those also have backups and standbys.
+fn storm(world: &mut World, dice: &mut Dice, has_volumes: bool, has_backups: bool) {
     world.calm = false;
     // Some storms outlast the failover delay several times.
     let longest_ms = if dice.percent(20) { 45_000 } else { 20_000 };
@@ -90,11 +94,23 @@ fn storm(world: &mut World, dice: &mut Dice, has_volumes: bool) {
             let managers = world.all_managers();
             let host = world.dice.client.pick(&managers).copied().unwrap_or(HostId(0));
             let view = world.log.view(host);
-            let wish = match has_volumes && world.volumes.dice.percent(65) {
+            let mut wish = match has_volumes && world.volumes.dice.percent(65) {
                 true => world.any_volume_wish(&view),
                 false => any_wish(&view, world.hosts.len(), &mut world.dice.client),
             };
+            if has_backups
+                && let Wish::Create { spec, .. } = &mut wish
+                && spec.labels.contains_key(SHARES_LABEL)
+            {
+                give_any_care(spec, &mut world.volumes.dice);
+            }
             world.wish(host, wish);
+            if has_backups
+                && world.volumes.dice.percent(60)
+                && let Some(wish) = world.any_backup_wish(&view)
+            {
+                world.wish(host, wish);
+            }
             if let Some(wish) = world.chores.any_wish(&view) {
                 world.wish(host, wish);
             }
@@ -102,12 +118,14 @@ fn storm(world: &mut World, dice: &mut Dice, has_volumes: bool) {
             next_wish = world.now + dice.between(Duration::ZERO, wish_gap * 2);
         }
         if world.now >= next_fault {
-            if has_volumes {
+            if has_backups && world.volumes.dice.percent(60) {
+                world.any_backup_fault();
+            } else if has_volumes {
                 world.any_volume_fault();
             }
             let fault = any_fault(world.hosts.len(), &world.all_managers(), &mut world.dice.faults);
             // A move needs some seconds in which its hosts reach each other.
-            let is_spared = has_volumes && world.volumes.dice.percent(30);
+            let is_spared = has_volumes && world.volumes.dice.percent(if has_backups { 50 } else { 30 });
             world.fault(if is_spared { Fault::Heal } else { fault });
             next_fault = world.now + dice.between(Duration::ZERO, fault_gap * 2);
         }

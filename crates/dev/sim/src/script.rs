@@ -12,6 +12,11 @@
 //! constrain db node.hostname==n4 | move local-db n4
 //! ambush copying source crash 2s a fault at the next such moment of a move: copying, caught-up, stopping, last-round,
 //!                                installed or switched; of source, target or leader; crash, power or isolate
+//! create db volumes=data,wal stack failover    several local volumes, and the labels that `Care::named` knows
+//! target /one [scheduled] | target-down | target-up
+//! back-up | restore [n5]         all volumes; a restore takes the newest snapshots
+//! promote-standby local-db | cancel local-db
+//! ambush frozen source crash 2s  the moments of backups, restores and standbys are in `volumes/stage.rs`
 //! no-room n4 | next-day          the host has no room for volumes until `calm`; all clocks are set ahead
 //! drain n4 | pause n4 | activate n4 | promote n4 | demote leader
 //! leave n4 | remove-node n4      the host joins again soon
@@ -24,6 +29,7 @@
 
 use std::time::Duration;
 
+use skep_access::Selection;
 use skep_model::node::{Availability, Role};
 use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateConfig};
 use skep_model::validate::STOP_AFTER_LABEL;
@@ -32,6 +38,8 @@ use crate::HostId;
 use crate::log::{Crash, Disk};
 use crate::run::settle;
 use crate::trace::Detail;
+use crate::world::backup_requests::BackupAction;
+use crate::world::care::Care;
 use crate::world::client::{Wish, spec};
 use crate::world::faults::Fault;
 use crate::world::storage::{Kind, pin};
@@ -128,6 +136,21 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
             let action = VolumeAction::Move(host(world, node)?);
             return wish(world, Wish::Volume { name: name(volume), action });
         }
+        ["promote-standby", volume] => {
+            return wish(world, Wish::Volume { name: name(volume), action: VolumeAction::PromoteStandby });
+        }
+        ["target", folder, ref rest @ ..] if matches!(rest, [] | ["scheduled"]) => {
+            let action = BackupAction::SetTarget { folder: name(folder), has_schedule: !rest.is_empty() };
+            return wish(world, Wish::Backups(action));
+        }
+        [word @ ("target-down" | "target-up")] => world.fault(Fault::Target { is_down: word == "target-down" }),
+        ["back-up"] => return wish(world, Wish::Backups(BackupAction::BackUp(Selection::All))),
+        ["restore", ref rest @ ..] if rest.len() < 2 => {
+            let node = rest.first().map(|node| host(world, node)).transpose()?;
+            let action = BackupAction::Restore { selection: Selection::All, snapshot: None, node };
+            return wish(world, Wish::Backups(action));
+        }
+        ["cancel", volume] => return wish(world, Wish::Backups(BackupAction::Cancel(name(volume)))),
         ["ambush", stage, victim, ref blow @ ..] => world.ambush = Some(ambush(stage, victim, blow)?),
         ["no-room", node] => {
             let host = host(world, node)?;
@@ -198,15 +221,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
 }
 
 fn ambush(stage: &str, victim: &str, blow: &[&str]) -> Result<Ambush, String> {
-    let stage = match stage {
-        "copying" => Stage::Copying,
-        "caught-up" => Stage::CaughtUp,
-        "stopping" => Stage::Stopping,
-        "last-round" => Stage::LastRound,
-        "installed" => Stage::Installed,
-        "switched" => Stage::Switched,
-        _ => return Err(format!("{stage} is no moment of a move")),
-    };
+    let stage = Stage::named(stage).ok_or_else(|| format!("{stage} is no moment for an ambush"))?;
     let victim = match victim {
         "source" => Victim::Source,
         "target" => Victim::Target,
@@ -243,10 +258,13 @@ fn service_spec(world: &World, name: &str, settings: &[&str]) -> Result<skep_mod
                 let kind = Kind::named(kind).ok_or_else(|| format!("{kind} is no kind of storage"))?;
                 spec.task.container.mounts = vec![kind.mount(name)];
             }
+            Some(("volumes", names)) => {
+                spec.task.container.mounts = names.split(',').map(|name| Kind::Local.mount(name)).collect();
+            }
             Some(("on", node)) => pin(&mut spec, host(world, node)?),
             Some(("grace", grace)) => spec.task.container.stop_grace_period = Some(time(grace)?),
             None if *setting == "global" => spec.mode = Mode::Global,
-            _ => return Err(format!("{setting} is not understood")),
+            _ => Care::named(setting).ok_or_else(|| format!("{setting} is not understood"))?.give(&mut spec),
         }
     }
     Ok(spec)

@@ -25,6 +25,7 @@ use crate::dice::Dice;
 use crate::log::Failure;
 use crate::node_ids::node_of;
 use crate::trace::Detail;
+use crate::world::backup_requests::BackupAction;
 use crate::world::invariants::{Evidence, TAG};
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
 use crate::world::storage::{MOST_SLOTS, give_storage, most_replicas};
@@ -101,6 +102,7 @@ pub(crate) enum Wish {
         name: String,
         action: VolumeAction,
     },
+    Backups(BackupAction),
     Rotate,
     /// Sets a label that gives a service a route.
     Route {
@@ -380,7 +382,7 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             batch.changes.push(Change::Migrate);
             Some((batch, evidence))
         }
-        Wish::Leave { .. } | Wish::Place => None,
+        Wish::Leave { .. } | Wish::Place | Wish::Backups(_) => None,
     }
 }
 
@@ -452,8 +454,14 @@ impl World {
         let Some(request) = self.client.requests.get_mut(&number) else { return };
         if request.made.is_none() {
             let name = skep_store::Request { id: number.into(), since: view.index() };
-            let made = make(&request.wish, number, &view, at, &mut self.dice.client);
-            request.made = made.map(|(batch, evidence)| (batch.named(name), Some(evidence)));
+            let made = if let Wish::Backups(action) = &request.wish {
+                let batch = action.admit(&view, &self.volumes.targets, self.dice.client.next_id(), at);
+                batch.map(|batch| (batch, None))
+            } else {
+                let made = make(&request.wish, number, &view, at, &mut self.dice.client);
+                made.map(|(batch, evidence)| (batch, Some(evidence)))
+            };
+            request.made = made.map(|(batch, evidence)| (batch.named(name), evidence));
         }
         let Some((batch, _)) = request.made.clone() else { return self.gave_up(number, "there is no such thing") };
         let ticket = self.log.propose(host, None, batch);
@@ -527,6 +535,7 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::Constrain { name, constraints } => format!("constrain {name} to {constraints:?}"),
         Wish::Zone { host, zone } => format!("{host} is in zone {zone}"),
         Wish::Volume { name, action } => action.words(name),
+        Wish::Backups(action) => action.words(),
         Wish::Rollback { name } => format!("roll back {name}"),
         Wish::Remove { name } => format!("remove {name}"),
         Wish::Network { name } => format!("create network {name}"),

@@ -13,6 +13,9 @@ use crate::dice::Dice;
 use crate::trace::Detail;
 use crate::world::{Event, World};
 
+/// Time after which a container that waits for a thaw looks again.
+const THAW_AWAITED: Duration = Duration::from_millis(20);
+
 /// Service and slot of a task that must not run twice.
 pub(crate) type Place = (ServiceId, SlotKey);
 
@@ -138,6 +141,9 @@ impl World {
         let too_late = !alive && there.daemon.is_some();
         if !there.has_power || too_late || (!alive && self.dice.engine.percent(50)) {
             return;
+        }
+        if matches!(effect, Effect::Start) && self.is_held(&task) {
+            return self.after(THAW_AWAITED, Event::Engine { host, life, task, image, effect });
         }
         if let Some(event) = self.carry_out(host, life, &task, &image, &effect)
             && alive
@@ -283,6 +289,9 @@ impl World {
 
     /// Ends a container by itself. After the faults have ended, only jobs do that.
     pub(crate) fn container_due(&mut self, host: HostId, task: &TaskId, code: i64) {
+        if self.is_held(task) {
+            return self.after(THAW_AWAITED, Event::ContainerEnds { host, task: task.clone(), code });
+        }
         let containers = &self.hosts[host.0].engine.containers;
         let is_job = containers.get(task).is_some_and(|c| temper(&c.image) == Temper::Job);
         if is_job || !self.calm {
@@ -299,6 +308,7 @@ impl World {
         container.state = State::Exited(code);
         self.watch.ended(task);
         let (watched, image) = (container.watched_in == life, container.image.clone());
+        self.break_freezes(task);
         self.write_volumes(task);
         if self.trace_on {
             let name = self.names.task(task);
@@ -312,6 +322,7 @@ impl World {
     /// Removes a container that no task needs.
     pub(crate) fn remove_container(&mut self, host: HostId, task: &TaskId) {
         if self.hosts[host.0].engine.running().any(|running| running == task) {
+            self.break_freezes(task);
             self.write_volumes(task);
         }
         self.hosts[host.0].engine.containers.remove(task);

@@ -7,6 +7,7 @@ use crate::dice::Dice;
 use crate::log::{Crash, Disk};
 use crate::net::Weather;
 use crate::trace::Detail;
+use crate::world::volumes::CopyEvent;
 use crate::world::{BEGIN_AGAIN, Event, World};
 
 const NEXT_DAY_MS: i64 = 25 * 3_600_000;
@@ -60,6 +61,10 @@ pub(crate) enum Fault {
     /// The host has no room for a volume that is moved to it.
     NoRoom {
         host: HostId,
+    },
+    /// The backup targets stop answering, or answer again.
+    Target {
+        is_down: bool,
     },
     /// Every clock is set ahead by more than the time for which old copies of volumes are kept.
     NextDay,
@@ -131,7 +136,9 @@ impl World {
             }
             Fault::Engine { trouble } => self.engine_trouble = trouble,
             Fault::NoRoom { host } => self.volumes.set_full(host, true),
+            Fault::Target { is_down } => self.volumes.targets.are_down = is_down,
             Fault::NextDay => {
+                self.show(&CopyEvent::NextDay);
                 for host in all {
                     self.set_clock(host, self.hosts[host.0].skew_ms + NEXT_DAY_MS, self.hosts[host.0].drift_ppm);
                 }
@@ -178,6 +185,7 @@ impl World {
         self.calm = true;
         self.engine_trouble = 0;
         self.ambush = None;
+        self.calm_backups();
         self.net.heal();
         for host in self.all_hosts() {
             self.set_clock(host, self.hosts[host.0].skew_ms, 0);
@@ -214,6 +222,8 @@ fn words(fault: &Fault) -> String {
         }
         Fault::Engine { trouble } => format!("of 100 things the engines do, {trouble} fail"),
         Fault::NoRoom { host } => format!("{host} has no room for volumes"),
+        Fault::Target { is_down: true } => "the backup target is down".into(),
+        Fault::Target { is_down: false } => "the backup target is back".into(),
         Fault::NextDay => "a day passes".into(),
     }
 }

@@ -2,6 +2,9 @@
 //! due. Events with the same time come in the order in which they were planned.
 
 mod agent;
+mod backup_load;
+pub(crate) mod backup_requests;
+pub(crate) mod care;
 mod chores;
 pub(crate) mod client;
 mod dispatch;
@@ -68,6 +71,7 @@ pub(crate) enum Event {
     AskToJoin { host: HostId, life: u64 },
     BeginAgain { host: HostId, life: u64 },
     LeaseEnds { host: HostId, task: TaskId },
+    FreezeEnds { number: u64 },
     Leave { host: HostId, life: u64 },
     Join { host: HostId },
     Ask { number: u64, host: HostId, hops: u32 },
@@ -289,6 +293,7 @@ impl World {
             | Event::CheckNodes { host, .. } => *host,
             // The supervisor is another process.
             Event::LeaseEnds { .. }
+            | Event::FreezeEnds { .. }
             | Event::Stream { .. }
             | Event::ContainerEnds { .. }
             | Event::Ask { .. }
@@ -328,6 +333,7 @@ impl World {
             Event::Fault(fault) => self.fault(fault),
             Event::Join { host } => self.join(host),
             Event::LeaseEnds { host, task } => self.lease_ends(host, &task),
+            Event::FreezeEnds { number } => self.freeze_ends(number),
             Event::Ask { number, host, hops } => self.ask(number, host, hops),
             Event::TryAgain { number, attempt } => self.try_again(number, attempt),
             Event::Start { host } => self.boot(host),
@@ -489,6 +495,7 @@ impl World {
                 self.hosts[host.0].has_power = false;
                 let running: Vec<TaskId> = self.hosts[host.0].engine.running().cloned().collect();
                 running.iter().for_each(|task| self.write_volumes(task));
+                self.lose_freezes(host);
                 let watch = &mut self.watch;
                 self.hosts[host.0].engine.power_off(|task| watch.ended(task));
                 std::mem::take(&mut self.hosts[host.0].placed).into_keys().for_each(|key| watch.left(&key));

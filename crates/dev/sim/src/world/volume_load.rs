@@ -22,7 +22,7 @@ use crate::world::{Event, World};
 
 const ZONES: [&str; 2] = ["a", "b"];
 
-/// A fault that waits for a moment of a move.
+/// A fault that waits for a moment of a move, a backup, a restore or a standby.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ambush {
     pub(crate) stage: Stage,
@@ -83,6 +83,14 @@ fn any_service(hosts: usize, dice: &mut Dice) -> ServiceSpec {
     spec
 }
 
+pub(crate) fn any_ambush(stages: &[(Stage, &str)], dice: &mut Dice) -> Ambush {
+    let (stage, _) = stages[dice.below(stages.len())];
+    let victim = [Victim::Source, Victim::Target, Victim::Leader][dice.below(3)];
+    let blow = [Blow::Crash(Crash::Process), Blow::Crash(Crash::Power), Blow::Isolate][dice.below(3)];
+    let back_after = if dice.percent(50) { dice.millis(0, 100) } else { dice.millis(0, 4_000) };
+    Ambush { stage, victim, blow, back_after }
+}
+
 impl World {
     /// Returns a random request that concerns volumes.
     pub(crate) fn any_volume_wish(&mut self, view: &View) -> Wish {
@@ -124,13 +132,7 @@ impl World {
             22..45 => self.all_hosts().into_iter().for_each(|host| self.mend_volumes(host)),
             // Certificates would all expire at once.
             45..50 if !self.chores.is_on => self.fault(Fault::NextDay),
-            _ => {
-                let stage = Stage::ALL[dice.below(Stage::ALL.len())];
-                let victim = [Victim::Source, Victim::Target, Victim::Leader][dice.below(3)];
-                let blow = [Blow::Crash(Crash::Process), Blow::Crash(Crash::Power), Blow::Isolate][dice.below(3)];
-                let back_after = if dice.percent(50) { dice.millis(0, 100) } else { dice.millis(0, 4_000) };
-                self.ambush = Some(Ambush { stage, victim, blow, back_after });
-            }
+            _ => self.ambush = Some(any_ambush(&Stage::OF_MOVES, dice)),
         }
     }
 
@@ -143,8 +145,13 @@ impl World {
             Stage::LastRound => (Detail::Story, format!("{source} sends the rest of {name} to {target}")),
             Stage::Installed => (Detail::Story, format!("{target} has all of {name}")),
             Stage::Switched => (Detail::Story, format!("{name} has moved to {target}")),
+            _ => (Detail::Step, format!("{name}: {stage:?}")),
         };
         self.tell(detail, text);
+        self.spring_ambush(stage, source, target);
+    }
+
+    pub(crate) fn spring_ambush(&mut self, stage: Stage, source: HostId, target: HostId) {
         let Some(Ambush { victim, blow, back_after, .. }) = self.ambush.take_if(|ambush| ambush.stage == stage) else {
             return;
         };

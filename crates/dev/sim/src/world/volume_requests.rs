@@ -8,13 +8,14 @@ use skep_store::{Batch, Change, View};
 
 use crate::HostId;
 use crate::node_ids::{host_of, node_of};
-use crate::world::volumes::CHOICE;
+use crate::world::volumes::choice_label;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum VolumeAction {
     Move(HostId),
     /// Takes this host's copy as the data.
     Promote(HostId),
+    PromoteStandby,
     Forget,
 }
 
@@ -25,11 +26,12 @@ impl VolumeAction {
         let intent = match self {
             Self::Move(host) => Intent::MoveVolume { name, node: node(host)? },
             Self::Promote(host) => Intent::PromoteVolume { name, node: node(host)?, copy: None },
+            Self::PromoteStandby => Intent::PromoteVolume { name, node: String::new(), copy: None },
             Self::Forget => Intent::ForgetVolume { name },
         };
         let mut batch = admit(view, &Caller::OWNER, &intent, &Facts { now, ..Facts::default() }).ok()?.batch;
         for change in &mut batch.changes {
-            if let (Self::Promote(_) | Self::Forget, Change::Put(resource)) = (self, change) {
+            if let (Self::Promote(_) | Self::PromoteStandby | Self::Forget, Change::Put(resource)) = (self, change) {
                 label_choice(view, resource, number)?;
             }
         }
@@ -40,6 +42,7 @@ impl VolumeAction {
         match self {
             Self::Move(host) => format!("move {name} to {host}"),
             Self::Promote(host) => format!("promote the copy of {name} on {host}"),
+            Self::PromoteStandby => format!("promote the standby of {name}"),
             Self::Forget => format!("forget {name}"),
         }
     }
@@ -57,7 +60,7 @@ fn label_choice(view: &View, resource: &mut Resource, number: u64) -> Option<()>
         Home::Unused | Home::Forgotten | Home::EveryHost => number.to_string(),
     };
     let mut spec = volume.spec.clone();
-    spec.labels.insert(CHOICE.to_owned(), choice);
+    spec.labels.insert(choice_label(volume.name), choice);
     resource.body = Resource::with_status(volume.name, spec, volume.status.clone()).body;
     Some(())
 }

@@ -2,30 +2,46 @@
 //! that `skep_agent::volumes` decides.
 //!
 //! `disk` has the folders and their content, `containers` the tasks that write to them, `copying` the rounds of a
-//! move, and `records` follows the leader's records in the log. All of them show the invariants their `events`.
+//! move, and `mirroring` those of a standby. `jobs` and its `children` back up to a `target` and restore from it, with
+//! the `freezer`. `records`, `runs` and `replacements` follow the leader's records in the log. All of them show the
+//! invariants their `events`.
 
+mod children;
 mod containers;
 mod copying;
 mod disk;
 mod events;
+mod freezer;
+mod jobs;
+mod mirroring;
 mod records;
+mod replacements;
+mod runs;
+mod stage;
+mod target;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_agent::volumes::{Step, next_step, settled_removals};
 use skep_control::dispatch::Heard;
-use skep_model::TaskId;
 use skep_model::service::ServiceSpec;
 use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
+use skep_model::{TaskId, Timestamp};
+use skep_store::View;
 
 pub(crate) use self::containers::local_volumes;
 use self::copying::{Fetch, Round};
 use self::disk::VolumeDisk;
-pub(crate) use self::disk::{Folder, Writes};
-pub(crate) use self::events::{DataEvent, FirstHome, Mounter};
-pub(crate) use self::records::CHOICE;
+pub(crate) use self::disk::{Capture, Folder, Writes};
+pub(crate) use self::events::{CopyEvent, DataEvent, FirstHome, Mounter, Restored};
+use self::freezer::Freeze;
+use self::jobs::{Foreman, JobDue};
+use self::mirroring::{Mirrors, Update};
 use self::records::Records;
+pub(crate) use self::records::choice_label;
+pub(crate) use self::stage::Stage;
+pub(crate) use self::target::{Targets, recovery_key};
 use crate::HostId;
 use crate::dice::Dice;
 use crate::trace::Detail;
@@ -38,28 +54,27 @@ pub(crate) enum VolumeDue {
     /// The daemon takes its next step, and reports.
     Keep,
     Round(Round),
+    Update(Update),
+    Job(JobDue),
 }
 
-/// Moments of a move, in their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    /// The source has read a round while tasks run, and the data is in transit.
-    Copying,
-    /// The target waits for the last round.
-    CaughtUp,
-    /// The leader has decided to stop the tasks.
-    Stopping,
-    /// The source has read the last round, and the data is in transit.
-    LastRound,
-    /// The target has made its copy the volume, and has not reported that yet.
-    Installed,
-    /// The log names the target as the home.
-    Switched,
+/// Numbers of the operations that have succeeded, by volume.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tally {
+    pub moves: u64,
+    pub snapshots: u64,
+    pub restores: u64,
+    /// Promotions of a standby that the leader made by itself.
+    pub failovers: u64,
 }
 
-impl Stage {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Copying, Self::CaughtUp, Self::Stopping, Self::LastRound, Self::Installed, Self::Switched];
+impl std::ops::AddAssign for Tally {
+    fn add_assign(&mut self, other: Self) {
+        self.moves += other.moves;
+        self.snapshots += other.snapshots;
+        self.restores += other.restores;
+        self.failovers += other.failovers;
+    }
 }
 
 pub(crate) struct Volumes {
@@ -71,8 +86,16 @@ pub(crate) struct Volumes {
     records: Records,
     /// Last number that was given to a folder, a write or an attempt to copy.
     serial: u64,
-    /// Number of moves that have succeeded.
-    pub(crate) moves: u64,
+    pub(crate) targets: Targets,
+    /// The freezes of all hosts, by their numbers.
+    freezes: BTreeMap<u64, Freeze>,
+    /// The last stage of each run, by its name.
+    stages: BTreeMap<String, skep_model::backup::Stage>,
+    /// These three tables have facts about folders, by their ids.
+    restored: BTreeMap<u64, Restored>,
+    ended_standbys: BTreeMap<u64, (Capture, Timestamp)>,
+    written_at: BTreeMap<u64, Duration>,
+    pub(crate) tally: Tally,
 }
 
 /// A daemon's memory of volumes.
@@ -81,6 +104,8 @@ struct Keeper {
     /// The orders that a leader has sent to this daemon; `None` until one has.
     orders: Option<BTreeMap<String, VolumeOrder>>,
     fetches: BTreeMap<String, Fetch>,
+    mirrors: Mirrors,
+    foreman: Foreman,
     problems: BTreeMap<String, String>,
     /// The last report in the present session.
     reported: Option<HostVolumes>,
@@ -96,13 +121,24 @@ impl Volumes {
             mounters: BTreeMap::new(),
             records: Records::default(),
             serial: 0,
-            moves: 0,
+            targets: Targets::default(),
+            freezes: BTreeMap::new(),
+            stages: BTreeMap::new(),
+            restored: BTreeMap::new(),
+            ended_standbys: BTreeMap::new(),
+            written_at: BTreeMap::new(),
+            tally: Tally::default(),
         }
     }
 
     fn next_serial(&mut self) -> u64 {
         self.serial += 1;
         self.serial
+    }
+
+    /// Returns the newest view that any manager has had.
+    pub(crate) fn newest_view(&self) -> Option<View> {
+        self.records.view.clone()
     }
 
     /// Drops the memory of a daemon that has ended or has left the swarm.
@@ -130,7 +166,14 @@ impl World {
         match what {
             VolumeDue::Keep => self.keep_volumes(host),
             VolumeDue::Round(round) => self.round_due(host, round),
+            VolumeDue::Update(update) => self.update_due(host, update),
+            VolumeDue::Job(what) => self.job_due(host, what),
         }
+    }
+
+    pub(crate) fn show(&mut self, event: &CopyEvent<'_>) {
+        let holds = self.watch.copies(event);
+        self.check(holds);
     }
 
     /// Takes the orders in the assignments that a leader has just sent.
@@ -141,6 +184,7 @@ impl World {
             keeper.orders = Some(set.volumes.clone());
             self.wake_volumes(host);
         }
+        self.runs_came(host);
     }
 
     /// Sends the whole report, because a session has begun.
@@ -161,6 +205,7 @@ impl World {
         self.volumes.keepers[host.0].is_due = false;
         self.follow_fetch_orders(host);
         let seen = self.host_volumes(host);
+        self.follow_standby_orders(host, &seen);
         if let Some(orders) = self.volumes.keepers[host.0].orders.clone() {
             self.volumes.keepers[host.0].problems.clear();
             let mut steps = orders.iter().filter_map(|(name, order)| Some((name, next_step(name, order, &seen)?)));
@@ -184,6 +229,7 @@ impl World {
         HostVolumes {
             arriving: keeper.fetches.iter().map(|(name, fetch)| (name.clone(), fetch.arrival.clone())).collect(),
             problems: keeper.problems.clone(),
+            jobs: keeper.foreman.states.clone(),
             ..self.volumes.disks[host.0].report(|name| self.is_mounted(host, name))
         }
     }
@@ -201,7 +247,11 @@ impl World {
             Step::Create(_) => disk.create(name, serial),
             Step::Mark(marker) => disk.mark(name, marker),
             Step::SetAside => disk.set_aside(name, clock),
-            Step::BringBack { key, marker } => disk.bring_back(&key, marker),
+            Step::BringBack { key, marker } => {
+                disk.bring_back(&key, marker);
+                self.spring_ambush(Stage::BroughtBack, self.volumes.records.last_source(name).unwrap_or(host), host);
+            }
+            Step::EndStandby => self.end_standby(host, name),
             Step::Discard { key } => {
                 if let Some(folder) = disk.discard(&key) {
                     self.tell(Detail::Story, format!("{host} discards a copy of {name}"));

@@ -3,20 +3,27 @@
 
 mod acknowledged;
 mod addresses;
+mod histories;
 mod homes;
 mod jobs;
 mod members;
 mod newest_data;
 mod once;
+mod one_instant;
 mod one_leader;
 mod one_writer;
 mod orphans;
+mod passwords;
+mod pauses;
 mod places;
 mod ports;
 mod prefixes;
 mod quiet;
 mod replicas;
 mod restarts;
+mod restores;
+mod schedules;
+mod standbys;
 mod status_up;
 mod twice;
 
@@ -40,7 +47,7 @@ use crate::HostId;
 use crate::world::World;
 use crate::world::engine::Place;
 use crate::world::storage::Writer;
-use crate::world::volumes::DataEvent;
+use crate::world::volumes::{CopyEvent, DataEvent};
 
 /// Result of a check: `Ok` if the invariant holds, otherwise a sentence that says what is wrong.
 pub(crate) type Holds = Result<(), String>;
@@ -78,6 +85,10 @@ pub(crate) trait Invariant {
     }
 
     fn data(&mut self, _event: &DataEvent<'_>) -> Holds {
+        Ok(())
+    }
+
+    fn copies(&mut self, _event: &CopyEvent<'_>) -> Holds {
         Ok(())
     }
 
@@ -212,6 +223,7 @@ pub(crate) struct Settled {
     /// Running tasks, and all containers, on each host.
     pub(crate) running: BTreeMap<NodeId, Vec<TaskId>>,
     pub(crate) containers: BTreeMap<NodeId, Vec<TaskId>>,
+    /// The leader's clock.
     pub(crate) clock: Timestamp,
 }
 
@@ -250,6 +262,13 @@ impl Watch {
                 ("what may not run twice does not", Box::new(twice::Twice::default())),
                 ("storage has one writer", Box::new(one_writer::OneWriter)),
                 ("a volume loses no write", Box::new(newest_data::NewestData::default())),
+                ("copies of one moment show one instant", Box::new(one_instant::OneInstant::default())),
+                ("no task stays frozen beyond its limit", Box::new(pauses::Pauses)),
+                ("a host has only its own passwords", Box::new(passwords::Passwords::default())),
+                ("the target has what the history says", Box::new(histories::Histories::default())),
+                ("a schedule is kept", Box::new(schedules::Schedules::default())),
+                ("a restore is all or nothing", Box::new(restores::Restores::default())),
+                ("a standby is safe to promote", Box::new(standbys::Standbys::default())),
                 ("every reconcile of a settled world is empty", Box::new(quiet::Quiet)),
             ],
             entries: 0,
@@ -320,6 +339,10 @@ impl Watch {
         self.each(|invariant| invariant.data(event))
     }
 
+    pub(crate) fn copies(&mut self, event: &CopyEvent<'_>) -> Holds {
+        self.each(|invariant| invariant.copies(event))
+    }
+
     pub(crate) fn placed(&mut self, key: &Key, address: Ipv4Addr, node: &NodeId) -> Holds {
         let state = std::mem::take(&mut self.state);
         let holds = self.each(|invariant| invariant.placed(key, address, node, &state));
@@ -348,13 +371,15 @@ impl World {
                 .iter()
                 .map(|h| (h.node_id.clone(), h.engine.containers.keys().cloned().collect()))
                 .collect(),
-            clock: self.hosts[0].clock(self.now),
+            clock: self.hosts[self.leading_host().map_or(0, |host| host.0)].clock(self.now),
         };
         self.watch.settled(&settled)?;
         self.chores_settled()
     }
 }
 
+#[cfg(test)]
+mod backup_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! A volume with a home loses no acknowledged write (ADR 0027): no task writes to a copy that lacks one, its tasks run
 //! on one host at a time, and the last copy that has all of them is never discarded.
 //!
-//! Only a user can give data up, by promoting another copy, forgetting the volume or removing it. Tasks that got their
-//! node before such a choice, or before the migration, may go on with another copy until their host learns of it.
+//! Only a user can give data up, by promoting or restoring another copy, forgetting the volume or removing it. Tasks
+//! that got their node before such a choice, or before the migration, may go on with another copy until their host
+//! learns of it. An automatic promotion gives data up too, and excuses no task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,6 +70,11 @@ impl Invariant for NewestData {
             }
             DataEvent::Chosen { name, folder, earlier } => {
                 self.volumes.insert(name.to_owned(), Promise::of(folder, earlier.clone()));
+            }
+            DataEvent::FailedOver { name, folder } => {
+                if let Some(promise) = self.promise(name) {
+                    *promise = Promise::of(Some(folder), std::mem::take(&mut promise.excused));
+                }
             }
             DataEvent::Written { name, writer, folder, write, ref elsewhere } => {
                 let Some(promise) = self.promise(name) else { return Ok(()) };

@@ -11,7 +11,7 @@ use crate::world::volumes::{DataEvent, FirstHome, Folder, Mounter};
 
 const NAME: &str = "data";
 
-fn task(number: u128, host: usize) -> Mounter {
+pub(super) fn task(number: u128, host: usize) -> Mounter {
     Mounter {
         id: TaskId::from_bits(number),
         service: ServiceId::from_bits(1),
@@ -23,7 +23,7 @@ fn task(number: u128, host: usize) -> Mounter {
     }
 }
 
-fn folder(id: u64, writes: &[u64]) -> Folder {
+pub(super) fn folder(id: u64, writes: &[u64]) -> Folder {
     Folder { id, marker: None, writes: writes.iter().copied().collect() }
 }
 

@@ -1,7 +1,7 @@
 //! Containers that mount local volumes: the checks before they are created and started, and their writes.
 //!
-//! A running container writes when it starts, when it ends, and right after each round of a move has read its volume.
-//! Writes at other moments would show no further fault.
+//! A running container writes when it starts, when it ends, around a freeze, and whenever its volume is read. Writes at
+//! other moments would show no further fault.
 
 use skep_agent::volumes::may_use;
 use skep_model::TaskId;
@@ -71,15 +71,16 @@ impl World {
         }
     }
 
-    /// Lets a container write once to each of its volumes.
+    /// Lets a container write once to each of its volumes, unless it is frozen.
     pub(crate) fn write_volumes(&mut self, task: &TaskId) {
-        let Some(writer) = self.volumes.mounters.get(task).cloned() else { return };
+        let Some(writer) = self.volumes.mounters.get(task).filter(|_| !self.is_held(task)).cloned() else { return };
         for name in &writer.volumes {
             let write = self.volumes.next_serial();
             let elsewhere = self.all_hosts().into_iter().filter(|host| *host != writer.host);
             let elsewhere: Vec<Mounter> = elsewhere.flat_map(|host| self.writers(host, name).cloned()).collect();
             let Some(folder) = self.volumes.disks[writer.host.0].volumes.get_mut(name) else { continue };
             folder.writes.insert(write);
+            self.volumes.written_at.insert(folder.id, self.now);
             let holds = self.watch.data(&DataEvent::Written { name, writer: &writer, folder, write, elsewhere });
             self.check(holds);
         }

@@ -104,7 +104,7 @@ impl World {
         self.wake_volumes(host);
     }
 
-    fn is_served_by(&self, target: HostId, source: HostId, life: u64) -> bool {
+    pub(super) fn is_served_by(&self, target: HostId, source: HostId, life: u64) -> bool {
         self.lives(source, life) && self.hosts[source.0].frozen_until <= self.now && self.net.reaches(target, source)
     }
 

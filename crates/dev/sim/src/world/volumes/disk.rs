@@ -1,9 +1,10 @@
 //! A host's named volumes. Every change is atomic and durable, and the disk survives leaving the swarm.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy};
+use skep_model::volume::{HostVolumes, LocalVolume, Marker, SetAsideCopy, StandbyCopy};
 
 /// Content of a copy: the numbers of its writes. No number is used twice in a world.
 pub(crate) type Writes = BTreeSet<u64>;
@@ -28,6 +29,36 @@ impl Folder {
     }
 }
 
+/// The content that a folder had at one instant.
+#[derive(Clone, Debug)]
+pub(crate) struct Capture {
+    pub(crate) name: String,
+    /// Id of the folder that was read.
+    pub(crate) folder: u64,
+    pub(crate) writes: Writes,
+    /// True time of the reading.
+    pub(crate) at: Duration,
+}
+
+impl Capture {
+    pub(crate) fn of(name: &str, folder: &Folder, at: Duration) -> Self {
+        Self { name: name.to_owned(), folder: folder.id, writes: folder.writes.clone(), at }
+    }
+}
+
+pub(super) struct StandbyFolder {
+    pub(super) folder: Folder,
+    /// The last whole round, and its time by this host's clock.
+    pub(super) whole: Option<(Capture, Timestamp)>,
+}
+
+impl StandbyFolder {
+    fn report(&self) -> Option<StandbyCopy> {
+        let (marker, moment) = (self.folder.marker.clone()?, self.whole.as_ref().map(|(_, moment)| *moment));
+        Some(StandbyCopy { marker, moment, bytes: None, done_bytes: None, pause: None, problem: None })
+    }
+}
+
 struct SetAside {
     name: String,
     since: Timestamp,
@@ -38,6 +69,7 @@ struct SetAside {
 pub(super) struct VolumeDisk {
     pub(super) volumes: BTreeMap<String, Folder>,
     set_aside: BTreeMap<String, SetAside>,
+    pub(super) standbys: BTreeMap<String, StandbyFolder>,
     /// Volumes that the daemon cannot see for a while, by name.
     hidden: BTreeMap<String, Folder>,
     /// Names of volumes whose data is on a server.
@@ -62,6 +94,7 @@ impl VolumeDisk {
             volumes: self.volumes.iter().map(volume).chain(self.external.iter().map(external)).collect(),
             set_aside: self.set_aside.iter().map(copy).collect(),
             removed: self.removed.clone(),
+            standbys: self.standbys.iter().filter_map(|(name, copy)| Some((name.clone(), copy.report()?))).collect(),
             ..HostVolumes::default()
         }
     }
@@ -77,7 +110,8 @@ impl VolumeDisk {
     /// Returns every folder that has data of this name, whether or not a container can mount it.
     pub(super) fn copies<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Folder> {
         let set_aside = self.set_aside.values().filter(move |copy| copy.name == name).map(|copy| &copy.folder);
-        self.volumes.get(name).into_iter().chain(self.hidden.get(name)).chain(set_aside)
+        let standby = self.standbys.get(name).map(|standby| &standby.folder);
+        self.volumes.get(name).into_iter().chain(self.hidden.get(name)).chain(set_aside).chain(standby)
     }
 
     /// Creates the volume, unless it exists.
@@ -95,6 +129,11 @@ impl VolumeDisk {
         if let Some(folder) = self.volumes.remove(name) {
             self.keep(SetAside { name: name.to_owned(), since, folder });
         }
+    }
+
+    /// Adds a copy that was never the volume here. It replaces none that has its key.
+    pub(super) fn add_set_aside(&mut self, name: &str, folder: Folder, since: Timestamp) {
+        self.keep(SetAside { name: name.to_owned(), since, folder });
     }
 
     fn keep(&mut self, copy: SetAside) {

@@ -17,14 +17,19 @@ use crate::trace::Detail;
 use crate::world::World;
 use crate::world::storage::Kind;
 
-/// Label of a volume's record, which tells a user's decision from the leader's. It names the last request that promoted
-/// a copy or forgot the data: `NUMBER`, or `NUMBER HOST KEY`. The key is empty for a volume without a marker.
-pub(crate) const CHOICE: &str = "choice";
+/// Returns the label of a volume's record that tells a user's decision from the leader's. It names the last
+/// request that promoted a copy or forgot the data: `NUMBER`, or `NUMBER HOST KEY`. The key is empty for a volume
+/// without a marker.
+pub(crate) fn choice_label(name: &str) -> String {
+    format!("choice-{name}")
+}
 
 #[derive(Default)]
 pub(super) struct Records {
-    /// Index of the newest view that was seen.
-    index: u64,
+    /// The newest view that was seen.
+    pub(super) view: Option<View>,
+    /// The host that was each volume's home before its data was last replaced.
+    pub(super) sources: BTreeMap<String, HostId>,
     /// All tasks that ever had a node.
     placed: BTreeSet<TaskId>,
     /// The tasks with a node, and the last serial number, at the migration.
@@ -35,7 +40,8 @@ pub(super) struct Records {
 #[derive(Default)]
 struct Record {
     version: u64,
-    choice: Option<String>,
+    /// All choices so far. A restore can bring the label of an old one back.
+    choices: BTreeSet<String>,
     status: VolumeStatus,
     had_a_home: bool,
 }
@@ -49,10 +55,10 @@ impl World {
                 records.note(task);
             }
         }
-        if view.index() <= records.index {
+        if records.view.as_ref().is_some_and(|newest| view.index() <= newest.index()) {
             return;
         }
-        records.index = view.index();
+        records.view = Some(view.clone());
         if events.is_none() {
             records.note_all(view);
         }
@@ -71,23 +77,26 @@ impl World {
                 self.volumes.records.known.insert(volume.name.to_owned(), new);
             }
         }
+        self.follow_runs(view);
+        self.show_state();
     }
 
     fn record_changed(&mut self, view: &View, volume: &Stored<'_, Volume>, old: &Record) -> Record {
         let (name, status) = (volume.name, volume.status);
-        let choice = volume.spec.labels.get(CHOICE).cloned();
-        let is_chosen = choice.is_some() && choice != old.choice;
+        let choice = volume.spec.labels.get(&choice_label(name)).filter(|choice| !old.choices.contains(*choice));
         self.tell_of_record(name, &old.status, status);
-        if let Some(choice) = choice.as_ref().filter(|_| is_chosen) {
+        let is_replaced = self.follow_replacement(view, volume, &old.status, choice.is_some());
+        if let Some(choice) = choice {
             self.chosen(view, name, choice);
         } else if status.home == Home::EveryHost {
             let holds = self.watch.data(&DataEvent::EveryHost { name });
             self.check(holds);
-        } else if let Some(node) = status.home.node().filter(|_| !old.had_a_home) {
+        } else if let Some(node) = status.home.node().filter(|_| !old.had_a_home && !is_replaced) {
             self.first_home(view, name, node);
         }
-        let had_a_home = old.had_a_home || is_chosen || status.home.node().is_some();
-        Record { version: volume.meta.version, choice, status: status.clone(), had_a_home }
+        let had_a_home = old.had_a_home || choice.is_some() || status.home.node().is_some();
+        let choices = old.choices.iter().chain(choice).cloned().collect();
+        Record { version: volume.meta.version, choices, status: status.clone(), had_a_home }
     }
 
     fn tell_of_record(&mut self, name: &str, old: &VolumeStatus, new: &VolumeStatus) {
@@ -98,7 +107,7 @@ impl World {
         }
         match (source, home, &old.moving) {
             (Some(source), Some(home), Some(_)) if old.moved_at != new.moved_at => {
-                self.volumes.moves += 1;
+                self.volumes.tally.moves += 1;
                 self.move_reaches(Stage::Switched, name, source, home);
             }
             (_, Some(home), _) if old.home.node() != new.home.node() => {
@@ -173,6 +182,15 @@ impl Volumes {
 }
 
 impl Records {
+    pub(super) fn last_source(&self, name: &str) -> Option<HostId> {
+        self.sources.get(name).copied()
+    }
+
+    pub(super) fn placed_so_far(&mut self, view: &View) -> &BTreeSet<TaskId> {
+        self.note_all(view);
+        &self.placed
+    }
+
     fn note(&mut self, task: &Task) {
         if task.node_id.is_some() && !task.spec.container.mounts.is_empty() {
             self.placed.insert(task.id.clone());
