@@ -3,6 +3,7 @@
 //! Each function compares the leader's order with the host's own report of its disk. The caller takes steps only for
 //! orders that a leader has sent to this daemon, never for those that it read from the disk.
 
+pub mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -22,17 +23,22 @@ pub enum Step {
     SetAside,
     /// Make a copy that is set aside the volume, with this marker.
     BringBack { key: String, marker: Marker },
+    /// End the standby's rounds, and set its last whole state aside under its marker. Without one, delete it.
+    EndStandby,
     /// Delete a copy that is set aside.
     Discard { key: String },
 }
 
 /// Returns the next step for the volume `name`. The caller takes it, reads the disk again and asks for the next.
 pub fn next_step(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> Option<Step> {
+    if standby::must_end(name, order, disk) {
+        return Some(Step::EndStandby);
+    }
     let for_duty = match &order.duty {
         Duty::Keep { epoch, origin: Some(origin), labels, .. } => {
             settle(name, order.marker(*epoch), origin, labels, disk)
         }
-        Duty::Release { up_to } => {
+        Duty::Release { up_to } | Duty::Standby { up_to, .. } => {
             let is_outdated = |marker: &&Marker| marker.id == order.id && marker.epoch <= *up_to;
             disk.marker(name).filter(is_outdated).map(|_| Step::SetAside)
         }
@@ -60,6 +66,12 @@ fn settle(name: &str, marker: Marker, origin: &Origin, labels: &Labels, disk: &H
         (Origin::FirstUse | Origin::Empty | Origin::Existing, Some(_)) => Some(Step::Mark(marker)),
         (Origin::FirstUse | Origin::Empty | Origin::Existing, None) => Some(Step::Create(labels.clone())),
     }
+}
+
+/// Whether [`Step::SetAside`] waits until no container runs with the volume. Another copy takes its place, and such a
+/// container would go on writing to the old one.
+pub fn is_replaced(order: &VolumeOrder) -> bool {
+    matches!(order.duty, Duty::Keep { origin: Some(Origin::SetAside(_)), .. })
 }
 
 /// Returns the records of removed volumes that the leader has acted on, so that the host can drop them.

@@ -1,6 +1,8 @@
 //! Messages inside the envelopes. Fields are encoded by name, so that a new one does not break an older peer.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -306,12 +308,35 @@ pub enum Question {
     InUse(Vec<(String, Vec<String>)>),
 }
 
-/// Request of a move's target to the volume's home.
+/// Request of a move's target, or of a standby's host, to the volume's home.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CopyRequest {
     pub name: String,
-    /// The volume's id, and the epoch of the move.
+    /// The volume's id, and the epoch of the move or the standby.
     pub marker: Marker,
+}
+
+/// Message of a standby's host to the home, during one update.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum UpdateRequest {
+    /// Has the markers of the standbys, by the volume's name.
+    Begin(BTreeMap<String, Marker>),
+    /// The live rounds are done.
+    Freeze,
+    /// A last round has failed.
+    GiveUp,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum UpdateAnswer {
+    /// The last rounds may begin.
+    Frozen,
+    /// The writers stood still until the home had read all volumes. Only after this may the update be committed.
+    Thawed { pause: Duration },
+    /// The home has thawed early, because a round failed or the standby's host gave up or fell silent.
+    Abandoned,
+    /// The freeze did not hold. The text is for the user.
+    Failed(String),
 }
 
 /// The part of a volume that is not in its files.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_model::VolumeId;
-use skep_model::volume::{Grant, LocalVolume, SetAsideCopy};
+use skep_model::volume::{Grant, LocalVolume, SetAsideCopy, StandbyCopy};
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn order(duty: Duty) -> VolumeOrder {
 }
 
 fn keep(origin: Option<Origin>) -> VolumeOrder {
-    order(Duty::Keep { epoch: 5, origin, labels: Labels::new(), grant: None })
+    order(Duty::Keep { epoch: 5, origin, labels: Labels::new(), grant: None, standby: None })
 }
 
 fn disk_with(marker: Option<Marker>) -> HostVolumes {
@@ -68,6 +68,40 @@ fn a_host_gives_up_only_a_copy_that_the_leader_knows() {
     }
 }
 
+fn standby(epoch: u64) -> VolumeOrder {
+    order(Duty::Standby {
+        from: None,
+        epoch,
+        group: BTreeSet::from(["db".to_owned()]),
+        every: Duration::from_secs(60),
+        labels: Labels::new(),
+        images: Vec::new(),
+        up_to: 2,
+    })
+}
+
+#[test]
+fn a_standby_ends_under_any_other_order_and_before_any_other_step() {
+    let copy =
+        StandbyCopy { marker: marker(3), moment: None, bytes: None, done_bytes: None, pause: None, problem: None };
+    let disk = HostVolumes { standbys: BTreeMap::from([("db".to_owned(), copy)]), ..HostVolumes::default() };
+    assert_eq!(next_step("db", &standby(3), &disk), None);
+    assert_eq!(next_step("files", &standby(4), &disk), None);
+    let of_another_volume = VolumeOrder { id: VolumeId::from_bits(2), ..standby(3) };
+    let promoted = keep(Some(Origin::SetAside(marker(3).key())));
+    let released = order(Duty::Release { up_to: 1 });
+    for ending in [standby(4), of_another_volume, promoted, released, keep(Some(Origin::Empty))] {
+        assert_eq!(next_step("db", &ending, &disk), Some(Step::EndStandby), "{ending:?}");
+    }
+}
+
+#[test]
+fn an_old_home_that_becomes_the_standby_sets_its_data_aside() {
+    assert_eq!(next_step("db", &standby(3), &disk_with(Some(marker(2)))), Some(Step::SetAside));
+    assert_eq!(next_step("db", &standby(3), &disk_with(Some(marker(4)))), None);
+    assert!(may_use("db", Some(&standby(3)), Some(&marker(3))).is_err());
+}
+
 #[test]
 fn an_order_discards_only_copies_of_its_own_volume() {
     let discarding = VolumeOrder { discard: BTreeSet::from(["old".to_owned()]), ..keep(None) };
@@ -90,6 +124,6 @@ fn a_task_starts_only_on_the_copy_with_its_homes_epoch() {
     assert!(may_use("db", None, Some(&marker(5))).is_err());
     let stop_within = Some(Duration::from_secs(1));
     let grant = Some(Grant { node: "n2".parse().unwrap(), epoch: 6, services: BTreeSet::new(), stop_within });
-    let sealed = order(Duty::Keep { epoch: 5, origin: None, labels: Labels::new(), grant });
+    let sealed = order(Duty::Keep { epoch: 5, origin: None, labels: Labels::new(), grant, standby: None });
     assert!(may_use("db", Some(&sealed), Some(&marker(5))).unwrap_err().contains("being moved"));
 }

@@ -54,7 +54,7 @@ pub(super) struct Arrivals {
 fn fetched_marker(order: &VolumeOrder) -> Option<Marker> {
     match order.duty {
         Duty::Fetch { epoch, .. } => Some(order.marker(epoch)),
-        Duty::Keep { .. } | Duty::Release { .. } => None,
+        Duty::Keep { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
     }
 }
 

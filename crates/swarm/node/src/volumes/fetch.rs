@@ -3,33 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use skep_agent::spec::PullRequest;
-use skep_cluster::message::{CopyRequest, VolumeDescription};
-use skep_cluster::transport::{Connection, pack, unpack};
+use skep_cluster::message::CopyRequest;
 use skep_engine::volume::VolumeStore;
 use skep_mirror::{Progress, Receiver, RoundKind, RoundSummary};
 use skep_model::NodeId;
-use skep_model::cluster::GOSSIP_PORT;
-use skep_model::error::sentence;
 use skep_model::volume::{ArrivalState, Duty, ImagePull, Marker, VolumeOrder};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Code, Status};
 
+use super::link::{self, Failure};
 use super::orders::FreshOrders;
 use super::pace;
-use super::pipe::{IN_FLIGHT, Pipe, cause};
+use super::pipe::Pipe;
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
 
 /// Limit of live rounds at a time on one host, which bounds its memory. A last round never waits for a turn.
 pub(super) const ROUNDS_AT_ONCE: usize = 4;
-/// Time limit for the home's first answer. It may wait five seconds for its grant.
-const OPEN_DEADLINE: Duration = Duration::from_secs(10);
 /// Pauses before new attempts after a broken connection. Together they outlast a restart of the home's daemon.
 const RETRY_PAUSES: [Duration; 4] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
@@ -50,34 +43,6 @@ pub(super) struct Fetch {
     pub(super) images: Vec<ImagePull>,
     pub(super) report: Arc<dyn Fn(ArrivalState) + Send + Sync>,
     pub(super) cancel: CancellationToken,
-}
-
-enum Failure {
-    /// The connection failed, and a new one may work.
-    Broken(String),
-    /// The text is for the user.
-    Final(String),
-}
-
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        match status.code() {
-            Code::FailedPrecondition => Self::Final(status.message().to_owned()),
-            _ => Self::Broken(cause(&status)),
-        }
-    }
-}
-
-impl From<skep_mirror::Error> for Failure {
-    fn from(error: skep_mirror::Error) -> Self {
-        match error {
-            skep_mirror::Error::Connection(cause) => Self::Broken(cause.to_string()),
-            skep_mirror::Error::NoRoom { .. } | skep_mirror::Error::NoInodes { .. } => {
-                Self::Final(format!("{error}; free some space there, or choose another node"))
-            }
-            _ => Self::Final(error.to_string()),
-        }
-    }
 }
 
 fn is_last(order: Option<&VolumeOrder>) -> bool {
@@ -175,12 +140,7 @@ impl Fetch {
     /// connection may have broken while it was idle.
     async fn pause_after_break(&self, cause: &str, kind: RoundKind, earlier_failures: usize) -> Result<(), String> {
         let pauses: &[Duration] = if kind == RoundKind::Live { &RETRY_PAUSES } else { &[Duration::ZERO] };
-        let pause = pauses.get(earlier_failures).ok_or_else(|| {
-            format!(
-                "cannot copy from the volume's home: {cause}; check that its daemon runs, and that this node reaches \
-                 it on port {GOSSIP_PORT}/tcp"
-            )
-        })?;
+        let pause = pauses.get(earlier_failures).ok_or_else(|| Failure::Broken(cause.to_owned()).into_text())?;
         self.unless_last(sleep(*pause)).await?;
         tracing::warn!(volume = self.name, node.id = %self.from, cause, "connecting to a volume's home again");
         Ok(())
@@ -211,33 +171,18 @@ impl Fetch {
             summary.map(|summary| (receiver, summary))
         };
         let copied = skep_os::in_background("fetch-volume", copy).await;
-        let lost = || Failure::Final("the thread of the copy ended; see the daemon's log on the target".to_owned());
-        let (receiver, summary) = copied.ok_or_else(lost)??;
+        let (receiver, summary) = copied.ok_or_else(Failure::lost_thread)??;
         *link = Some(receiver);
         Ok(summary)
     }
 
     async fn connect(&self) -> Result<Receiver<Pipe>, Failure> {
-        let address = self.member.addresses().get(&self.from).map(|address| format!("{address}:{GOSSIP_PORT}"));
-        let address = address.ok_or_else(|| Failure::Broken("its address is not known".to_owned()))?;
-        let connection = Connection::for_bulk(&self.from, &address, self.member.tls())
-            .map_err(|error| Failure::Final(sentence(&error)))?;
-        let (outgoing, requests) = mpsc::channel(IN_FLIGHT);
-        let request = pack(&CopyRequest { name: self.name.clone(), marker: self.marker.clone() });
-        let open = async {
-            let requests = futures_util::stream::iter([request]).chain(ReceiverStream::new(requests));
-            let mut incoming = connection.volumes().mirror(requests).await?.into_inner();
-            let first = incoming.next().await.ok_or_else(|| Status::unavailable("it closed the connection"))??;
-            Ok::<_, Status>((unpack::<VolumeDescription>(&first)?, incoming))
-        };
-        let opened = self.cancel.run_until_cancelled(timeout(OPEN_DEADLINE, Box::pin(open))).await.and_then(Result::ok);
-        let (description, incoming) = opened.ok_or_else(|| Failure::Broken("it does not answer".to_owned()))??;
-
-        let stream = Pipe::new(incoming.boxed(), outgoing, self.cancel.clone());
+        let request = CopyRequest { name: self.name.clone(), marker: self.marker.clone() };
+        let (description, stream) = link::open(&self.member, &self.from, &request, &self.cancel).await?;
         let (store, name, marker) = (self.store.clone(), self.name.clone(), self.marker.clone());
         skep_os::blocking(move || {
-            let staged = store.stage(&name, &marker, description.created_at, description.labels);
-            Ok(Receiver::new(&staged.map_err(|error| Failure::Final(sentence(&error)))?, stream)?)
+            let staged = store.stage(&name, &marker, description.created_at, description.labels)?;
+            Ok(Receiver::new(&staged, stream)?)
         })
         .await
     }

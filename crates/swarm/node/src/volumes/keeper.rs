@@ -11,12 +11,16 @@ use skep_engine::volume::{VolumeError, VolumeStore};
 use skep_model::error::sentence;
 use skep_model::volume::HostVolumes;
 use skep_os::{blocking, in_background};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::arrivals::Arrivals;
+use super::images::Images;
+use super::jobs::SurveyRequest;
 use super::orders::{FreshOrders, Orders};
 use super::report;
 use super::sizes::{Measured, Sizes};
+use super::standbys::Standbys;
 use super::steps::Steps;
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
@@ -34,6 +38,10 @@ pub(super) struct Keeper {
     look_again_at: Option<Instant>,
     steps: Steps,
     arrivals: Arrivals,
+    standbys: Standbys,
+    images: Images,
+    /// Requests that wait for the next survey that succeeds.
+    survey_requests: Vec<SurveyRequest>,
     sizes: Sizes,
     measuring: JoinSet<Option<Vec<Measured>>>,
 }
@@ -48,7 +56,10 @@ async fn sleep_until(at: Option<Instant>) {
 impl Keeper {
     pub(super) fn new(member: Arc<Member>, store: VolumeStore, executor: Arc<EngineExecutor>) -> Self {
         Self {
-            arrivals: Arrivals::new(member.clone(), store.clone(), executor),
+            arrivals: Arrivals::new(member.clone(), store.clone(), executor.clone()),
+            standbys: Standbys::new(member.clone(), store.clone()),
+            images: Images::new(executor),
+            survey_requests: Vec::new(),
             member,
             store,
             orders: None,
@@ -60,7 +71,7 @@ impl Keeper {
         }
     }
 
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, mut survey_requests: mpsc::Receiver<SurveyRequest>) {
         let mut orders = FreshOrders(self.member.assignments());
         let mut changes = self.store.changes();
         let mut must_look = true;
@@ -78,6 +89,11 @@ impl Keeper {
             must_look = tokio::select! {
                 biased;
                 Some(news) = self.arrivals.news() => self.arrivals.take(news).await,
+                Some(news) = self.standbys.news() => self.standbys.take(news),
+                Some(request) = survey_requests.recv() => {
+                    self.survey_requests.push(request);
+                    true
+                }
                 Some(measured) = self.measuring.join_next() => {
                     self.sizes.note(measured.ok().flatten().unwrap_or_default(), Instant::now());
                     // A folder that has vanished is noticed here, too.
@@ -103,15 +119,19 @@ impl Keeper {
         self.disk = Some(disk.clone());
         if let Some(orders) = &self.orders {
             self.arrivals.follow(orders, &disk);
+            self.standbys.follow(orders, &disk);
+            self.images.follow(orders);
         }
         self.publish();
+        self.survey_requests.drain(..).for_each(|request| _ = request.send(()));
 
         let rest = report::look_again_after(&disk, self.orders.as_ref().unwrap_or(&Orders::new()));
         self.look_again_at = rest.map(|rest| Instant::now() + rest);
         let Some(orders) = self.orders.clone() else { return Ok(false) };
         let (store, mut steps) = (self.store.clone(), std::mem::take(&mut self.steps));
+        let ready_to_end = self.standbys.ready_to_end();
         let (steps, has_acted, forgotten) = blocking(move || {
-            let has_acted = steps.pass(&store, &orders, &disk);
+            let has_acted = steps.pass(&store, &orders, &disk, &ready_to_end);
             let forgotten = settled_removals(&orders, &disk).iter().try_for_each(|marker| store.forget_removal(marker));
             (steps, has_acted, forgotten)
         })
@@ -134,8 +154,11 @@ impl Keeper {
         let Some(disk) = self.disk.as_deref() else { return };
         let mut new = HostVolumes { arriving: self.arrivals.states(), problems: self.steps.problems(), ..disk.clone() };
         self.sizes.fill_in(&mut new);
+        self.standbys.fill_in(&mut new);
         report::limit(&mut new, self.orders.as_ref().unwrap_or(&Orders::new()));
         self.member.volume_report().send_if_modified(|sent| {
+            // `jobs::relay` writes this table.
+            new.jobs = sent.as_ref().map(|sent| sent.jobs.clone()).unwrap_or_default();
             let is_changed = sent.as_deref() != Some(&new);
             *sent = Some(Arc::new(new));
             is_changed

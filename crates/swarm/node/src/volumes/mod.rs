@@ -3,20 +3,29 @@
 //! ```text
 //! assignments --orders--> keeper --steps--> engine's volumes --survey--> report --> session
 //!                           +--> fetch ==== pipe, port 7946 ====> serve, on the volume's home
+//!                           +--> standbys --> update ==== pipes and a line ====> serve and freeze (ADR 0031)
 //! ```
 //!
 //! Read first: `keeper`. `agent_loop/volume_gate.rs` keeps containers off the wrong copy.
 
 mod arrivals;
 mod fetch;
+mod freeze;
+mod images;
+mod jobs;
 mod keeper;
+mod line;
+mod link;
 mod orders;
 mod pace;
 mod pipe;
+mod replicas;
 mod report;
 mod serve;
 mod sizes;
+mod standbys;
 mod steps;
+mod update;
 mod writers;
 
 use std::sync::Arc;
@@ -42,7 +51,7 @@ impl Volumes {
         Self { engine, executor, sharing }
     }
 
-    /// Returns the service with which the targets of moves read this host's volumes.
+    /// Returns the service with which the targets of moves and the hosts of standbys read this host's volumes.
     pub(crate) fn service(&self) -> VolumesServer<Source> {
         VolumesServer::new(Source::new(self.engine.clone(), self.sharing.clone()))
     }
@@ -50,10 +59,12 @@ impl Volumes {
     /// Follows the member's orders and reports to its leader, until it stops.
     pub(crate) fn keep(&self, member: &Arc<Member>) {
         let keeper = Keeper::new(member.clone(), self.engine.volumes().clone(), self.executor.clone());
-        member.spawn(Box::pin(keeper.run()));
+        let (surveys, survey_requests) = tokio::sync::mpsc::channel(1);
+        member.spawn(Box::pin(keeper.run(survey_requests)));
+        member.spawn(jobs::relay(member.job_states().subscribe(), member.volume_report().clone(), surveys));
     }
 
-    /// Deletes the unfinished copies of a host that has left its swarm. Its volumes keep their markers.
+    /// Deletes the unfinished copies of a host that has left its swarm. Its volumes and standbys stay.
     pub(crate) async fn discard_arriving(&self) {
         let store = self.engine.volumes().clone();
         let discard = move || store.staged()?.iter().try_for_each(|key| store.discard_staged(key));

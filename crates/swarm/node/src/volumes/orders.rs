@@ -37,7 +37,8 @@ impl FreshOrders {
         self.wait(|orders| is_wanted(orders.and_then(|orders| orders.get(name)))).await;
     }
 
-    async fn wait(&mut self, is_wanted: impl Fn(Option<&Orders>) -> bool) {
+    /// Returns when the orders, or their absence, are as wanted.
+    pub(super) async fn wait(&mut self, is_wanted: impl Fn(Option<&Orders>) -> bool) {
         let is_closed = self.0.wait_for(|assignments| is_wanted(fresh(assignments))).await.is_err();
         if is_closed {
             // The member has stopped, which cancels the caller.

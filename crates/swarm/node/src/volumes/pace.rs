@@ -1,4 +1,5 @@
-//! Decides how many rounds a move takes before its tasks are stopped, and how often the copy is refreshed after that.
+//! Decides how many rounds a copy takes before its writers are stopped or frozen, and how often a move's copy is
+//! refreshed after that.
 
 use std::time::Duration;
 

@@ -42,7 +42,7 @@ pub(super) fn wait<T>(runtime: &Handle, cancel: &CancellationToken, work: impl F
     runtime.block_on(async {
         tokio::select! {
             biased;
-            () = cancel.cancelled() => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the move has ended")),
+            () = cancel.cancelled() => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the copy has ended")),
             done = work => Ok(done),
         }
     })

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_agent::backups::JobStates;
+use skep_model::backup::JobState;
 use skep_model::volume::{ArrivalState, Duty, HostVolumes, MAX_REPORTED};
 
 use super::orders::Orders;
@@ -35,11 +37,28 @@ pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
     keep_first(&mut report.set_aside, |_, copy| (!orders.contains_key(&copy.name), std::cmp::Reverse(copy.since)));
     keep_first(&mut report.arriving, |name, _| name.to_owned());
     keep_first(&mut report.problems, |name, _| name.to_owned());
+    keep_first(&mut report.standbys, |name, _| !orders.contains_key(name));
     report.removed = std::mem::take(&mut report.removed).into_iter().take(MAX_REPORTED).collect();
     report.problems.values_mut().for_each(shorten);
+    report.standbys.values_mut().filter_map(|copy| copy.problem.as_mut()).for_each(shorten);
     report.volumes.values_mut().for_each(|volume| shorten(&mut volume.stack));
     for arrival in report.arriving.values_mut() {
         if let ArrivalState::Failed(text) = &mut arrival.state {
+            shorten(text);
+        }
+    }
+}
+
+/// Keeps [`MAX_REPORTED`] jobs of all runs together.
+pub(super) fn limit_jobs(states: &mut JobStates) {
+    let mut room = MAX_REPORTED;
+    states.retain(|_, jobs| {
+        *jobs = std::mem::take(jobs).into_iter().take(room).collect();
+        room -= jobs.len();
+        !jobs.is_empty()
+    });
+    for state in states.values_mut().flat_map(BTreeMap::values_mut) {
+        if let JobState::Failed(text) = state {
             shorten(text);
         }
     }
@@ -56,13 +75,13 @@ pub(super) fn look_again_after(disk: &HostVolumes, orders: &Orders) -> Option<Du
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::{LocalVolume, VolumeOrder};
+    use skep_model::volume::{LocalVolume, StandbyCopy, VolumeOrder};
     use skep_model::{Labels, VolumeId};
 
     use super::*;
 
     fn keep() -> VolumeOrder {
-        let duty = Duty::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None };
+        let duty = Duty::Keep { epoch: 1, origin: None, labels: Labels::new(), grant: None, standby: None };
         VolumeOrder { id: VolumeId::from_bits(1), duty, discard: [].into() }
     }
 
@@ -77,6 +96,26 @@ mod tests {
         assert_eq!(report.volumes.len(), MAX_REPORTED);
         assert!(report.volumes.contains_key("marked") && report.volumes.contains_key("ordered"));
         assert_eq!(report.problems["ordered"].len(), 999);
+    }
+
+    #[test]
+    fn standbys_and_jobs_are_limited_too() {
+        let long = "x".repeat(2 * MAX_TEXT_BYTES);
+        let names = || (0..MAX_REPORTED).map(|number| format!("data-{number}")).chain(["ordered".to_owned()]);
+        let problem = Some(long.clone());
+        let copy =
+            StandbyCopy { marker: keep().marker(1), moment: None, bytes: None, done_bytes: None, pause: None, problem };
+        let mut report =
+            HostVolumes { standbys: names().map(|name| (name, copy.clone())).collect(), ..Default::default() };
+        limit(&mut report, &Orders::from([("ordered".to_owned(), keep())]));
+        assert_eq!(report.standbys.len(), MAX_REPORTED);
+        assert_eq!(report.standbys["ordered"].problem.as_deref(), Some(&long[..MAX_TEXT_BYTES]));
+
+        let jobs: BTreeMap<_, _> = names().map(|name| (name, JobState::Failed(long.clone()))).collect();
+        let mut states = JobStates::from([("first".to_owned(), jobs.clone()), ("second".to_owned(), jobs)]);
+        limit_jobs(&mut states);
+        assert_eq!(Vec::from_iter(states.values().map(BTreeMap::len)), [MAX_REPORTED]);
+        assert_eq!(states["first"]["data-0"], JobState::Failed(long[..MAX_TEXT_BYTES].to_owned()));
     }
 
     #[test]

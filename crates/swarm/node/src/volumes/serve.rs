@@ -1,17 +1,20 @@
-//! The source of a move: lets the node that the leader's grant names read a volume, for as long as the grant lasts.
+//! The home's side of a move or a standby: lets the node that the leader's grant names read a volume, for as long as the
+//! grant lasts.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use skep_cluster::message::{CopyRequest, VolumeDescription};
+use skep_agent::volumes::standby;
+use skep_cluster::message::{CopyRequest, UpdateRequest, VolumeDescription};
 use skep_cluster::transport::proto::{Envelope, volumes_server};
 use skep_cluster::transport::{pack, unpack};
 use skep_engine::Engine;
-use skep_mirror::RoundKind;
+use skep_mirror::{Hooks, RoundKind};
 use skep_model::NodeId;
 use skep_model::volume::{Duty, Grant, VolumeOrder};
 use skep_os::locked;
@@ -22,6 +25,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::freeze::{Turn, Turns, UpdateCall};
+use super::line::{self, Incoming};
 use super::orders::FreshOrders;
 use super::pipe::{self, IN_FLIGHT, Pipe};
 use super::writers;
@@ -29,6 +34,7 @@ use crate::sharing::Sharing;
 
 /// Time to wait for the caller's request, and for an order that the target has got before this host.
 const ORDER_DEADLINE: Duration = Duration::from_secs(5);
+const NOT_GRANTED: &str = "the leader has not told it of this copy";
 
 pub(crate) struct Source {
     engine: Engine,
@@ -36,6 +42,7 @@ pub(crate) struct Source {
     sharing: Arc<Sharing>,
     /// Ends the copy that is being served, by the volume's name. A new call replaces it: its connection is broken.
     serving: Mutex<BTreeMap<String, CancellationToken>>,
+    turns: Turns,
 }
 
 /// A target's call for one volume.
@@ -47,12 +54,66 @@ struct Call {
     request: Arc<CopyRequest>,
 }
 
-impl Source {
-    pub(super) fn new(engine: Engine, sharing: Arc<Sharing>) -> Self {
-        Self { engine, sharing, serving: Mutex::default() }
+/// The checks around the rounds of a call. They run on its thread.
+struct Rounds {
+    call: Call,
+    root: PathBuf,
+    /// Identity of the folder that is being read.
+    opened: Option<(u64, u64)>,
+    turns: Turns,
+    turn: Option<Turn>,
+    runtime: Handle,
+    cancel: CancellationToken,
+}
+
+/// Returns the numbers of a folder's device and inode.
+fn identity(folder: &Path) -> Option<(u64, u64)> {
+    std::fs::metadata(folder).ok().map(|status| (status.dev(), status.ino()))
+}
+
+impl Rounds {
+    fn wait(&self, check: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+        pipe::wait(&self.runtime, &self.cancel, check).map_err(|error| error.to_string())?
     }
 
-    fn take_turn(&self, name: &str) -> CancellationToken {
+    /// The call keeps its folder open, and would go on reading one that somebody has deleted or replaced.
+    fn check_folder(&self) -> Result<(), String> {
+        self.wait(self.call.check_data())?;
+        if identity(&self.root) != self.opened {
+            return Err(format!("the folder of the volume {} was replaced during the copy", self.call.request.name));
+        }
+        Ok(())
+    }
+}
+
+impl Hooks for Rounds {
+    fn before_round(&mut self, kind: RoundKind) -> Result<(), String> {
+        let name = &self.call.request.name;
+        match (self.call.is_for_standby(), kind) {
+            (true, RoundKind::Live) => self.check_folder(),
+            (true, RoundKind::Last) => {
+                let turn = self.turns.take(name).ok_or_else(|| format!("the freeze of the volume {name} has ended"))?;
+                self.turn = Some(turn);
+                Ok(())
+            }
+            (false, _) => self.wait(self.call.clear(kind)).and_then(|()| self.check_folder()),
+        }
+    }
+
+    /// The check of a standby's last round comes after the thaw, because it can wait for the disk.
+    fn after_reading(&mut self, _: RoundKind) -> Result<(), String> {
+        let Some(turn) = self.turn.take() else { return Ok(()) };
+        turn.has_read_all();
+        self.check_folder()
+    }
+}
+
+impl Source {
+    pub(super) fn new(engine: Engine, sharing: Arc<Sharing>) -> Self {
+        Self { engine, sharing, serving: Mutex::default(), turns: Turns::default() }
+    }
+
+    fn replace_call(&self, name: &str) -> CancellationToken {
         let cancel = CancellationToken::new();
         let mut serving = locked(&self.serving);
         serving.retain(|_, cancel| !cancel.is_cancelled());
@@ -70,13 +131,29 @@ fn grant_for<'a>(order: Option<&'a VolumeOrder>, caller: &NodeId, request: &Copy
 }
 
 impl Call {
-    /// Waits until this call's grant, or its absence, is as wanted.
+    fn has_standby_grant(&self, order: Option<&VolumeOrder>) -> bool {
+        order.is_some_and(|order| standby::grant_for(order, &self.caller, &self.request.marker).is_some())
+    }
+
+    fn is_for_standby(&self) -> bool {
+        self.has_standby_grant(self.orders.of(&self.request.name).as_ref())
+    }
+
+    /// Waits until this call has the grant of a move or of a standby, or until it has neither.
+    async fn until_granted_is(&self, wanted: bool) {
+        let is_granted = |order: Option<&VolumeOrder>| {
+            grant_for(order, &self.caller, &self.request).is_some() || self.has_standby_grant(order)
+        };
+        self.orders.clone().until(&self.request.name, |order| is_granted(order) == wanted).await;
+    }
+
+    /// Waits until the grant of this call's move, or its absence, is as wanted.
     async fn until(&self, is_wanted: impl Fn(Option<&Grant>) -> bool) {
         let is_wanted = |order: Option<&VolumeOrder>| is_wanted(grant_for(order, &self.caller, &self.request));
         self.orders.clone().until(&self.request.name, is_wanted).await;
     }
 
-    /// Checks that the folder on this disk is the volume's data. Otherwise the move would replace the data with it.
+    /// Checks that the folder on this disk is the volume's data. Otherwise the copy would replace the data with it.
     async fn check_data(&self) -> Result<(), String> {
         let name = &self.request.name;
         let (store, own_name) = (self.engine.volumes().clone(), name.clone());
@@ -93,7 +170,7 @@ impl Call {
         ))
     }
 
-    /// Returns once a round may begin. The error is for the user.
+    /// Returns once a round of a move may begin. The error is for the user.
     async fn clear(&self, kind: RoundKind) -> Result<(), String> {
         let name = &self.request.name;
         let is_ready = |grant: &Grant| kind == RoundKind::Live || grant.stop_within.is_some();
@@ -105,22 +182,25 @@ impl Call {
             ));
         };
         let stop_within = grant.stop_within.filter(|_| kind == RoundKind::Last);
-        writers::await_end(&self.engine, &self.orders.0, name, &grant, stop_within).await?;
-        self.check_data().await
+        writers::await_end(&self.engine, &self.orders.0, name, &grant, stop_within).await
     }
 
     /// Serves rounds until the target hangs up or the grant goes. Dropping the future ends the thread, too.
-    async fn serve(self, root: PathBuf, stream: Pipe, cancel: CancellationToken) {
+    async fn serve(self, root: PathBuf, stream: Pipe, turns: Turns, cancel: CancellationToken) {
         let _ends_thread = cancel.clone().drop_guard();
-        let (call, runtime) = (self.clone(), Handle::current());
-        let before_round =
-            move |kind| pipe::wait(&runtime, &cancel, call.clear(kind)).map_err(|error| error.to_string())?;
-        let serving = skep_os::in_background("serve-volume", move || skep_mirror::serve(&root, stream, before_round));
+        let serving = {
+            let (call, runtime) = (self.clone(), Handle::current());
+            skep_os::in_background("serve-volume", move || {
+                let opened = identity(&root);
+                let rounds = Rounds { call, root: root.clone(), opened, turns, turn: None, runtime, cancel };
+                skep_mirror::serve(&root, stream, rounds)
+            })
+        };
         tokio::select! {
             served = serving => if let Some(Err(error)) = served {
                 tracing::info!(volume = self.request.name, node.id = %self.caller, %error, "stopped sending a volume");
             },
-            () = self.until(|grant| grant.is_none()) => {}
+            () = self.until_granted_is(false) => {}
         }
     }
 }
@@ -128,6 +208,7 @@ impl Call {
 #[tonic::async_trait]
 impl volumes_server::Volumes for Source {
     type MirrorStream = BoxStream<'static, Result<Envelope, Status>>;
+    type UpdateStream = BoxStream<'static, Result<Envelope, Status>>;
 
     async fn mirror(&self, request: Request<Streaming<Envelope>>) -> Result<Response<Self::MirrorStream>, Status> {
         let (member, caller) = self.sharing.admit(&request)?;
@@ -140,8 +221,8 @@ impl volumes_server::Volumes for Source {
             caller: caller.node_id,
             request: Arc::new(request),
         };
-        if timeout(ORDER_DEADLINE, call.until(|grant| grant.is_some())).await.is_err() {
-            return Err(Status::permission_denied("the leader has not told it of this move"));
+        if timeout(ORDER_DEADLINE, call.until_granted_is(true)).await.is_err() {
+            return Err(Status::permission_denied(NOT_GRANTED));
         }
         call.check_data().await.map_err(Status::failed_precondition)?;
         let name = &call.request.name;
@@ -150,10 +231,32 @@ impl volumes_server::Volumes for Source {
         let description = pack(&VolumeDescription { created_at: volume.created_at, labels: volume.labels });
 
         let (outgoing, answers) = mpsc::channel(IN_FLIGHT);
-        let cancel = self.take_turn(name);
+        let cancel = self.replace_call(name);
         let stream = Pipe::new(incoming.boxed(), outgoing, cancel.clone());
-        member.spawn(call.serve(volume.mountpoint, stream, cancel));
+        member.spawn(call.serve(volume.mountpoint, stream, self.turns.clone(), cancel));
         Ok(Response::new(futures_util::stream::iter([description]).chain(ReceiverStream::new(answers)).map(Ok).boxed()))
+    }
+
+    async fn update(&self, request: Request<Streaming<Envelope>>) -> Result<Response<Self::UpdateStream>, Status> {
+        let (member, caller) = self.sharing.admit(&request)?;
+        let mut incoming = Incoming(request.into_inner().boxed());
+        let Ok(Ok(UpdateRequest::Begin(volumes))) = timeout(ORDER_DEADLINE, incoming.receive(ORDER_DEADLINE)).await
+        else {
+            return Err(Status::invalid_argument("no volume is named"));
+        };
+        let call = UpdateCall {
+            engine: self.engine.clone(),
+            orders: FreshOrders(member.assignments()),
+            turns: self.turns.clone(),
+            caller: caller.node_id,
+            volumes,
+        };
+        if timeout(ORDER_DEADLINE, call.until_granted_is(true)).await.is_err() {
+            return Err(Status::permission_denied(NOT_GRANTED));
+        }
+        let (outgoing, answers) = line::outgoing();
+        member.spawn(Box::pin(call.serve(incoming, outgoing)));
+        Ok(Response::new(answers.map(Ok).boxed()))
     }
 }
 
@@ -170,7 +273,7 @@ mod tests {
         let grant = Grant { node: target.clone(), epoch: 4, services: [].into(), stop_within: None };
         let order = |grant| VolumeOrder {
             id: id.clone(),
-            duty: Duty::Keep { epoch: 3, origin: None, labels: Labels::new(), grant },
+            duty: Duty::Keep { epoch: 3, origin: None, labels: Labels::new(), grant, standby: None },
             discard: [].into(),
         };
         let is_served = |order: Option<&VolumeOrder>, caller: &NodeId, id: &VolumeId, epoch| {

@@ -1,12 +1,12 @@
 //! Takes the steps that `agent::volumes` asks for, and spaces out those that fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use skep_agent::volumes::{Step, next_step};
+use skep_agent::volumes::{Step, is_replaced, next_step};
 use skep_engine::volume::{VolumeError, VolumeStore};
 use skep_model::error::sentence;
-use skep_model::volume::HostVolumes;
+use skep_model::volume::{HostVolumes, VolumeOrder};
 
 use super::orders::Orders;
 
@@ -14,6 +14,9 @@ use super::orders::Orders;
 const PASS_TIME: Duration = Duration::from_millis(50);
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LONGEST_RETRY: Duration = Duration::from_secs(10);
+/// Time for which a volume that is to be replaced may stay in use before that is reported. Its tasks are being stopped,
+/// and the default grace period is 10 s.
+const STOP_TIME: Duration = Duration::from_secs(15);
 
 /// The last step of a volume. If it is needed again it has failed, or something has undone it.
 struct Attempt {
@@ -21,6 +24,8 @@ struct Attempt {
     delay: Duration,
     retry_at: Instant,
     error: Option<String>,
+    /// Time of the first attempt, if the step waits for containers to stop.
+    waits_since: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -30,9 +35,18 @@ pub(super) struct Steps {
 
 impl Steps {
     /// Takes the next step of the volumes that have one. Returns false if none was due. Blocks.
-    pub(super) fn pass(&mut self, store: &VolumeStore, orders: &Orders, disk: &HostVolumes) -> bool {
+    ///
+    /// A standby is ended only if its name is in `ready_to_end`.
+    pub(super) fn pass(
+        &mut self,
+        store: &VolumeStore,
+        orders: &Orders,
+        disk: &HostVolumes,
+        ready_to_end: &BTreeSet<String>,
+    ) -> bool {
+        let steps = orders.iter().filter_map(|(name, order)| Some((name, next_step(name, order, disk)?)));
         let needed: BTreeMap<&String, Step> =
-            orders.iter().filter_map(|(name, order)| Some((name, next_step(name, order, disk)?))).collect();
+            steps.filter(|(name, step)| *step != Step::EndStandby || ready_to_end.contains(*name)).collect();
         self.attempts.retain(|name, attempt| needed.get(name) == Some(&attempt.step));
         let began = Instant::now();
         let mut has_acted = false;
@@ -41,17 +55,29 @@ impl Steps {
                 break;
             }
             let earlier = self.attempts.get(name);
-            if earlier.is_some_and(|earlier| earlier.retry_at > began) {
+            let waited_since = earlier.and_then(|earlier| earlier.waits_since);
+            let is_early = earlier.is_some_and(|earlier| earlier.retry_at > began);
+            // A step that waits for a container is tried in each pass, because the container's end causes one.
+            if is_early && waited_since.is_none() {
                 continue;
             }
-            let error = take(store, name, &step).err().map(|error| sentence(&error));
+            let outcome = take(store, name, &orders[name], &step);
+            let waits = step == Step::SetAside && matches!(outcome, Err(VolumeError::Conflict(_)));
+            if waits && is_early {
+                continue;
+            }
+            let waits_since = waits.then(|| waited_since.unwrap_or(began));
+            let is_overdue = waits_since.is_none_or(|since| since.elapsed() > STOP_TIME);
+            let error = outcome.err().filter(|_| is_overdue).map(|error| sentence(&error));
             match &error {
+                None if waits => {}
                 None => tracing::debug!(volume = name, ?step, "changed a volume for the leader"),
                 Some(_) if earlier.is_some_and(|earlier| earlier.error == error) => {}
                 Some(error) => tracing::warn!(volume = name, ?step, error, "cannot change a volume for the leader"),
             }
             let delay = earlier.map_or(FIRST_RETRY, |earlier| LONGEST_RETRY.min(earlier.delay * 2));
-            self.attempts.insert(name.clone(), Attempt { step, delay, retry_at: Instant::now() + delay, error });
+            let retry_at = Instant::now() + delay;
+            self.attempts.insert(name.clone(), Attempt { step, delay, retry_at, error, waits_since });
             has_acted = true;
         }
         has_acted
@@ -67,42 +93,76 @@ impl Steps {
     }
 }
 
-fn take(store: &VolumeStore, name: &str, step: &Step) -> Result<(), VolumeError> {
+fn take(store: &VolumeStore, name: &str, order: &VolumeOrder, step: &Step) -> Result<(), VolumeError> {
     match step {
         Step::Create(labels) => store.create_anew(name, labels.clone()),
         Step::Mark(marker) => store.mark(name, marker),
+        Step::SetAside if is_replaced(order) => store.set_aside_unused(name),
         Step::SetAside => store.set_aside(name),
         Step::BringBack { key, marker } => store.bring_back(name, key, marker),
+        Step::EndStandby => store.end_standby(name),
         Step::Discard { key } => store.discard(key),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use skep_model::volume::{Duty, Origin, VolumeOrder};
-    use skep_model::{Labels, VolumeId};
+    use skep_engine::volume::Access;
+    use skep_model::volume::{Duty, Origin};
+    use skep_model::{Labels, Timestamp, VolumeId};
 
     use super::*;
+
+    fn keep(epoch: u64, origin: Origin) -> VolumeOrder {
+        let duty = Duty::Keep { epoch, origin: Some(origin), labels: Labels::new(), grant: None, standby: None };
+        VolumeOrder { id: VolumeId::from_bits(1), duty, discard: [].into() }
+    }
+
+    fn settle(steps: &mut Steps, store: &VolumeStore, orders: &Orders, ready_to_end: &[&str]) {
+        let ready_to_end = ready_to_end.iter().map(|name| (*name).to_owned()).collect();
+        while steps.pass(store, orders, &store.survey(&[].into()).unwrap(), &ready_to_end) {}
+    }
+
+    #[tokio::test]
+    async fn a_standby_becomes_the_data_once_it_is_recovered_and_the_volume_in_its_way_is_unused() {
+        let root = tempfile::tempdir().unwrap();
+        let store = VolumeStore::open(root.path(), skep_image::no_events()).await.unwrap();
+        let standby = keep(2, Origin::Empty).marker(2);
+        store.prepare_standby("data", &standby, Labels::new()).unwrap();
+        store.commit_standbys(&[("data".to_owned(), 0)].into(), Timestamp(1), Duration::ZERO).unwrap();
+        store.create_anew("data", Labels::new()).unwrap();
+        store.mount("data", "container", Access::Write, None).await.unwrap();
+        let orders = Orders::from([("data".to_owned(), keep(3, Origin::SetAside(standby.key())))]);
+
+        let mut steps = Steps::default();
+        settle(&mut steps, &store, &orders, &[]);
+        assert!(store.standby_folder("data").is_ok());
+        settle(&mut steps, &store, &orders, &["data"]);
+        assert!(store.standby_folder("data").is_err() && steps.problems().is_empty());
+        assert_eq!(store.marker("data"), None);
+
+        store.unmount("data", "container").await.unwrap();
+        settle(&mut steps, &store, &orders, &[]);
+        assert_eq!(store.marker("data"), Some(orders["data"].marker(3)));
+    }
 
     #[tokio::test]
     async fn a_failing_step_is_reported_and_retried_later_and_holds_up_no_other_volume() {
         let root = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(root.path(), skep_image::no_events()).await.unwrap();
-        let duty = Duty::Keep { epoch: 1, origin: Some(Origin::FirstUse), labels: Labels::new(), grant: None };
-        let order = VolumeOrder { id: VolumeId::from_bits(1), duty, discard: [].into() };
+        let order = keep(1, Origin::FirstUse);
         let orders = Orders::from(["blocked", "free"].map(|name| (name.to_owned(), order.clone())));
         let obstacle = root.path().join("volumes/blocked");
         std::fs::write(&obstacle, "not a folder").unwrap();
-        let settle = |steps: &mut Steps| while steps.pass(&store, &orders, &store.survey(&[].into()).unwrap()) {};
 
         let mut steps = Steps::default();
-        settle(&mut steps);
+        settle(&mut steps, &store, &orders, &[]);
         assert_eq!((store.marker("blocked"), store.marker("free")), (None, Some(order.marker(1))));
         assert_eq!(Vec::from_iter(steps.problems().into_keys()), ["blocked"]);
 
         std::fs::remove_file(&obstacle).unwrap();
         steps.attempts.get_mut("blocked").unwrap().retry_at = Instant::now();
-        settle(&mut steps);
+        settle(&mut steps, &store, &orders, &[]);
         assert_eq!(store.marker("blocked"), Some(order.marker(1)));
         assert_eq!((steps.problems().len(), steps.retry_at()), (0, None));
     }

@@ -35,7 +35,7 @@ impl VolumeStore {
         self.inner.changes.send_replace(());
     }
 
-    /// Reads the volumes, the copies that are set aside and the records of removals, without sizes. Blocks.
+    /// Reads the volumes, the copies that are set aside, the standbys and the records of removals. Blocks.
     ///
     /// A volume whose data has vanished is left out. The names in `expected` are looked for even if they are
     /// anonymous, or were missing when the daemon started.
@@ -55,6 +55,7 @@ impl VolumeStore {
             volumes: volumes.collect(),
             set_aside: self.set_aside_copies()?,
             removed: self.removed_markers()?,
+            standbys: self.standbys()?,
             ..HostVolumes::default()
         })
     }

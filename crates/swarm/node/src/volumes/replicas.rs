@@ -1,0 +1,235 @@
+//! The standbys of one group on this host's disk, and the rounds that update them. Everything here blocks.
+//!
+//! Each standby that is whole has a journal during an update. The store's record decides for all of them whether the
+//! update counts, so a crash at any point leaves them at one moment.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+use skep_engine::volume::{StandbyFolder, VolumeStore};
+use skep_mirror::{Progress, Receiver, RoundKind};
+use skep_model::Timestamp;
+use tokio_util::sync::CancellationToken;
+
+use super::link::Failure;
+use super::pace;
+
+/// Takes the progress of a volume's first copy.
+pub(super) type ShowProgress<'a> = &'a (dyn Fn(&str, Progress) + Sync);
+
+struct Replica<S> {
+    name: String,
+    folder: StandbyFolder,
+    receiver: Receiver<S>,
+    bytes: u64,
+}
+
+/// After an error, drop this and call [`recover`] for each volume.
+pub(super) struct Replicas<S> {
+    store: VolumeStore,
+    replicas: Vec<Replica<S>>,
+    /// Ends the streams, so that one volume's failure does not wait for the others.
+    stop: CancellationToken,
+}
+
+/// Brings a standby to its last committed update. No [`Replicas`] may have it open.
+pub(super) fn recover(store: &VolumeStore, name: &str) -> Result<StandbyFolder, Failure> {
+    let folder = store.standby_folder(name)?;
+    skep_mirror::recover(&folder.data, &folder.journal, folder.committed)?;
+    Ok(folder)
+}
+
+impl<S: Read + Write> Replica<S> {
+    fn is_whole(&self) -> bool {
+        self.folder.committed > 0
+    }
+
+    fn round(&mut self, kind: RoundKind, show: Option<ShowProgress<'_>>) -> Result<(), Failure> {
+        let show = show.filter(|_| !self.is_whole());
+        let summary = self.receiver.round(kind, &mut |progress| {
+            if let Some(show) = show {
+                show(&self.name, progress);
+            }
+        })?;
+        self.bytes = summary.total_bytes;
+        Ok(())
+    }
+}
+
+impl<S: Read + Write + Send> Replicas<S> {
+    /// `streams` lead to the home, by the volume's name.
+    pub(super) fn open(
+        store: VolumeStore,
+        streams: Vec<(String, S)>,
+        stop: CancellationToken,
+    ) -> Result<Self, Failure> {
+        let mut replicas = Vec::new();
+        for (name, stream) in streams {
+            let folder = recover(&store, &name)?;
+            let receiver = Receiver::new(&folder.data, stream)?;
+            replicas.push(Replica { name, folder, receiver, bytes: 0 });
+        }
+        Ok(Self { store, replicas, stop })
+    }
+
+    /// Begins an update, and copies while the writers run until more rounds would not shorten the freeze.
+    pub(super) fn catch_up(&mut self, show: ShowProgress<'_>) -> Result<(), Failure> {
+        for replica in &mut self.replicas {
+            // The receiver would go on writing to the folder that it has opened.
+            if self.store.standby_folder(&replica.name)? != replica.folder {
+                return Err(Failure::Broken(format!("the standby of the volume {} was made anew", replica.name)));
+            }
+            if replica.is_whole() {
+                replica.receiver.begin_update(&replica.folder.journal, replica.folder.committed + 1)?;
+            }
+        }
+        let mut rounds = Vec::new();
+        while pace::is_another_round_useful(&rounds) {
+            let began = Instant::now();
+            self.round(RoundKind::Live, rounds.is_empty().then_some(show))?;
+            rounds.push(began.elapsed());
+        }
+        Ok(())
+    }
+
+    /// Copies the rest, and syncs it. The writers must be frozen.
+    pub(super) fn finish(&mut self) -> Result<(), Failure> {
+        self.round(RoundKind::Last, None)
+    }
+
+    /// Makes the update count. The freeze must have held.
+    pub(super) fn commit(&mut self, moment: Timestamp, pause: Duration) -> Result<(), Failure> {
+        let sizes: BTreeMap<_, _> = self.replicas.iter().map(|replica| (replica.name.clone(), replica.bytes)).collect();
+        self.store.commit_standbys(&sizes, moment, pause)?;
+        for replica in &mut self.replicas {
+            if replica.is_whole() {
+                replica.receiver.commit()?;
+            }
+            replica.folder.committed += 1;
+        }
+        Ok(())
+    }
+
+    /// Copies all volumes at once, so that the freeze lasts only as long as the slowest takes.
+    fn round(&mut self, kind: RoundKind, show: Option<ShowProgress<'_>>) -> Result<(), Failure> {
+        let stop = &self.stop;
+        let outcomes: Vec<Result<(), Failure>> = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for replica in &mut self.replicas {
+                let round = move || replica.round(kind, show).inspect_err(|_| stop.cancel());
+                let thread = std::thread::Builder::new().name("update-standby".to_owned()).spawn_scoped(scope, round);
+                threads.push(thread.inspect_err(|_| stop.cancel()).ok());
+            }
+            let outcomes = threads.into_iter().map(|thread| thread?.join().ok());
+            outcomes.map(|outcome| outcome.unwrap_or_else(|| Err(Failure::lost_thread()))).collect()
+        });
+        // One volume's failure breaks the streams of the others.
+        let failures = outcomes.into_iter().filter_map(Result::err);
+        failures.min_by_key(|failure| matches!(failure, Failure::Broken(_))).map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use skep_model::volume::Marker;
+    use skep_model::{Labels, VolumeId};
+
+    use super::*;
+
+    const NAMES: [&str; 2] = ["data", "wal"];
+
+    fn marker() -> Marker {
+        Marker { id: VolumeId::from_bits(1), epoch: 2 }
+    }
+
+    /// A home and a standby of two volumes, each of which has one file.
+    struct Hosts {
+        root: tempfile::TempDir,
+        store: VolumeStore,
+    }
+
+    impl Hosts {
+        async fn new() -> Self {
+            let root = tempfile::tempdir().unwrap();
+            let store = VolumeStore::open(root.path(), skep_image::no_events()).await.unwrap();
+            for name in NAMES {
+                std::fs::create_dir(root.path().join(name)).unwrap();
+                store.prepare_standby(name, &marker(), Labels::new()).unwrap();
+            }
+            Self { root, store }
+        }
+
+        /// The home refuses the last round of the volume `refused`.
+        fn connect(&self, refused: Option<&'static str>) -> Replicas<UnixStream> {
+            let streams = NAMES.map(|name| {
+                let (near, far) = UnixStream::pair().unwrap();
+                let source = self.root.path().join(name);
+                let consent = move |kind: RoundKind| match kind {
+                    RoundKind::Last if refused == Some(name) => Err("refused".to_owned()),
+                    RoundKind::Last | RoundKind::Live => Ok(()),
+                };
+                std::thread::spawn(move || skep_mirror::serve(&source, far, consent));
+                (name.to_owned(), near)
+            });
+            Replicas::open(self.store.clone(), streams.into(), CancellationToken::new()).unwrap()
+        }
+
+        /// Writes `text` on the home, and copies it without a commit.
+        fn copy(&self, replicas: &mut Replicas<UnixStream>, text: &str) -> Result<(), Failure> {
+            NAMES.iter().for_each(|name| std::fs::write(self.root.path().join(name).join("file"), text).unwrap());
+            replicas.catch_up(&|_, _| {})?;
+            replicas.finish()
+        }
+
+        fn recovered(&self) -> [String; 2] {
+            NAMES.map(|name| std::fs::read_to_string(recover(&self.store, name).unwrap().data.join("file")).unwrap())
+        }
+    }
+
+    #[tokio::test]
+    async fn an_update_that_fails_for_one_volume_is_undone_for_all() {
+        let hosts = Hosts::new().await;
+        let mut replicas = hosts.connect(None);
+        for text in ["first", "second", "third"] {
+            hosts.copy(&mut replicas, text).unwrap();
+            replicas.commit(Timestamp(1), Duration::ZERO).unwrap();
+        }
+        drop(replicas);
+        let failure = hosts.copy(&mut hosts.connect(Some("wal")), "fourth").unwrap_err();
+        assert_eq!(failure.into_text(), "refused");
+        assert_eq!(hosts.recovered(), ["third"; 2]);
+    }
+
+    #[tokio::test]
+    async fn a_standby_whose_folder_has_vanished_is_not_updated_over_the_old_connection() {
+        let hosts = Hosts::new().await;
+        let mut replicas = hosts.connect(None);
+        hosts.copy(&mut replicas, "first").unwrap();
+        replicas.commit(Timestamp(1), Duration::ZERO).unwrap();
+        std::fs::rename(hosts.store.standby_folder("wal").unwrap().data, hosts.root.path().join("away")).unwrap();
+        hosts.store.prepare_standby("wal", &marker(), Labels::new()).unwrap();
+        assert!(hosts.copy(&mut replicas, "second").unwrap_err().into_text().contains("wal was made anew"));
+    }
+
+    #[tokio::test]
+    async fn after_a_crash_the_record_alone_decides_whether_an_update_counts() {
+        let hosts = Hosts::new().await;
+        let mut replicas = hosts.connect(None);
+        hosts.copy(&mut replicas, "first").unwrap();
+        replicas.commit(Timestamp(1), Duration::ZERO).unwrap();
+        hosts.copy(&mut replicas, "unrecorded").unwrap();
+        drop(replicas);
+        assert_eq!(hosts.recovered(), ["first"; 2]);
+
+        let mut replicas = hosts.connect(None);
+        hosts.copy(&mut replicas, "recorded").unwrap();
+        let sizes = NAMES.map(|name| (name.to_owned(), 0)).into();
+        hosts.store.commit_standbys(&sizes, Timestamp(2), Duration::ZERO).unwrap();
+        replicas.replicas[0].receiver.commit().unwrap();
+        drop(replicas);
+        assert_eq!(hosts.recovered(), ["recorded"; 2]);
+    }
+}
