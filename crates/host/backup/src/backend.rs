@@ -25,6 +25,8 @@ pub(crate) struct Backend {
     unindexed: Mutex<Vec<Id>>,
     /// A failed read does not fail the job: rustic_core does without an earlier snapshot that it cannot read.
     last_read_error: Mutex<Option<Error>>,
+    /// The snapshot of the job's last pass. It stays in memory, as the parent of the next pass.
+    provisional: Mutex<Option<(Id, Bytes)>>,
 }
 
 impl Backend {
@@ -36,6 +38,7 @@ impl Backend {
             locked_until: Mutex::default(),
             unindexed: Mutex::default(),
             last_read_error: Mutex::default(),
+            provisional: Mutex::default(),
         }
     }
 
@@ -49,7 +52,7 @@ impl Backend {
     }
 
     pub(crate) fn ids(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
-        self.watch.check()?;
+        self.watch.step()?;
         if kind == FileType::Config {
             let config = self.store.read(&self.path(kind, &Id::default()), None)?;
             return Ok(config.map(|config| (Id::default(), config.len() as u32)).into_iter().collect());
@@ -59,7 +62,7 @@ impl Backend {
     }
 
     pub(crate) fn get(&self, kind: FileType, id: &Id, range: Option<Range<u64>>) -> Result<Bytes> {
-        self.watch.check()?;
+        self.watch.step()?;
         let path = self.path(kind, id);
         let data =
             self.store.read(&path, range.clone())?.ok_or_else(|| Error::damaged(format!("{path} is missing")))?;
@@ -121,7 +124,7 @@ impl Backend {
     }
 
     fn check_may_change(&self) -> Result<()> {
-        self.watch.check()?;
+        self.watch.step()?;
         self.check_lock().map_err(|error| self.watch.fail(error))
     }
 
@@ -157,7 +160,11 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.noting(self.get(kind, id, None))
+        let provisional = locked(&self.provisional).clone();
+        match provisional {
+            Some((held, content)) if kind == FileType::Snapshot && held == *id => Ok(content),
+            _ => self.noting(self.get(kind, id, None)),
+        }
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, _cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
@@ -171,12 +178,13 @@ impl ReadBackend for Backend {
 }
 
 impl WriteBackend for Backend {
-    /// Drops snapshots. rustic_core writes one even if it has skipped files, so `backup.rs` writes it after its checks.
+    /// Holds snapshots back. rustic_core writes one even if it has skipped files, so `backup.rs` writes the real one.
     fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
-        match kind {
-            FileType::Snapshot => Ok(()),
-            _ => self.put(kind, id, content.slice()).map_err(to_rustic),
+        if kind == FileType::Snapshot {
+            *locked(&self.provisional) = Some((*id, content.slice().concat().into()));
+            return Ok(());
         }
+        self.put(kind, id, content.slice()).map_err(to_rustic)
     }
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {

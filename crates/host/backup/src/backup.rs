@@ -1,147 +1,98 @@
 //! A backup: rustic_core stores the data, and the snapshot is written last, if nothing has failed.
 
-use std::io::Read;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
-use rustic_core::repofile::{SnapshotFile, SnapshotId};
-use rustic_core::{BackupOptions, FileType, TreeId};
+use rustic_core::FileType;
+use rustic_core::repofile::SnapshotId;
+use skep_model::Timestamp;
+use skep_model::backup::{Consistency, check_word};
 
+use crate::archive::{Archived, Parent, Pass, archive};
+use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::hook::Dump;
-use crate::job::{Backup, Outcome, Phase, Repository, Source};
+use crate::input::Input;
+use crate::job::{Backup, Event, Outcome, Phase, Progress, Repository, Source};
 use crate::lock::{Access, Lock};
 use crate::repository::Session;
-use crate::snapshot::{Consistency, DATA_FOLDER, Snapshot};
+use crate::scratch::Scratch;
+use crate::snapshot::{self, DATA_FOLDER};
 use crate::store::Store;
-use crate::target::check_word;
-use crate::walk::Volume;
-use crate::watch::Watch;
-
-/// Type of an uncompressed tree in a pack's header.
-const TREE_BLOB: u8 = 1;
-const MAX_DETAILS_BYTES: usize = 256 << 10;
-
-enum Input {
-    Volume(Volume),
-    Dump(Box<Dump>, PathBuf),
-}
+use crate::volume::Volume;
+use crate::{hook, paused};
 
 pub(crate) fn save(
     store: Arc<dyn Store>,
     repository: &Repository,
     backup: &Backup,
-    hook_output: Box<dyn Read + Send>,
-    watch: &Watch,
+    input: Input,
+    context: &Context,
 ) -> Result<Outcome> {
-    let draft = draft(backup)?;
-    let input = match &backup.source {
-        Source::Paused { folder } => Input::Volume(Volume::open(folder, true, watch)?),
-        Source::Live { folder } => Input::Volume(Volume::open(folder, false, watch)?),
-        Source::Hook { file_name } => {
-            check_word("file name", file_name, "._-")?;
-            let dump = Dump::new(file_name, draft.time.timestamp(), hook_output, watch);
-            Input::Dump(Box::new(dump), PathBuf::from("/").join(file_name))
+    snapshot::check_details(&backup.details)?;
+    let writer = Writer { store, repository, backup, context };
+    match &backup.source {
+        Source::Paused { folder, scratch } => {
+            let volume = Volume::open(folder, &context.watch)?;
+            let scratch = Scratch::beside(folder, scratch)?;
+            let save = |session: &Session| paused::save(session, volume, scratch, input, context);
+            writer.write(Consistency::Paused, Box::new(save))
         }
-    };
-    let session = Session::open_or_create(store, repository, watch, backup.create)?;
-    let lock = Lock::take(&session, Access::Shared)?;
-    let saved = archive(&session, &input, draft).and_then(|file| commit(&session, &lock, file));
-    saved.map_err(|error| {
-        let error = watch.fail(error);
-        // The next prune removes the packs that stay.
-        let _ = lock.confirm().and_then(|()| session.backend.abandon_packs());
-        error
-    })
+        Source::Live { folder, moment } => {
+            snapshot::check_moment(*moment)?;
+            let volume = Volume::open(folder, &context.watch)?;
+            let save = |session: &Session| Ok((context.in_background(|| save_live(session, volume))?, *moment));
+            writer.write(Consistency::Live, Box::new(save))
+        }
+        Source::Hook { file_name, moment } => {
+            snapshot::check_moment(*moment)?;
+            check_word("file name", file_name, "._-")?;
+            let save = |session: &Session| {
+                // The daemon starts the hook when the repository is open.
+                let saving = Progress { phase: Phase::Saving, ..Progress::default() };
+                context.watch.update(|progress| *progress = saving);
+                context.announce(Event::Progress(saving));
+                Ok((context.in_background(|| hook::save(session, file_name, *moment, input))?, *moment))
+            };
+            writer.write(Consistency::Hook, Box::new(save))
+        }
+    }
 }
 
-/// Returns the snapshot of a backup, still without its files.
-fn draft(backup: &Backup) -> Result<SnapshotFile> {
-    let moment = Timestamp::from_millisecond(backup.moment_ms).ok().filter(|moment| *moment > Timestamp::UNIX_EPOCH);
-    let moment = moment.ok_or_else(|| Error::invalid("invalid moment: give milliseconds since 1970"))?;
-    let description = serde_json::to_string(&backup.details).map_err(Error::internal)?;
-    if description.len() > MAX_DETAILS_BYTES {
-        return Err(Error::invalid("the volume's labels and options exceed 256 KiB: remove some"));
-    }
-    let mut file = SnapshotFile {
-        time: moment.to_zoned(TimeZone::UTC),
-        program_version: concat!("skep ", env!("CARGO_PKG_VERSION")).to_owned(),
-        hostname: backup.host.clone(),
-        description: Some(description),
-        ..SnapshotFile::default()
-    };
-    let consistency = match backup.source {
-        Source::Hook { .. } => Consistency::Hook,
-        Source::Paused { .. } => Consistency::Paused,
-        Source::Live { .. } => Consistency::Live,
-    };
-    file.tags.add(consistency.tag().to_owned());
-    if let Some(stack) = &backup.details.stack {
-        file.tags.add(format!("skep.stack={stack}"));
-    }
-    Ok(file)
+fn save_live(session: &Session, mut volume: Volume) -> Result<Archived> {
+    volume.sync()?;
+    let items = Box::new(volume.live_items().map(|live| live.map(|(_, item)| item)));
+    let count = Box::new(volume.counter());
+    archive(session, Pass { phase: Phase::Saving, top: DATA_FOLDER, parent: Parent::Newest, items, count })
 }
 
-/// Stores the data and its index, and returns the snapshot that is still to be written.
-fn archive(session: &Session, input: &Input, draft: SnapshotFile) -> Result<SnapshotFile> {
-    let watch = &session.backend.watch;
-    let indexed = session.checked(session.rustic()?.to_indexed_ids())?;
-    watch.update(|progress| progress.phase = Phase::Saving);
-    let mut options = BackupOptions::default();
-    // The last snapshot is the parent, whichever node made it.
-    options.parent_opts.group_by = "paths".parse().ok();
-    // rustic_core 0.13 has this option inverted: it compares inodes only if it is set.
-    options.parent_opts.ignore_inode = true;
-    options.parent_opts.force = matches!(input, Input::Dump(..));
-    let archived = match input {
-        Input::Volume(volume) => indexed.archive(&options, volume, draft, &[PathBuf::from("/").join(DATA_FOLDER)]),
-        Input::Dump(dump, path) => indexed.archive(&options, &**dump, draft, std::slice::from_ref(path)),
-    };
-    drop(indexed);
-    let mut file = session.checked(archived)?;
+/// Stores a backup's data, and returns it with its moment.
+type Saver<'a> = Box<dyn FnOnce(&Session) -> Result<(Archived, Timestamp)> + 'a>;
 
-    // rustic_core leaves out an entry that fails, and reports success.
-    watch.check()?;
-    let stored = Snapshot::of(&file);
-    let found = watch.progress().files;
-    if stored.files != found {
-        return Err(Error::internal(format!("only {} of {found} files were stored", stored.files)));
-    }
-    if matches!(input, Input::Dump(..)) {
-        file.tree = with_size(session, file.tree, stored.bytes)?;
-    }
-    Ok(file)
+struct Writer<'a> {
+    store: Arc<dyn Store>,
+    repository: &'a Repository,
+    backup: &'a Backup,
+    context: &'a Context,
 }
 
-/// Stores a copy of a hook's tree in which the file has its size. The size is not known before the stream ends,
-/// rustic_core keeps the 0 that it was given, and restic restores such a file empty.
-fn with_size(session: &Session, tree: TreeId, size: u64) -> Result<TreeId> {
-    let indexed = session.checked(session.rustic()?.to_indexed_ids())?;
-    let mut tree = session.checked(indexed.get_tree(&tree))?;
-    tree.nodes.iter_mut().for_each(|node| node.meta.size = size);
-    let (json, id) = tree.serialize().map_err(Error::internal)?;
-
-    // A pack is its blobs, its header, and the header's length.
-    let blob = session.cipher.seal(&json)?;
-    let length = u32::try_from(blob.len()).map_err(Error::internal)?;
-    let entry = [&[TREE_BLOB][..], &length.to_le_bytes(), &crate::cipher::sha256(&json)].concat();
-    let header = session.cipher.seal(&entry)?;
-    let pack = [&blob[..], &header, &(header.len() as u32).to_le_bytes()].concat();
-    let pack = session.backend.add(FileType::Pack, pack)?;
-
-    let blobs = serde_json::json!([{ "id": id, "type": "tree", "offset": 0, "length": length }]);
-    let index = serde_json::json!({ "packs": [{ "id": pack, "blobs": blobs }] });
-    session.backend.add(FileType::Index, session.cipher.seal(index.to_string().as_bytes())?)?;
-    Ok(id)
-}
-
-fn commit(session: &Session, lock: &Lock, mut file: SnapshotFile) -> Result<Outcome> {
-    lock.confirm()?;
-    file.id = SnapshotId::default();
-    let sealed = session.cipher.seal(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
-    file.id = session.backend.add(FileType::Snapshot, sealed)?.into();
-    let added_bytes = file.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
-    Ok(Outcome::Saved { snapshot: Snapshot::of(&file), added_bytes })
+impl Writer<'_> {
+    fn write(self, consistency: Consistency, save_data: Saver) -> Result<Outcome> {
+        let watch = &self.context.watch;
+        let session = Session::open_for_backup(self.store, self.repository, watch)?;
+        let lock = Lock::take(&session, Access::Shared)?;
+        let saved = save_data(&session).and_then(|(archived, moment)| {
+            let mut file = snapshot::complete(archived, self.backup, consistency, moment)?;
+            lock.confirm()?;
+            file.id = SnapshotId::default();
+            let sealed = session.cipher.seal(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
+            file.id = session.backend.add(FileType::Snapshot, sealed)?.into();
+            let added_bytes = file.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
+            Ok(Outcome::Saved { snapshot: snapshot::read(&file), added_bytes })
+        });
+        saved.map_err(|error| {
+            let error = watch.fail(error);
+            // The next prune removes the packs that stay.
+            let _ = lock.confirm().and_then(|()| session.backend.abandon_packs());
+            error
+        })
+    }
 }

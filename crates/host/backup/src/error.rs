@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
+use skep_model::error::Invalid;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -31,9 +32,17 @@ pub enum ErrorKind {
     /// A file of the volume could not be read.
     Source,
     Hook,
+    /// The writers of a paused backup were not frozen for the whole capture.
+    Pause,
+    /// The changed files of a paused backup could not be kept.
+    Scratch,
     /// The restored files could not be written.
     Destination,
     Cancelled,
+    /// The job made no progress for ten minutes.
+    Stalled,
+    /// The job's process did not start, or ended without a result.
+    Crashed,
     Internal,
 }
 
@@ -51,7 +60,11 @@ impl ErrorKind {
             Self::Damaged => "run `restic check --read-data` on the repository",
             Self::Source => "check the file and its disk",
             Self::Hook => "check the hook's command and its log",
-            Self::Destination => "choose a new folder on a disk with enough room",
+            Self::Pause => "try again, and stop programs outside the swarm that write to the volume",
+            Self::Scratch => "make room on the volume's disk, or back it up by a hook",
+            Self::Destination => "check the disk and make room on it",
+            Self::Stalled => "check the target, the volume's disk and the hook",
+            Self::Crashed => "check the host's free memory and the kernel's log",
             Self::Internal => "report this as a fault of skep",
             Self::Invalid | Self::Cancelled => return None,
         })
@@ -89,6 +102,12 @@ impl Error {
     pub(crate) fn in_job(self, description: &str) -> Self {
         let advice = self.kind.advice().map(|advice| format!(": {advice}")).unwrap_or_default();
         Self::new(self.kind, format!("cannot {description}: {}{advice}", self.message))
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(invalid: Invalid) -> Self {
+        Self::invalid(invalid.0)
     }
 }
 

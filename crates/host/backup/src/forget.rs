@@ -1,21 +1,20 @@
 //! Removes expired snapshots, and then the data that no snapshot uses.
 
-use jiff::Timestamp;
 use rustic_core::{FileType, LimitOption, PruneOptions};
+use skep_model::backup::Retention;
 
 use crate::error::{Error, Result};
-use crate::job::{Outcome, Phase};
+use crate::job::{Listing, Outcome, Phase};
 use crate::lock::{Access, Lock};
 use crate::repository::Session;
-use crate::retention::Retention;
 
-pub(crate) fn forget(session: &Session, retention: &Retention, keep: &[String]) -> Result<Outcome> {
+pub(crate) fn forget(session: &Session, retention: &Retention, owner: &str, keep: &[String]) -> Result<Outcome> {
     let lock = Lock::take(session, Access::Exclusive)?;
-    let (mut snapshots, damaged) = session.snapshots()?;
+    let Listing { mut snapshots, damaged } = session.snapshots()?;
     if let Some(id) = damaged.first() {
         return Err(Error::damaged(format!("snapshot {id} cannot be decrypted")));
     }
-    let expired = retention.expired(&snapshots, keep, Timestamp::now().as_millisecond());
+    let expired = retention.expired(&snapshots, owner, keep, skep_os::clock::now());
     let removed: Vec<String> = expired.into_iter().map(|snapshot| snapshot.id.clone()).collect();
 
     session.backend.watch.update(|progress| progress.phase = Phase::Pruning);

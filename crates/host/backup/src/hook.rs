@@ -6,16 +6,20 @@
 use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::Mutex;
 
-use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
-use rustic_core::{ReadSource, ReadSourceEntry, RusticResult};
-use skep_os::locked;
+use rustic_core::{FileType, TreeId};
+use skep_model::Timestamp;
 
-use crate::error::{Error, ErrorKind};
-use crate::walk::read_fully;
-use crate::watch::Watch;
+use crate::archive::{Archived, Item, Parent, Pass, archive};
+use crate::error::{Error, ErrorKind, Result};
+use crate::input::Input;
+use crate::job::Phase;
+use crate::repository::Session;
+use crate::snapshot;
+
+/// Type of an uncompressed tree in a pack's header.
+const TREE_BLOB: u8 = 1;
 
 /// Returns a part of the output as frames: a length of four bytes, highest first, and as many bytes.
 pub fn frames(output: &[u8]) -> Vec<u8> {
@@ -32,48 +36,59 @@ pub fn end(exit_code: i32) -> Vec<u8> {
     [[0; 4], exit_code.to_be_bytes()].concat()
 }
 
-/// The source of a backup with one file.
-pub(crate) struct Dump(Mutex<Option<ReadSourceEntry<Output>>>);
-
-impl Dump {
-    pub(crate) fn new(file_name: &str, moment: Timestamp, input: Box<dyn Read + Send>, watch: &Watch) -> Self {
-        let time = Some(moment);
-        let meta = Metadata {
-            mode: Some(0o600),
-            mtime: time,
-            atime: time,
-            ctime: time,
-            uid: Some(0),
-            gid: Some(0),
-            ..Metadata::default()
-        };
-        watch.update(|progress| progress.files = 1);
-        Self(Mutex::new(Some(ReadSourceEntry {
-            path: PathBuf::from("/").join(file_name),
-            node: Node::new_node(OsStr::new(file_name), NodeType::File, meta),
-            open: Some(Output { input, left_in_frame: 0, has_ended: false, watch: watch.clone() }),
-        })))
-    }
+/// Stores the output as one file.
+pub(crate) fn save(session: &Session, file_name: &str, moment: Timestamp, input: Input) -> Result<Archived> {
+    let time = Some(snapshot::check_moment(moment)?);
+    let meta = Metadata {
+        mode: Some(0o600),
+        mtime: time,
+        atime: time,
+        ctime: time,
+        uid: Some(0),
+        gid: Some(0),
+        ..Metadata::default()
+    };
+    let mut output = Output { input, left_in_frame: 0, has_ended: false };
+    let item = Item {
+        path: PathBuf::from("/").join(file_name),
+        node: Node::new_node(OsStr::new(file_name), NodeType::File, meta),
+        room: 0,
+        content: Box::new(move |buffer| output.read_in_frame(buffer).map_err(|error| explain(&error))),
+    };
+    let items = Box::new(std::iter::once(Ok(item)));
+    let pass = Pass { phase: Phase::Saving, top: file_name, parent: Parent::None, items, count: Box::new(|| None) };
+    let mut file = archive(session, pass)?.file;
+    let size = snapshot::read(&file).bytes;
+    file.tree = with_size(session, file.tree, size)?;
+    Ok(Archived { file, room: size })
 }
 
-impl ReadSource for Dump {
-    type Open = Output;
-    type Iter = std::option::IntoIter<RusticResult<ReadSourceEntry<Self::Open>>>;
+/// Stores a copy of a hook's tree in which the file has its size. The size is not known before the stream ends,
+/// rustic_core keeps the 0 that it was given, and restic restores such a file empty.
+fn with_size(session: &Session, tree: TreeId, size: u64) -> Result<TreeId> {
+    let indexed = session.checked(session.rustic()?.to_indexed_ids())?;
+    let mut tree = session.checked(indexed.get_tree(&tree))?;
+    tree.nodes.iter_mut().for_each(|node| node.meta.size = size);
+    let (json, id) = tree.serialize().map_err(Error::internal)?;
 
-    fn size(&self) -> RusticResult<Option<u64>> {
-        Ok(None)
-    }
+    // A pack is its blobs, its header, and the header's length.
+    let blob = session.cipher.seal(&json)?;
+    let length = u32::try_from(blob.len()).map_err(Error::internal)?;
+    let entry = [&[TREE_BLOB][..], &length.to_le_bytes(), &crate::cipher::sha256(&json)].concat();
+    let header = session.cipher.seal(&entry)?;
+    let pack = [&blob[..], &header, &(header.len() as u32).to_le_bytes()].concat();
+    let pack = session.backend.add(FileType::Pack, pack)?;
 
-    fn entries(&self) -> Self::Iter {
-        locked(&self.0).take().map(Ok).into_iter()
-    }
+    let blobs = serde_json::json!([{ "id": id, "type": "tree", "offset": 0, "length": length }]);
+    let index = serde_json::json!({ "packs": [{ "id": pack, "blobs": blobs }] });
+    session.backend.add(FileType::Index, session.cipher.seal(index.to_string().as_bytes())?)?;
+    Ok(id)
 }
 
-pub(crate) struct Output {
-    input: Box<dyn Read + Send>,
+struct Output {
+    input: Input,
     left_in_frame: usize,
     has_ended: bool,
-    watch: Watch,
 }
 
 impl Output {
@@ -100,15 +115,9 @@ impl Output {
     }
 }
 
-impl Read for Output {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.watch.check().map_err(io::Error::other)?;
-        read_fully(buffer, |rest| self.read_in_frame(rest)).inspect_err(|error| {
-            let message = match error.kind() {
-                io::ErrorKind::UnexpectedEof => "the hook's output broke off".to_owned(),
-                _ => error.to_string(),
-            };
-            self.watch.fail(Error::new(ErrorKind::Hook, message));
-        })
+fn explain(error: &io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => Error::new(ErrorKind::Hook, "the hook's output broke off"),
+        _ => Error::new(ErrorKind::Hook, error.to_string()),
     }
 }

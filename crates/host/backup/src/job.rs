@@ -1,14 +1,13 @@
 //! Jobs, their progress and their results, as they pass between the daemon and its child process.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use skep_model::Timestamp;
+use skep_model::backup::{Credential, Details, RecoveryKey, Retention, Snapshot, Target};
 
-use crate::error::Error;
-use crate::key::{RecoveryKey, Secret};
-use crate::retention::Retention;
-use crate::snapshot::{Details, Snapshot};
-use crate::target::Target;
+use crate::error::{Error, Result};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -21,36 +20,23 @@ pub struct Job {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Action {
-    /// Lists the repositories of the target. It needs no key.
-    Repositories,
-    Backup {
-        repository: Repository,
-        backup: Backup,
-    },
-    Snapshots {
-        repository: Repository,
-    },
-    /// Restores into `folder`, which must not exist. The folder appears when it is whole, checked and synced.
-    /// It becomes the folder that was backed up, or holds the hook's file.
-    Restore {
-        repository: Repository,
-        snapshot: String,
-        folder: PathBuf,
-    },
-    /// Restores into `scratch`, which must not exist, and removes it. Without `scratch`, all data is read and checked
-    /// but not written, which needs no room.
-    Verify {
-        repository: Repository,
-        snapshot: String,
-        scratch: Option<PathBuf>,
-    },
-    /// Removes the snapshots that the rule does not keep, and then the data that no snapshot uses. The snapshots with
-    /// the whole ids in `keep`, such as the last one that was verified, stay whatever the rule says.
-    Forget {
-        repository: Repository,
-        retention: Retention,
-        keep: Vec<String>,
-    },
+    /// Creates the repository or checks its password, and proves that the target can be written. It fails with
+    /// `WrongKey` if the repository is missing from a target that has others: they are those of another key.
+    Init { repository: Repository },
+    /// Lists the snapshots of the repositories in `names`, or of all in the target if it is empty.
+    Catalog { key: RecoveryKey, names: Vec<String> },
+    /// A missing repository is created only if the target has the swarm's own: a disk that is not mounted looks like
+    /// an empty target.
+    Backup { repository: Repository, backup: Backup },
+    /// Restores into `folder`, which must not exist, if its disk has the room. The folder appears when it is whole,
+    /// checked and synced. It becomes the folder that was backed up, or holds the hook's file.
+    Restore { repository: Repository, snapshot: String, folder: PathBuf },
+    /// Restores into `scratch`, which must not exist, and removes it. Without `scratch`, or if its disk has less than
+    /// twice the room, all data is read and checked but not written.
+    Verify { repository: Repository, snapshot: String, scratch: Option<PathBuf> },
+    /// Removes the snapshots of `owner` that the rule does not keep, and then the data that no
+    /// snapshot uses. The snapshots with the whole ids in `keep` stay whatever the rule says.
+    Forget { repository: Repository, retention: Retention, owner: String, keep: Vec<String> },
 }
 
 /// The repository of one volume.
@@ -59,7 +45,7 @@ pub enum Action {
 pub struct Repository {
     /// The volume's name. Names that begin with `_` are free for other data, since no volume has one.
     pub name: String,
-    pub password: Secret,
+    pub password: Credential,
 }
 
 impl Repository {
@@ -72,11 +58,6 @@ impl Repository {
 #[serde(deny_unknown_fields)]
 pub struct Backup {
     pub source: Source,
-    /// True to create a missing repository. Set it only until the first backup has succeeded: a disk that is not
-    /// mounted looks like an empty target.
-    pub create: bool,
-    /// Time of the data, in milliseconds since 1970. The volumes of a stack that were frozen together get the same.
-    pub moment_ms: i64,
     /// Name of the node, which restic shows as the host.
     pub host: String,
     pub details: Details,
@@ -85,12 +66,26 @@ pub struct Backup {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Source {
-    /// A folder that nothing writes to. A file that vanishes or changes while it is read fails the backup.
-    Paused { folder: PathBuf },
+    /// A folder whose writers are frozen for a moment: [`Event::Prepared`], [`Signal::Frozen`], [`Event::Captured`],
+    /// [`Signal::Thawed`].
+    ///
+    /// The job creates the folder `scratch`, or empties it, and removes it at its end. It belongs outside `folder` on
+    /// the same mount, where files can be cloned. Its parent must exist.
+    Paused { folder: PathBuf, scratch: PathBuf },
     /// A folder in use. Each file is stored as it is found.
-    Live { folder: PathBuf },
+    Live { folder: PathBuf, moment: Timestamp },
     /// A command's output, stored as one file. It follows the job on the input, in the frames of [`crate::hook`].
-    Hook { file_name: String },
+    Hook { file_name: String, moment: Timestamp },
+}
+
+/// A line of the child process's input, after a job with [`Source::Paused`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Signal {
+    /// All writers are frozen. `moment` becomes the snapshot's time.
+    Frozen { moment: Timestamp },
+    /// The writers stayed frozen until after [`Event::Captured`]. Without this signal no snapshot is written.
+    Thawed,
 }
 
 /// A line of the child process's output. The last line is `Done` or `Failed`.
@@ -98,6 +93,10 @@ pub enum Source {
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
     Progress(Progress),
+    /// A paused backup has uploaded what it can while the writers run, and waits for [`Signal::Frozen`].
+    Prepared,
+    /// A paused backup no longer needs the writers frozen, and waits for [`Signal::Thawed`].
+    Captured,
     Done(Outcome),
     Failed(Error),
 }
@@ -116,6 +115,10 @@ pub struct Progress {
 pub enum Phase {
     #[default]
     Opening,
+    /// A paused backup uploads while the writers run.
+    Preparing,
+    /// A paused backup copies the changed files while the writers are frozen.
+    Capturing,
     Saving,
     Restoring,
     Pruning,
@@ -124,24 +127,25 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    Repositories {
-        names: Vec<String>,
+    Initialized {
+        was_created: bool,
+    },
+    /// The listing of each repository by its name, or the reason why it has none, such as `NoRepository`.
+    Catalog {
+        repositories: BTreeMap<String, Result<Listing>>,
     },
     /// `added_bytes` is the growth of the repository, after compression.
     Saved {
         snapshot: Snapshot,
         added_bytes: u64,
     },
-    /// The snapshots, oldest first, and the ids of those that cannot be decrypted.
-    Snapshots {
-        snapshots: Vec<Snapshot>,
-        damaged: Vec<String>,
-    },
     Restored {
         snapshot: Snapshot,
     },
+    /// `was_written` is false if the data was only read and checked.
     Verified {
         snapshot: Snapshot,
+        was_written: bool,
     },
     Forgotten {
         removed: Vec<String>,
@@ -149,14 +153,22 @@ pub enum Outcome {
     },
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    /// The oldest comes first.
+    pub snapshots: Vec<Snapshot>,
+    /// Ids of the snapshots that cannot be decrypted.
+    pub damaged: Vec<String>,
+}
+
 impl Job {
     /// Returns the words that follow "cannot" in an error.
     pub(crate) fn description(&self) -> String {
         let target = &self.target;
         match &self.action {
-            Action::Repositories => format!("list the backups in {target}"),
+            Action::Init { .. } => format!("use {target} for backups"),
+            Action::Catalog { .. } => format!("list the backups in {target}"),
             Action::Backup { repository, .. } => format!("back up {} to {target}", repository.name),
-            Action::Snapshots { repository } => format!("list the snapshots of {} in {target}", repository.name),
             Action::Restore { repository, .. } => format!("restore {} from {target}", repository.name),
             Action::Verify { repository, .. } => format!("verify the backup of {} in {target}", repository.name),
             Action::Forget { repository, .. } => format!("remove old snapshots of {} in {target}", repository.name),

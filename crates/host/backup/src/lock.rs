@@ -205,14 +205,16 @@ impl Holder {
 mod tests {
     use std::time::Instant;
 
+    use skep_model::backup::{RecoveryKey, Target};
+
     use super::*;
-    use crate::{RecoveryKey, Repository, Target};
+    use crate::Repository;
 
     fn session() -> (tempfile::TempDir, Session) {
         let folder = tempfile::tempdir().unwrap();
-        let store = crate::store::connect(&Target::Folder(folder.path().to_owned())).unwrap();
-        let repository = Repository::new(&RecoveryKey::generate(), "db");
-        (folder, Session::open_or_create(store, &repository, &Default::default(), true).unwrap())
+        let store = crate::store::connect(&Target::Folder(folder.path().display().to_string())).unwrap();
+        let repository = Repository::new(&RecoveryKey::new([7; 32]), "db");
+        (folder, Session::open_or_create(store, &repository, &Default::default(), &|_| Ok(())).unwrap())
     }
 
     fn names(session: &Session) -> Vec<String> {

@@ -4,21 +4,31 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::{Action, Event, Job, Outcome, Progress};
+use crate::input::Input;
+use crate::job::{Action, Event, Job, Outcome};
+use crate::limits::{self, Watchdog};
 use crate::repository::Session;
 use crate::watch::Watch;
-use crate::{backup, forget, restore, store};
+use crate::{backup, catalog, forget, restore, store};
 
 const MAX_JOB_BYTES: u64 = 1 << 20;
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
 /// Reads a [`Job`] as one line of JSON of at most 1 MiB, runs it, and writes each [`Event`] as a line of JSON.
 ///
-/// Closing the output cancels the job, which then removes its lock and its unfinished files.
+/// Closing the output cancels the job, which then removes its lock and its unfinished files. The function sets limits
+/// for the whole process, and leaves a thread behind if the job hangs, so the process must end after it.
 pub fn run(input: impl Read + Send + 'static, mut output: impl Write) -> ExitCode {
+    serve(Box::new(input), &mut output)
+}
+
+/// Has no type parameter, so that its code is compiled in this crate and not in the caller's.
+fn serve(input: Box<dyn Read + Send>, output: &mut dyn Write) -> ExitCode {
+    limits::confine_process();
     let mut send = |event: &Event| -> std::io::Result<()> {
         let mut line = serde_json::to_vec(event)?;
         line.push(b'\n');
@@ -27,7 +37,7 @@ pub fn run(input: impl Read + Send + 'static, mut output: impl Write) -> ExitCod
     };
     let mut input = BufReader::new(input);
     let result = read_job(&mut input).and_then(|job| {
-        execute(&job, input, &mut |progress| match send(&Event::Progress(progress)) {
+        supervise(job, Box::new(input), true, &mut |event| match send(event) {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
         })
@@ -47,65 +57,72 @@ fn read_job(input: &mut impl BufRead) -> Result<Job> {
     })
 }
 
-/// Runs a job. Only the backup of a hook reads `hook_output`.
+/// Runs a job in this process, without its limits. `input` has the signals of a paused backup, or a hook's output.
 ///
-/// `report` is called at the start and then four times a second, on this thread. It cancels the job by `Break`.
+/// `report` gets every event but the last, and the progress four times a second, on this thread. It cancels the job by
+/// `Break`.
 pub fn execute(
-    job: &Job,
-    hook_output: impl Read + Send + 'static,
-    report: &mut dyn FnMut(Progress) -> ControlFlow<()>,
+    job: Job,
+    input: Box<dyn Read + Send>,
+    report: &mut dyn FnMut(&Event) -> ControlFlow<()>,
 ) -> Result<Outcome> {
-    execute_boxed(job, Box::new(hook_output), report)
+    supervise(job, input, false, report)
 }
 
-/// Has no type parameter, so that the job's code is compiled in this crate and not in the caller's.
-fn execute_boxed(
-    job: &Job,
-    hook_output: Box<dyn Read + Send>,
-    report: &mut dyn FnMut(Progress) -> ControlFlow<()>,
+fn supervise(
+    job: Job,
+    input: Box<dyn Read + Send>,
+    is_child: bool,
+    report: &mut dyn FnMut(&Event) -> ControlFlow<()>,
 ) -> Result<Outcome> {
-    let watch = &Watch::default();
-    let mut tick = || {
-        if report(watch.progress()).is_break() {
-            watch.fail(Error::new(ErrorKind::Cancelled, "the job was cancelled"));
+    let watch = Watch::default();
+    let description = job.description();
+    let (sender, events) = mpsc::channel();
+    let context = Context { watch: watch.clone(), events: sender, is_child };
+    // Nothing joins the thread: it may wait for a dead disk for ever.
+    std::thread::spawn(move || {
+        let result = perform(&job, Input::new(input, &context.watch), &context);
+        context.announce(result.map_or_else(Event::Failed, Event::Done));
+    });
+
+    let mut watchdog = Watchdog::new(Instant::now());
+    let result = loop {
+        let event = match events.recv_timeout(PROGRESS_PERIOD) {
+            Ok(Event::Done(outcome)) => break Ok(outcome),
+            Ok(Event::Failed(error)) => break Err(error),
+            Ok(event) => event,
+            Err(RecvTimeoutError::Timeout) => Event::Progress(watch.progress()),
+            Err(RecvTimeoutError::Disconnected) => break Err(Error::internal("the job panicked")),
+        };
+        if report(&event).is_break() {
+            watchdog.stop(&watch, Error::new(ErrorKind::Cancelled, "the job was cancelled"), Instant::now());
+        }
+        if let Err(error) = watchdog.observe(&watch, Instant::now()) {
+            break Err(error);
         }
     };
-    tick();
-    let (running, ended) = mpsc::channel::<()>();
-    let result = std::thread::scope(|scope| {
-        let worker = scope.spawn(move || {
-            let _running = running;
-            perform(job, hook_output, watch)
-        });
-        while ended.recv_timeout(PROGRESS_PERIOD) == Err(RecvTimeoutError::Timeout) {
-            tick();
-        }
-        worker.join().unwrap_or_else(|_| Err(Error::internal("the job panicked")))
-    });
     // Later errors are consequences of the first.
-    result.map_err(|error| watch.fail(error).in_job(&job.description()))
+    result.map_err(|error| watch.fail(error).in_job(&description))
 }
 
-fn perform(job: &Job, hook_output: Box<dyn Read + Send>, watch: &Watch) -> Result<Outcome> {
-    watch.check()?;
-    let store = store::connect(&job.target)?;
+fn perform(job: &Job, input: Input, context: &Context) -> Result<Outcome> {
+    let watch = &context.watch;
+    let store = context.in_background(|| store::connect(&job.target))?;
+    let open = |repository| Session::open(store.clone(), repository, watch);
     match &job.action {
-        Action::Repositories => Ok(Outcome::Repositories { names: store::repositories(&*store)? }),
-        Action::Backup { repository, backup } => backup::save(store, repository, backup, hook_output, watch),
-        Action::Snapshots { repository } => {
-            let (snapshots, damaged) = Session::open(store, repository, watch)?.snapshots()?;
-            Ok(Outcome::Snapshots { snapshots, damaged })
+        Action::Init { repository } => catalog::initialize(store.clone(), repository, watch),
+        Action::Catalog { key, names } => {
+            context.in_background(|| catalog::list(&store, &job.target, key, names, watch))
         }
+        Action::Backup { repository, backup } => backup::save(store.clone(), repository, backup, input, context),
         Action::Restore { repository, snapshot, folder } => {
-            let session = Session::open(store, repository, watch)?;
-            Ok(Outcome::Restored { snapshot: restore::restore(&session, snapshot, folder)? })
+            context.in_background(|| restore::restore(&open(repository)?, snapshot, folder))
         }
         Action::Verify { repository, snapshot, scratch } => {
-            let session = Session::open(store, repository, watch)?;
-            Ok(Outcome::Verified { snapshot: restore::verify(&session, snapshot, scratch.as_deref())? })
+            context.in_background(|| restore::verify(&open(repository)?, snapshot, scratch.as_deref()))
         }
-        Action::Forget { repository, retention, keep } => {
-            forget::forget(&Session::open(store, repository, watch)?, retention, keep)
+        Action::Forget { repository, retention, owner, keep } => {
+            context.in_background(|| forget::forget(&open(repository)?, retention, owner, keep))
         }
     }
 }

@@ -7,13 +7,14 @@ use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, RepositoryBackends, RepositoryOptions,
     RusticResult,
 };
+use skep_model::backup::SWARM_STATE;
 
 use crate::backend::Backend;
 use crate::cipher::{Cipher, new_key};
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::Repository;
-use crate::snapshot::Snapshot;
-use crate::store::{Store, check_repository_name};
+use crate::job::{Listing, Repository};
+use crate::snapshot;
+use crate::store::{Store, check_repository_name, has_repository};
 use crate::watch::Watch;
 
 /// Size of data packs. About six are in memory during a backup, and rustic_core's own begin at 32 MiB and grow.
@@ -27,14 +28,28 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn open(store: Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Self> {
-        Self::open_or_create(store, repository, watch, false)
+        Self::open_or_create(store, repository, watch, &|_| {
+            Err(Error::new(ErrorKind::NoRepository, "the target has no repository of this name"))
+        })
     }
 
+    /// Creates a missing repository only beside the swarm's own. A disk that is not mounted looks like an empty target.
+    pub(crate) fn open_for_backup(store: Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Self> {
+        Self::open_or_create(store, repository, watch, &|store| match has_repository(store, SWARM_STATE)? {
+            true => Ok(()),
+            false => Err(Error::new(
+                ErrorKind::NoRepository,
+                format!("the target lacks the repository {SWARM_STATE}, which was created when it was set"),
+            )),
+        })
+    }
+
+    /// `allow_creation` is called if the repository is missing.
     pub(crate) fn open_or_create(
         store: Arc<dyn Store>,
         repository: &Repository,
         watch: &Watch,
-        may_create: bool,
+        allow_creation: &dyn Fn(&dyn Store) -> Result<()>,
     ) -> Result<Self> {
         check_repository_name(&repository.name)?;
         if repository.password.expose().len() < 32 {
@@ -46,12 +61,11 @@ impl Session {
             closed.open(&Credentials::password(repository.password.expose()))
         } else if !backend.ids(FileType::Index)?.is_empty() {
             return Err(Error::damaged(format!("{}/config is missing", repository.name)));
-        } else if may_create {
+        } else {
+            allow_creation(&*backend.store)?;
             let (master, key_file) = new_key(repository.password.expose())?;
             backend.add(FileType::Key, key_file)?;
             closed.init(&Credentials::Masterkey(master), &KeyOptions::default(), &new_config())
-        } else {
-            return Err(Error::new(ErrorKind::NoRepository, "the target has no repository of this name"));
         };
         let master = opened.map_err(|error| backend.explain(&error))?.key();
         Ok(Self { backend, cipher: Cipher::of(&master)?, master })
@@ -67,23 +81,23 @@ impl Session {
         result.map_err(|error| self.backend.explain(&error))
     }
 
-    /// Returns the snapshots, oldest first, and the ids of those that cannot be decrypted.
-    pub(crate) fn snapshots(&self) -> Result<(Vec<Snapshot>, Vec<String>)> {
+    pub(crate) fn snapshots(&self) -> Result<Listing> {
         let mut snapshots = Vec::new();
         let mut damaged = Vec::new();
         for (id, _) in self.backend.ids(FileType::Snapshot)? {
+            self.backend.watch.step()?;
             // A snapshot that another job has forgotten since the listing is not damaged.
             let Some(sealed) = self.backend.store.read(&self.backend.path(FileType::Snapshot, &id), None)? else {
                 continue;
             };
             match self.decode(id, &sealed) {
-                Some(file) => snapshots.push(Snapshot::of(&file)),
+                Some(file) => snapshots.push(snapshot::read(&file)),
                 None => damaged.push(id.to_hex().to_string()),
             }
         }
-        snapshots.sort_by(|a, b| (a.moment_ms, &a.id).cmp(&(b.moment_ms, &b.id)));
+        snapshots.sort_by(|a, b| (a.moment, &a.id).cmp(&(b.moment, &b.id)));
         damaged.sort();
-        Ok((snapshots, damaged))
+        Ok(Listing { snapshots, damaged })
     }
 
     /// Returns the only snapshot whose id begins with `prefix`.

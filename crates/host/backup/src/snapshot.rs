@@ -1,78 +1,100 @@
-//! Snapshots, and where restic's format holds what skep records about them.
+//! The places in restic's snapshot file that hold what skep records. Every later release must read them.
 
-use std::collections::BTreeMap;
-use std::fmt;
-
+use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use serde::{Deserialize, Serialize};
+use skep_model::backup::{Consistency, Details, Snapshot};
+use skep_model::{Labels, Timestamp};
+
+use crate::archive::Archived;
+use crate::error::{Error, Result};
+use crate::job::Backup;
 
 /// Name of the volume's folder in a snapshot. A snapshot's root has no owner or mode, so the folder is an entry of it.
 pub(crate) const DATA_FOLDER: &str = "_data";
+const MAX_DETAILS_BYTES: usize = 256 << 10;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot {
-    pub id: String,
-    pub moment_ms: i64,
-    pub host: String,
-    /// `None` if skep did not make the snapshot.
-    pub consistency: Option<Consistency>,
-    pub details: Details,
-    /// Entries other than folders. This and `bytes` are 0 if the snapshot has no summary.
-    pub files: u64,
-    pub bytes: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Consistency {
-    /// The output of a command such as `pg_dump`.
-    Hook,
-    /// The files of one instant, as after a power failure.
-    Paused,
-    /// Files that may be of different instants.
-    Live,
-}
-
-impl Consistency {
-    pub(crate) fn tag(self) -> &'static str {
-        match self {
-            Self::Hook => "skep.consistency=hook",
-            Self::Paused => "skep.consistency=paused",
-            Self::Live => "skep.consistency=live",
-        }
-    }
-}
-
-/// The facts needed to make the volume again in another swarm: at most 256 KiB of JSON.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The JSON in a snapshot's `description`. It is a type of its own, so that a change of the model cannot change it.
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Details {
-    pub labels: BTreeMap<String, String>,
-    /// The driver's options. `Debug` hides their values, which can be passwords.
-    pub options: BTreeMap<String, String>,
-    pub stack: Option<String>,
-    pub revision: Option<u64>,
+struct Description {
+    swarm: String,
+    labels: Labels,
+    stack: Option<String>,
+    companions: Vec<String>,
+    /// Disk space that the files took. The summary's size also counts holes, and each name of a file.
+    disk_bytes: Option<u64>,
 }
 
-impl fmt::Debug for Details {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut fields = formatter.debug_struct("Details");
-        fields.field("labels", &self.labels).field("options", &self.options.keys());
-        fields.field("stack", &self.stack).field("revision", &self.revision).finish()
+impl Description {
+    fn of(file: &SnapshotFile) -> Self {
+        file.description.as_deref().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 }
 
-impl Snapshot {
-    pub(crate) fn of(file: &SnapshotFile) -> Self {
-        let kinds = [Consistency::Hook, Consistency::Paused, Consistency::Live];
-        Self {
-            id: file.id.to_hex().to_string(),
-            moment_ms: file.time.timestamp().as_millisecond(),
-            host: file.hostname.clone(),
-            consistency: kinds.into_iter().find(|kind| file.tags.contains(kind.tag())),
-            details: file.description.as_deref().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default(),
-            files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
-            bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
-        }
+fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
+    let Details { swarm, labels, stack, companions } = details.clone();
+    serde_json::to_string(&Description { swarm, labels, stack, companions, disk_bytes }).map_err(Error::internal)
+}
+
+fn tag(consistency: Consistency) -> &'static str {
+    match consistency {
+        Consistency::Hook => "skep.consistency=hook",
+        Consistency::Paused => "skep.consistency=paused",
+        Consistency::Live => "skep.consistency=live",
     }
+}
+
+pub(crate) fn check_details(details: &Details) -> Result<()> {
+    match describe(details, None)?.len() {
+        0..=MAX_DETAILS_BYTES => Ok(()),
+        _ => Err(Error::invalid("the volume's labels exceed 256 KiB: remove some")),
+    }
+}
+
+/// Checks the time of a snapshot, and returns it as rustic_core takes it.
+pub(crate) fn check_moment(moment: Timestamp) -> Result<jiff::Timestamp> {
+    let converted = jiff::Timestamp::from_nanosecond(moment.0.into()).ok().filter(|_| moment > Timestamp::ZERO);
+    converted.ok_or_else(|| Error::invalid("the snapshot's time is not after 1970: set the clock"))
+}
+
+/// Returns the snapshot file of the data that a backup has stored.
+pub(crate) fn complete(
+    archived: Archived,
+    backup: &Backup,
+    consistency: Consistency,
+    moment: Timestamp,
+) -> Result<SnapshotFile> {
+    let mut file = SnapshotFile {
+        time: check_moment(moment)?.to_zoned(TimeZone::UTC),
+        program_version: concat!("skep ", env!("CARGO_PKG_VERSION")).to_owned(),
+        hostname: backup.host.clone(),
+        description: Some(describe(&backup.details, Some(archived.room))?),
+        ..archived.file
+    };
+    file.tags.add(tag(consistency).to_owned());
+    if let Some(stack) = &backup.details.stack {
+        file.tags.add(format!("skep.stack={stack}"));
+    }
+    Ok(file)
+}
+
+pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
+    let kinds = [Consistency::Hook, Consistency::Paused, Consistency::Live];
+    let Description { swarm, labels, stack, companions, disk_bytes: _ } = Description::of(file);
+    let nanoseconds = file.time.timestamp().as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
+    Snapshot {
+        id: file.id.to_hex().to_string(),
+        moment: Timestamp(nanoseconds as i64),
+        host: file.hostname.clone(),
+        consistency: kinds.into_iter().find(|kind| file.tags.contains(tag(*kind))),
+        details: Details { swarm, labels, stack, companions },
+        files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
+        bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
+    }
+}
+
+/// Returns the disk space that a restore needs. Older versions of restic record nothing that gives it.
+pub(crate) fn disk_bytes(file: &SnapshotFile) -> Option<u64> {
+    Description::of(file).disk_bytes.or(file.summary.as_ref().map(|summary| summary.total_bytes_processed))
 }

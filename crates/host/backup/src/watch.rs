@@ -1,5 +1,6 @@
 //! State that all threads of a job share: its progress, and the first error, which stops the others.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use rustic_core::{ProgressBars, ProgressType, RusticProgress};
@@ -14,6 +15,8 @@ pub(crate) struct Watch(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     progress: Mutex<Progress>,
+    /// A count that grows while the job is not stalled.
+    steps: AtomicU64,
     failure: OnceLock<Error>,
 }
 
@@ -27,11 +30,22 @@ impl Watch {
         self.0.failure.get().cloned().map_or(Ok(()), Err)
     }
 
+    /// Notes that the job goes on, unless it has failed.
+    pub(crate) fn step(&self) -> Result<()> {
+        self.0.steps.fetch_add(1, Ordering::Relaxed);
+        self.check()
+    }
+
+    pub(crate) fn steps(&self) -> u64 {
+        self.0.steps.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn progress(&self) -> Progress {
         *locked(&self.0.progress)
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Progress)) {
+        self.0.steps.fetch_add(1, Ordering::Relaxed);
         change(&mut locked(&self.0.progress));
     }
 }

@@ -19,7 +19,7 @@ const HOLE_BYTES: usize = 64 << 10;
 static ZEROS: [u8; HOLE_BYTES] = [0; HOLE_BYTES];
 const NANOSECONDS: i128 = 1_000_000_000;
 
-pub(super) fn open_folder(parent: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
+fn open_folder(parent: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
     Ok(rustix::fs::openat(parent, name, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
 }
 

@@ -8,35 +8,47 @@ mod content;
 mod entry;
 mod tree;
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, FlockOperation, RenameFlags};
+use rustic_core::repofile::SnapshotFile;
+use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
+use skep_model::backup::Snapshot;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::job::Phase;
+use crate::job::{Outcome, Phase};
 use crate::lock::Lock;
 use crate::repository::Session;
-use crate::snapshot::{DATA_FOLDER, Snapshot};
+use crate::scratch::{Scratch, staging_path};
+use crate::snapshot::{self, DATA_FOLDER};
 
-pub(crate) fn restore(session: &Session, id: &str, folder: &Path) -> Result<Snapshot> {
+pub(crate) fn restore(session: &Session, id: &str, folder: &Path) -> Result<Outcome> {
     let staging = Staging::create(folder)?;
-    let snapshot = read(session, id, Some(&staging))?;
+    let lock = Lock::take_for_reading(session)?;
+    let file = session.snapshot(id)?;
+    let needed = snapshot::disk_bytes(&file).unwrap_or(0);
+    staging.scratch.ensure_room(needed).map_err(|error| unwritable(folder, &error))?;
+    let snapshot = read(session, &file, Some(&staging))?;
+    drop(lock);
     staging.move_to(folder).map_err(|error| unwritable(folder, &error))?;
-    Ok(snapshot)
+    Ok(Outcome::Restored { snapshot })
 }
 
-pub(crate) fn verify(session: &Session, id: &str, scratch: Option<&Path>) -> Result<Snapshot> {
-    read(session, id, scratch.map(Staging::create).transpose()?.as_ref())
-}
-
-fn read(session: &Session, id: &str, staging: Option<&Staging>) -> Result<Snapshot> {
+/// Writes only if half of the disk's room stays free, since nobody has asked for a trial.
+pub(crate) fn verify(session: &Session, id: &str, scratch: Option<&Path>) -> Result<Outcome> {
     let _lock = Lock::take_for_reading(session)?;
     let file = session.snapshot(id)?;
-    let mut snapshot = Snapshot::of(&file);
+    let staging = match scratch.zip(snapshot::disk_bytes(&file)) {
+        Some((folder, needed)) => Staging::create_if_room(folder, needed.saturating_mul(2))?,
+        None => None,
+    };
+    Ok(Outcome::Verified { snapshot: read(session, &file, staging.as_ref())?, was_written: staging.is_some() })
+}
+
+fn read(session: &Session, file: &SnapshotFile, staging: Option<&Staging>) -> Result<Snapshot> {
+    let mut snapshot = snapshot::read(file);
     let watch = &session.backend.watch;
     watch.update(|progress| {
         progress.phase = Phase::Restoring;
@@ -61,55 +73,48 @@ fn read(session: &Session, id: &str, staging: Option<&Staging>) -> Result<Snapsh
 
 /// A private folder beside the destination, in which the restore grows. It is removed when it is dropped.
 struct Staging {
-    path: PathBuf,
-    folder: File,
+    scratch: Scratch,
     /// Holds a link to each file with several names, so that no table of them is needed in memory.
     links: File,
 }
 
 impl Staging {
     fn create(destination: &Path) -> Result<Self> {
-        let name = destination.file_name().filter(|_| destination.is_absolute());
-        let name =
-            name.ok_or_else(|| Error::invalid(format!("invalid folder {destination:?}: give an absolute path")))?;
-        if destination.symlink_metadata().is_ok() {
-            return Err(unwritable(destination, &Errno::EXIST.into()));
-        }
-        let path = destination.with_file_name(format!(".{}.restoring", name.display()));
+        let path = Self::path_for(destination)?;
         Self::create_at(&path).map_err(|error| unwritable(&path, &error))
     }
 
-    fn create_at(path: &Path) -> io::Result<Self> {
-        match DirBuilder::new().mode(0o700).create(path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
+    fn create_if_room(destination: &Path, bytes: u64) -> Result<Option<Self>> {
+        let path = Self::path_for(destination)?;
+        match Self::create_at(&path).and_then(|staging| staging.scratch.ensure_room(bytes).map(|()| staging)) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(None),
+            other => other.map(Some).map_err(|error| unwritable(&path, &error)),
         }
-        let folder = File::from(entry::open_folder(CWD, path.as_os_str())?);
-        rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| io::Error::other("another restore uses it"))?;
-        // A restore that was killed has left its files.
-        skep_os::file::empty_directory(path)?;
+    }
+
+    fn path_for(destination: &Path) -> Result<PathBuf> {
+        match destination.symlink_metadata() {
+            Ok(_) => Err(Error::invalid(format!("{destination:?} exists: choose a new folder"))),
+            Err(_) => staging_path(destination),
+        }
+    }
+
+    fn create_at(path: &Path) -> io::Result<Self> {
+        let scratch = Scratch::create(path)?;
         // Restored files must not inherit an ACL from the folders above.
-        match rustix::fs::fremovexattr(&folder, "system.posix_acl_default") {
+        match rustix::fs::fremovexattr(&scratch.folder, "system.posix_acl_default") {
             Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => {}
             Err(errno) => return Err(errno.into()),
         }
-        let links = File::from(entry::create_folder(&folder, "links".as_ref())?);
-        Ok(Self { path: path.to_owned(), folder, links })
+        let links = File::from(entry::create_folder(&scratch.folder, "links".as_ref())?);
+        Ok(Self { scratch, links })
     }
 
     fn move_to(self, destination: &Path) -> io::Result<()> {
-        fs::remove_dir_all(self.path.join("links"))?;
-        rustix::fs::syncfs(&self.folder)?;
-        rustix::fs::renameat_with(&self.folder, DATA_FOLDER, CWD, destination, RenameFlags::NOREPLACE)?;
+        fs::remove_dir_all(self.scratch.path.join("links"))?;
+        rustix::fs::syncfs(&self.scratch.folder)?;
+        rustix::fs::renameat_with(&self.scratch.folder, DATA_FOLDER, CWD, destination, RenameFlags::NOREPLACE)?;
         skep_os::file::sync_directory(destination.parent().unwrap_or(destination))
-    }
-}
-
-impl Drop for Staging {
-    fn drop(&mut self) {
-        // The next restore to this destination removes the files that stay.
-        let _ = fs::remove_dir_all(&self.path);
     }
 }
 

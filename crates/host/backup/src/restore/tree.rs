@@ -33,7 +33,7 @@ pub(super) fn extract(session: &Session, root: TreeId, staging: Option<&Staging>
     content::fetch(session, |queue| {
         let links = staging.map(|staging| staging.links.as_fd());
         let mut walk = Walk { session, indexed: &indexed, queue, links };
-        walk.entry(staging.map(|staging| staging.folder.as_fd()), Path::new(""), top, 0)
+        walk.entry(staging.map(|staging| staging.scratch.folder.as_fd()), Path::new(""), top, 0)
     })
 }
 
@@ -47,7 +47,7 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn entry(&mut self, parent: Option<BorrowedFd>, parent_path: &Path, node: Node, depth: usize) -> Result<()> {
         let watch = &self.session.backend.watch;
-        watch.check()?;
+        watch.step()?;
         let name = node.name().into_owned();
         if !is_plain_name(&name) {
             return Err(Error::damaged(format!("{parent_path:?} has an entry with the invalid name {name:?}")));

@@ -10,9 +10,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use skep_model::backup::{Target, check_word};
 
 use crate::error::{Error, Result};
-use crate::target::Target;
 
 /// Folder of a repository for files that are being written. restic ignores it.
 pub(crate) const DRAFTS: &str = "tmp";
@@ -44,7 +44,7 @@ pub(crate) trait Store: Send + Sync {
 pub(crate) fn connect(target: &Target) -> Result<Arc<dyn Store>> {
     target.validate()?;
     Ok(match target {
-        Target::Folder(path) => Arc::new(folder::Folder::open(path)?),
+        Target::Folder(path) => Arc::new(folder::Folder::open(path.as_ref())?),
         Target::S3(target) => Arc::new(s3::Bucket::connect(target)?),
         Target::Sftp(target) => Arc::new(sftp::Sftp::connect(target)?),
     })
@@ -53,7 +53,7 @@ pub(crate) fn connect(target: &Target) -> Result<Arc<dyn Store>> {
 pub(crate) fn repositories(store: &dyn Store) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for name in store.folders()? {
-        if check_repository_name(&name).is_ok() && store.read(&format!("{name}/config"), None)?.is_some() {
+        if check_repository_name(&name).is_ok() && has_repository(store, &name)? {
             names.push(name);
         }
     }
@@ -61,8 +61,12 @@ pub(crate) fn repositories(store: &dyn Store) -> Result<Vec<String>> {
     Ok(names)
 }
 
+pub(crate) fn has_repository(store: &dyn Store, name: &str) -> Result<bool> {
+    Ok(store.read(&format!("{name}/config"), None)?.is_some())
+}
+
 pub(crate) fn check_repository_name(name: &str) -> Result<()> {
-    crate::target::check_word("volume name", name, "._-")
+    Ok(check_word("volume name", name, "._-")?)
 }
 
 /// Returns a new path to write a file to, before it is renamed to `path`.

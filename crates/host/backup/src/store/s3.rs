@@ -9,11 +9,11 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use skep_model::backup::S3Target;
 use tokio::runtime::Runtime;
 
 use super::{Entry, Store};
 use crate::error::{Error, ErrorKind, Result};
-use crate::target::S3Target;
 
 /// Retries bridge a failure of a few seconds. After a longer one the daemon repeats the job.
 const RETRY: RetryConfig = RetryConfig {

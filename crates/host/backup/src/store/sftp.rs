@@ -8,12 +8,12 @@ use russh_sftp::client::RawSftpSession;
 use russh_sftp::client::error::Error as SftpError;
 use russh_sftp::extensions::FSYNC;
 use russh_sftp::protocol::{File, FileAttributes, OpenFlags, StatusCode};
+use skep_model::backup::SftpTarget;
 use tokio::runtime::Runtime;
 
 use super::ssh::Ssh;
 use super::{Entry, Store, ancestors, draft_of};
 use crate::error::{Error, ErrorKind, Result};
-use crate::target::SftpTarget;
 
 /// Size of a read or write that every server must accept.
 const BLOCK_BYTES: usize = 32 << 10;

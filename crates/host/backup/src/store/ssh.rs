@@ -8,11 +8,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
+use skep_model::backup::SftpTarget;
 use tokio::io::{AsyncReadExt, Join};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::target::SftpTarget;
 
 const OPTIONS: [&str; 14] = [
     "BatchMode=yes",

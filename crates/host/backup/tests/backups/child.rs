@@ -1,33 +1,171 @@
-//! The protocol of the child process.
+//! The child process, as the daemon starts it.
 
-use std::io::{self, BufRead, BufReader, Cursor, Write};
-use std::process::ExitCode;
+use std::fs::{self, File, Permissions};
+use std::io::Cursor;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
 
-use skep_backup::{Consistency, ErrorKind, Event, Job, Phase, hook};
+use rustix::process::{Pid, kill_process};
+use skep_backup::{Action, Child, ErrorKind, Event, Job, Outcome, Phase, Signal, perform};
+use skep_model::backup::Consistency;
 
-use crate::files::files_in;
-use crate::fixture::{Fixture, NAME, snapshot_of};
+use crate::files::{assert_same, files_in, noise};
+use crate::fixture::{Fixture, NAME, Process, assert_fails, snapshot_of, wait_until};
 
-fn line_of(job: &Job) -> Vec<u8> {
-    (serde_json::to_string(job).unwrap() + "\n").into_bytes()
+/// Stands in for `skep backup-job`. The test harness writes to the standard output, so the events go to descriptor 3.
+#[test]
+#[ignore = "a helper process of the other tests"]
+fn backup_job() {
+    skep_backup::run(std::io::stdin(), File::options().write(true).open("/proc/self/fd/3").unwrap());
 }
 
-/// Returns the exit code, the output and its last event.
-fn run(input: Vec<u8>) -> (ExitCode, String, Event) {
-    let mut output = Vec::new();
-    let code = skep_backup::run(Cursor::new(input), &mut output);
-    let output = String::from_utf8(output).unwrap();
-    let last = output.lines().map(|line| serde_json::from_str(line).unwrap()).next_back().unwrap();
-    (code, output, last)
+/// Returns a program that writes its process id to `pid` and runs the script.
+fn script(fixture: &Fixture, script: &str) -> PathBuf {
+    let path = fixture.path("program");
+    fs::write(&path, format!("#!/bin/sh\necho $$ >{:?}\n{script}\n", fixture.path("pid"))).unwrap();
+    fs::set_permissions(&path, Permissions::from_mode(0o700)).unwrap();
+    path
+}
+
+fn program(fixture: &Fixture) -> PathBuf {
+    let tests = std::env::current_exe().unwrap();
+    script(fixture, &format!("exec {tests:?} --ignored --exact --nocapture child::backup_job 3>&1 >/dev/null"))
+}
+
+fn pid(fixture: &Fixture) -> i32 {
+    fs::read_to_string(fixture.path("pid")).unwrap().trim().parse().unwrap()
+}
+
+fn line_of(job: &Job) -> String {
+    serde_json::to_string(job).unwrap() + "\n"
+}
+
+fn locks(fixture: &Fixture) -> usize {
+    fs::read_dir(fixture.path("target").join(NAME).join("locks")).map_or(0, Iterator::count)
+}
+
+async fn after_progress(child: &mut Child) -> Event {
+    loop {
+        match child.next().await {
+            Event::Progress(_) => {}
+            other => return other,
+        }
+    }
+}
+
+async fn outcome(child: &mut Child) -> skep_backup::Result<Outcome> {
+    match after_progress(child).await {
+        Event::Done(outcome) => Ok(outcome),
+        Event::Failed(error) => Err(error),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the nice values of the threads of a process.
+fn nice_values(process: &Path) -> Vec<i32> {
+    let stats = fs::read_dir(process.join("task")).unwrap().flatten();
+    let stats = stats.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    stats.map(|stat| stat.rsplit(") ").next().unwrap().split(' ').nth(16).unwrap().parse().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_child_makes_a_paused_backup_and_another_restores_it() {
+    let fixture = Fixture::new();
+    let program = program(&fixture);
+    fixture.write("file", noise(100_000));
+    let mut child = Child::spawn(&program, &fixture.paused_job());
+    assert_eq!(after_progress(&mut child).await, Event::Prepared);
+    let moment = fixture.next_moment();
+    child.signal(Signal::Frozen { moment });
+    assert_eq!(after_progress(&mut child).await, Event::Captured);
+    child.signal(Signal::Thawed);
+    let saved = outcome(&mut child).await.unwrap();
+    assert_eq!(child.next().await, Event::Done(saved.clone()));
+    let snapshot = snapshot_of(saved);
+    assert_eq!((snapshot.moment, snapshot.consistency), (moment, Some(Consistency::Paused)));
+
+    let folder = fixture.path("restored");
+    let restore = Action::Restore { repository: fixture.repository(), snapshot: snapshot.id.clone(), folder };
+    assert_eq!(perform(&program, &fixture.job(restore)).await, Ok(Outcome::Restored { snapshot }));
+    assert_same(&fixture.path("volume"), &fixture.path("restored"));
+}
+
+#[tokio::test]
+async fn a_child_takes_a_hooks_output_at_a_low_priority_and_with_limited_memory() {
+    let fixture = Fixture::new();
+    let mut child = Child::spawn(&program(&fixture), &fixture.dump_job());
+    let hook = child.hook_input();
+    assert!(hook.write(b"rows").await);
+    while !matches!(child.next().await, Event::Progress(now) if now.phase == Phase::Saving && now.files == 1) {}
+
+    let process = PathBuf::from(format!("/proc/{}", pid(&fixture)));
+    let ours = rustix::process::getpriority_process(None).unwrap();
+    assert!(nice_values(&process).contains(&19.min(ours + 10)));
+    assert_eq!(fs::read_to_string(process.join("oom_score_adj")).unwrap(), "1000\n");
+    let limits = fs::read_to_string(process.join("limits")).unwrap();
+    assert!(limits.lines().any(|line| line.starts_with("Max data size") && !line.contains("unlimited")), "{limits}");
+
+    // A hook that writes faster than the job stores has to wait.
+    let stopped = Pid::from_raw(pid(&fixture)).unwrap();
+    kill_process(stopped, rustix::process::Signal::STOP).unwrap();
+    let mut parts = 0;
+    while futures_util::FutureExt::now_or_never(hook.write(&[0; 65536])).is_some() {
+        parts += 1;
+        assert!(parts < 32, "the output piles up in the daemon");
+        tokio::task::yield_now().await;
+    }
+    kill_process(stopped, rustix::process::Signal::CONT).unwrap();
+    hook.end(0).await;
+    assert_eq!(snapshot_of(outcome(&mut child).await.unwrap()).bytes, 4 + parts * 65536);
+}
+
+#[tokio::test]
+async fn a_cancelled_child_removes_its_lock_and_a_killed_one_leaves_no_scratch_folder() {
+    let fixture = Fixture::new();
+    let program = program(&fixture);
+    let mut child = Child::spawn(&program, &fixture.paused_job());
+    assert_eq!(after_progress(&mut child).await, Event::Prepared);
+    assert!(locks(&fixture) == 1 && fixture.path("scratch").exists());
+    child.cancel().await;
+    assert!(locks(&fixture) == 0 && !fixture.path("scratch").exists());
+
+    let mut child = Child::spawn(&program, &fixture.paused_job());
+    assert_eq!(after_progress(&mut child).await, Event::Prepared);
+    kill_process(Pid::from_raw(pid(&fixture)).unwrap(), rustix::process::Signal::KILL).unwrap();
+    assert_fails(outcome(&mut child).await, ErrorKind::Crashed, "its process was killed");
+    assert!(!fixture.path("scratch").exists());
+    assert_eq!(fixture.snapshots(), []);
 }
 
 #[test]
-fn a_job_is_one_line_that_its_hooks_output_follows() {
+fn a_child_ends_cleanly_when_nothing_reads_its_events() {
     let fixture = Fixture::new();
-    let (code, _, last) = run([line_of(&fixture.dump_job()), hook::frames(b"rows\n"), hook::end(0)].concat());
-    let Event::Done(outcome) = last else { panic!("{last:?}") };
-    let snapshot = snapshot_of(outcome);
-    assert_eq!((code, snapshot.consistency, snapshot.bytes), (ExitCode::SUCCESS, Some(Consistency::Hook), 5));
+    let mut child =
+        Process(Command::new(program(&fixture)).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    // The input stays open, as that of a silent hook does.
+    std::io::Write::write_all(child.0.stdin.as_mut().unwrap(), line_of(&fixture.dump_job()).as_bytes()).unwrap();
+    wait_until("the job has its lock", || locks(&fixture) == 1);
+    child.0.stdout = None;
+    wait_until("the job has ended", || child.0.try_wait().unwrap().is_some());
+    let left = files_in(&fixture.path("target").join(NAME));
+    assert_eq!(left.len(), 2, "only the config and the key stay: {left:?}");
+}
+
+#[tokio::test]
+async fn a_child_that_crashes_or_hangs_fails_its_job() {
+    let fixture = Fixture::new();
+    let job = fixture.dump_job();
+    assert_fails(perform(&fixture.path("absent"), &job).await, ErrorKind::Crashed, "did not start");
+    let crash = script(&fixture, "echo memory allocation failed >&2; exit 7");
+    assert_fails(perform(&crash, &job).await, ErrorKind::Crashed, "code 7 and no result (memory allocation failed)");
+
+    let mut child = Child::spawn(&script(&fixture, "echo '\"prepared\"'; exec sleep 1000"), &job);
+    assert_eq!(child.next().await, Event::Prepared);
+    tokio::time::pause();
+    assert_fails(outcome(&mut child).await, ErrorKind::Stalled, "10 minutes");
+    let stat = format!("/proc/{}/stat", pid(&fixture));
+    wait_until("the child is killed", || !fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")));
 }
 
 #[test]
@@ -37,31 +175,15 @@ fn neither_an_error_nor_debug_shows_the_password() {
     let job = fixture.dump_job();
     assert!(!format!("{job:?} {:?}", fixture.key).contains(password.expose()));
 
-    let line = String::from_utf8(line_of(&job)).unwrap();
-    let misplaced = line.replace("\"create\":true", &format!("\"create\":\"{}\"", password.expose()));
+    let line = line_of(&job);
+    let misplaced = line.replace("\"companions\":[]", &format!("\"companions\":\"{}\"", password.expose()));
     let too_long = " ".repeat(1 << 20) + &line;
     for (input, kind) in [(misplaced, ErrorKind::Invalid), (too_long, ErrorKind::Invalid), (line, ErrorKind::Hook)] {
-        let (code, output, last) = run(input.into_bytes());
+        let mut output = Vec::new();
+        let code = skep_backup::run(Cursor::new(input), &mut output);
+        let output = String::from_utf8(output).unwrap();
+        let last = serde_json::from_str(output.lines().next_back().unwrap()).unwrap();
         assert!(matches!(last, Event::Failed(error) if error.kind == kind), "{output}");
         assert!(code == ExitCode::FAILURE && !output.contains(password.expose()));
     }
-}
-
-#[test]
-fn a_job_reports_progress_and_ends_cleanly_when_its_output_is_closed() {
-    let fixture = Fixture::new();
-    let (input, mut to_child) = io::pipe().unwrap();
-    let (from_child, output) = io::pipe().unwrap();
-    let child = std::thread::spawn(move || skep_backup::run(input, output));
-    to_child.write_all(&line_of(&fixture.dump_job())).unwrap();
-    // The hook never ends by itself.
-    let hook = std::thread::spawn(move || while to_child.write_all(&hook::frames(&[0; 4096])).is_ok() {});
-
-    let mut events = BufReader::new(from_child).lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap());
-    assert!(events.any(|event| matches!(event, Event::Progress(now) if now.phase == Phase::Saving && now.bytes > 0)));
-    drop(events);
-    assert_eq!(child.join().unwrap(), ExitCode::FAILURE);
-    hook.join().unwrap();
-    let left = files_in(&fixture.path("target").join(NAME));
-    assert_eq!(left.len(), 2, "only the config and the key stay: {left:?}");
 }

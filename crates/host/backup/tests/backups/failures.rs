@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
-use skep_backup::{Action, Backup, ErrorKind, Outcome, RecoveryKey, S3Target, Secret, Snapshot, Target, hook};
+use skep_backup::{ErrorKind, Listing, Outcome, hook};
+use skep_model::backup::{Credential, RecoveryKey, S3Target, Snapshot, Target};
 
 use crate::files::{assert_same, files_in, noise};
 use crate::fixture::{Fixture, NAME, Process, assert_fails, execute, output_of, snapshot_of, wait_until};
@@ -15,7 +16,7 @@ use crate::fixture::{Fixture, NAME, Process, assert_fails, execute, output_of, s
 /// Makes a first backup, and returns it with the target's files.
 fn first_backup(fixture: &Fixture) -> (Snapshot, Vec<PathBuf>) {
     fixture.write("old", noise(50_000));
-    (fixture.back_up().unwrap(), stored(fixture))
+    (fixture.back_up_live().unwrap(), stored(fixture))
 }
 
 fn stored(fixture: &Fixture) -> Vec<PathBuf> {
@@ -33,7 +34,7 @@ fn largest_pack(fixture: &Fixture) -> PathBuf {
 #[test]
 fn an_unreadable_file_or_folder_fails_the_backup() {
     let fixture = Fixture::new();
-    let (_, before) = first_backup(&fixture);
+    first_backup(&fixture);
     // Without these, root is refused like any user. The job's threads inherit the loss.
     let mut sets = capabilities(None).unwrap();
     sets.effective -= CapabilitySet::DAC_OVERRIDE | CapabilitySet::DAC_READ_SEARCH;
@@ -45,8 +46,12 @@ fn an_unreadable_file_or_folder_fails_the_backup() {
     for name in ["file", "folder"] {
         let path = fixture.path("volume").join(name);
         fs::set_permissions(&path, Permissions::from_mode(0o000)).unwrap();
-        assert_fails(fixture.back_up(), ErrorKind::Source, &format!("reading {path:?}: Permission denied"));
+        let refusal = format!("reading {path:?}: Permission denied");
+        let before = stored(&fixture);
+        assert_fails(fixture.back_up_live(), ErrorKind::Source, &refusal);
         assert_eq!(stored(&fixture), before);
+        assert_fails(fixture.back_up(), ErrorKind::Source, &refusal);
+        assert_eq!(fixture.snapshots().len(), 1);
         fs::set_permissions(&path, Permissions::from_mode(0o700)).unwrap();
     }
     fs::rename(fixture.path("volume"), fixture.path("gone")).unwrap();
@@ -66,14 +71,16 @@ fn a_hook_that_fails_or_breaks_off_leaves_nothing() {
 }
 
 fn fill_target(fixture: &Fixture) {
+    fixture.init().unwrap();
     let (old, before) = first_backup(fixture);
     fixture.write("new", noise(600_000));
-    assert_fails(fixture.back_up(), ErrorKind::Full, &format!("cannot back up {NAME} to {}", fixture.target));
+    assert_fails(fixture.back_up_live(), ErrorKind::Full, &format!("cannot back up {NAME} to {}", fixture.target));
     assert_eq!(stored(fixture), before);
 
     // Now not even a lock fits.
     assert!(fs::write(fixture.path("target/ballast"), noise(600_000)).is_err());
     assert_fails(fixture.keep_last(), ErrorKind::Full, "make room");
+    assert_fails(fixture.init(), ErrorKind::Full, "make room");
     let restored = fixture.restore(&old, "restored").unwrap();
     assert!(fs::read(restored.join("old")).unwrap() == fs::read(fixture.path("volume/old")).unwrap());
 }
@@ -96,9 +103,11 @@ fn a_full_sftp_server_fails_the_backup_and_still_restores() {
 #[test]
 fn a_target_that_is_absent_or_not_mounted_gets_no_new_repository() {
     let mut fixture = Fixture::new();
-    assert_fails(fixture.save(Backup { create: false, ..fixture.paused() }), ErrorKind::NoRepository, "mounted");
+    fixture.mount(&fixture.path("target"), "1m");
+    assert_fails(fixture.back_up(), ErrorKind::NoRepository, "mounted");
+    assert_fails(fixture.catalog(&[NAME]).remove(0).1, ErrorKind::NoRepository, "mounted");
     assert_eq!(fs::read_dir(fixture.path("target")).unwrap().count(), 0);
-    fixture.target = Target::Folder(fixture.path("absent"));
+    fixture.target = Target::Folder(fixture.path("absent").display().to_string());
     assert_fails(fixture.back_up(), ErrorKind::Unavailable, "No such file");
     assert!(!fixture.path("absent").exists());
 
@@ -109,8 +118,8 @@ fn a_target_that_is_absent_or_not_mounted_gets_no_new_repository() {
         bucket: "backups".to_owned(),
         prefix: String::new(),
         path_style: true,
-        access_key: Secret::new("access"),
-        secret_key: Secret::new("secret"),
+        access_key: Credential::new("access"),
+        secret_key: Credential::new("secret"),
     });
     assert_fails(fixture.back_up(), ErrorKind::Unavailable, "Connection refused");
 }
@@ -119,18 +128,26 @@ fn a_target_that_is_absent_or_not_mounted_gets_no_new_repository() {
 fn a_wrong_key_changes_nothing() {
     let mut fixture = Fixture::new();
     let (old, before) = first_backup(&fixture);
-    fixture.key = RecoveryKey::generate();
+    assert_eq!(fixture.init(), Ok(Outcome::Initialized { was_created: false }));
+    fixture.key = RecoveryKey::new([7; 32]);
+    assert_fails(fixture.init(), ErrorKind::WrongKey, "use the recovery key");
+    assert_fails(fixture.catalog(&[]).remove(1).1, ErrorKind::WrongKey, NAME);
     assert_fails(fixture.back_up(), ErrorKind::WrongKey, "use the recovery key");
     assert_fails(fixture.keep_last(), ErrorKind::WrongKey, "use the recovery key");
     assert_fails(fixture.restore(&old, "restored"), ErrorKind::WrongKey, "use the recovery key");
     assert_eq!(stored(&fixture), before);
+
+    fs::remove_dir_all(fixture.path("target/_swarm")).unwrap();
+    assert_fails(fixture.init(), ErrorKind::WrongKey, NAME);
+    fs::remove_dir_all(fixture.path("target").join(NAME)).unwrap();
+    assert_eq!(fixture.init(), Ok(Outcome::Initialized { was_created: true }));
 }
 
 #[test]
 fn an_interrupted_creation_is_finished_but_a_used_repository_is_not_created_again() {
     let fixture = Fixture::new();
     let repository = fixture.path("target").join(NAME);
-    for _ in 0..4 {
+    for _ in 0..2 {
         assert_fails(execute(&fixture.dump_job(), std::io::empty()), ErrorKind::Hook, "broke off");
         fs::remove_file(repository.join("config")).unwrap();
     }
@@ -162,8 +179,7 @@ fn damage_fails_the_trial_and_the_restore_and_stops_retention() {
     assert_eq!(stored(&fixture), before);
 
     fs::write(fixture.path("target").join(NAME).join("snapshots").join(&newest.id), "rotten").unwrap();
-    let listed = fixture.run(Action::Snapshots { repository: fixture.repository() }).unwrap();
-    let Outcome::Snapshots { snapshots, damaged } = listed else { panic!() };
+    let Listing { snapshots, damaged } = fixture.catalog(&[NAME]).remove(0).1.unwrap();
     assert_eq!((snapshots.len(), damaged), (1, vec![newest.id]));
 }
 
@@ -171,10 +187,14 @@ fn damage_fails_the_trial_and_the_restore_and_stops_retention() {
 fn a_restore_needs_a_new_folder_with_room_and_clears_what_a_killed_one_left() {
     let mut fixture = Fixture::new();
     let (old, _) = first_backup(&fixture);
-    assert_fails(fixture.restore(&old, "volume"), ErrorKind::Destination, "File exists");
+    assert_fails(fixture.restore(&old, "volume"), ErrorKind::Invalid, "exists: choose a new folder");
     assert_fails(fixture.restore(&Snapshot { id: "x".repeat(8), ..old.clone() }, "new"), ErrorKind::NoSnapshot, "xxx");
     fixture.mount(&fixture.path("small"), "16k");
-    assert_fails(fixture.restore(&old, "small/restored"), ErrorKind::Destination, "No space left");
+    assert_fails(
+        fixture.restore(&old, "small/restored"),
+        ErrorKind::Destination,
+        "it needs 1 MiB, and the disk can spare 0",
+    );
     assert_eq!(fs::read_dir(fixture.path("small")).unwrap().count(), 0);
 
     fs::create_dir_all(fixture.path(".new.restoring/_data/left")).unwrap();

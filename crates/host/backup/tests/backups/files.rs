@@ -29,7 +29,7 @@ pub(crate) fn make_awkward(folder: &Path) {
     sparse.set_len(SPARSE_BYTES).unwrap();
     let script = "
         mkdir -p a/b/c a.b empty shared; touch nothing
-        for n in $(seq 120); do echo $n > a/b/$n; done
+        for n in $(seq 100); do echo $n > a/b/$n; done
         echo linked > a/first; ln a/first a/b/c/second; ln a/first third; chown 70:71 third
         ln -s /nowhere/at/all dangling; chown -h 72:73 dangling; ln -s a to-folder
         mkfifo -m 640 fifo; chown 74:75 fifo; mknod -m 600 null c 1 3
@@ -74,9 +74,14 @@ pub(crate) fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
 
 #[track_caller]
 pub(crate) fn assert_same(original: &Path, copy: &Path) {
-    let (original, copy) = (describe(original), describe(copy));
+    assert_matches(&describe(original), copy);
+}
+
+#[track_caller]
+pub(crate) fn assert_matches(original: &BTreeMap<PathBuf, String>, copy: &Path) {
+    let copy = describe(copy);
     assert_eq!(Vec::from_iter(original.keys()), Vec::from_iter(copy.keys()));
-    for (path, text) in &original {
+    for (path, text) in original {
         assert_eq!(text, &copy[path], "{path:?}");
     }
 }

@@ -1,8 +1,8 @@
 //! A volume, a target and a key, with short forms of the jobs and of restic's commands.
 
 use std::cell::Cell;
-use std::fs;
-use std::io::{self, Read};
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
-use skep_backup::{
-    Action, Backup, Details, ErrorKind, Job, Outcome, RecoveryKey, Repository, Result, Retention, Snapshot, Source,
-    Target,
-};
+use skep_backup::{Action, Backup, ErrorKind, Event, Job, Listing, Outcome, Repository, Result, Signal, Source};
+use skep_model::Timestamp;
+use skep_model::backup::{Details, RecoveryKey, Retention, SWARM_STATE, Snapshot, Target};
 use tempfile::TempDir;
 
 pub(crate) const NAME: &str = "shop_db";
+pub(crate) const SWARM: &str = "swarm-1";
 
 pub(crate) struct Fixture {
     pub(crate) target: Target,
@@ -26,30 +26,42 @@ pub(crate) struct Fixture {
     pub(crate) restic_environment: Vec<(&'static str, &'static str)>,
     pub(crate) servers: Vec<Process>,
     mounts: Vec<PathBuf>,
-    clock_ms: Cell<i64>,
+    clock: Cell<Timestamp>,
     folder: TempDir,
 }
 
 impl Fixture {
     /// Gives the test's thread a network and mounts of its own, so that no server or client reaches anything else.
+    /// All files are on an ext4 in memory, whose syncs wait for no other test.
     pub(crate) fn new() -> Self {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("these tests need root");
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
         output_of(Command::new("ip").args(["link", "set", "lo", "up"]));
         let folder = tempfile::tempdir().unwrap();
+        mount(Some("tmpfs"), folder.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+        let image = folder.path().join("image");
+        File::create(&image).unwrap().set_len(64 << 20).unwrap();
+        output_of(Command::new("mkfs.ext4").args(["-q", "-b", "4096", "-I", "256", "-N", "8192"]).arg(&image));
+        output_of(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(folder.path()));
         let target = folder.path().join("target");
         fs::create_dir(&target).unwrap();
         fs::create_dir(folder.path().join("volume")).unwrap();
-        Self {
+        let fixture = Self {
             restic_arguments: vec!["--repo".to_owned(), target.join(NAME).display().to_string()],
             restic_environment: Vec::new(),
-            target: Target::Folder(target),
-            key: RecoveryKey::generate(),
+            target: Target::Folder(target.display().to_string()),
+            key: RecoveryKey::new(rand::random()),
             servers: Vec::new(),
-            mounts: Vec::new(),
-            clock_ms: Cell::new(1_700_000_000_000),
+            mounts: vec![folder.path().to_owned(); 2],
+            clock: Cell::new(Timestamp::from_secs(1_700_000_000)),
             folder,
-        }
+        };
+        fixture.init().unwrap();
+        fixture
+    }
+
+    pub(crate) fn init(&self) -> Result<Outcome> {
+        self.run(Action::Init { repository: Repository::new(&self.key, SWARM_STATE) })
     }
 
     pub(crate) fn path(&self, relative: &str) -> PathBuf {
@@ -79,35 +91,61 @@ impl Fixture {
         execute(&self.job(action), io::empty())
     }
 
-    /// Returns a backup that is a minute later than the last.
-    pub(crate) fn backup_of(&self, source: Source) -> Backup {
-        self.clock_ms.update(|moment| moment + 60_000);
-        let host = "node-1".to_owned();
-        Backup { source, create: true, moment_ms: self.clock_ms.get(), host, details: Details::default() }
+    /// Returns a moment that is a minute later than the last.
+    pub(crate) fn next_moment(&self) -> Timestamp {
+        self.clock.update(|moment| moment.plus(Duration::from_mins(1)));
+        self.clock.get()
     }
 
-    pub(crate) fn paused(&self) -> Backup {
-        self.backup_of(Source::Paused { folder: self.path("volume") })
-    }
-
-    pub(crate) fn dump_job(&self) -> Job {
-        let backup = self.backup_of(Source::Hook { file_name: "dump.sql".to_owned() });
+    pub(crate) fn backup_job(&self, source: Source) -> Job {
+        let details = Details { swarm: SWARM.to_owned(), ..Details::default() };
+        let backup = Backup { source, host: "node-1".to_owned(), details };
         self.job(Action::Backup { repository: self.repository(), backup })
     }
 
-    pub(crate) fn save(&self, backup: Backup) -> Result<Snapshot> {
-        self.run(Action::Backup { repository: self.repository(), backup }).map(snapshot_of)
+    pub(crate) fn paused_job(&self) -> Job {
+        self.backup_job(Source::Paused { folder: self.path("volume"), scratch: self.path("scratch") })
+    }
+
+    pub(crate) fn dump_job(&self) -> Job {
+        self.backup_job(Source::Hook { file_name: "dump.sql".to_owned(), moment: self.next_moment() })
+    }
+
+    pub(crate) fn back_up_live(&self) -> Result<Snapshot> {
+        let job = self.backup_job(Source::Live { folder: self.path("volume"), moment: self.next_moment() });
+        execute(&job, io::empty()).map(snapshot_of)
     }
 
     pub(crate) fn back_up(&self) -> Result<Snapshot> {
-        self.save(self.paused())
+        self.back_up_paused(|| {}, || {}).map(snapshot_of)
+    }
+
+    /// Plays the daemon. The functions run just before the freeze and just after the thaw.
+    pub(crate) fn back_up_paused(&self, mut before: impl FnMut(), mut after: impl FnMut()) -> Result<Outcome> {
+        converse(self.paused_job(), |event| match event {
+            Event::Prepared => {
+                before();
+                vec![Signal::Frozen { moment: self.next_moment() }]
+            }
+            _ => {
+                after();
+                vec![Signal::Thawed]
+            }
+        })
+    }
+
+    pub(crate) fn catalog(&self, names: &[&str]) -> Vec<(String, Result<Listing>)> {
+        let names = names.iter().map(|name| name.to_string()).collect();
+        match self.run(Action::Catalog { key: self.key.clone(), names }).unwrap() {
+            Outcome::Catalog { repositories } => repositories.into_iter().collect(),
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn snapshots(&self) -> Vec<Snapshot> {
-        match self.run(Action::Snapshots { repository: self.repository() }).unwrap() {
-            Outcome::Snapshots { snapshots, damaged } if damaged.is_empty() => snapshots,
-            other => panic!("{other:?}"),
-        }
+        let listing = self.catalog(&[NAME]).remove(0).1.unwrap();
+        assert_eq!(listing.damaged, [""; 0]);
+        listing.snapshots
     }
 
     pub(crate) fn restore(&self, snapshot: &Snapshot, folder: &str) -> Result<PathBuf> {
@@ -116,15 +154,14 @@ impl Fixture {
         self.run(Action::Restore { repository: self.repository(), snapshot, folder: folder.clone() }).map(|_| folder)
     }
 
-    pub(crate) fn verify(&self, snapshot: &Snapshot, scratch: Option<&str>) -> Result<Snapshot> {
+    pub(crate) fn verify(&self, snapshot: &Snapshot, scratch: Option<&str>) -> Result<Outcome> {
         let scratch = scratch.map(|folder| self.path(folder));
         self.run(Action::Verify { repository: self.repository(), snapshot: snapshot.id.clone(), scratch })
-            .map(snapshot_of)
     }
 
     pub(crate) fn keep_last(&self) -> Result<Outcome> {
         let retention = Retention { last: 1, ..Retention::default() };
-        self.run(Action::Forget { repository: self.repository(), retention, keep: Vec::new() })
+        self.run(Action::Forget { repository: self.repository(), retention, owner: SWARM.to_owned(), keep: Vec::new() })
     }
 
     pub(crate) fn restic(&self, arguments: &[&str]) -> Command {
@@ -150,7 +187,7 @@ impl Fixture {
 impl Drop for Fixture {
     fn drop(&mut self) {
         self.servers.clear();
-        for folder in &self.mounts {
+        for folder in self.mounts.iter().rev() {
             let _ = umount2(folder, MntFlags::MNT_DETACH);
         }
     }
@@ -167,12 +204,29 @@ impl Drop for Process {
 }
 
 pub(crate) fn execute(job: &Job, hook_output: impl Read + Send + 'static) -> Result<Outcome> {
-    skep_backup::execute(job, hook_output, &mut |_| ControlFlow::Continue(()))
+    skep_backup::execute(job.clone(), Box::new(hook_output), &mut |_| ControlFlow::Continue(()))
+}
+
+/// Runs a paused backup, and answers `Prepared` and `Captured` in one write each. No signal closes the input.
+pub(crate) fn converse(job: Job, mut answer: impl FnMut(&Event) -> Vec<Signal>) -> Result<Outcome> {
+    let (input, to_job) = io::pipe().unwrap();
+    let mut to_job = Some(to_job);
+    skep_backup::execute(job, Box::new(input), &mut |event| {
+        if matches!(event, Event::Prepared | Event::Captured) {
+            let lines: String =
+                answer(event).iter().map(|signal| serde_json::to_string(signal).unwrap() + "\n").collect();
+            match lines.is_empty() {
+                true => to_job = None,
+                false => to_job.as_mut().unwrap().write_all(lines.as_bytes()).unwrap(),
+            }
+        }
+        ControlFlow::Continue(())
+    })
 }
 
 pub(crate) fn snapshot_of(outcome: Outcome) -> Snapshot {
     match outcome {
-        Outcome::Saved { snapshot, .. } | Outcome::Verified { snapshot } => snapshot,
+        Outcome::Saved { snapshot, .. } => snapshot,
         other => panic!("{other:?}"),
     }
 }
@@ -199,6 +253,6 @@ pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(50);
     while !is_so() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(Duration::from_millis(20));
     }
 }

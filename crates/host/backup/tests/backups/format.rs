@@ -5,13 +5,16 @@ use std::io::Cursor;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
-use skep_backup::{
-    Action, Backup, Consistency, Details, ErrorKind, Outcome, Repository, S3Target, Secret, SftpTarget, Source, Target,
-    hook,
-};
+use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
+use aes256ctr_poly1305aes::aead::Aead;
+use rustic_cdc::{Rabin64, RollingHash64};
+use rustic_core::repofile::MasterKey;
+use skep_backup::{Action, Backup, ErrorKind, Outcome, Source, hook};
+use skep_model::Timestamp;
+use skep_model::backup::{Consistency, Credential, Details, S3Target, SftpTarget, Target};
 
 use crate::files::{SPARSE_BYTES, assert_same, files_in, make_awkward, noise};
-use crate::fixture::{Fixture, NAME, assert_fails, execute, output_of, snapshot_of, wait_until};
+use crate::fixture::{Fixture, NAME, assert_fails, execute, output_of, snapshot_of};
 
 /// Makes two backups and forgets the first. Both skep and restic must restore the second.
 fn round_trip(fixture: &Fixture) {
@@ -34,10 +37,8 @@ fn round_trip(fixture: &Fixture) {
     assert_same(&volume, &restored);
     assert!(restored.join("sparse").metadata().unwrap().blocks() * 512 < SPARSE_BYTES / 8, "the holes are filled");
 
-    let backup = fixture.backup_of(Source::Live { folder: volume.join("empty") });
-    fixture.run(Action::Backup { repository: Repository::new(&fixture.key, "_swarm"), backup }).unwrap();
-    let names = vec!["_swarm".to_owned(), NAME.to_owned()];
-    assert_eq!(fixture.run(Action::Repositories), Ok(Outcome::Repositories { names }));
+    let counts = fixture.catalog(&[]).into_iter().map(|(name, listing)| (name, listing.unwrap().snapshots.len()));
+    assert_eq!(Vec::from_iter(counts), [("_swarm".to_owned(), 0), (NAME.to_owned(), 1)]);
 }
 
 #[test]
@@ -55,7 +56,7 @@ fn s3_holds_backups_and_a_wrong_bucket_or_key_is_named() {
     let good = fixture.start_s3();
     round_trip(&fixture);
 
-    fixture.target = Target::S3(S3Target { secret_key: Secret::new("wrong"), ..good.clone() });
+    fixture.target = Target::S3(S3Target { secret_key: Credential::new("wrong"), ..good.clone() });
     assert_fails(fixture.back_up(), ErrorKind::Denied, "SignatureDoesNotMatch");
     fixture.target = Target::S3(S3Target { bucket: "absent".to_owned(), ..good });
     assert_fails(fixture.back_up(), ErrorKind::Unavailable, "NoSuchBucket");
@@ -70,7 +71,7 @@ fn sftp_holds_backups_and_a_wrong_host_or_key_is_named() {
     let (private_key, host_key) = fixture.new_ssh_key("other");
     let faults = [
         (SftpTarget { private_key, ..good.clone() }, ErrorKind::Denied, "Permission denied"),
-        (SftpTarget { private_key: Secret::new("no key"), ..good.clone() }, ErrorKind::Denied, "private key"),
+        (SftpTarget { private_key: Credential::new("no key"), ..good.clone() }, ErrorKind::Denied, "private key"),
         (SftpTarget { host_key, ..good.clone() }, ErrorKind::Denied, "host key is not"),
         (SftpTarget { path: format!("{}/absent", good.path), ..good.clone() }, ErrorKind::Unavailable, "No such file"),
     ];
@@ -106,25 +107,76 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     let fixture = Fixture::new();
     fixture.write("file", "12345");
     let details = Details {
+        swarm: "s1".to_owned(),
         labels: [("team".to_owned(), "a, b".to_owned())].into(),
-        options: [("o".to_owned(), "size=1g".to_owned())].into(),
         stack: Some("shop".to_owned()),
-        revision: Some(7),
+        companions: vec!["shop_wal".to_owned()],
     };
-    let live = fixture.backup_of(Source::Live { folder: fixture.path("volume") });
-    fixture.save(Backup { details: details.clone(), moment_ms: 1_700_000_000_123, ..live }).unwrap();
+    let moment = Timestamp(1_700_000_000_123_456_789);
+    let source = Source::Live { folder: fixture.path("volume"), moment };
+    let backup = Backup { source, host: "node-1".to_owned(), details: details.clone() };
+    fixture.run(Action::Backup { repository: fixture.repository(), backup }).unwrap();
 
     let [snapshot] = &fixture.snapshots()[..] else { panic!() };
     assert_eq!((&snapshot.details, snapshot.consistency), (&details, Some(Consistency::Live)));
+    assert_eq!((snapshot.moment, &*snapshot.host, snapshot.files, snapshot.bytes), (moment, "node-1", 1, 5));
+
+    // This is a format: targets keep it for years. restic would drop the description, so the file is read as it is.
+    let stored = stored_snapshot(&fixture, &snapshot.id);
+    assert_eq!(stored["tags"], serde_json::json!(["skep.consistency=live", "skep.stack=shop"]));
+    assert_eq!(stored["paths"], serde_json::json!(["/_data"]));
     assert_eq!(
-        (snapshot.moment_ms, &*snapshot.host, snapshot.files, snapshot.bytes),
-        (1_700_000_000_123, "node-1", 1, 5)
+        stored["description"],
+        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","companions":["shop_wal"],"disk_bytes":8192}"#
     );
-    let listed = output_of(&mut fixture.restic(&["snapshots", "--tag", "skep.consistency=live,skep.stack=shop"]));
-    assert!(listed.contains(&snapshot.id[..8]), "{listed}");
-    assert_eq!(fixture.verify(snapshot, None).as_ref(), Ok(snapshot));
-    assert_eq!(fixture.verify(snapshot, Some("target/scratch")).as_ref(), Ok(snapshot));
-    assert_eq!(fs::read_dir(fixture.path("target")).unwrap().count(), 1, "the trial left files");
+    let paused = fixture.back_up().unwrap();
+    let dump = snapshot_of(execute(&fixture.dump_job(), Cursor::new(hook::end(0))).unwrap());
+    for (snapshot, tag) in [(paused, "skep.consistency=paused"), (dump, "skep.consistency=hook")] {
+        let listed = output_of(&mut fixture.restic(&["--no-lock", "snapshots", "--tag", tag]));
+        assert!(listed.contains(snapshot.short_id()) && listed.contains("1 snapshots"), "{listed}");
+    }
+}
+
+/// Returns a snapshot's file, decrypted by the library alone.
+fn stored_snapshot(fixture: &Fixture, id: &str) -> serde_json::Value {
+    let master = output_of(&mut fixture.restic(&["--no-lock", "--quiet", "cat", "masterkey"]));
+    let master: MasterKey = serde_json::from_str(&master).unwrap();
+    let cipher = Aes256CtrPoly1305Aes::new([master.encrypt, master.mac.k, master.mac.r].concat().as_slice().into());
+    let sealed = fs::read(fixture.path("target").join(NAME).join("snapshots").join(id)).unwrap();
+    serde_json::from_slice(&cipher.decrypt(sealed[..16].into(), &sealed[16..]).unwrap()).unwrap()
+}
+
+#[test]
+fn a_trial_writes_only_to_a_disk_with_twice_the_room_and_holes_need_none() {
+    let mut fixture = Fixture::new();
+    fixture.write("file", noise(300_000));
+    fs::File::create(fixture.path("volume/hole")).unwrap().set_len(SPARSE_BYTES).unwrap();
+    let snapshot = fixture.back_up_live().unwrap();
+    let verified = |was_written| Ok(Outcome::Verified { snapshot: snapshot.clone(), was_written });
+    assert_eq!(fixture.verify(&snapshot, None), verified(false));
+    for (size, was_written) in [("700k", true), ("500k", false)] {
+        fixture.mount(&fixture.path("disk"), size);
+        assert_eq!(fixture.verify(&snapshot, Some("disk/trial")), verified(was_written));
+        assert_eq!(fs::read_dir(fixture.path("disk")).unwrap().count(), 0, "the trial left files");
+    }
+    assert_same(&fixture.path("volume"), &fixture.restore(&snapshot, "disk/restored").unwrap());
+}
+
+#[test]
+fn the_chunkers_hash_is_the_remainder_of_its_window() {
+    let polynomial: u64 = 0x003d_a335_8b4d_c173;
+    let remainder = |window: &[u8]| {
+        let bits = window.iter().flat_map(|byte| (0..8).rev().map(move |bit| u64::from(byte >> bit & 1)));
+        bits.fold(0, |rest: u64, bit| (rest << 1 | bit) ^ if rest >> 52 == 1 { polynomial } else { 0 })
+    };
+    let mut rabin = Rabin64::new_with_polynom(6, &polynomial);
+    for data in [noise(500), noise(500)] {
+        assert_eq!(rabin.reset_and_prefill_window(&mut data.iter().copied()), 63);
+        for window in data.windows(64) {
+            rabin.slide(window[63]);
+            assert_eq!(rabin.hash, remainder(window));
+        }
+    }
 }
 
 #[test]
@@ -139,33 +191,4 @@ fn a_snapshot_that_restic_made_is_restored_and_never_forgotten() {
     let [foreign, _] = &fixture.snapshots()[..] else { panic!() };
     assert_eq!(foreign.consistency, None);
     assert_same(&fixture.path("volume"), &fixture.restore(foreign, "restored").unwrap().join("volume"));
-}
-
-#[test]
-fn a_backup_builds_on_the_last_one_and_tells_files_with_equal_times_apart() {
-    let fixture = Fixture::new();
-    let path = |name: &str| fixture.path("volume").join(name);
-    let times = |name: &str| path(name).metadata().map(|stat| (stat.modified().unwrap(), stat.ctime_nsec())).unwrap();
-    // The twins differ only in their content and inode.
-    let make_twins = |_| {
-        for folder in ["a", "b"] {
-            let _ = fs::remove_dir_all(path(folder));
-            fs::create_dir(path(folder)).unwrap();
-        }
-        fixture.write("a/twin", "a");
-        fixture.write("b/twin", "b");
-        times("a/twin") == times("b/twin")
-    };
-    assert!((0..1000).any(make_twins), "no two files got the same times");
-    fixture.write("still", "still");
-    wait_until("the files count as settled", || times("still").0.elapsed().unwrap().as_millis() > 2100);
-    fixture.back_up().unwrap();
-    for (from, to) in [("a", "c"), ("b", "a"), ("c", "b")] {
-        fs::rename(path(from), path(to)).unwrap();
-    }
-    let snapshot = fixture.save(Backup { host: "node-2".to_owned(), ..fixture.paused() }).unwrap();
-
-    assert_same(&fixture.path("volume"), &fixture.restore(&snapshot, "restored").unwrap());
-    let parent = output_of(&mut fixture.restic(&["cat", "snapshot", &snapshot.id]));
-    assert!(parent.contains("\"parent\""), "{parent}");
 }

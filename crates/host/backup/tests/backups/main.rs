@@ -1,4 +1,5 @@
-//! Backups against real servers, judged by restic. The tests need root, restic, sshd, setfacl, setcap and weed.
+//! Backups against real servers, judged by restic. The tests need root, loop devices, mkfs.ext4, restic, sshd,
+//! setfacl, setcap and weed.
 
 #![allow(clippy::unwrap_used)]
 
@@ -7,4 +8,5 @@ mod failures;
 mod files;
 mod fixture;
 mod format;
+mod paused;
 mod servers;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use skep_backup::{S3Target, Secret, SftpTarget, Target};
+use skep_model::backup::{Credential, S3Target, SftpTarget, Target};
 
 use crate::fixture::{Fixture, NAME, Process, output_of, wait_until};
 
@@ -61,12 +61,13 @@ impl Fixture {
             bucket: "backups".to_owned(),
             prefix: "swarm/one".to_owned(),
             path_style: true,
-            access_key: Secret::new(ACCESS_KEY),
-            secret_key: Secret::new(SECRET_KEY),
+            access_key: Credential::new(ACCESS_KEY),
+            secret_key: Credential::new(SECRET_KEY),
         };
         self.target = Target::S3(target.clone());
         self.restic_arguments = vec!["--repo".to_owned(), format!("{}/{NAME}", self.target)];
         self.restic_environment = vec![("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)];
+        self.init().unwrap();
         target
     }
 
@@ -109,9 +110,9 @@ impl Fixture {
     }
 
     /// Returns the private and the public key.
-    pub(crate) fn new_ssh_key(&self, name: &str) -> (Secret, String) {
+    pub(crate) fn new_ssh_key(&self, name: &str) -> (Credential, String) {
         output_of(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(self.path(name)));
         let read = |name: &str| fs::read_to_string(self.path(name)).unwrap();
-        (Secret::new(read(name)), read(&format!("{name}.pub")))
+        (Credential::new(read(name)), read(&format!("{name}.pub")))
     }
 }

@@ -1,0 +1,65 @@
+//! Jobs about a whole target: preparing it for backups, and listing its snapshots.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use skep_model::backup::{RecoveryKey, Target};
+use skep_os::locked;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::job::{Outcome, Repository};
+use crate::lock::{Access, Lock};
+use crate::repository::Session;
+use crate::store::{Store, check_repository_name, has_repository, repositories};
+use crate::watch::Watch;
+
+/// Repositories that are read at the same time. Each snapshot is a request, so a listing mostly waits.
+const READERS: usize = 8;
+
+pub(crate) fn initialize(store: Arc<dyn Store>, repository: &Repository, watch: &Watch) -> Result<Outcome> {
+    let name = &repository.name;
+    check_repository_name(name)?;
+    let was_created = !has_repository(&*store, name)?;
+    let session = Session::open_or_create(store, repository, watch, &|store| match repositories(store)?.first() {
+        Some(other) => Err(Error::new(
+            ErrorKind::WrongKey,
+            format!("it has the repository {other} but no {name} to check the key with, so it may hold other backups"),
+        )),
+        None => Ok(()),
+    })?;
+    // A lock is written and removed even if another one refuses it.
+    match Lock::take(&session, Access::Shared) {
+        Err(error) if error.kind != ErrorKind::Locked => Err(error),
+        _ => Ok(Outcome::Initialized { was_created }),
+    }
+}
+
+pub(crate) fn list(
+    store: &Arc<dyn Store>,
+    target: &Target,
+    key: &RecoveryKey,
+    names: &[String],
+    watch: &Watch,
+) -> Result<Outcome> {
+    let names = if names.is_empty() { repositories(&**store)? } else { names.to_vec() };
+    let readers = READERS.min(names.len());
+    let waiting = Mutex::new(names.into_iter());
+    let listings = Mutex::new(BTreeMap::new());
+    let next = || locked(&waiting).next();
+    let read_all = || {
+        while let Some(name) = next() {
+            let session = Session::open(store.clone(), &Repository::new(key, &name), watch);
+            let listing = session.and_then(|session| session.snapshots());
+            let listing = listing.map_err(|error| error.in_job(&format!("list the snapshots of {name} in {target}")));
+            locked(&listings).insert(name, listing);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..readers {
+            scope.spawn(read_all);
+        }
+    });
+    watch.check()?;
+    let repositories = std::mem::take(&mut *locked(&listings));
+    Ok(Outcome::Catalog { repositories })
+}
