@@ -1,12 +1,16 @@
 //! The messages of `GET /skep/watch` and `GET /skep/logs`, which the dashboard and `skep top` show.
 
+mod backups;
 mod volumes;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::volumes::{CopyRow, DrainPreview, DrainedVolume, FailedMove, MoveRow, VolumeRow, VolumeUser};
+pub use self::backups::{BackupRow, FailedBackup, JobRow, RunRow, SnapshotRow, TargetRow};
+pub use self::volumes::{
+    CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, StandbyRow, VolumeRow, VolumeUser,
+};
 use crate::explain::Finding;
 use crate::usage::Usage;
 
@@ -28,6 +32,8 @@ pub struct Overview {
     pub alerts: Rows<String>,
     /// Volumes of services, by name.
     pub volumes: Rows<VolumeRow>,
+    /// The backup target, under the key `target`, if the swarm has one.
+    pub backup_target: Rows<TargetRow>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -63,6 +69,8 @@ pub struct ServiceRow {
     pub finding: Option<Finding>,
     /// The problem will not go away by waiting.
     pub failing: bool,
+    /// True if it is failing only because tasks wait for their volumes, whose rows have the reason.
+    pub lacks_data: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -107,6 +115,7 @@ impl Overview {
             usage: rows(&self.usage, &old.usage),
             alerts: rows(&self.alerts, &old.alerts),
             volumes: rows(&self.volumes, &old.volumes),
+            backup_target: rows(&self.backup_target, &old.backup_target),
         }
     }
 
@@ -122,6 +131,7 @@ impl Overview {
         rows(&mut self.usage, difference.usage);
         rows(&mut self.alerts, difference.alerts);
         rows(&mut self.volumes, difference.volumes);
+        rows(&mut self.backup_target, difference.backup_target);
     }
 }
 

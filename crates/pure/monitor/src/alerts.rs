@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::alerts::{Problems, SentAlerts};
-use skep_model::overview::{FailedMove, Overview, each};
+use skep_model::backup::SWARM_STATE;
+use skep_model::overview::{BackupRow, FailedMove, Overview, each};
 use skep_model::settings::{ALERTS_DISK_PERCENT, METRICS_ENABLED, Settings};
 use skep_model::usage::Usage;
 
@@ -36,7 +37,7 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
             add("disk-filling", &node.name, text);
         }
     }
-    for (_, service) in each(&overview.services).filter(|(_, service)| service.failing) {
+    for (_, service) in each(&overview.services).filter(|(_, service)| service.failing && !service.lacks_data) {
         let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |it| &it.says);
         add("task-failing", &service.name, format!("Service {} is failing. {reason}", service.name));
     }
@@ -48,6 +49,20 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         let is_pursued = |failure: &&FailedMove| !failure.retry_at.is_empty() && failure.attempts >= FAILED_MOVES;
         if let Some(FailedMove { reason, .. }) = volume.failure.as_ref().filter(is_pursued) {
             add("volume-move-failing", name, format!("Volume {name} cannot be moved from {}: {reason}.", volume.home));
+        }
+        for (kind, text) in volume.backup.iter().flat_map(|backup| backup_problems(&format!("volume {name}"), backup)) {
+            add(kind, name, text);
+        }
+        if let Some(standby) = volume.standby.as_ref().filter(|standby| standby.failing) {
+            add("standby-failing", name, format!("Volume {name} lacks a fresh standby. {}", standby.summary));
+        }
+        if let Some(failover) = &volume.failover {
+            add("volume-failover", name, format!("Volume {name} has failed over. {}", failover.summary));
+        }
+    }
+    for (_, target) in each(&overview.backup_target) {
+        for (kind, text) in backup_problems("the swarm's state", &target.swarm_state) {
+            add(kind, SWARM_STATE, text);
         }
     }
     for (name, start, end) in certificates {
@@ -62,6 +77,26 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
             NO_LEADER.to_owned(),
             "The swarm has no leader: more than half of the managers must be online.".to_owned(),
         );
+    }
+    found
+}
+
+/// Returns kinds and texts. Backups that keep failing are overdue as well in time, which is the graver news.
+fn backup_problems(subject: &str, backup: &BackupRow) -> Vec<(&'static str, String)> {
+    let mut found = Vec::new();
+    if !backup.failing {
+        return found;
+    }
+    if backup.overdue {
+        found.push(("backup-overdue", format!("The backup of {subject} is overdue. {}", backup.summary)));
+    }
+    let failures = [
+        ("backup-failed", "backup", &backup.failure),
+        ("backup-upkeep-failed", "trial restore or removal of old snapshots", &backup.upkeep_failure),
+    ];
+    for (kind, work, failure) in failures {
+        let reason = failure.as_ref().map(|failure| failure.reason.trim_end_matches('.'));
+        found.extend(reason.map(|reason| (kind, format!("The last {work} of {subject} failed: {reason}."))));
     }
     found
 }

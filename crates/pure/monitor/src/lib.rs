@@ -1,15 +1,18 @@
-//! Decides what operators see of a swarm: its overview, its volumes, a day of usage, and alerts. Must not know how
-//! samples are taken or how alerts are sent.
+//! Decides what operators see of a swarm: its overview, its volumes and backups, a day of usage, and alerts. Must not
+//! know how samples are taken or how alerts are sent.
 //!
 //! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`alerts`] and [`notices`].
 
 #![forbid(unsafe_code)]
 
 pub mod alerts;
+pub mod backups;
 mod history;
 mod metrics;
 pub mod notices;
 pub mod overview;
+mod rows;
+pub mod runs;
 pub mod sampling;
 pub mod volumes;
 

@@ -1,6 +1,7 @@
 //! Summarizes the swarm's state in rows.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_model::explain::{Finding, Topic};
@@ -29,7 +30,11 @@ pub fn of(view: &View, leader: Option<&NodeId>, metrics: &Metrics, now: Timestam
         services: view.services().map(|it| (it.id.to_string(), Some(service_row(view, it, now)))).collect(),
         tasks: tasks.map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
         usage: usage.map(|(id, usage)| (id.clone(), Some(usage))).collect(),
-        volumes: crate::volumes::rows(view).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
+        volumes: crate::volumes::rows(view, now).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
+        backup_target: crate::backups::target(view, now)
+            .map(|row| ("target".to_owned(), Some(row)))
+            .into_iter()
+            .collect(),
         ..Overview::default()
     }
 }
@@ -83,7 +88,8 @@ fn node_problem(node: &Node) -> String {
 
 fn service_row(view: &View, service: &Service, now: Timestamp) -> ServiceRow {
     let (spec, counts) = (&service.spec, task_counts(view, service));
-    let failing = is_failing(view, service, &counts, now);
+    let failing = is_failing(view, service, &counts, &BTreeSet::new(), now);
+    let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
     let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
     let ports = service.endpoint.iter().flat_map(|it| &it.ports);
     let ports = ports.map(|it| format!("*:{}->{}/{}", it.published_port, it.target_port, word(it.protocol)));
@@ -97,6 +103,7 @@ fn service_row(view: &View, service: &Service, now: Timestamp) -> ServiceRow {
         ports: Vec::from_iter(ports).join(", "),
         finding: is_incomplete.then(|| first_finding(view, service, now)).flatten(),
         failing,
+        lacks_data,
     }
 }
 
@@ -120,10 +127,18 @@ fn failed_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item 
     current_tasks(view, service).filter(move |task| has_failed(task) && *task.spec == service.spec.task)
 }
 
-fn is_failing(view: &View, service: &Service, counts: &TaskCounts, now: Timestamp) -> bool {
-    let tasks = || current_tasks(view, service);
-    let failed = || failed_tasks(view, service);
-    let fine = tasks().filter(|it| it.is_live() || it.status.state == TaskState::Complete).count() as u64;
+/// Returns the slots whose tasks the rows of the volumes list as waiting.
+fn slots_without_data(view: &View, service: &Service) -> BTreeSet<u64> {
+    crate::volumes::waiting_tasks(view, service).filter_map(|(task, _)| task.slot).collect()
+}
+
+/// The slots in `excused` count as running.
+fn is_failing(view: &View, service: &Service, counts: &TaskCounts, excused: &BTreeSet<u64>, now: Timestamp) -> bool {
+    let counts_in = |task: &&Task| task.slot.is_none_or(|slot| !excused.contains(&slot));
+    let tasks = || current_tasks(view, service).filter(counts_in);
+    let failed = || failed_tasks(view, service).filter(counts_in);
+    let fine = tasks().filter(|task| task.is_live() || task.status.state == TaskState::Complete).count();
+    let fine = (fine + excused.len()) as u64;
     let is_short = match service.spec.mode {
         Mode::ReplicatedJob { total_completions, .. } => fine == counts.completed && fine < total_completions,
         _ => fine < counts.desired.max(1),

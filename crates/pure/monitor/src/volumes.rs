@@ -1,8 +1,9 @@
-//! Describes the volumes of services: their homes, copies and moves.
+//! Describes the volumes of services: their homes, copies, moves, backups and standbys.
 //!
-//! No sentence here depends on the time, so that a row changes only with the state.
+//! No sentence here counts time, so that a row changes only with the state, or when a backup or standby gets too old.
 
 mod moves;
+mod standbys;
 #[cfg(test)]
 mod tests;
 
@@ -10,13 +11,16 @@ use std::collections::BTreeMap;
 
 use skep_control::volumes::{User, obstacle, preview_drain, users};
 use skep_model::node::{Node, NodeState};
-use skep_model::overview::{CopyRow, DrainPreview, DrainedVolume, VolumeRow, VolumeUser};
+use skep_model::overview::{BackupRow, CopyRow, DrainPreview, DrainedVolume, StandbyRow, VolumeRow, VolumeUser};
 use skep_model::resource::Stored;
-use skep_model::service::Mode;
+use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
-use skep_model::volume::{Home, HostVolumes, Origin, Volume, mounts};
+use skep_model::volume::{Home, Origin, Volume, mounts};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
+
+use crate::rows::{hostname, report, time};
+use crate::{backups, runs};
 
 /// The words of [`VolumeRow::state`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,25 +63,29 @@ impl State {
 const EMPTY_VOLUME: &str = "empty volume";
 
 /// Returns a row for each volume that the swarm has recorded, ordered by name.
-pub fn rows(view: &View) -> Vec<VolumeRow> {
+pub fn rows(view: &View, now: Timestamp) -> Vec<VolumeRow> {
     if view.all::<Volume>().next().is_none() {
         return Vec::new();
     }
     let users = users(view);
     let mut copies = copies(view);
+    let mut jobs = runs::current_jobs(view);
     let described = view.all::<Volume>().map(|volume| {
         let users = users.get(volume.name).map_or(&[][..], Vec::as_slice);
-        (volume.name.to_owned(), row(view, &volume, users, copies.remove(volume.name).unwrap_or_default()))
+        let row = row(view, &volume, users, copies.remove(volume.name).unwrap_or_default(), now);
+        (volume.name.to_owned(), VolumeRow { job: jobs.remove(volume.name), ..row })
     });
     let mut rows = BTreeMap::from_iter(described);
     add_waiting_tasks(view, &mut rows);
     rows.into_values().collect()
 }
 
-fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<CopyRow>) -> VolumeRow {
+fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<CopyRow>, now: Timestamp) -> VolumeRow {
     let home = volume.status.home.node();
     let at_home = home.and_then(|home| report(view, home)?.volumes.get(volume.name));
-    let (state, summary) = state(view, volume, &copies);
+    let backup = backups::row(view, volume.name, now);
+    let standby = standbys::row(view, volume, now);
+    let (state, summary) = state(view, volume, &copies, &ways_out(volume.name, standby.as_ref(), backup.as_ref()));
     let is_retried = volume.status.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some());
     let stack = at_home.map(|local| &local.stack).or_else(|| volume.spec.labels.get(STACK_LABEL));
     VolumeRow {
@@ -96,15 +104,31 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
         moving: moves::row(view, volume),
         moved_at: time(volume.status.moved_at),
         failure: volume.status.failure.as_ref().map(moves::failure),
+        backup,
+        job: None,
+        standby,
+        failover: volume.status.failover.as_ref().map(|failover| standbys::failover(view, failover)),
     }
 }
 
-fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow]) -> (State, String) {
+/// Lists the ways to go on without the home's data, as the end of a sentence.
+fn ways_out(name: &str, standby: Option<&StandbyRow>, backup: Option<&BackupRow>) -> String {
+    let mut ways = match standby.filter(|standby| standby.usable) {
+        Some(standby) => format!("take its standby on {} with `skep volume promote {name}`, ", standby.node),
+        None => format!("take a copy with `skep volume promote {name} NODE`, "),
+    };
+    if backup.is_some_and(|backup| backup.last_good.is_some()) {
+        ways += &format!("fetch its backup with `skep volume restore {name}`, ");
+    }
+    format!("{ways}or start empty with `skep volume forget {name}`")
+}
+
+fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow], ways_out: &str) -> (State, String) {
     let name = volume.name;
     let promote = format!("`skep volume promote {name} NODE`");
     let candidates = copies.iter().filter(|copy| copy.key.is_empty() && copy.state != EMPTY_VOLUME);
     match &volume.status.home {
-        Home::Node { node, epoch, origin } => state_at_home(view, volume, node, *epoch, origin.as_ref()),
+        Home::Node { node, epoch, origin } => state_at_home(view, volume, node, *epoch, origin.as_ref(), ways_out),
         Home::Unused if candidates.count() > 1 => (
             State::Ambiguous,
             format!("Several nodes have a volume of this name. Choose the one with the data: {promote}."),
@@ -129,10 +153,9 @@ fn state_at_home(
     home: &NodeId,
     epoch: u64,
     origin: Option<&Origin>,
+    ways_out: &str,
 ) -> (State, String) {
     let (name, host) = (volume.name, hostname(view, home));
-    let ways_out =
-        format!("take a copy with `skep volume promote {name} NODE`, or start empty with `skep volume forget {name}`");
     let Some(node) = view.node(home) else {
         return (State::Lost, format!("Its home was removed from the swarm. Join that host again, {ways_out}."));
     };
@@ -208,14 +231,19 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
     found
 }
 
+/// Returns the service's tasks that wait for their data, each with the reason.
+pub(crate) fn waiting_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = (&'a Task, String)> {
+    // A task that its host has rejected still counts, because it stays wanted until it is replaced.
+    let is_due = |task: &&Task| task.is_wanted() && task.status.state != TaskState::Complete;
+    let due = view.tasks_of_service(&service.id).map(|task| &**task).filter(is_due);
+    due.filter_map(move |task| Some((task, obstacle(view, task)?)))
+}
+
 /// Lists each waiting task under those of its volumes that are not ready. If all are, they are the obstacle together.
 fn add_waiting_tasks(view: &View, rows: &mut BTreeMap<String, VolumeRow>) {
     for service in view.services().filter(|service| mounts::may_have_homes(&service.spec, &service.spec.task.container))
     {
-        // A task that its host has rejected still counts, because it stays wanted until it is replaced.
-        let is_due = |task: &Task| task.is_wanted() && task.status.state != TaskState::Complete;
-        for task in view.tasks_of_service(&service.id).filter(|task| is_due(task)) {
-            let Some(reason) = obstacle(view, task) else { continue };
+        for (task, reason) in waiting_tasks(view, service) {
             let names = Vec::from_iter(mounts::of_task(service, task).into_iter().map(|mount| mount.name));
             let is_ready = |row: &VolumeRow| row.state == State::Ready.as_str();
             let are_all_ready = names.iter().filter_map(|name| rows.get(name)).all(is_ready);
@@ -258,17 +286,4 @@ pub fn drain_preview(view: &View, node: &Node) -> DrainPreview {
         );
     }
     DrainPreview { volumes, notes }
-}
-
-fn report<'a>(view: &'a View, node: &NodeId) -> Option<&'a HostVolumes> {
-    view.get::<HostVolumes>(node.as_str()).map(|stored| stored.spec)
-}
-
-/// A node that was removed has only its id.
-fn hostname(view: &View, id: &NodeId) -> String {
-    view.node(id).map_or_else(|| id.to_string(), |node| node.description.hostname.clone())
-}
-
-fn time(time: Option<Timestamp>) -> String {
-    time.map(|time| time.to_string()).unwrap_or_default()
 }

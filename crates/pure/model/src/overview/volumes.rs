@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::backups::{BackupRow, JobRow};
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeRow {
@@ -34,6 +36,55 @@ pub struct VolumeRow {
     pub moved_at: String,
     /// The last attempt to move, if it failed.
     pub failure: Option<FailedMove>,
+    /// Null if the volume has no schedule and was never backed up.
+    pub backup: Option<BackupRow>,
+    /// Its part in the backup, restore or upkeep that is under way, or else in the next that waits.
+    pub job: Option<JobRow>,
+    /// Null if no label asks for a standby.
+    pub standby: Option<StandbyRow>,
+    /// The last automatic promotion, for a day.
+    pub failover: Option<FailoverRow>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StandbyRow {
+    /// `ready`, `copying` until the first round is whole, `stale`, `failing`, `unreachable`, or `absent` if no node
+    /// can keep it.
+    pub state: String,
+    /// The state in a sentence, with the reason of a problem.
+    pub summary: String,
+    /// True if the state needs somebody's attention.
+    pub failing: bool,
+    /// True if it is whole and its node is up, so that it can be promoted when the home is lost.
+    pub usable: bool,
+    /// Hostname of the node that keeps it; empty if it is absent.
+    pub node: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// Time of the data in the copy; empty until the first round is whole.
+    pub moment: String,
+    /// Time between rounds.
+    pub every_seconds: u64,
+    pub bytes: Option<u64>,
+    /// Bytes that the first round has copied so far.
+    pub done_bytes: Option<u64>,
+    /// Time for which the last round froze the writers.
+    pub pause_seconds: Option<f64>,
+    /// Names of the volumes that are copied and promoted together, with this one.
+    pub group: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FailoverRow {
+    pub at: String,
+    /// Hostname of the old home, which has the writes after `Moment`.
+    pub from: String,
+    /// Time of the data in the standby that was promoted.
+    pub moment: String,
+    /// The event in sentences, with what it lost.
+    pub summary: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,15 +1,12 @@
 //! Describes the move of a volume.
 
-use std::time::Duration;
-
 use skep_model::overview::{FailedMove, MoveRow};
 use skep_model::resource::Stored;
 use skep_model::size::format_bytes;
-use skep_model::time::in_words;
 use skep_model::volume::{ArrivalState, MoveCause, MoveFailure, Volume};
 use skep_store::View;
 
-use super::{hostname, report, time};
+use crate::rows::{hostname, pause_in_words, report, time};
 
 pub(super) fn row(view: &View, volume: &Stored<'_, Volume>) -> Option<MoveRow> {
     let Some(moving) = &volume.status.moving else {
@@ -70,8 +67,4 @@ fn cause_word(cause: MoveCause) -> &'static str {
         MoveCause::Constraint => "constraint",
         MoveCause::Companion => "companion",
     }
-}
-
-fn pause_in_words(pause: Duration) -> String {
-    if pause < Duration::from_secs(1) { "under a second".to_owned() } else { in_words(pause) }
 }

@@ -1,3 +1,5 @@
+mod backups;
+
 use std::time::Duration;
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
@@ -6,11 +8,12 @@ use skep_model::node::{Availability, NodeDescription, Role};
 use skep_model::resource::Resource;
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::task::Mount;
-use skep_model::volume::{Arrival, ArrivalState, LocalVolume, SetAsideCopy};
+use skep_model::volume::{Arrival, ArrivalState, HostVolumes, LocalVolume, SetAsideCopy};
 use skep_model::{ClusterId, ServiceId};
 use skep_store::{Batch, Change, Store};
 
 use super::*;
+use crate::{Metrics, alerts, overview};
 
 const NOW: Timestamp = Timestamp::from_secs(1000);
 
@@ -82,7 +85,14 @@ impl Swarm {
     }
 
     fn row(&self) -> VolumeRow {
-        rows(self.view()).remove(0)
+        rows(self.view(), NOW).remove(0)
+    }
+
+    /// Returns the keys of the alerts, without those about nodes and the leader.
+    fn alerts(&self, now: Timestamp) -> String {
+        let overview = overview::of(self.view(), None, &Metrics::default(), now);
+        let keys = alerts::problems(&overview, &[], &self.view().settings(), now).into_keys();
+        Vec::from_iter(keys.filter(|key| !key.starts_with("node-down") && key != alerts::NO_LEADER)).join(" ")
     }
 }
 
@@ -96,6 +106,7 @@ fn a_volume_says_why_its_task_waits() {
         let row = swarm.row();
         assert_eq!((&*row.state, &row.waiting[..], row.failing), (state, &["db.1".to_owned()][..], true));
         assert!(row.obstacle.contains(reason), "{row:?}");
+        assert_eq!(swarm.alerts(NOW), "volume-waiting/data");
     };
     swarm.report("n1", |report| report.volumes.clear());
     waits(&swarm, "missing", "is missing on n1");

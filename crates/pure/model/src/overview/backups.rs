@@ -1,0 +1,132 @@
+//! Descriptions of the backup target, of backups and of runs. Times are RFC 3339, and empty if there is none.
+
+use serde::{Deserialize, Serialize};
+
+/// The place of the swarm's backups, without its credentials and its recovery key.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TargetRow {
+    /// The target as restic writes it. A volume's repository is the folder with its name below this.
+    #[serde(rename = "URL")]
+    pub url: String,
+    /// `folder`, `s3` or `sftp`.
+    pub kind: String,
+    /// Only for S3.
+    pub region: String,
+    /// Only for S3: true if requests name the bucket in the host.
+    pub virtual_host: bool,
+    /// Only for SFTP: the server's public key.
+    pub host_key: String,
+    /// Schedule of the swarm's state, and of the volumes whose labels have none; empty if there is none.
+    pub schedule: String,
+    /// Retention of the same, such as `last=10,daily=7`.
+    pub keep: String,
+    /// The backups of the swarm's own state.
+    pub swarm_state: BackupRow,
+    /// The backup or upkeep of the swarm's state that is under way.
+    pub job: Option<JobRow>,
+}
+
+/// The backups of one volume, or of the swarm's state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BackupRow {
+    /// `ok`, `none` before the first backup, `no-target`, `overdue`, `failed`, or `upkeep-failed`.
+    pub state: String,
+    /// The state in a sentence, with the reason of a problem.
+    pub summary: String,
+    /// True if the state needs somebody's attention.
+    pub failing: bool,
+    /// Empty if it is backed up only on request.
+    pub schedule: String,
+    pub next_due: String,
+    /// True if the last good backup is too old for the schedule.
+    pub overdue: bool,
+    pub last_good: Option<SnapshotRow>,
+    /// The last backup, if it failed.
+    pub failure: Option<FailedBackup>,
+    /// Time of the last trial restore that succeeded.
+    pub tried_at: String,
+    /// The last trial restore or removal of old snapshots, if it failed.
+    pub upkeep_failure: Option<FailedBackup>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FailedBackup {
+    pub at: String,
+    pub reason: String,
+    /// Number of attempts in a row that failed.
+    pub attempts: u32,
+    /// Time of an attempt before the next due time.
+    pub retry_at: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct SnapshotRow {
+    /// Name of the volume that was backed up, or `_swarm` for the swarm's state.
+    pub volume: String,
+    /// restic's id. Tables show its first eight characters.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Time of the data. The volumes of one backup have the same.
+    pub moment: String,
+    /// Hostname of the node that made it.
+    pub host: String,
+    /// `paused`, `live` or `hook`; empty if skep did not make it.
+    pub consistency: String,
+    pub stack: String,
+    /// Other volumes of the same tasks, which a restore in place takes along.
+    pub companions: Vec<String>,
+    pub files: u64,
+    pub bytes: u64,
+}
+
+/// One backup, restore or upkeep of some volumes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RunRow {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// `backup`, `restore` or `upkeep`.
+    pub kind: String,
+    /// `waiting` or `running`; after its end `done`, `failed` if any volume failed, or `cancelled`.
+    pub state: String,
+    /// False if the leader began it by a schedule.
+    pub requested: bool,
+    pub created_at: String,
+    /// Empty until it has ended. The leader removes a run some time after that.
+    pub ended_at: String,
+    /// One for each volume, ordered by name.
+    pub jobs: Vec<JobRow>,
+}
+
+/// One volume's part in a run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct JobRow {
+    #[serde(rename = "RunID")]
+    pub run_id: String,
+    /// `backup`, `restore` or `upkeep`.
+    pub kind: String,
+    pub volume: String,
+    /// Hostname of the node that does it, while it is under way.
+    pub node: String,
+    /// `waiting`, `preparing` while a backup uploads ahead of the pause, `frozen`, `working`, `done` or `failed`.
+    pub state: String,
+    pub files: u64,
+    pub done_bytes: u64,
+    /// An estimate; null if there is none.
+    pub total_bytes: Option<u64>,
+    /// The state and the numbers in words; after the end, the result or the reason of the failure.
+    pub progress: String,
+    /// The reason of the failure.
+    pub error: String,
+    /// The snapshot that was saved, or that is restored.
+    pub snapshot: Option<SnapshotRow>,
+    /// Growth of the repository by a backup.
+    pub added_bytes: Option<u64>,
+    /// Time for which a backup froze the writers.
+    pub pause_seconds: Option<f64>,
+}

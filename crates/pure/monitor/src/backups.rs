@@ -1,0 +1,83 @@
+//! Describes the backup target, and the backups of each volume and of the swarm's state.
+
+use skep_model::Timestamp;
+use skep_model::backup::{BackupFailure, BackupHistory, BackupTarget, SWARM_STATE, Target};
+use skep_model::overview::{BackupRow, FailedBackup, TargetRow};
+use skep_model::resource::ONLY;
+use skep_store::View;
+
+use crate::rows::time;
+use crate::runs::{self, snapshot_row};
+
+/// Returns `None` if the swarm has no target.
+pub fn target(view: &View, now: Timestamp) -> Option<TargetRow> {
+    let BackupTarget { target, schedule, retention, key: _ } = view.get::<BackupTarget>(ONLY)?.spec;
+    let settings = TargetRow {
+        url: target.to_string(),
+        schedule: schedule.as_ref().map(ToString::to_string).unwrap_or_default(),
+        keep: retention.to_string(),
+        swarm_state: row(view, SWARM_STATE, now)
+            .unwrap_or_else(|| describe(SWARM_STATE, &BackupHistory::default(), true, now)),
+        job: runs::current_jobs(view).remove(SWARM_STATE),
+        ..TargetRow::default()
+    };
+    Some(match target {
+        Target::Folder(_) => TargetRow { kind: "folder".to_owned(), ..settings },
+        Target::S3(s3) => {
+            TargetRow { kind: "s3".to_owned(), region: s3.region.clone(), virtual_host: !s3.path_style, ..settings }
+        }
+        Target::Sftp(sftp) => TargetRow { kind: "sftp".to_owned(), host_key: sftp.host_key.clone(), ..settings },
+    })
+}
+
+/// Returns `None` if the volume has no schedule and was never backed up.
+pub(crate) fn row(view: &View, name: &str, now: Timestamp) -> Option<BackupRow> {
+    let has_target = view.get::<BackupTarget>(ONLY).is_some();
+    Some(describe(name, view.get::<BackupHistory>(name)?.spec, has_target, now))
+}
+
+fn describe(name: &str, history: &BackupHistory, has_target: bool, now: Timestamp) -> BackupRow {
+    let is_overdue = history.overdue_at().is_some_and(|overdue_at| overdue_at <= now);
+    let last_good = match &history.last_good {
+        Some(snapshot) => format!("Its last good backup is from {}.", snapshot.moment.whole_seconds()),
+        None => "It has no backup yet.".to_owned(),
+    };
+    let reason = |failure: &BackupFailure| failure.reason.trim_end_matches('.').to_owned();
+    let (state, failing, summary) = match (&history.failure, &history.upkeep_failure) {
+        _ if !has_target => (
+            "no-target",
+            history.schedule.is_some(),
+            "The swarm has no backup target; set one with `skep backup-target set URL`.".to_owned(),
+        ),
+        (Some(failure), _) => ("failed", true, format!("Its last backup failed: {}. {last_good}", reason(failure))),
+        _ if is_overdue => ("overdue", true, format!("A scheduled backup is late. {last_good}")),
+        (None, Some(failure)) => (
+            "upkeep-failed",
+            true,
+            format!("Its trial restore or the removal of old snapshots failed: {}.", reason(failure)),
+        ),
+        (None, None) if history.last_good.is_some() => ("ok", false, last_good),
+        (None, None) => ("none", false, last_good),
+    };
+    BackupRow {
+        state: state.to_owned(),
+        summary,
+        failing,
+        schedule: history.schedule.as_ref().map(ToString::to_string).unwrap_or_default(),
+        next_due: time(history.next_due().filter(|_| has_target)),
+        overdue: is_overdue || (!has_target && history.schedule.is_some()),
+        last_good: history.last_good.as_ref().map(|snapshot| snapshot_row(name, snapshot)),
+        failure: history.failure.as_ref().map(failure_row),
+        tried_at: time(history.trial.as_ref().map(|trial| trial.at)),
+        upkeep_failure: history.upkeep_failure.as_ref().map(failure_row),
+    }
+}
+
+fn failure_row(failure: &BackupFailure) -> FailedBackup {
+    FailedBackup {
+        at: failure.at.to_string(),
+        reason: failure.reason.clone(),
+        attempts: failure.attempts,
+        retry_at: time(failure.retry_at),
+    }
+}

@@ -1,0 +1,130 @@
+//! The rows and alerts of backups and standbys, with the leader's own decisions.
+
+use skep_model::backup::{
+    BackupRun, BackupTarget, Consistency, Details, JobProgress, JobResult, JobState, RecoveryKey, Retention,
+    SWARM_STATE, Snapshot, Target, Work,
+};
+use skep_model::overview::RunRow;
+use skep_model::resource::ONLY;
+use skep_model::volume::{Failover, StandbyCopy};
+
+use super::*;
+
+impl Swarm {
+    fn label(&mut self, key: &str, value: &str) {
+        let service = self.view().find_service("db").unwrap();
+        let mut spec = Box::new(service.spec.clone());
+        spec.labels.insert(key.into(), value.into());
+        self.apply([Change::SetServiceSpec { service_id: service.id.clone(), spec }]);
+    }
+
+    fn set_target(&mut self, schedule: Option<&str>) {
+        let target = BackupTarget {
+            target: Target::Folder("/backups".into()),
+            key: RecoveryKey::new([1; 32]),
+            schedule: schedule.map(|text| text.parse().unwrap()),
+            retention: Retention::USUAL,
+        };
+        self.apply([self.view().put(Resource::new(ONLY, target))]);
+    }
+
+    fn start_backup(&mut self, run: &str) {
+        let spec = BackupRun::new(Work::Backup(["data".to_owned()].into()), true);
+        self.apply([self.view().put(Resource::new(run, spec))]);
+    }
+
+    /// Has `n1` report its job, and returns the run unless the leader has removed it.
+    fn report_job(&mut self, run: &str, state: JobState) -> Option<RunRow> {
+        self.report("n1", |report| report.jobs = [(run.into(), [("data".into(), state)].into())].into());
+        runs::row(self.view(), run)
+    }
+
+    fn report_standby(&mut self, moment: Option<Timestamp>, problem: Option<&str>) -> String {
+        let epoch = self.view().get::<Volume>("data").unwrap().status.standby.as_ref().unwrap().epoch;
+        let marker = self.spec().marker(epoch);
+        let problem = problem.map(Into::into);
+        let copy = StandbyCopy { marker, moment, bytes: None, done_bytes: None, pause: None, problem };
+        self.report("n2", |report| drop(report.standbys.insert("data".into(), copy)));
+        self.row().standby.unwrap().state
+    }
+}
+
+fn saved() -> JobState {
+    let snapshot = Snapshot {
+        id: "0123456789".into(),
+        moment: NOW,
+        host: "n1".into(),
+        consistency: Some(Consistency::Paused),
+        details: Details::default(),
+        files: 1,
+        bytes: 2048,
+    };
+    JobState::Done(JobResult::Saved { snapshot, added_bytes: 1024, pause: Some(Duration::ZERO) })
+}
+
+#[test]
+fn a_backup_shows_its_progress_and_a_failure_is_an_alert_until_one_succeeds() {
+    let mut swarm = Swarm::settled();
+    swarm.set_target(None);
+    assert_eq!(swarm.row().backup, None);
+    swarm.start_backup("first");
+    let progress = JobProgress { files: 1, bytes: 1024, total_bytes: Some(2048) };
+    assert_eq!(swarm.report_job("first", JobState::Preparing(progress)).unwrap().state, "running");
+    assert_eq!(swarm.row().job.unwrap().progress, "uploading ahead of the pause, 1 KiB of 2 KiB");
+
+    let run = swarm.report_job("first", JobState::Failed("the target is full".into())).unwrap();
+    assert_eq!((&*run.state, run.ended_at.is_empty()), ("failed", false));
+    assert!(run.jobs.iter().any(|job| job.volume == "data" && job.error.contains("is full")), "{run:?}");
+    assert!(swarm.alerts(NOW).contains("backup-failed/data"), "{}", swarm.alerts(NOW));
+    assert_eq!(swarm.row().job, None);
+
+    swarm.start_backup("second");
+    let job = swarm.report_job("second", saved()).unwrap().jobs.pop().unwrap();
+    assert_eq!(job.progress, "saved as snapshot 01234567 (2 KiB, 1 KiB added, paused for under a second)");
+    assert!(!swarm.alerts(NOW).contains("/data"), "{}", swarm.alerts(NOW));
+    assert_eq!(swarm.row().backup.unwrap().state, "ok");
+
+    let upkeep = swarm.row().job.unwrap();
+    swarm.report_job(&upkeep.run_id, JobState::Failed("a pack is damaged".into()));
+    assert!(swarm.alerts(NOW).contains("backup-upkeep-failed/data"), "{}", swarm.alerts(NOW));
+}
+
+#[test]
+fn a_backup_is_overdue_when_it_is_late_and_when_it_has_no_target() {
+    let mut swarm = Swarm::settled();
+    swarm.label("skep.backup", "@every 1h");
+    assert_eq!((&*swarm.alerts(NOW), &*swarm.row().backup.unwrap().state), ("backup-overdue/data", "no-target"));
+    swarm.set_target(Some("@every 1h"));
+    assert_eq!(swarm.row().backup.unwrap().next_due, Timestamp::from_secs(3600).to_string());
+    assert_eq!(swarm.alerts(Timestamp::from_secs(7199)), "");
+    assert_eq!(swarm.alerts(Timestamp::from_secs(7200)), format!("backup-overdue/{SWARM_STATE} backup-overdue/data"));
+}
+
+#[test]
+fn a_standby_is_an_alert_while_it_is_stale_failing_or_absent() {
+    let mut swarm = Swarm::settled();
+    swarm.label("skep.volume.standby", "1m");
+    let later = NOW.plus(Duration::from_mins(5));
+    assert_eq!([swarm.alerts(NOW), swarm.alerts(later)], ["", "standby-failing/data"]);
+    assert_eq!((&*swarm.report_standby(None, None), &*swarm.alerts(later)), ("copying", ""));
+    assert_eq!(swarm.report_standby(Some(NOW), Some("no room")), "failing");
+    assert_eq!(swarm.alerts(NOW), "standby-failing/data");
+    assert_eq!(swarm.report_standby(Some(NOW), None), "ready");
+    assert_eq!([swarm.alerts(NOW), swarm.alerts(later)], ["", "standby-failing/data"]);
+    swarm.apply([Change::RemoveNode { node_id: id("n2") }]);
+    assert_eq!((&*swarm.row().standby.unwrap().state, &*swarm.alerts(NOW)), ("absent", "standby-failing/data"));
+}
+
+#[test]
+fn a_lost_home_names_the_standby_and_a_failover_is_an_alert() {
+    let mut swarm = Swarm::settled();
+    swarm.label("skep.volume.standby", "1m");
+    swarm.report_standby(Some(NOW), None);
+    swarm.apply(membership::down(swarm.view(), &id("n1"), "silent", NOW));
+    let summary = swarm.row().summary;
+    assert!(summary.contains("take its standby on n2 with `skep volume promote data`"), "{summary}");
+    let mut status = swarm.view().get::<Volume>("data").unwrap().status.clone();
+    status.failover = Some(Failover { at: NOW, from: id("n1"), moment: NOW });
+    swarm.apply([swarm.view().put(Resource::with_status("data", swarm.spec(), status))]);
+    assert_eq!(swarm.alerts(NOW), "volume-failover/data volume-waiting/data");
+}
