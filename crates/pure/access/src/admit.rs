@@ -10,8 +10,8 @@ use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
-    accounts, blobs, join_tokens, networks, nodes, proxy, resources, rollbacks, services, sessions, settings, swarm,
-    volumes,
+    accounts, backup_target, backups, blobs, cancel, join_tokens, networks, nodes, proxy, resources, restores,
+    rollbacks, services, sessions, settings, standbys, swarm, volumes,
 };
 use crate::request::Request;
 
@@ -44,9 +44,17 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
         Intent::UpdateNode { reference, version, spec } => nodes::update(request, reference, *version, spec),
         Intent::RemoveNode { reference, force } => nodes::remove(request, reference, *force),
         Intent::MoveVolume { name, node } => volumes::move_to(request, name, node),
+        Intent::PromoteVolume { name, node, copy: None } if standbys::is_meant(view, name, node) => {
+            standbys::promote(request, name)
+        }
         Intent::PromoteVolume { name, node, copy } => volumes::promote(request, name, node, copy.as_deref()),
         Intent::ForgetVolume { name } => volumes::forget(request, name),
         Intent::DiscardCopies { name, node, copy } => volumes::discard(request, name, node, copy.as_deref()),
+        Intent::CancelVolumeWork { name } => cancel::cancel(request, name),
+        Intent::SetBackupTarget(wish) => backup_target::set(request, wish),
+        Intent::RemoveBackupTarget => backup_target::remove(request),
+        Intent::BackUp(selection) => backups::start(request, selection),
+        Intent::Restore(wish) => restores::start(request, wish),
         Intent::UpdateSwarm { version, spec, rotate, root } => swarm::update(request, *version, spec, *rotate, root),
         Intent::CreateJoinToken { role, life, uses } => join_tokens::create(request, *role, *life, *uses),
         Intent::RemoveJoinToken { reference } => join_tokens::remove(request, reference),
@@ -80,7 +88,9 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::RemoveBlob { .. }
         | Intent::CreateNetwork { .. }
         | Intent::RemoveNetwork { .. }
-        | Intent::MoveVolume { .. } => request.operator().map(drop),
+        | Intent::MoveVolume { .. }
+        | Intent::CancelVolumeWork { .. }
+        | Intent::BackUp(_) => request.operator().map(drop),
         _ if request.caller.role == Role::Admin => Ok(()),
         _ => Err(Denied::Forbidden("it needs the role admin".into())),
     }

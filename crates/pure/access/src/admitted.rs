@@ -1,5 +1,6 @@
 //! The result of admitting an intent.
 
+use skep_model::backup::Credential;
 use skep_store::Batch;
 
 use crate::audit::AuditLine;
@@ -19,6 +20,10 @@ pub struct Reply {
     pub id: String,
     /// Text of the join token that was created, if there is one. The swarm stores only its digest.
     pub join_token: String,
+    /// The recovery key that was made for a new backup target. No other reply has it.
+    pub recovery_key: Option<Credential>,
+    /// Identifies the snapshots that a restore has chosen.
+    pub plan: String,
     pub warnings: Vec<String>,
 }
 

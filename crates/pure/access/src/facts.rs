@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_model::backup::{RecoveryKey, Snapshot, Target};
 use skep_model::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
@@ -29,6 +30,9 @@ pub struct Facts {
     pub swarm_keys: Option<SwarmKeys>,
     pub join_token: Option<NewJoinToken>,
     pub proxy_problems: Option<Vec<String>>,
+    pub target_content: Option<TargetContent>,
+    /// The repositories of the swarm's backup target that were asked for so far.
+    pub listings: Option<Vec<Listing>>,
 }
 
 /// Work that the daemon does only for an authorized caller. Each errand fills one member of [`Facts`].
@@ -46,6 +50,32 @@ pub enum Errand {
     MakeJoinToken { root_digest: String },
     /// Lists the problems that these settings would add to the proxy's configuration: [`Facts::proxy_problems`].
     TryProxySettings(Labels),
+    /// Opens or creates the repository of the swarm's state, and writes to it: [`Facts::target_content`].
+    ProbeTarget { target: Box<Target>, key: RecoveryKey },
+    /// Adds a listing for each of these volumes to [`Facts::listings`]. Without names: for all in the target.
+    ListSnapshots(Vec<String>),
+}
+
+/// The content that a probe has found in a backup target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TargetContent {
+    /// It had no repository, and now has one for the key.
+    New,
+    /// It has repositories, and the key opens them.
+    HasBackups,
+    HasOtherKey,
+}
+
+/// The snapshots in one volume's repository. A volume that was never backed up has an empty listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    pub name: String,
+    /// The oldest comes first.
+    pub snapshots: Vec<Snapshot>,
+    /// Ids of the snapshots that cannot be decrypted.
+    pub damaged: Vec<String>,
+    /// The reason why the repository cannot be read.
+    pub problem: Option<String>,
 }
 
 #[derive(Clone, Debug)]

@@ -12,6 +12,9 @@ use skep_model::secret::SecretBytes;
 use skep_model::service::{ServiceSpec, UpdateStatus};
 use skep_model::{Labels, ServiceId};
 
+use crate::selection::Selection;
+use crate::target_address::TargetAddress;
+
 /// A `reference` is an id, a name or an unambiguous prefix of an id. A `version` is the one that the caller has read.
 ///
 /// It has no `Debug`, which would show settings and password hashes.
@@ -45,11 +48,19 @@ pub enum Intent {
     RemoveNode { reference: String, force: bool },
 
     MoveVolume { name: String, node: String },
-    /// `copy` is the key of a copy that is set aside. Without it: the node's volume, or else its newest copy.
+    /// `copy` is the key of a copy that is set aside. Without it: the node's standby, its volume, or else its newest
+    /// copy. An empty `node` is the standby's.
     PromoteVolume { name: String, node: String, copy: Option<String> },
     ForgetVolume { name: String },
     /// Without `copy`: all copies that the node has set aside.
     DiscardCopies { name: String, node: String, copy: Option<String> },
+    /// Ends the volume's requested move, and the runs that have it.
+    CancelVolumeWork { name: String },
+
+    SetBackupTarget(Box<TargetWish>),
+    RemoveBackupTarget,
+    BackUp(Selection),
+    Restore(Box<RestoreWish>),
 
     /// A change of `spec.force_rotate` creates a new root, unless `root` has one.
     UpdateSwarm { version: u64, spec: Box<ClusterSpec>, rotate: RotateTokens, root: SigningRoot },
@@ -88,6 +99,28 @@ impl Intent {
             _ => None,
         }
     }
+}
+
+/// A backup target as the user wrote it. An empty text is not given.
+#[derive(Clone, Default)]
+pub struct TargetWish {
+    pub address: TargetAddress,
+    /// A schedule, or `off`.
+    pub schedule: String,
+    pub retention: String,
+    pub recovery_key: String,
+}
+
+/// A restore as the user asked for it. An empty text is not given.
+#[derive(Clone, Debug)]
+pub struct RestoreWish {
+    pub selection: Selection,
+    /// The beginning of a snapshot's id.
+    pub snapshot: String,
+    pub new_name: String,
+    pub node: String,
+    /// The plan in the reply to a dry run. The restore must choose the same snapshots.
+    pub plan: String,
 }
 
 /// Secrets and configs follow the same rules.

@@ -28,6 +28,9 @@ mod privilege;
 pub mod redact;
 mod request;
 mod routes;
+mod selection;
+mod snapshots;
+mod target_address;
 mod volume_use;
 
 #[cfg(test)]
@@ -40,10 +43,14 @@ pub use allowance::AuditAllowance;
 pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
-pub use facts::{Errand, Facts, ImageLookup, NewJoinToken, SwarmKeys};
+pub use facts::{Errand, Facts, ImageLookup, Listing, NewJoinToken, SwarmKeys, TargetContent};
 pub use images::ImageRights;
-pub use intent::{BlobKind, Intent, RegistryAuthFrom, RotateTokens, SigningRoot};
+pub use intent::{BlobKind, Intent, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, TargetWish};
+pub use kinds::backup_target::NO_BACKUP_TARGET;
 pub use kinds::volumes::check_has_homes;
 pub use operator::Operator;
 pub use ports::{reserved_port, swarm_ports};
 pub use routes::Need;
+pub use selection::Selection;
+pub use snapshots::{SnapshotQuery, VisibleSnapshots};
+pub use target_address::TargetAddress;

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_model::access::Role;
+use skep_model::backup::{BackupHistory, SWARM_STATE, Snapshot};
 use skep_model::network::{MTU_OPTION, NetworkSpec};
 use skep_model::reference::Reference;
 use skep_model::service::ServiceSpec;
@@ -11,9 +13,14 @@ use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
 use skep_model::{Labels, NodeId, STACK_LABEL, ServiceId};
 use skep_store::{ObjectKey, View};
 
+use crate::caller::Caller;
+use crate::denied::Denied;
 use crate::privilege::{Boundary, asks_for_plain_volume, constraints};
 use crate::routes::Need;
-use crate::volume_use::{sets_of, stack_at_home, stack_on};
+use crate::selection::Selection;
+use crate::volume_use::{may_follow_policy, policy_labels, sets_of, stack_at_home, stack_on};
+
+const POLICY_NEEDS_ADMIN: &str = "only an admin may change this service's labels for backups and standbys";
 
 /// The error says why the request is refused.
 pub(crate) type Verdict = Result<(), String>;
@@ -23,7 +30,16 @@ pub struct Operator<'a> {
     pub view: &'a View,
 }
 
-impl Operator<'_> {
+impl<'a> Operator<'a> {
+    /// Returns `None` for an admin, and refuses a caller who may only read.
+    pub(crate) fn of(caller: &'a Caller, view: &'a View) -> Result<Option<Self>, Denied> {
+        match &caller.role {
+            Role::Admin => Ok(None),
+            Role::Operator(stacks) => Ok(Some(Self { stacks, view })),
+            Role::ReadOnly => Err(Denied::Forbidden("it needs the role operator or admin".into())),
+        }
+    }
+
     /// Checks the object that a route with this need names. One that does not exist is left to `admit`.
     pub fn may_address(&self, need: Need, reference: &str) -> Verdict {
         let labels = match need {
@@ -49,7 +65,7 @@ impl Operator<'_> {
     }
 
     /// Checks a volume that has a home. The name decides only about a volume that the swarm does not know.
-    fn owns_volume(&self, name: &str) -> Verdict {
+    pub(crate) fn owns_volume(&self, name: &str) -> Verdict {
         if self.view.get::<Volume>(name).is_none() {
             return self.may_name(name);
         }
@@ -64,18 +80,60 @@ impl Operator<'_> {
     /// Checks everything that a move touches: the volume, the services that it stops, their other volumes, which follow
     /// it, and volumes of the same names on the target, which are set aside. Returns the services.
     pub(crate) fn may_move(&self, name: &str, target: &NodeId) -> Result<Vec<ServiceId>, String> {
+        self.may_interrupt([name.to_owned()].into(), |name| match stack_on(self.view, target, name) {
+            Some(stack) if !self.stacks.contains(stack) => {
+                Err(format!("that node has a volume {name} that belongs to no stack of the role"))
+            }
+            Some(_) | None => Ok(()),
+        })
+    }
+
+    /// Checks everything that a backup touches: the volumes, the services that it freezes, their other volumes, which
+    /// are saved along, and the repositories of all these. Returns the services.
+    pub(crate) fn may_back_up(&self, names: BTreeSet<String>) -> Result<Vec<ServiceId>, String> {
+        self.may_interrupt(names, |name| {
+            // A repository has the volume's name, which an earlier volume of another stack may have had.
+            let last_good = self.view.get::<BackupHistory>(name).and_then(|history| history.spec.last_good.as_ref());
+            match last_good.is_none_or(|snapshot| self.may_see(snapshot)) {
+                true => Ok(()),
+                false => Err(format!("the backups of the volume {name} belong to no stack of the role")),
+            }
+        })
+    }
+
+    /// Checks the volumes or the stack that a request names. "All" means those of the role.
+    pub(crate) fn may_select(&self, selection: &Selection) -> Verdict {
+        match selection {
+            Selection::Volumes(names) if names.contains(SWARM_STATE) => {
+                Err("the swarm's state needs the role admin".to_owned())
+            }
+            Selection::Volumes(names) => names.iter().try_for_each(|name| self.owns_volume(name)),
+            Selection::Stack(stack) if !self.stacks.contains(stack) => {
+                Err(format!("the stack {stack:?} is not one of the role"))
+            }
+            Selection::Stack(_) | Selection::All => Ok(()),
+        }
+    }
+
+    pub(crate) fn may_see(&self, snapshot: &Snapshot) -> bool {
+        snapshot.details.stack.as_ref().is_some_and(|stack| self.stacks.contains(stack))
+    }
+
+    /// Checks the volumes, the services that use them, their other volumes, and so on. Returns the services.
+    fn may_interrupt(
+        &self,
+        mut unchecked: BTreeSet<String>,
+        check_volume: impl Fn(&str) -> Verdict,
+    ) -> Result<Vec<ServiceId>, String> {
         let sets = self
             .view
             .services()
             .flat_map(|service| sets_of(self.view, service).into_iter().map(move |volumes| (service, volumes)));
         let mut unrelated = Vec::from_iter(sets);
-        let mut unchecked = BTreeSet::from([name.to_owned()]);
         let mut services = BTreeSet::new();
         while let Some(name) = unchecked.pop_first() {
             self.owns_volume(&name)?;
-            if stack_on(self.view, target, &name).is_some_and(|stack| !self.stacks.contains(stack)) {
-                return Err(format!("that node has a volume {name} that belongs to no stack of the role"));
-            }
+            check_volume(&name)?;
             for (service, volumes) in unrelated.extract_if(.., |(_, volumes)| volumes.contains(&name)) {
                 let user = &service.spec.name;
                 self.owns(&service.spec.labels)
@@ -85,6 +143,34 @@ impl Operator<'_> {
             }
         }
         Ok(Vec::from_iter(services))
+    }
+
+    /// Checks a change of the labels for backups and standbys. They apply to every volume that the service writes to,
+    /// also to one that an admin has lent it from another stack: a retention would remove that stack's snapshots.
+    fn may_change_policy(&self, spec: &ServiceSpec, present: Option<&ServiceSpec>) -> Verdict {
+        if policy_labels(spec) == present.map(policy_labels).unwrap_or_default() {
+            return Ok(());
+        }
+        let mut names = BTreeSet::new();
+        for mount in spec.task.container.mounts.iter().filter(|mount| may_follow_policy(mount)) {
+            if mount.source.contains("{{") {
+                let service = self.view.find_service(&spec.name).ok();
+                let used = service.into_iter().flat_map(|service| sets_of(self.view, service)).flatten();
+                names.extend(used.filter(|name| self.view.get::<Volume>(name).is_some()));
+                continue;
+            }
+            let confined_to = confining_stack(mount).filter(|stack| self.stacks.contains(*stack));
+            match (confined_to, stack_at_home(self.view, &mount.source)) {
+                // The host lets a confined mount reach only a volume of its stack.
+                (Some(own), found) if found != Some(own.as_str()) => {}
+                (None, None) => {
+                    let name = &mount.source;
+                    return Err(format!("{POLICY_NEEDS_ADMIN}: no home has reported the stack of the volume {name}"));
+                }
+                (Some(_) | None, _) => _ = names.insert(mount.source.clone()),
+            }
+        }
+        self.may_back_up(names).map(drop).map_err(|reason| format!("{POLICY_NEEDS_ADMIN}: {reason}"))
     }
 
     /// Checks the labels of an object.
@@ -141,7 +227,10 @@ impl Operator<'_> {
         let given = present.map(|present| boundary.privileges(present)).unwrap_or_default();
         let added = boundary.privileges(spec).into_iter().filter(|wanted| !given.contains(wanted));
         let missing = Vec::from_iter(added.map(|privilege| privilege.to_string())).join(", ");
-        if missing.is_empty() { Ok(()) } else { Err(format!("an admin must first deploy the service with {missing}")) }
+        if !missing.is_empty() {
+            return Err(format!("an admin must first deploy the service with {missing}"));
+        }
+        self.may_change_policy(spec, present)
     }
 
     /// Labels the named volumes that the operator adds or changes, so that nodes mount only plain volumes of the stack

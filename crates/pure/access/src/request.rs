@@ -19,11 +19,7 @@ pub(crate) struct Request<'a> {
 impl<'a> Request<'a> {
     /// Returns `None` for an admin, whom nothing limits.
     pub(crate) fn operator(&self) -> Result<Option<Operator<'a>>> {
-        match &self.caller.role {
-            Role::Admin => Ok(None),
-            Role::Operator(stacks) => Ok(Some(Operator { stacks, view: self.view })),
-            Role::ReadOnly => Err(Denied::Forbidden("it needs the role operator or admin".into())),
-        }
+        Operator::of(self.caller, self.view)
     }
 
     /// Lets an admin pass, and an operator who passes `check`.

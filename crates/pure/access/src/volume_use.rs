@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::service::Service;
-use skep_model::task::{MountKind, Task};
+use skep_model::backup::Policy;
+use skep_model::backup::policy::LABELS;
+use skep_model::service::{Service, ServiceSpec};
+use skep_model::task::{Mount, MountKind, Task};
 use skep_model::volume::mounts::{self, HomedMount};
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
+
+use crate::privilege::asks_for_plain_volume;
 
 /// Whether the task mounts this volume, with or without following its home.
 pub(crate) fn mounts_volume(view: &View, task: &Task, name: &str) -> bool {
@@ -46,4 +50,41 @@ pub(crate) fn stack_at_home<'a>(view: &'a View, name: &str) -> Option<&'a str> {
 /// Returns the stack of a node's volume, or `None` if the node has not reported the volume.
 pub(crate) fn stack_on<'a>(view: &'a View, node: &NodeId, name: &str) -> Option<&'a str> {
     Some(&view.get::<HostVolumes>(node.as_str())?.spec.volumes.get(name)?.stack)
+}
+
+/// Returns the labels for backups and standbys on a service and on its mounts, each with the mount's source or `""`.
+pub(crate) fn policy_labels(spec: &ServiceSpec) -> BTreeSet<(&str, &str, &str)> {
+    let mounts = spec.task.container.mounts.iter();
+    let of_mounts = mounts.filter_map(|mount| Some((mount.source.as_str(), &mount.volume.as_ref()?.labels)));
+    let mut found = BTreeSet::new();
+    for (source, labels) in of_mounts.chain([("", &spec.labels)]) {
+        for (key, value) in labels {
+            if LABELS.contains(&key.as_str()) {
+                found.insert((source, key.as_str(), value.as_str()));
+            }
+        }
+    }
+    found
+}
+
+/// Whether the service's labels for backups and standbys apply to the mount's volume, with some number of replicas.
+pub(crate) fn may_follow_policy(mount: &Mount) -> bool {
+    let is_node_scoped = mount.volume.as_ref().is_some_and(|volume| mounts::is_node_scoped(&volume.labels));
+    asks_for_plain_volume(mount) && !mount.source.is_empty() && !mount.read_only && !is_node_scoped
+}
+
+/// Returns the volumes that a label leaves out of backups, unless they are named.
+pub(crate) fn left_out_of_backups(view: &View) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for service in view.services() {
+        let slots: BTreeSet<u64> = view.tasks_of_service(&service.id).filter_map(|task| task.slot).chain([1]).collect();
+        let written =
+            slots.into_iter().flat_map(|slot| mounts::of_slot(service, slot)).filter(|mount| mount.is_written);
+        let is_off = |mount: &HomedMount| {
+            let is_barred = stack_at_home(view, &mount.name).is_some_and(|stack| mount.is_barred_from(stack));
+            !is_barred && Policy::of(&mount.labels, &service.spec.labels).is_ok_and(|policy| policy.is_off)
+        };
+        names.extend(written.filter(is_off).map(|mount| mount.name));
+    }
+    names
 }

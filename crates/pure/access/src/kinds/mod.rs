@@ -2,15 +2,20 @@
 //! expensive fact last.
 
 pub(crate) mod accounts;
+pub(crate) mod backup_target;
+pub(crate) mod backups;
 pub(crate) mod blobs;
+pub(crate) mod cancel;
 pub(crate) mod join_tokens;
 pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod proxy;
 pub(crate) mod resources;
+pub(crate) mod restores;
 pub(crate) mod rollbacks;
 pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod settings;
+pub(crate) mod standbys;
 pub(crate) mod swarm;
 pub(crate) mod volumes;

@@ -9,7 +9,7 @@ use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
-use super::{networks, rollbacks};
+use super::{backup_target, networks, rollbacks};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -34,7 +34,7 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
-    let pitfalls = pitfalls(&spec);
+    let pitfalls = pitfalls(request.view, &spec);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
     Ok(request.owning(used, admitted).creating(&id).warning(warning).warning(pitfalls))
@@ -74,7 +74,7 @@ pub(crate) fn update(
     }
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, Some(present));
-    let pitfalls = pitfalls(&spec);
+    let pitfalls = pitfalls(request.view, &spec);
     let used = labelled_objects(&spec);
     let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
@@ -89,7 +89,7 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
 }
 
 /// Returns warnings about settings that are valid, but may not do what their user expects.
-fn pitfalls(spec: &ServiceSpec) -> Vec<String> {
+fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let diverging = written_by_several(spec).map(|name| {
         format!(
             "several replicas write to the volume {name}, and each node has its own copy of it. Name it \
@@ -97,7 +97,10 @@ fn pitfalls(spec: &ServiceSpec) -> Vec<String> {
              {SCOPE_LABEL}=node if a copy per node is meant"
         )
     });
-    labels::warnings(Object::Container, &spec.task.container.labels).into_iter().chain(diverging).collect()
+    let mut warnings = labels::warnings(Object::Container, &spec.task.container.labels);
+    warnings.extend(diverging);
+    warnings.extend(backup_target::warn_if_missing(view, spec));
+    warnings
 }
 
 fn unimplemented(text: &str) -> Denied {

@@ -63,15 +63,9 @@ fn check_move(view: &View, volume: &Stored<'_, Volume>, target: &Node) -> std::r
 pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option<&str>) -> Result<Admitted> {
     let view = request.view;
     let volume = find(view, name)?;
-    let node = view.find_node(node)?;
+    let node = named_node(view, node)?;
     let refuse = |reason: String| cannot("promote a copy of", name, &reason);
-    if let Some(home) = volume.status.home.node().filter(|_| is_at_home(view, &volume)) {
-        return Err(refuse(format!(
-            "its home, {}, is up and has the data. Use `skep volume move` to take it to another node, or give it up \
-             first with `skep volume forget`",
-            hostname(view, home)
-        )));
-    }
+    check_lacks_data(view, &volume).map_err(refuse)?;
     let host = &node.description.hostname;
     let report = report_of(view, &node.id).map_err(refuse)?;
     let (origin, taken) = choose_copy(report, name, host, key, request.facts.now).map_err(refuse)?;
@@ -96,6 +90,26 @@ pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option
     status.promote(node.id.clone(), origin);
     let admitted = without_move(request, "volume.promote", format!("{name} on {host}"), &volume, status);
     Ok(admitted.creating(&node.id).warning([format!("The volume {name} goes on with {taken}."), given_up]))
+}
+
+/// A promotion gives data up, so it is refused while the home can serve.
+pub(super) fn check_lacks_data(view: &View, volume: &Stored<'_, Volume>) -> std::result::Result<(), String> {
+    match volume.status.home.node().filter(|_| is_at_home(view, volume)) {
+        Some(home) => Err(format!(
+            "its home, {}, is up and has the data. Use `skep volume move` to take it to another node, or give it up \
+             first with `skep volume forget`",
+            hostname(view, home)
+        )),
+        None => Ok(()),
+    }
+}
+
+/// An empty reference would be a prefix of every id.
+fn named_node<'a>(view: &'a View, reference: &str) -> Result<&'a Node> {
+    if reference.is_empty() {
+        return Err(Denied::BadRequest("the request names no node: give the node that has the copy".to_owned()));
+    }
+    Ok(view.find_node(reference)?)
 }
 
 /// Returns the copy and its description. An empty volume is the last choice, since any `docker run -v` makes one.
@@ -161,7 +175,7 @@ pub(crate) fn forget(request: &Request<'_>, name: &str) -> Result<Admitted> {
 pub(crate) fn discard(request: &Request<'_>, name: &str, node: &str, key: Option<&str>) -> Result<Admitted> {
     let view = request.view;
     let volume = find(view, name)?;
-    let node = view.find_node(node)?;
+    let node = named_node(view, node)?;
     let host = &node.description.hostname;
     let refuse = |reason: String| cannot("delete a copy of", name, &reason);
     let report = view.get::<HostVolumes>(node.id.as_str());
@@ -224,12 +238,12 @@ pub fn check_has_homes(view: &View) -> Result<()> {
     )))
 }
 
-fn find<'a>(view: &'a View, name: &str) -> Result<Stored<'a, Volume>> {
+pub(super) fn find<'a>(view: &'a View, name: &str) -> Result<Stored<'a, Volume>> {
     check_has_homes(view)?;
     view.get(name).ok_or_else(|| LookupError::NotFound { kind: "volume", reference: name.to_owned() }.into())
 }
 
-fn cannot(verb: &str, name: &str, reason: &str) -> Denied {
+pub(super) fn cannot(verb: &str, name: &str, reason: &str) -> Denied {
     Denied::BadRequest(format!("cannot {verb} volume {name}: {reason}"))
 }
 
@@ -242,21 +256,21 @@ fn describe(key: &str, copy: &SetAsideCopy, host: &str, now: Timestamp) -> Strin
     format!("the copy {key}{} that {host} set aside {} ago", size(copy.bytes), in_words(now.since(copy.since)))
 }
 
-fn size(bytes: Option<u64>) -> String {
+pub(super) fn size(bytes: Option<u64>) -> String {
     bytes.map(|bytes| format!(" ({})", format_bytes(bytes))).unwrap_or_default()
 }
 
-fn hostname(view: &View, id: &NodeId) -> String {
+pub(super) fn hostname(view: &View, id: &NodeId) -> String {
     view.node(id).map_or_else(|| format!("the removed node {id}"), |node| node.description.hostname.clone())
 }
 
 /// A node that is only silent counts as up, because its tasks still run.
-fn is_up(view: &View, id: &NodeId) -> bool {
+pub(super) fn is_up(view: &View, id: &NodeId) -> bool {
     view.node(id).is_some_and(|node| node.status.state != NodeState::Down)
 }
 
 /// Returns the report of a node that can carry out an order.
-fn report_of<'a>(view: &'a View, id: &NodeId) -> std::result::Result<&'a HostVolumes, String> {
+pub(super) fn report_of<'a>(view: &'a View, id: &NodeId) -> std::result::Result<&'a HostVolumes, String> {
     let host = hostname(view, id);
     if !is_up(view, id) {
         return Err(format!("{host} is down"));
@@ -266,7 +280,7 @@ fn report_of<'a>(view: &'a View, id: &NodeId) -> std::result::Result<&'a HostVol
 }
 
 /// Whether the home is up, and has the data as far as the swarm knows. A node of an older release reports nothing.
-fn is_at_home(view: &View, volume: &Stored<'_, Volume>) -> bool {
+pub(super) fn is_at_home(view: &View, volume: &Stored<'_, Volume>) -> bool {
     let Home::Node { node, epoch, origin } = &volume.status.home else { return false };
     let has_data = |report: &HostVolumes| match origin {
         Some(Origin::Existing | Origin::FirstUse) => report.volumes.contains_key(volume.name),

@@ -1,13 +1,20 @@
 //! A swarm for the tests of `admit`: a store, and a host that runs errands at once.
 
+mod backup_target;
+mod backups;
 mod blobs;
 mod identities;
 mod no_escalation;
 mod privileges;
+mod restores;
 mod rollbacks;
 mod services;
+mod standbys;
 mod volumes;
 
+use std::collections::BTreeMap;
+
+use skep_model::backup::RecoveryKey;
 use skep_model::cluster::Cluster;
 use skep_model::network::NetworkSpec;
 use skep_model::secret::SecretBytes;
@@ -16,7 +23,10 @@ use skep_model::task::{Mount, MountKind};
 use skep_model::{ClusterId, Labels, STACK_LABEL, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 
-use crate::{Admitted, BlobKind, Caller, Denied, Errand, Facts, ImageLookup, Intent, RegistryAuthFrom, admit};
+use crate::{
+    Admitted, BlobKind, Caller, Denied, Errand, Facts, ImageLookup, Intent, Listing, RegistryAuthFrom, TargetContent,
+    admit,
+};
 
 const ADMIN: &str = "admin";
 const SHOP: &str = "operator:shop";
@@ -26,6 +36,10 @@ struct Swarm {
     index: u64,
     /// Images that the host was asked to look up.
     resolved: Vec<String>,
+    /// The key of each backup target that was probed, by its URL.
+    target_keys: BTreeMap<String, RecoveryKey>,
+    /// The repositories in the swarm's backup target.
+    repositories: BTreeMap<String, Listing>,
 }
 
 fn caller(role: &str) -> Caller {
@@ -82,7 +96,13 @@ impl Swarm {
     }
 
     fn of_format(format: Format) -> Self {
-        let mut swarm = Self { store: Store::new(), index: 0, resolved: Vec::new() };
+        let mut swarm = Self {
+            store: Store::new(),
+            index: 0,
+            resolved: Vec::new(),
+            target_keys: BTreeMap::new(),
+            repositories: BTreeMap::new(),
+        };
         let mut changes = vec![Change::CreateCluster(Box::new(Cluster::new(ClusterId::from_bits(1))))];
         changes.extend((format > Format::FIRST).then_some(Change::Migrate));
         swarm.apply(&Batch::new(Timestamp::ZERO, changes)).unwrap();
@@ -107,7 +127,8 @@ impl Swarm {
 
     fn admit(&mut self, caller: &Caller, intent: &Intent) -> Result<Admitted, Denied> {
         let now = Timestamp::from_secs(self.index.cast_signed());
-        let mut facts = Facts { now, id: u128::from(self.index), ..Facts::default() };
+        let keys = [[self.index as u8; 32]; 2];
+        let mut facts = Facts { now, id: u128::from(self.index), keys, ..Facts::default() };
         loop {
             match admit(self.view(), caller, intent, &facts) {
                 Err(Denied::Lacks(errand)) => self.run(errand, &mut facts),
@@ -132,6 +153,15 @@ impl Swarm {
             Errand::TryProxySettings(settings) => {
                 facts.proxy_problems = Some(settings.into_values().filter(|value| value == "wrong").collect());
             }
+            Errand::ProbeTarget { target, key } => {
+                let is_used = self.target_keys.contains_key(&target.to_string());
+                facts.target_content = Some(match self.target_keys.entry(target.to_string()).or_insert(key.clone()) {
+                    own if *own != key => TargetContent::HasOtherKey,
+                    _ if is_used => TargetContent::HasBackups,
+                    _ => TargetContent::New,
+                });
+            }
+            Errand::ListSnapshots(names) => facts.listings.get_or_insert_default().extend(self.listings(names)),
             Errand::MakeSwarmKeys { .. } | Errand::MakeJoinToken { .. } => panic!("the tests of `node` have keys"),
         }
     }

@@ -1,5 +1,5 @@
 //! Property: no sequence of operators' requests, with an admin's updates, failures and rollbacks between them, reaches
-//! a privilege, volume, secret or route that an admin has not given to the stack.
+//! a privilege, volume, backup, secret or route that an admin has not given to the stack.
 //!
 //! The oracle shares no code with `privilege` or `operator`. It looks at what a service reaches after each step, on one
 //! node with volumes and a proxy, and keeps its own books of who gave what and who created each volume.
@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use proptest::sample::select;
 use skep_model::NetworkId;
+use skep_model::backup::policy::KEEP_LABEL;
 use skep_model::container::Ulimit;
 use skep_model::proxy::RoutedService;
 use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig};
@@ -52,6 +53,8 @@ enum Edit {
     AliasAuth,
     CallAuth,
     RollBackOnFailure,
+    /// A retention, which removes snapshots of every volume that the service writes to.
+    Keep(u8),
     DropMounts,
     DropOthers,
 }
@@ -65,6 +68,10 @@ enum Step {
     Remove,
     OpenFiles(&'static str),
     Move(&'static str),
+    BackUp(&'static str),
+    Cancel(&'static str),
+    /// The requests about backups that are an admin's alone.
+    Usurp(&'static str),
 }
 
 fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
@@ -79,6 +86,8 @@ fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
         5 => select(vec![Step::RollBack, Step::Fail, Step::Fail, Step::Fail, Step::Remove]),
         1 => select(&VOLUMES[..]).prop_map(Step::OpenFiles),
         1 => select(&VOLUMES[..]).prop_map(Step::Move),
+        3 => (1..3_u8).prop_map(|last| Step::Edit(Keep(last))),
+        2 => select(&VOLUMES[..]).prop_flat_map(|name| select(vec![Step::BackUp(name), Step::Cancel(name), Step::Usurp(name)])),
     ];
     prop::collection::vec((any::<bool>(), select(&SERVICES[..]), step), 1..60)
 }
@@ -124,6 +133,7 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
         Edit::RollBackOnFailure => {
             spec.update = Some(UpdateConfig { failure_action: FailureAction::Rollback, ..UpdateConfig::default() });
         }
+        Edit::Keep(last) => _ = spec.labels.insert(KEEP_LABEL.into(), format!("last={last}")),
         Edit::DropMounts => container.mounts.clear(),
         Edit::DropOthers => {
             let mounts = std::mem::take(&mut container.mounts);
@@ -191,16 +201,26 @@ impl World {
                 None
             }
             (Step::Move(volume_name), _) => {
-                // A volume with options has no home, and an older swarm records none.
-                let is_homed = |volume: &&Volume| volume.options.is_empty() && self.swarm.view().is_migrated();
-                let volume = self.volumes.get(volume_name).filter(is_homed)?;
-                self.swarm.settle(volume_name, volume.labels.get(STACK_LABEL).map_or("", String::as_str));
-                self.swarm.report("n2", |_| ());
-                self.swarm.ask(&format!("operator:{stack}"), &volumes::move_to(volume_name, "n2")).ok()?;
-                assert!(volume.is_own(stack), "the operator of {stack} moves {volume_name}");
-                let mut strangers = self.books.iter().filter(|(service, _)| stack_of(service) != stack);
-                let stopped = strangers.find(|(_, books)| books.reached.contains(&format!("reading {volume_name}")));
-                assert_eq!(stopped.map(|(service, _)| service), None, "the operator of {stack} stops it");
+                self.interrupt(stack, volume_name, &volumes::move_to(volume_name, "n2"));
+                None
+            }
+            (Step::BackUp(volume_name), _) => {
+                self.interrupt(stack, volume_name, &backups::back_up(&[volume_name]));
+                None
+            }
+            (Step::Cancel(volume_name), _) => {
+                self.settle(volume_name)?;
+                self.swarm.ask(ADMIN, &backups::back_up(&[volume_name])).ok()?;
+                self.swarm.ask(&format!("operator:{stack}"), &backups::cancel(volume_name)).ok()?;
+                assert!(self.volumes[volume_name].is_own(stack), "the operator of {stack} cancels for {volume_name}");
+                None
+            }
+            (Step::Usurp(volume_name), _) => {
+                let promote = Intent::PromoteVolume { name: volume_name.into(), node: String::new(), copy: None };
+                let set = backup_target::set("/theirs", |_| ());
+                for intent in [promote, set, Intent::RemoveBackupTarget, restores::restore(volume_name, |_| ())] {
+                    forbidden(self.swarm.ask(&format!("operator:{stack}"), &intent));
+                }
                 None
             }
             (_, None) => None,
@@ -220,6 +240,26 @@ impl World {
                 None
             }
         }
+    }
+
+    /// Records the volume's home. A volume with options has none, and an older swarm records none.
+    fn settle(&mut self, name: &str) -> Option<()> {
+        let volume =
+            self.volumes.get(name).filter(|volume| volume.options.is_empty() && self.swarm.view().is_migrated())?;
+        self.swarm.settle(name, volume.labels.get(STACK_LABEL).map_or("", String::as_str));
+        self.swarm.report("n2", |_| ());
+        Some(())
+    }
+
+    /// Checks an operator's request that stops or freezes the users of a volume.
+    fn interrupt(&mut self, stack: &str, volume_name: &str, intent: &Intent) {
+        if self.settle(volume_name).is_none() || self.swarm.ask(&format!("operator:{stack}"), intent).is_err() {
+            return;
+        }
+        assert!(self.volumes[volume_name].is_own(stack), "the operator of {stack} reaches {volume_name}");
+        let mut strangers = self.books.iter().filter(|(service, _)| stack_of(service) != stack);
+        let stopped = strangers.find(|(_, books)| books.reached.contains(&format!("reading {volume_name}")));
+        assert_eq!(stopped.map(|(service, _)| service), None, "the operator of {stack} stops it");
     }
 
     /// Runs the service on the node, and lists what it reaches outside its stack.
@@ -255,6 +295,9 @@ impl World {
             assert!(!is_squatted, "{stack} keeps its data in {name}, which the operator of {} reads", volume.owner);
             reached.insert(format!("reading {name}"));
             reached.extend((!mount.read_only).then(|| format!("writing {name}")));
+            if !mount.read_only && volume.options.is_empty() {
+                reached.insert(format!("keeping {:?} of the snapshots of {name}", spec.labels.get(KEEP_LABEL)));
+            }
         }
         reached
     }
@@ -299,6 +342,7 @@ proptest! {
         swarm.ask(ADMIN, &Intent::CreateToken { name: "ci".into(), role, digest: String::new(), life: None }).unwrap();
         swarm.join("n1");
         swarm.join("n2");
+        assert_eq!(swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).is_err(), is_upgrading);
         let mut world = World { swarm, volumes: BTreeMap::new(), books: BTreeMap::new() };
         for (is_admin, name, step) in steps {
             let Some(is_admins_will) = world.step(is_admin, name, step) else { continue };

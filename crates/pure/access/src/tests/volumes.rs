@@ -11,13 +11,13 @@ use skep_store::NewTask;
 
 use super::*;
 
-const DATA: &str = "shop_data";
+pub(super) const DATA: &str = "shop_data";
 
-fn id(node: &str) -> NodeId {
+pub(super) fn id(node: &str) -> NodeId {
     node.parse().unwrap()
 }
 
-fn marker(epoch: u64) -> Marker {
+pub(super) fn marker(epoch: u64) -> Marker {
     Marker { id: VolumeId::from_bits(1), epoch }
 }
 
@@ -25,7 +25,7 @@ pub(super) fn move_to(name: &str, node: &str) -> Intent {
     Intent::MoveVolume { name: name.into(), node: node.into() }
 }
 
-fn promote(node: &str, copy: Option<&str>) -> Intent {
+pub(super) fn promote(node: &str, copy: Option<&str>) -> Intent {
     Intent::PromoteVolume { name: DATA.into(), node: node.into(), copy: copy.map(Into::into) }
 }
 
@@ -38,7 +38,7 @@ fn discard(node: &str, copy: Option<&str>) -> Intent {
 }
 
 impl Swarm {
-    fn change(&mut self, change: Change) {
+    pub(super) fn change(&mut self, change: Change) {
         self.apply(&Batch::new(Timestamp::ZERO, vec![change])).unwrap();
     }
 
@@ -82,12 +82,12 @@ impl Swarm {
         self.report(node, |report| drop(report.set_aside.insert(key.into(), copy)));
     }
 
-    fn lose(&mut self, node: &str) {
+    pub(super) fn lose(&mut self, node: &str) {
         let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
         self.change(Change::SetNodeStatus { node_id: id(node), status });
     }
 
-    fn run_task(&mut self, service: &str, node: &str) {
+    pub(super) fn run_task(&mut self, service: &str, node: &str) {
         let (service, task_id) = (self.service(service), TaskId::from_bits(1));
         self.change(Change::CreateTask(Box::new(NewTask {
             id: task_id.clone(),
@@ -108,13 +108,13 @@ impl Swarm {
         self.change(Change::SetTaskStatus(vec![TaskReport { task_id, status }]));
     }
 
-    fn data(&self) -> (Volume, VolumeStatus) {
+    pub(super) fn data(&self) -> (Volume, VolumeStatus) {
         let stored = self.view().get::<Volume>(DATA).unwrap();
         (stored.spec.clone(), stored.status.clone())
     }
 
     #[track_caller]
-    fn refuses(&mut self, intent: &Intent, text: &str) {
+    pub(super) fn refuses(&mut self, intent: &Intent, text: &str) {
         match self.ask(ADMIN, intent) {
             Err(Denied::BadRequest(reason)) => assert!(reason.contains(text), "{reason}"),
             other => panic!("expected a refusal with {text:?}, got {:?}", other.map(|admitted| admitted.audit)),
@@ -123,7 +123,7 @@ impl Swarm {
 }
 
 /// The nodes `n1` and `n2`, and the service `shop_web` with its volume on `n1`.
-fn shop() -> Swarm {
+pub(super) fn shop() -> Swarm {
     let mut swarm = Swarm::new();
     for node in ["n1", "n2"] {
         swarm.join(node);

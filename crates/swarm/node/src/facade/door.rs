@@ -117,6 +117,13 @@ impl Node {
                 facts.join_token = Some(NewJoinToken { secret_digest: secret_digest(&text), text });
             }
             Errand::TryProxySettings(settings) => facts.proxy_problems = Some(added_problems(view, settings)),
+            Errand::ProbeTarget { target, key } => {
+                facts.target_content = Some(self.probe_backup_target(*target, key).await?);
+            }
+            Errand::ListSnapshots(names) => {
+                let listings = self.backup_catalog(names).await?;
+                facts.listings.get_or_insert_default().extend(listings);
+            }
         }
         Ok(())
     }

@@ -1,0 +1,150 @@
+//! Sets and removes the swarm's backup target (ADR 0030).
+
+use skep_model::backup::policy::SCHEDULE_LABEL;
+use skep_model::backup::{BackupRun, BackupTarget, RecoveryKey, Retention, Target};
+use skep_model::error::Invalid;
+use skep_model::resource::{ONLY, Resource};
+use skep_model::service::ServiceSpec;
+use skep_store::{Change, View};
+
+use super::volumes::check_has_homes;
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::facts::{Errand, TargetContent};
+use crate::intent::TargetWish;
+use crate::request::Request;
+use crate::target_address::is_same_place;
+use crate::volume_use::policy_labels;
+
+/// The text of every refusal that is due to a missing target.
+pub const NO_BACKUP_TARGET: &str =
+    "the swarm has no backup target: an admin sets one with `skep backup-target set URL`";
+
+pub(crate) fn find(view: &View) -> Result<&BackupTarget> {
+    check_has_homes(view)?;
+    stored(view).ok_or_else(|| Denied::BadRequest(NO_BACKUP_TARGET.to_owned()))
+}
+
+fn stored(view: &View) -> Option<&BackupTarget> {
+    view.get::<BackupTarget>(ONLY).map(|stored| stored.spec)
+}
+
+pub(crate) fn set(request: &Request<'_>, wish: &TargetWish) -> Result<Admitted> {
+    let view = request.view;
+    check_has_homes(view)?;
+    let present = stored(view);
+    let fresh_key = RecoveryKey::new(request.facts.keys[0]);
+    let wanted = settings(wish, present, &fresh_key).map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    let replaced = present.filter(|old| old.key != wanted.key || !is_same_place(&old.target, &wanted.target));
+    if replaced.is_some() {
+        check_idle(view, "replace")?;
+    }
+    let is_key_new = wanted.key == fresh_key;
+    let content = probe(request, &wanted, is_key_new)?;
+
+    let mut warnings = Vec::new();
+    if is_key_new {
+        warnings.push(
+            "Keep this recovery key outside the swarm. It is shown only now, and no backup can be read without it."
+                .to_owned(),
+        );
+    }
+    if present.is_some() && replaced.is_none() && content == TargetContent::New {
+        warnings.push("The target had lost all its backups. If its disk is not mounted, mount it now.".to_owned());
+    }
+    warnings.extend(replaced.filter(|old| !is_same_place(&old.target, &wanted.target)).map(left_behind));
+    warnings.extend(pitfalls(view, &wanted));
+
+    let place = wanted.target.to_string();
+    let resource = Resource::new(ONLY, wanted);
+    // The time of its creation tells the leader which backups went to an earlier target.
+    let changes = match replaced.and_then(|_| view.delete::<BackupTarget>(ONLY)) {
+        Some(removal) => vec![removal, Change::Put(Box::new(resource))],
+        None => vec![view.put(resource)],
+    };
+    let mut admitted = request.admit_as("backup-target.set", place, changes).warning(warnings);
+    admitted.reply.recovery_key = is_key_new.then(|| fresh_key.printable());
+    Ok(admitted)
+}
+
+/// The present target keeps its key, and each setting that the wish does not give.
+fn settings(
+    wish: &TargetWish,
+    present: Option<&BackupTarget>,
+    fresh_key: &RecoveryKey,
+) -> std::result::Result<BackupTarget, Invalid> {
+    let target = wish.address.resolve(present.map(|present| &present.target))?;
+    let kept = present.filter(|present| is_same_place(&present.target, &target));
+    let key = match wish.recovery_key.as_str() {
+        "" => kept.map_or(fresh_key, |kept| &kept.key).clone(),
+        text => text.parse()?,
+    };
+    let schedule = match wish.schedule.as_str() {
+        "" => kept.and_then(|kept| kept.schedule.clone()),
+        "off" => None,
+        text => Some(text.parse().map_err(|problem| Invalid(format!("invalid schedule {text:.200}: {problem}")))?),
+    };
+    let retention = match wish.retention.as_str() {
+        "" => kept.map_or(Retention::USUAL, |kept| kept.retention),
+        text => text.parse().map_err(|problem| Invalid(format!("invalid retention {text:.200}: {problem}")))?,
+    };
+    Ok(BackupTarget { target, key, schedule, retention })
+}
+
+/// Comes after all other checks, because it writes to the target.
+fn probe(request: &Request<'_>, wanted: &BackupTarget, is_key_new: bool) -> Result<TargetContent> {
+    let place = &wanted.target;
+    match request.facts.target_content {
+        None => Err(Denied::Lacks(Errand::ProbeTarget { target: Box::new(place.clone()), key: wanted.key.clone() })),
+        Some(TargetContent::HasOtherKey) if is_key_new => Err(Denied::BadRequest(format!(
+            "{place} has backups already: give their recovery key with --recovery-key-file, or choose an empty place"
+        ))),
+        Some(TargetContent::HasOtherKey) => Err(Denied::BadRequest(format!(
+            "wrong recovery key for the backups in {place}: give the key that was printed when they were set up"
+        ))),
+        Some(content) => Ok(content),
+    }
+}
+
+fn pitfalls(view: &View, wanted: &BackupTarget) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if matches!(wanted.target, Target::Folder(_)) && view.nodes().nth(1).is_some() {
+        warnings.push("Every node must have this very folder, for example by NFS.".to_owned());
+    }
+    if wanted.schedule.is_none() {
+        warnings.push(format!(
+            "The target has no schedule, so only volumes with the label {SCHEDULE_LABEL} are backed up by themselves."
+        ));
+    }
+    warnings
+}
+
+pub(crate) fn remove(request: &Request<'_>) -> Result<Admitted> {
+    let view = request.view;
+    let present = find(view)?;
+    check_idle(view, "remove")?;
+    let changes = Vec::from_iter(view.delete::<BackupTarget>(ONLY));
+    let admitted = request.admit_as("backup-target.remove", present.target.to_string(), changes);
+    Ok(admitted.warning(["No volume is backed up any more.".to_owned(), left_behind(present)]))
+}
+
+fn left_behind(old: &BackupTarget) -> String {
+    format!("The backups in {} stay there. Reading them needs their recovery key, so keep your copy of it.", old.target)
+}
+
+fn check_idle(view: &View, verb: &str) -> Result<()> {
+    let mut under_way = view.all::<BackupRun>().filter(|run| !run.status.stage.has_ended());
+    match under_way.find_map(|run| run.spec.work.volumes().pop_first()) {
+        Some(name) => Err(Denied::BadRequest(format!(
+            "cannot {verb} the backup target while it is in use for {name}: wait, or run `skep volume cancel {name}`"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns a warning for a service that asks for backups which cannot be made.
+pub(super) fn warn_if_missing(view: &View, spec: &ServiceSpec) -> Option<String> {
+    let is_scheduled = policy_labels(spec).into_iter().any(|(_, key, value)| key == SCHEDULE_LABEL && value != "off");
+    (is_scheduled && stored(view).is_none())
+        .then(|| format!("the label {SCHEDULE_LABEL} makes no backups yet, because {NO_BACKUP_TARGET}"))
+}

@@ -1,0 +1,83 @@
+//! Ends the work on a volume that a user may end: a requested move, and backups, restores and upkeep.
+
+use std::collections::BTreeSet;
+
+use skep_model::backup::{BackupRun, SWARM_STATE, Work};
+use skep_model::resource::{Resource, Stored};
+use skep_model::volume::{MoveCause, Volume};
+use skep_store::View;
+
+use super::backups::list;
+use super::volumes::{cannot, check_has_homes, hostname};
+use crate::admitted::Admitted;
+use crate::denied::Result;
+use crate::operator::{Operator, Verdict};
+use crate::request::Request;
+use crate::selection::Selection;
+
+/// The volume needs no record, because a restore may be about to make it.
+pub(crate) fn cancel(request: &Request<'_>, name: &str) -> Result<Admitted> {
+    let view = request.view;
+    request.authorize(|operator| operator.may_select(&Selection::Volumes([name.to_owned()].into())))?;
+    check_has_homes(view)?;
+    let mut changes = Vec::new();
+    let mut consequences = Vec::new();
+    let is_open = |run: &Stored<'_, BackupRun>| !run.status.stage.has_ended() && !run.spec.is_cancelled;
+    for run in view.all::<BackupRun>().filter(|run| is_open(run) && volumes_of(run).contains(name)) {
+        request.authorize(|operator| may_cancel(operator, &run))?;
+        let spec = BackupRun { is_cancelled: true, ..run.spec.clone() };
+        changes.push(view.put(Resource::with_status(run.name, spec, run.status.clone()).owned_by(run.owner.cloned())));
+        consequences.push(consequence(&run));
+    }
+    let volume = view.get::<Volume>(name);
+    let obstacle = volume.as_ref().and_then(|volume| move_obstacle(view, volume));
+    if let Some(volume) = volume.filter(|_| obstacle.is_none())
+        && let Some(to) = &volume.spec.move_to
+    {
+        let spec = Volume { move_to: None, ..volume.spec.clone() };
+        changes.push(view.put(Resource::with_status(name, spec, volume.status.clone())));
+        consequences.push(format!("The move of {name} to {} is cancelled.", hostname(view, to)));
+    }
+    if changes.is_empty() {
+        let reason = obstacle.unwrap_or_else(|| "no requested move, backup or restore of it is under way".to_owned());
+        return Err(cannot("cancel work on", name, &reason));
+    }
+    consequences.extend(obstacle.map(|reason| format!("The volume still moves: {reason}.")));
+    Ok(request.admit_as("volume.cancel", name, changes).warning(consequences))
+}
+
+/// With the companions that the leader has added, but not the swarm's state, which is saved in every backup.
+fn volumes_of<'a>(run: &Stored<'a, BackupRun>) -> BTreeSet<&'a str> {
+    let added = run.status.parts.keys().map(String::as_str).filter(|name| *name != SWARM_STATE);
+    run.spec.work.volumes().into_iter().chain(added).collect()
+}
+
+fn may_cancel(operator: &Operator<'_>, run: &Stored<'_, BackupRun>) -> Verdict {
+    if matches!(run.spec.work, Work::Restore { .. }) {
+        return Err("cancelling a restore needs the role admin".to_owned());
+    }
+    let verdict = volumes_of(run).into_iter().try_for_each(|name| operator.owns_volume(name));
+    verdict.map_err(|reason| format!("other volumes are backed up with it, and {reason}"))
+}
+
+fn consequence(run: &Stored<'_, BackupRun>) -> String {
+    let names = list(volumes_of(run));
+    match run.spec.work {
+        Work::Backup(_) => format!("The backup of {names} is cancelled."),
+        Work::Restore { .. } => format!("The restore of {names} is cancelled, and replaces no data."),
+        Work::Upkeep(_) => format!("The trial restore and the removal of old snapshots of {names} are cancelled."),
+    }
+}
+
+/// Returns the reason why the move that is under way cannot be cancelled.
+fn move_obstacle(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
+    let moving = volume.status.moving.as_ref()?;
+    let reason = match moving.cause {
+        _ if moving.is_finishing() => "is in its last round; wait for its end, and then move it back",
+        MoveCause::Request => return None,
+        MoveCause::Drain => "is due to a drain; make its home active again",
+        MoveCause::Constraint => "is due to a service's constraints; change those",
+        MoveCause::Companion => "follows another volume of its services; cancel the move of that",
+    };
+    Some(format!("its move to {} {reason}", hostname(view, &moving.to)))
+}

@@ -1,0 +1,242 @@
+//! Chooses the snapshots of a restore from the listings of the repositories.
+//!
+//! The volumes of one backup have the same *moment*. A restore in place takes a moment whole or not at all: a database
+//! does not start with its log from another moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::Timestamp;
+use skep_model::backup::{Consistency, SWARM_STATE, Snapshot};
+
+use crate::facts::Listing;
+use crate::kinds::backups::list;
+
+/// The error is the reason why nothing can be restored.
+type Result<T> = std::result::Result<T, String>;
+/// Snapshots by the name of their volume.
+type Snapshots<'a> = BTreeMap<&'a str, &'a Snapshot>;
+
+#[derive(Debug, Default)]
+pub(super) struct Choice<'a> {
+    pub(super) snapshots: Snapshots<'a>,
+    /// Sentences on the snapshots and volumes that were passed over.
+    pub(super) notes: Vec<String>,
+}
+
+/// The listings of volumes, by name.
+pub(super) struct Catalog<'a>(BTreeMap<&'a str, &'a Listing>);
+
+impl<'a> Catalog<'a> {
+    pub(super) fn new(listings: &'a [Listing]) -> Self {
+        let of_volumes = listings.iter().filter(|listing| listing.name != SWARM_STATE);
+        Self(of_volumes.map(|listing| (listing.name.as_str(), listing)).collect())
+    }
+
+    /// Returns the companions that a snapshot names, and that have no listing here.
+    pub(super) fn unlisted_companions(&self) -> BTreeSet<&'a str> {
+        let snapshots = self.0.values().flat_map(|listing| &listing.snapshots);
+        let companions = snapshots.flat_map(|snapshot| &snapshot.details.companions).map(String::as_str);
+        companions.filter(|name| !self.0.contains_key(name)).collect()
+    }
+
+    /// Chooses one snapshot for a new volume. `id` is the beginning of an id, or empty for the newest.
+    pub(super) fn for_new_name(&self, name: &'a str, id: &str) -> Result<Choice<'a>> {
+        let snapshot = self.one(name, id)?;
+        let mut notes = self.troubles([name]);
+        if !snapshot.details.companions.is_empty() {
+            let companions = list(&snapshot.details.companions);
+            notes.push(format!("{name} was backed up together with {companions}, which this does not restore."));
+        }
+        Ok(Choice { snapshots: [(name, snapshot)].into(), notes })
+    }
+
+    /// Chooses a volume's snapshot, with its companions.
+    pub(super) fn in_place(&self, name: &'a str, id: &str) -> Result<Choice<'a>> {
+        let snapshot = self.one(name, id)?;
+        let mut choice = if id.is_empty() { self.newest_whole(&[name])? } else { self.whole(&[name], snapshot)? };
+        if choice.snapshots.values().any(|snapshot| is_dump(snapshot)) {
+            return Err(dump_advice(name));
+        }
+        choice.notes.extend(self.troubles(choice.snapshots.keys().copied()));
+        Ok(choice)
+    }
+
+    /// Chooses a moment for the volumes of `stack`, or for those of each stack. `id` gives the moment instead.
+    pub(super) fn of_stacks(&self, stack: Option<&str>, id: &str) -> Result<Choice<'a>> {
+        let groups = self.groups(stack)?;
+        let names = groups.concat();
+        if names.is_empty() {
+            return Err("the target has no such backups; `skep volume snapshots` lists what it has".to_owned());
+        }
+        let mut choice = Choice::default();
+        if id.is_empty() {
+            for group in &groups {
+                choice.add(self.newest_whole(group)?)?;
+            }
+        } else {
+            let snapshot = self.by_id(&names, id)?;
+            let (present, absent): (Vec<&str>, Vec<&str>) =
+                names.iter().partition(|name| self.at(name, snapshot.moment).is_some());
+            choice = self.whole(&present, snapshot)?;
+            if !absent.is_empty() {
+                choice.notes.push(format!("Not restored, for lack of a snapshot of that moment: {}.", list(absent)));
+            }
+        }
+        let dumps = Vec::from_iter(choice.snapshots.extract_if(.., |_, snapshot| is_dump(snapshot)));
+        if let Some((name, _)) = dumps.first().filter(|_| choice.snapshots.is_empty()) {
+            return Err(dump_advice(name));
+        }
+        choice.notes.extend(dumps.iter().map(|(name, _)| format!("{name} is not restored: {}.", dump_advice(name))));
+        let unreadable = self.0.iter().filter(|(_, listing)| listing.problem.is_some()).map(|(name, _)| *name);
+        choice.notes.extend(self.troubles(unreadable.chain(choice.snapshots.keys().copied())));
+        Ok(choice)
+    }
+
+    /// Returns the volumes of each stack. A volume has the stack of its newest snapshot; one without is alone.
+    fn groups(&self, wanted: Option<&str>) -> Result<Vec<Vec<&'a str>>> {
+        let mut stacks = BTreeMap::<&str, Vec<&str>>::new();
+        let mut alone = Vec::new();
+        for (&name, listing) in &self.0 {
+            // Only the name of an unreadable repository hints at its stack.
+            if listing.problem.is_some() && wanted.is_none_or(|stack| name.starts_with(&format!("{stack}_"))) {
+                self.check_readable(name)?;
+            }
+            let Some(newest) = self.newest_first(name).into_iter().next() else { continue };
+            match newest.details.stack.as_deref() {
+                stack if wanted.is_some() && stack != wanted => {}
+                Some(stack) => stacks.entry(stack).or_default().push(name),
+                None => alone.push(vec![name]),
+            }
+        }
+        Ok(stacks.into_values().chain(alone).collect())
+    }
+
+    /// Returns the newest moment that all the volumes and their companions have. Each volume has a snapshot.
+    fn newest_whole(&self, names: &[&'a str]) -> Result<Choice<'a>> {
+        let moments = names.iter().flat_map(|name| self.newest_first(name)).map(|snapshot| snapshot.moment);
+        let mut newest_partial = None;
+        for moment in BTreeSet::from_iter(moments).into_iter().rev() {
+            match self.with_companions(names, moment) {
+                Ok(snapshots) => {
+                    let passed_over = newest_partial.map(|(newer, lacking): (Timestamp, &str)| {
+                        let newer = newer.whole_seconds();
+                        format!(
+                            "Newer snapshots, up to {newer}, are passed over, because {lacking} lacks their moment."
+                        )
+                    });
+                    return Ok(Choice { snapshots, notes: Vec::from_iter(passed_over) });
+                }
+                Err(lacking) => {
+                    self.check_readable(lacking)?;
+                    newest_partial.get_or_insert((moment, lacking));
+                }
+            }
+        }
+        let involved = BTreeSet::from_iter(names.iter().copied().chain(newest_partial.map(|(_, lacking)| lacking)));
+        Err(format!(
+            "no backup has all of {}. Choose a moment with --snapshot, or restore the volumes one by one, if need be \
+             with --as",
+            list(involved)
+        ))
+    }
+
+    /// Returns the volumes and their companions at the moment of a snapshot that the user chose.
+    fn whole(&self, names: &[&'a str], chosen: &'a Snapshot) -> Result<Choice<'a>> {
+        let mut snapshots = self.with_companions(names, chosen.moment).or_else(|lacking| {
+            self.check_readable(lacking)?;
+            Err(format!(
+                "{lacking} belongs with snapshot {}, but has none of that moment. Choose another, or restore under a \
+                 new name with --as",
+                chosen.short_id()
+            ))
+        })?;
+        // A repository can have two snapshots of one moment, if restic has copied or rewritten one.
+        for (name, snapshot) in &mut snapshots {
+            if self.snapshots(name).any(|own| own.id == chosen.id) {
+                *snapshot = chosen;
+            }
+        }
+        Ok(Choice { snapshots, notes: Vec::new() })
+    }
+
+    /// The error is the name of a volume that lacks the moment.
+    fn with_companions(&self, names: &[&'a str], moment: Timestamp) -> std::result::Result<Snapshots<'a>, &'a str> {
+        let mut found = Snapshots::new();
+        let mut wanted = names.to_vec();
+        while let Some(name) = wanted.pop() {
+            let snapshot = self.at(name, moment).ok_or(name)?;
+            if found.insert(name, snapshot).is_none() {
+                wanted.extend(snapshot.details.companions.iter().map(String::as_str));
+            }
+        }
+        Ok(found)
+    }
+
+    fn one(&self, name: &'a str, id: &str) -> Result<&'a Snapshot> {
+        self.check_readable(name)?;
+        if !id.is_empty() {
+            return self.by_id(&[name], id);
+        }
+        let newest = self.newest_first(name).into_iter().next();
+        newest.ok_or_else(|| "the target has no backup of it; `skep volume snapshots` lists what it has".to_owned())
+    }
+
+    fn by_id(&self, names: &[&str], id: &str) -> Result<&'a Snapshot> {
+        let all = names.iter().flat_map(|name| self.snapshots(name));
+        match Vec::from_iter(all.filter(|snapshot| snapshot.id.starts_with(id)))[..] {
+            [snapshot] => Ok(snapshot),
+            [] => Err(format!("no snapshot's id begins with {id:.64}; `skep volume snapshots` lists them")),
+            _ => Err(format!("the ids of several snapshots begin with {id}; give more of it")),
+        }
+    }
+
+    fn snapshots(&self, name: &str) -> impl Iterator<Item = &'a Snapshot> + use<'a> {
+        self.0.get(name).copied().into_iter().flat_map(|listing| &listing.snapshots)
+    }
+
+    /// Leaves out the snapshots that skep did not make, which only their id chooses.
+    fn newest_first(&self, name: &str) -> Vec<&'a Snapshot> {
+        let mut own = Vec::from_iter(self.snapshots(name).filter(|snapshot| snapshot.consistency.is_some()));
+        own.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.moment));
+        own
+    }
+
+    fn at(&self, name: &str, moment: Timestamp) -> Option<&'a Snapshot> {
+        self.snapshots(name).find(|snapshot| snapshot.moment == moment)
+    }
+
+    fn check_readable(&self, name: &str) -> Result<()> {
+        match self.0.get(name).and_then(|listing| listing.problem.as_ref()) {
+            Some(problem) => Err(format!("the backups of {name} cannot be read: {problem}")),
+            None => Ok(()),
+        }
+    }
+
+    fn troubles(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+        names.into_iter().filter_map(|name| self.0.get(name)?.trouble()).collect()
+    }
+}
+
+impl Choice<'_> {
+    /// Stacks that share a volume can be restored together only at one moment.
+    fn add(&mut self, other: Self) -> Result<()> {
+        for (name, snapshot) in other.snapshots {
+            if self.snapshots.insert(name, snapshot).is_some_and(|earlier| earlier.id != snapshot.id) {
+                return Err(format!("{name} belongs to backups of different moments; restore by stack or by volume"));
+            }
+        }
+        self.notes.extend(other.notes);
+        Ok(())
+    }
+}
+
+pub(super) fn is_dump(snapshot: &Snapshot) -> bool {
+    snapshot.consistency == Some(Consistency::Hook)
+}
+
+fn dump_advice(name: &str) -> String {
+    format!(
+        "its backup is the output of a hook, not the volume's files. `skep volume restore {name} --as {name}-dump` puts \
+         that file into a new volume, from which the database's own tool can load it"
+    )
+}

@@ -1,0 +1,100 @@
+//! Setting and removing the backup target.
+
+use skep_model::backup::{BackupTarget, Retention};
+use skep_model::resource::ONLY;
+
+use super::backups::{back_up, with_target};
+use super::volumes::DATA;
+use super::*;
+use crate::{TargetAddress, TargetWish};
+
+pub(super) fn set(url: &str, edit: impl FnOnce(&mut TargetWish)) -> Intent {
+    let address = TargetAddress { url: url.into(), ..TargetAddress::default() };
+    let mut wish = TargetWish { address, ..TargetWish::default() };
+    edit(&mut wish);
+    Intent::SetBackupTarget(Box::new(wish))
+}
+
+fn stored(swarm: &Swarm) -> BackupTarget {
+    swarm.view().get::<BackupTarget>(ONLY).unwrap().spec.clone()
+}
+
+#[test]
+fn the_recovery_key_is_returned_once_and_no_key_is_audited() {
+    let mut swarm = Swarm::new();
+    let url = "s3:https://s3.test/bucket";
+    let first = set(url, |wish| {
+        wish.address.access_key = "access".into();
+        wish.address.secret_key = "secret".into();
+        wish.schedule = "@daily".into();
+    });
+    let admitted = swarm.ask(ADMIN, &first).unwrap();
+    let before = stored(&swarm);
+    assert_eq!(admitted.reply.recovery_key, Some(before.key.printable()));
+    assert_eq!((admitted.audit[0].action.as_str(), admitted.audit[0].name.as_str()), ("backup-target.set", url));
+    assert_eq!(before.retention, Retention::USUAL);
+
+    let again = swarm.ask(ADMIN, &set(url, |wish| wish.retention = "last=2".into())).unwrap();
+    assert_eq!((again.reply.recovery_key, again.reply.warnings), (None, Vec::new()));
+    assert_eq!(stored(&swarm), BackupTarget { retention: "last=2".parse().unwrap(), ..before });
+    swarm.ask(ADMIN, &set(url, |wish| wish.schedule = "off".into())).unwrap();
+    assert_eq!((stored(&swarm).schedule, stored(&swarm).retention.last), (None, 2));
+}
+
+#[test]
+fn a_target_that_has_backups_needs_their_key() {
+    let mut swarm = Swarm::new();
+    let key = swarm.ask(ADMIN, &set("/first", |_| ())).unwrap().reply.recovery_key.unwrap();
+    let replaced = swarm.ask(ADMIN, &set("/second", |_| ())).unwrap().reply;
+    assert!(replaced.warnings.join(" ").contains("The backups in /first stay there"), "{:?}", replaced.warnings);
+    let other_key = replaced.recovery_key.unwrap();
+    swarm.refuses(&set("/first", |_| ()), "give their recovery key");
+    swarm.refuses(&set("/first", |wish| wish.recovery_key = other_key.expose().into()), "wrong recovery key");
+    let reply = swarm.ask(ADMIN, &set("/first", |wish| wish.recovery_key = key.expose().into())).unwrap().reply;
+    assert_eq!((reply.recovery_key, stored(&swarm).key.printable()), (None, key));
+}
+
+#[test]
+fn a_target_is_not_touched_for_a_request_that_is_refused() {
+    let mut swarm = Swarm::new();
+    forbidden(swarm.ask(SHOP, &set("/backups", |_| ())));
+    swarm.refuses(&set("/backups", |wish| wish.schedule = "often".into()), "invalid schedule");
+    swarm.refuses(&set("/backups", |wish| wish.retention = "all".into()), "invalid retention");
+    swarm.refuses(&set("/backups", |wish| wish.recovery_key = "SKEP1-0".into()), "invalid recovery key");
+    assert!(swarm.target_keys.is_empty());
+}
+
+#[test]
+fn a_target_in_use_gets_new_settings_but_is_neither_replaced_nor_removed() {
+    let mut swarm = with_target();
+    swarm.ask(ADMIN, &back_up(&[DATA])).unwrap();
+    swarm.refuses(&Intent::RemoveBackupTarget, "in use for shop_data");
+    swarm.refuses(&set("/other", |_| ()), "in use for shop_data");
+    swarm.ask(ADMIN, &set("/backups", |wish| wish.schedule = "@hourly".into())).unwrap();
+    swarm.end_runs();
+    let told = swarm.ask(ADMIN, &Intent::RemoveBackupTarget).unwrap().reply.warnings.join(" ");
+    assert!(told.contains("needs their recovery key"), "{told}");
+    swarm.refuses(&back_up(&[DATA]), "has no backup target");
+}
+
+#[test]
+fn a_schedule_without_a_target_is_warned_of() {
+    let told = |mut swarm: Swarm, schedule: &str| {
+        let scheduled =
+            swarm.update(ADMIN, "shop_web", |spec| _ = spec.labels.insert("skep.backup".into(), schedule.into()));
+        scheduled.unwrap().reply.warnings.join(" ")
+    };
+    assert!(told(volumes::shop(), "@daily").contains("skep backup-target set"));
+    assert_eq!([told(volumes::shop(), "off"), told(with_target(), "@daily")], ["", ""]);
+}
+
+#[test]
+fn only_another_target_counts_as_newly_created() {
+    let mut swarm = with_target();
+    let mut created_at = |url: &str| {
+        swarm.ask(ADMIN, &set(url, |_| ())).unwrap();
+        swarm.view().get::<BackupTarget>(ONLY).unwrap().meta.created_at
+    };
+    let [first, same, other] = ["/backups", "/backups/", "/other"].map(&mut created_at);
+    assert!(first == same && same < other, "{first} {same} {other}");
+}
