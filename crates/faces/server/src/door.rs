@@ -6,7 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use skep_access::{CallerSession, Intent, Reply};
 use skep_model::access::Role;
-use skep_node::Node;
+use skep_node::{Node, NodeError};
 
 use crate::auth::Caller;
 use crate::error::{ApiError, Result};
@@ -49,6 +49,11 @@ impl Door {
         }
     }
 
+    /// A dry run returns the same reply or refusal, and writes nothing.
+    pub(crate) async fn write_or_try(&self, intent: Intent, is_dry_run: bool) -> Result<Reply> {
+        if is_dry_run { Ok(self.node.dry_run(&self.caller(), &intent).await?) } else { self.write(intent).await }
+    }
+
     pub(crate) fn caller(&self) -> skep_access::Caller {
         let Some(caller) = &self.caller else { return skep_access::Caller::OWNER };
         let session = caller.session.as_ref().map(|session| CallerSession {
@@ -62,6 +67,14 @@ impl Door {
 
     pub(crate) fn is_admin(&self) -> bool {
         self.caller.as_ref().is_none_or(|caller| caller.role == Role::Admin)
+    }
+
+    /// Converts the error of a check that is no write. A refusal names the caller.
+    pub(crate) fn error(&self, error: NodeError) -> ApiError {
+        match error {
+            NodeError::Forbidden(reason) => self.refusal(&reason),
+            other => other.into(),
+        }
     }
 
     /// Returns the error for a request that the caller's role does not allow.

@@ -32,6 +32,8 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::tunnels::routes,
         routes::volume_files::routes,
         routes::volume_homes::routes,
+        routes::backup_target::routes,
+        routes::backup_runs::routes,
         routes::proxy::routes,
         routes::doctor::routes,
         routes::join_tokens::routes,

@@ -32,6 +32,7 @@ pub mod info;
 pub mod volume;
 
 pub mod account;
+pub mod backup;
 pub mod join_token;
 pub mod monitoring;
 pub mod session;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use skep_model::Labels;
+use skep_model::backup::policy;
 
 use crate::{ConvertError, GoTime};
 
@@ -52,7 +53,14 @@ impl CreateRequest {
         if self.cluster_volume_spec.is_some() {
             return ConvertError::unserved("a cluster (CSI) volume");
         }
-        Ok(())
+        // The leader reads these labels only in a service's spec.
+        match policy::LABELS.into_iter().find(|key| self.labels.contains_key(*key)) {
+            Some(key) => ConvertError::invalid(format!(
+                "label {key} has no effect on a volume that is created this way: put it on the service that writes to \
+                 the volume, or under `volumes:` in its stack file"
+            )),
+            None => Ok(()),
+        }
     }
 }
 
@@ -73,4 +81,16 @@ pub struct VolumeFile {
     pub size: u64,
     /// RFC 3339.
     pub modified_at: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_for_backups_is_refused_where_it_would_be_ignored() {
+        let with = |key: &str| CreateRequest { labels: [(key.into(), "1m".into())].into(), ..CreateRequest::default() };
+        assert!(matches!(with("skep.volume.standby").check(), Err(ConvertError::Invalid(_))));
+        assert_eq!(with("skep.volume.scope").check(), Ok(()));
+    }
 }

@@ -12,10 +12,11 @@ pub struct MoveRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
 pub struct CopyRequest {
-    /// The node that has the copy.
+    /// The node that has the copy. A promotion without it takes the standby.
+    #[serde(default)]
     pub node: String,
-    /// Key of a copy that is set aside. Without it, a promotion takes the node's volume or else its newest copy, and
-    /// discarding takes all copies that the node has set aside.
+    /// Key of a copy that is set aside. Without it, a promotion takes the node's standby, its volume or else its newest
+    /// copy, and discarding takes all copies that the node has set aside.
     #[serde(default)]
     pub copy: String,
     /// Checks the request and describes its effect, but changes nothing.
@@ -30,7 +31,7 @@ pub struct ForgetRequest {
     pub dry_run: bool,
 }
 
-/// The answer to a request that changes a volume's home or copies.
+/// The answer to a request that changes a volume's home, copies or backups.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Effect {

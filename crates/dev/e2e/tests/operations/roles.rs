@@ -59,7 +59,8 @@ fn each_role_is_answered_as_the_table_says() {
                 // The last word of these is taken for a name.
                 false
                     if matches!(method, "GET" | "DELETE")
-                        && (row[0].ends_with("/create") || row[0].ends_with("/prune") || row[0] == "/networks/") =>
+                        && (["/create", "/prune", "-runs/restore"].iter().any(|word| row[0].ends_with(word))
+                            || row[0] == "/networks/") =>
                 {
                     matches!(answer, Some(403 | 404))
                 }

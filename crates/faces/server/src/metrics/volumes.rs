@@ -1,33 +1,62 @@
-//! The metrics of volumes that have a home. Every manager reports all of them.
+//! The metrics of volumes that have a home, with their backups and standbys. Every manager reports all of them.
 
-use skep_model::overview::VolumeRow;
+use skep_model::Timestamp;
+use skep_model::backup::SWARM_STATE;
+use skep_model::overview::{BackupRow, VolumeRow};
+use skep_os::clock::now;
 use skep_store::View;
 
 use super::Page;
 
 /// Returns `None` for a value that is not known.
-type Reading = fn(&VolumeRow) -> Option<u64>;
+type Reading<Row> = fn(&Row) -> Option<u64>;
 
-const READINGS: [(&str, Reading); 4] = [
+const READINGS: [(&str, Reading<VolumeRow>); 6] = [
     ("skep_volume_size_bytes", |volume| volume.bytes),
     ("skep_volume_waiting_tasks", |volume| Some(volume.waiting.len() as u64)),
     ("skep_volume_moving", |volume| Some(volume.moving.is_some().into())),
     ("skep_volume_failed_moves", |volume| Some(volume.failure.as_ref().map_or(0, |failure| failure.attempts).into())),
+    ("skep_standby_timestamp_seconds", |volume| Some(seconds(&volume.standby.as_ref()?.moment))),
+    ("skep_standby_failing", |volume| Some(volume.standby.as_ref()?.failing.into())),
 ];
+
+const BACKUP_READINGS: [(&str, Reading<BackupRow>); 5] = [
+    ("skep_backup_timestamp_seconds", |backup| {
+        Some(backup.last_good.as_ref().map_or(0, |snapshot| seconds(&snapshot.moment)))
+    }),
+    ("skep_backup_size_bytes", |backup| Some(backup.last_good.as_ref()?.bytes)),
+    ("skep_trial_timestamp_seconds", |backup| Some(seconds(&backup.tried_at))),
+    ("skep_backup_overdue", |backup| Some(backup.overdue.into())),
+    ("skep_backup_failing", |backup| Some(backup.failing.into())),
+];
+
+/// Returns 0 for "never", so that a rule on the age fires then, too.
+fn seconds(time: &str) -> u64 {
+    Timestamp::parse_rfc3339(time).map_or(0, |time| time.since(Timestamp::ZERO).as_secs())
+}
 
 impl Page {
     pub(super) fn volumes(&mut self, view: &View) {
-        let volumes = skep_monitor::volumes::rows(view);
+        let volumes = skep_monitor::volumes::rows(view, now());
         self.declare("skep_volume_info", "gauge");
         for volume in &volumes {
             let labels =
                 [("volume", &*volume.name), ("stack", &volume.stack), ("home", &volume.home), ("state", &volume.state)];
             self.sample("skep_volume_info", &labels, 1);
         }
-        for (name, read) in READINGS {
+        self.readings(&READINGS, &Vec::from_iter(volumes.iter().map(|volume| (volume.name.as_str(), volume))));
+        let target = skep_monitor::backups::target(view, now());
+        let of_volumes = volumes.iter().filter_map(|volume| Some((volume.name.as_str(), volume.backup.as_ref()?)));
+        let of_state = target.as_ref().map(|target| (SWARM_STATE, &target.swarm_state));
+        self.readings(&BACKUP_READINGS, &Vec::from_iter(of_volumes.chain(of_state)));
+    }
+
+    /// Each row has the name of its volume.
+    fn readings<Row>(&mut self, readings: &[(&str, Reading<Row>)], rows: &[(&str, &Row)]) {
+        for (name, read) in readings {
             self.declare(name, "gauge");
-            for (volume, value) in volumes.iter().filter_map(|volume| Some((volume, read(volume)?))) {
-                self.sample(name, &[("volume", &volume.name)], value);
+            for (volume, value) in rows.iter().filter_map(|(volume, row)| Some((*volume, read(row)?))) {
+                self.sample(name, &[("volume", volume)], value);
             }
         }
     }

@@ -10,11 +10,13 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
+use skep_api::backup::RestoreSwarmRequest;
 use skep_api::go_json;
 use skep_node::{BackupKey, RestoreRequest};
 
+use super::backup_target::{TARGET_BYTES, address};
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, read_body};
+use crate::extract::{OwnJson, Params, read_body};
 use crate::route::{Need, Route, doc, get, post};
 use crate::state::ServerState;
 
@@ -40,6 +42,11 @@ pub(crate) fn routes() -> Vec<Route> {
                 .query("dataPathAddr", "The same as in `docker swarm init`.")
                 .query("force", "With `1`, replaces a swarm whose only manager is this host.")
                 .takes_bytes()
+                .returns::<String>(),
+        ),
+        post("/skep/restore/from-target", Need::Admin, restore_from_target).body(TARGET_BYTES).manual(
+            doc("Does the same with the swarm's state in a backup target.")
+                .takes::<RestoreSwarmRequest>()
                 .returns::<String>(),
         ),
     ]
@@ -70,4 +77,17 @@ async fn restore(State(state): State<ServerState>, query: Params, request: Reque
     };
     let file = read_body(body).await?;
     Ok(Json(state.node().swarm_restore(wanted, file.into()).await?.to_string()))
+}
+
+async fn restore_from_target(
+    State(state): State<ServerState>,
+    OwnJson(body): OwnJson<RestoreSwarmRequest>,
+) -> Result<Json<String>> {
+    let RestoreSwarmRequest { url, access, recovery_key, snapshot, listen_addr, advertise_addr, data_path_addr, force } =
+        body;
+    let target = address(url, access).resolve(None)?;
+    let snapshot = Some(snapshot).filter(|id| !id.is_empty());
+    let (file, key) = state.node().fetch_swarm_state(target, recovery_key.parse()?, snapshot).await?;
+    let wanted = RestoreRequest { listen_addr, advertise_addr, data_path_addr, force, key };
+    Ok(Json(state.node().swarm_restore(wanted, file).await?.to_string()))
 }

@@ -4,6 +4,8 @@
 pub(crate) mod accounts;
 pub(crate) mod archive;
 pub(crate) mod backup;
+pub(crate) mod backup_runs;
+pub(crate) mod backup_target;
 pub(crate) mod build;
 pub(crate) mod containers;
 pub(crate) mod doctor;

@@ -7,6 +7,7 @@ use skep_access::Intent;
 use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest};
 use skep_model::overview::{DrainPreview, VolumeRow};
 use skep_monitor::volumes;
+use skep_os::clock::now;
 
 use crate::door::Door;
 use crate::error::{ApiError, Result};
@@ -19,16 +20,19 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/skep/volumes", Need::Read, list)
             .manual(doc("Lists the volumes of services, with their homes.").returns::<Vec<VolumeRow>>()),
         get("/skep/volumes/{name}", Need::Read, inspect)
-            .manual(doc("Describes a volume's home, copies and move.").returns::<VolumeRow>()),
+            .manual(doc("Describes a volume's home, copies, move, backups and standby.").returns::<VolumeRow>()),
         post("/skep/volumes/{name}/move", Need::VolumeHome, move_to).body(FORM_BYTES).manual(
             doc("Asks the leader to move a volume. The move has ended when the volume's `Moving` is null.")
                 .takes::<MoveRequest>()
                 .status(202)
                 .returns::<Effect>(),
         ),
-        post("/skep/volumes/{name}/promote", Need::Admin, promote)
+        post("/skep/volumes/{name}/cancel", Need::VolumeHome, cancel)
             .body(FORM_BYTES)
-            .manual(doc("Makes a node's copy the data of a volume.").takes::<CopyRequest>().returns::<Effect>()),
+            .manual(doc("Ends a volume's requested move, and its backups and restores.").returns::<Effect>()),
+        post("/skep/volumes/{name}/promote", Need::Admin, promote).body(FORM_BYTES).manual(
+            doc("Makes the standby or a node's copy the data of a volume.").takes::<CopyRequest>().returns::<Effect>(),
+        ),
         post("/skep/volumes/{name}/forget", Need::Admin, forget).body(FORM_BYTES).manual(
             doc("Gives a volume's data up, so that the next task starts empty.")
                 .takes::<ForgetRequest>()
@@ -43,7 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 fn rows(state: &ServerState) -> Result<Vec<VolumeRow>> {
-    Ok(volumes::rows(&state.node().view_with_homes()?))
+    Ok(volumes::rows(&state.node().view_with_homes()?, now()))
 }
 
 async fn list(State(state): State<ServerState>) -> Result<Json<Vec<VolumeRow>>> {
@@ -60,45 +64,44 @@ async fn drain_preview(State(state): State<ServerState>, Path(node): Path<String
 }
 
 async fn move_to(
-    State(state): State<ServerState>,
     door: Door,
     Path(name): Path<String>,
     OwnJson(MoveRequest { node }): OwnJson<MoveRequest>,
 ) -> Result<(StatusCode, Json<Effect>)> {
-    Ok((StatusCode::ACCEPTED, submit(&state, &door, Intent::MoveVolume { name, node }, false).await?))
+    Ok((StatusCode::ACCEPTED, submit(&door, Intent::MoveVolume { name, node }, false).await?))
+}
+
+async fn cancel(door: Door, Path(name): Path<String>) -> Result<Json<Effect>> {
+    submit(&door, Intent::CancelVolumeWork { name }, false).await
 }
 
 async fn promote(
-    State(state): State<ServerState>,
     door: Door,
     Path(name): Path<String>,
     OwnJson(CopyRequest { node, copy, dry_run }): OwnJson<CopyRequest>,
 ) -> Result<Json<Effect>> {
     let copy = Some(copy).filter(|key| !key.is_empty());
-    submit(&state, &door, Intent::PromoteVolume { name, node, copy }, dry_run).await
+    submit(&door, Intent::PromoteVolume { name, node, copy }, dry_run).await
 }
 
 async fn forget(
-    State(state): State<ServerState>,
     door: Door,
     Path(name): Path<String>,
     OwnJson(ForgetRequest { dry_run }): OwnJson<ForgetRequest>,
 ) -> Result<Json<Effect>> {
-    submit(&state, &door, Intent::ForgetVolume { name }, dry_run).await
+    submit(&door, Intent::ForgetVolume { name }, dry_run).await
 }
 
 async fn discard(
-    State(state): State<ServerState>,
     door: Door,
     Path(name): Path<String>,
     OwnJson(CopyRequest { node, copy, dry_run }): OwnJson<CopyRequest>,
 ) -> Result<Json<Effect>> {
     let copy = Some(copy).filter(|key| !key.is_empty());
-    submit(&state, &door, Intent::DiscardCopies { name, node, copy }, dry_run).await
+    submit(&door, Intent::DiscardCopies { name, node, copy }, dry_run).await
 }
 
-async fn submit(state: &ServerState, door: &Door, intent: Intent, is_dry_run: bool) -> Result<Json<Effect>> {
-    let reply =
-        if is_dry_run { state.node().dry_run(&door.caller(), &intent).await? } else { door.write(intent).await? };
+async fn submit(door: &Door, intent: Intent, is_dry_run: bool) -> Result<Json<Effect>> {
+    let reply = door.write_or_try(intent, is_dry_run).await?;
     Ok(Json(Effect { node_id: reply.id, consequences: reply.warnings }))
 }

@@ -1,0 +1,66 @@
+//! Starts backups and restores of volumes, and follows them. Docker has no such routes.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use skep_access::{Intent, RestoreWish, Selection};
+use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted};
+use skep_model::overview::RunRow;
+use skep_monitor::runs;
+
+use crate::door::Door;
+use crate::error::{ApiError, Result};
+use crate::extract::{OwnJson, Path};
+use crate::route::{FORM_BYTES, Need, Route, doc, get, post};
+use crate::state::ServerState;
+
+/// Size limit of a body with the most and longest names of volumes.
+const NAMES_BYTES: usize = 32 << 10;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/backup-runs", Need::Read, list).manual(
+            doc("Lists the backups, restores and upkeep that wait, run or have just ended.").returns::<Vec<RunRow>>(),
+        ),
+        get("/skep/backup-runs/{id}", Need::Read, inspect)
+            .manual(doc("Describes a run, with each volume's progress or result.").returns::<RunRow>()),
+        post("/skep/backup-runs", Need::AnyStack, back_up).body(NAMES_BYTES).manual(
+            doc("Starts a backup of volumes at one moment. It has ended when its run has `EndedAt`.")
+                .takes::<BackupRequest>()
+                .status(202)
+                .returns::<RunStarted>(),
+        ),
+        post("/skep/backup-runs/restore", Need::Admin, restore).body(FORM_BYTES).manual(
+            doc("Starts a restore of a volume, a stack or all volumes.")
+                .takes::<RestoreRequest>()
+                .status(202)
+                .returns::<RunStarted>(),
+        ),
+    ]
+}
+
+async fn list(State(state): State<ServerState>) -> Result<Json<Vec<RunRow>>> {
+    Ok(Json(runs::rows(&state.node().view_with_homes()?)))
+}
+
+async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<RunRow>> {
+    let row = runs::row(&state.node().view_with_homes()?, &id);
+    row.map(Json).ok_or_else(|| ApiError::not_found(format!("run {id:.100} not found: it may have ended long ago")))
+}
+
+async fn back_up(door: Door, OwnJson(body): OwnJson<BackupRequest>) -> Result<(StatusCode, Json<RunStarted>)> {
+    start(&door, Intent::BackUp(Selection::new(body.volumes, body.stack, body.all)?), false).await
+}
+
+async fn restore(door: Door, OwnJson(body): OwnJson<RestoreRequest>) -> Result<(StatusCode, Json<RunStarted>)> {
+    let RestoreRequest { volume, stack, all, snapshot, new_name, node, dry_run, plan } = body;
+    let volumes = Vec::from_iter(Some(volume).filter(|name| !name.is_empty()));
+    let wish = RestoreWish { selection: Selection::new(volumes, stack, all)?, snapshot, new_name, node, plan };
+    start(&door, Intent::Restore(Box::new(wish)), dry_run).await
+}
+
+async fn start(door: &Door, intent: Intent, is_dry_run: bool) -> Result<(StatusCode, Json<RunStarted>)> {
+    let reply = door.write_or_try(intent, is_dry_run).await?;
+    let run_id = if is_dry_run { String::new() } else { reply.id };
+    Ok((StatusCode::ACCEPTED, Json(RunStarted { run_id, consequences: reply.warnings, plan: reply.plan })))
+}

@@ -1,0 +1,80 @@
+//! The swarm's backup target, and the snapshots in it. Docker has no such routes.
+
+use axum::Json;
+use axum::extract::State;
+use skep_access::{Intent, NO_BACKUP_TARGET, Selection, SnapshotQuery, TargetAddress, TargetWish, VisibleSnapshots};
+use skep_api::backup::{SetTargetRequest, SnapshotList, TargetAccess, TargetSet};
+use skep_api::volume_home::Effect;
+use skep_model::overview::TargetRow;
+use skep_monitor::runs::snapshot_row;
+use skep_node::node_error;
+use skep_os::clock::now;
+
+use crate::door::Door;
+use crate::error::{ApiError, Result};
+use crate::extract::{OwnJson, Params};
+use crate::route::{FORM_BYTES, Need, Route, delete, doc, get, put};
+use crate::state::ServerState;
+
+/// Size limit of a body with a target's address and keys.
+pub(super) const TARGET_BYTES: usize = 32 << 10;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/backup-target", Need::Read, inspect).manual(
+            doc("Describes the backup target, without its keys, and the backups of the swarm's state.")
+                .returns::<TargetRow>(),
+        ),
+        put("/skep/backup-target", Need::Admin, set).body(TARGET_BYTES).manual(
+            doc("Tries a backup target and sets it. A new recovery key is returned this once.")
+                .takes::<SetTargetRequest>()
+                .returns::<TargetSet>(),
+        ),
+        delete("/skep/backup-target", Need::Admin, remove).body(FORM_BYTES).manual(
+            doc("Removes the backup target from the swarm. Its backups stay.")
+                .query("dryRun", "With `1`, checks the request and describes its effect, but changes nothing.")
+                .returns::<Effect>(),
+        ),
+        get("/skep/snapshots", Need::AnyStack, snapshots).manual(
+            doc("Lists the snapshots in the backup target; for an operator, those of the role's stacks.")
+                .query("volume", "A volume's name. It may be repeated up to 100 times.")
+                .query("stack", "A stack's name, instead of volumes.")
+                .returns::<SnapshotList>(),
+        ),
+    ]
+}
+
+pub(super) fn address(url: String, access: TargetAccess) -> TargetAddress {
+    let TargetAccess { access_key, secret_key, region, virtual_host, ssh_key, host_key } = access;
+    TargetAddress { url, access_key, secret_key, region, virtual_host, ssh_key, host_key }
+}
+
+async fn inspect(State(state): State<ServerState>) -> Result<Json<TargetRow>> {
+    let row = skep_monitor::backups::target(&state.node().view_with_homes()?, now());
+    row.map(Json).ok_or_else(|| ApiError::not_found(NO_BACKUP_TARGET))
+}
+
+async fn set(door: Door, OwnJson(body): OwnJson<SetTargetRequest>) -> Result<Json<TargetSet>> {
+    let SetTargetRequest { url, access, schedule, keep, recovery_key } = body;
+    let wish = TargetWish { address: address(url, access), schedule, retention: keep, recovery_key };
+    let reply = door.write(Intent::SetBackupTarget(Box::new(wish))).await?;
+    let recovery_key = reply.recovery_key.map(|key| key.expose().to_owned()).unwrap_or_default();
+    Ok(Json(TargetSet { recovery_key, warnings: reply.warnings }))
+}
+
+async fn remove(door: Door, query: Params) -> Result<Json<Effect>> {
+    let reply = door.write_or_try(Intent::RemoveBackupTarget, query.flag("dryRun")).await?;
+    Ok(Json(Effect { consequences: reply.warnings, ..Effect::default() }))
+}
+
+async fn snapshots(State(state): State<ServerState>, door: Door, query: Params) -> Result<Json<SnapshotList>> {
+    let (volumes, stack) = (query.all("volume"), query.text("stack"));
+    let selection = Selection::new(volumes.to_vec(), stack.to_owned(), volumes.is_empty() && stack.is_empty())?;
+    let view = state.node().view()?;
+    let caller = door.caller();
+    let query = SnapshotQuery::new(&view, &caller, &selection).map_err(|denied| door.error(node_error(denied)))?;
+    let VisibleSnapshots { snapshots, problems } =
+        query.select(state.node().backup_catalog(query.repositories()).await?);
+    let snapshots = snapshots.iter().map(|(volume, snapshot)| snapshot_row(volume, snapshot)).collect();
+    Ok(Json(SnapshotList { snapshots, problems }))
+}

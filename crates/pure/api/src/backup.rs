@@ -1,0 +1,127 @@
+//! Requests about the backup target, backups and restores. The descriptions that answer them are in
+//! [`skep_model::overview`].
+
+use serde::{Deserialize, Serialize};
+use skep_model::overview::SnapshotRow;
+
+/// The credentials and options of a target. Each kind of target refuses the members of the others.
+///
+/// It has no `Debug`, which would show keys.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct TargetAccess {
+    /// For S3.
+    pub access_key: String,
+    /// For S3.
+    pub secret_key: String,
+    /// For S3. The default is `us-east-1`.
+    pub region: String,
+    /// For S3: true to name the bucket in the host of requests. The default is to name it in their path.
+    pub virtual_host: Option<bool>,
+    /// For SFTP: the text of a private key without a passphrase.
+    #[serde(rename = "SSHKey")]
+    pub ssh_key: String,
+    /// For SFTP: the server's public key, as `ssh-ed25519 AAAA…`.
+    pub host_key: String,
+}
+
+/// With the URL of the present target, every member that is empty keeps its value.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct SetTargetRequest {
+    /// `/FOLDER`, `s3:https://HOST[:PORT]/BUCKET[/PREFIX]` or `sftp://USER@HOST[:PORT]/PATH`.
+    #[serde(rename = "URL")]
+    pub url: String,
+    pub access: TargetAccess,
+    /// Schedule of the swarm's state, and of the volumes whose labels have none. `off` removes it.
+    pub schedule: String,
+    /// Retention of the same. The default is `last=10,daily=7,weekly=4,monthly=6`.
+    pub keep: String,
+    /// The key of a target that has backups already.
+    pub recovery_key: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TargetSet {
+    /// The new recovery key, which no request returns again. It is empty if the key was given or is unchanged.
+    pub recovery_key: String,
+    /// Sentences for the user, on the key and on the schedule.
+    pub warnings: Vec<String>,
+}
+
+/// Exactly one of its members chooses the volumes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct BackupRequest {
+    /// Names of volumes, or `_swarm` alone for the swarm's state.
+    pub volumes: Vec<String>,
+    /// The volumes of this stack that have a home.
+    pub stack: String,
+    /// All volumes that have a home; for an operator, those of the role's stacks.
+    pub all: bool,
+}
+
+/// Exactly one of `Volume`, `Stack` and `All` chooses the volumes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct RestoreRequest {
+    pub volume: String,
+    pub stack: String,
+    /// All volumes in the target.
+    pub all: bool,
+    /// The beginning of a snapshot's id. With `Stack` or `All` it chooses the moment. The default is the newest.
+    pub snapshot: String,
+    /// A new name for `Volume`, whose present data is then left alone.
+    #[serde(rename = "As")]
+    pub new_name: String,
+    /// The node that gets the data. The default is the home if it is up, or else a node that can run the services.
+    pub node: String,
+    /// Checks the request and describes its effect, but changes nothing.
+    pub dry_run: bool,
+    /// The `Plan` of a dry run. The request is refused if it would now restore other snapshots than that one described.
+    pub plan: String,
+}
+
+/// The answer to a request for a backup or a restore.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RunStarted {
+    /// Id for `GET /skep/backup-runs/{id}`; empty after a dry run.
+    #[serde(rename = "RunID")]
+    pub run_id: String,
+    /// Sentences on the volumes that are left out, and on the data that a restore replaces.
+    pub consequences: Vec<String>,
+    /// Identifies the snapshots that a restore has chosen.
+    pub plan: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct SnapshotList {
+    /// Ordered by volume, and then oldest first.
+    pub snapshots: Vec<SnapshotRow>,
+    /// A sentence for each repository that could not be read.
+    pub problems: Vec<String>,
+}
+
+/// A request to restore the swarm's state from a backup target.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct RestoreSwarmRequest {
+    /// The target, in the form that sets one.
+    #[serde(rename = "URL")]
+    pub url: String,
+    pub access: TargetAccess,
+    pub recovery_key: String,
+    /// The beginning of the id of a snapshot of `_swarm`. The default is the newest.
+    pub snapshot: String,
+    /// The same as in `docker swarm init`.
+    pub listen_addr: String,
+    /// The same as in `docker swarm init`.
+    pub advertise_addr: String,
+    /// The same as in `docker swarm init`.
+    pub data_path_addr: String,
+    /// Replaces a swarm whose only manager is this host.
+    pub force: bool,
+}
