@@ -2,11 +2,14 @@
 //!
 //! libcontainer creates the group and sets its limits; everything after that is a read or write of a small file.
 
+mod freezer;
+
 use std::path::{Path, PathBuf};
 
 use skep_model::kernel::{DisabledFeatures, KernelFeature};
 use skep_os::file::text_or_empty;
 
+pub use self::freezer::Freezer;
 use crate::spec::HostFeatures;
 use crate::spec::support::Limit;
 
@@ -225,6 +228,12 @@ impl Cgroup {
             }
             _ => String::new(),
         }
+    }
+
+    /// Returns `None` on a v1 host without that controller.
+    pub(crate) fn freezer(&self) -> Option<Freezer> {
+        let directory = self.path("freezer", "")?;
+        Some(if self.v2 { Freezer::V2(directory) } else { Freezer::V1(directory) })
     }
 
     /// Freezes or thaws all processes, and waits until the kernel has done so.

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use skep_model::ContainerId;
 use skep_os::file::Durability;
@@ -37,6 +38,33 @@ pub(crate) struct RunIo {
     pub(crate) pty: Option<Arc<OwnedFd>>,
 }
 
+/// Stopwatch of the time that a container has spent in freezes, which may overlap.
+#[derive(Debug, Default)]
+pub(crate) struct FrozenTime {
+    freezes: u32,
+    since: Option<Instant>,
+    earlier: Duration,
+}
+
+impl FrozenTime {
+    pub(crate) fn begin(&mut self) {
+        self.freezes += 1;
+        self.since.get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn end(&mut self) {
+        self.freezes -= 1;
+        if self.freezes == 0 {
+            self.earlier = self.total();
+            self.since = None;
+        }
+    }
+
+    pub(crate) fn total(&self) -> Duration {
+        self.earlier + self.since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Container {
     pub(crate) id: ContainerId,
@@ -65,6 +93,7 @@ pub(crate) struct Container {
     pub(crate) failed_starts: AtomicU32,
     /// Secrets of a task, kept only in memory. After a restart of the daemon, the agent sends them again.
     pub(crate) task_files: Mutex<Vec<TaskFile>>,
+    pub(crate) frozen_time: Mutex<FrozenTime>,
 }
 
 impl Container {
@@ -87,6 +116,7 @@ impl Container {
             saving: Mutex::default(),
             failed_starts: AtomicU32::new(0),
             task_files: Mutex::default(),
+            frozen_time: Mutex::default(),
         }
     }
 
@@ -96,6 +126,11 @@ impl Container {
 
     pub(crate) fn name(&self) -> String {
         self.record().name.clone()
+    }
+
+    /// Time that the container has spent in freezes since the daemon started.
+    pub(crate) fn time_frozen(&self) -> Duration {
+        locked(&self.frozen_time).total()
     }
 
     /// Changes the record in memory only.

@@ -36,7 +36,7 @@ mod throttle;
 use async_recursion::async_recursion as boxed;
 
 pub use config::{ContainerDefaults, EngineConfig, SandboxDriver, SeccompDefault};
-pub use engine::{BuildStep, Engine, ExtractOptions, FileStat, Workspace};
+pub use engine::{BuildStep, Engine, ExtractOptions, FileStat, Frozen, Hook, Workspace};
 pub use error::{EngineError, Result};
 pub use event::{EngineEvent, EventBus, EventKind};
 pub use kernel::check as check_kernel;

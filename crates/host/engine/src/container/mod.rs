@@ -496,5 +496,5 @@ pub const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 mod stdio;
 
 pub(crate) use stdio::{
-    Hub, StdinSlot, StdinState, asynchronous, read_chunk, read_into, resize, set_first_size, take_output,
+    AsyncPipe, Hub, StdinSlot, StdinState, asynchronous, read_chunk, read_into, resize, set_first_size, take_output,
 };

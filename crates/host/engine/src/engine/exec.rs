@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use skep_model::ContainerId;
@@ -45,6 +45,28 @@ struct Progress {
     exit_code: Option<i32>,
 }
 
+impl Exec {
+    pub(super) fn pid(&self) -> i32 {
+        self.progress.borrow().pid
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        let progress = self.progress.borrow();
+        progress.started && progress.exit_code.is_none()
+    }
+
+    /// Waits for the end of the process.
+    pub(super) async fn exit_code(&self) -> i32 {
+        let mut changes = self.progress.subscribe();
+        loop {
+            if let Some(code) = changes.borrow_and_update().exit_code {
+                return code;
+            }
+            let _ = changes.changed().await;
+        }
+    }
+}
+
 impl Engine {
     #[boxed]
     pub async fn exec_create(&self, key: &str, config: ExecConfig) -> Result<String> {
@@ -78,7 +100,7 @@ impl Engine {
         Ok(id)
     }
 
-    fn exec(&self, id: &str) -> Result<Arc<Exec>> {
+    pub(super) fn exec(&self, id: &str) -> Result<Arc<Exec>> {
         locked(&self.inner.execs).get(id).cloned().ok_or_else(|| EngineError::NoSuchExec(id.to_owned()))
     }
 
@@ -144,8 +166,9 @@ impl Engine {
         }
     }
 
-    async fn exec_launch(&self, exec: &Arc<Exec>, attached: bool) -> Result<Launched> {
+    pub(super) async fn exec_launch(&self, exec: &Arc<Exec>, attached: bool) -> Result<Launched> {
         let container = self.find(exec.container_id.as_str())?;
+        let _pass = self.wait_for_thaw(&container).await;
         let record = container.record();
         check_running(&record)?;
         let fresh = exec.progress.send_if_modified(|p| !std::mem::replace(&mut p.started, true));
@@ -369,10 +392,13 @@ pub(super) fn check_running(record: &ContainerRecord) -> Result<()> {
 pub(super) struct ProbeOutcome {
     pub(super) exit_code: Option<i32>,
     pub(super) output: String,
+    /// True if the container was frozen for most of the time, so that a time limit of the command's own may have passed.
+    pub(super) was_mostly_frozen: bool,
 }
 
 impl Engine {
-    /// Runs a command in a container and collects its output. Kills it after `timeout`.
+    /// Runs a command in a container and collects its output. Kills it after `timeout`, not counting the time in
+    /// freezes.
     pub(super) async fn probe(
         &self,
         container: &Container,
@@ -384,19 +410,27 @@ impl Engine {
         let id = self.exec_create(container.id.as_str(), config).await?;
         let mut attached = self.exec_start_attached(&id).await?;
         let mut output = Vec::new();
-        let collect = async {
-            while let Some(chunk) = attached.output.next().await {
-                let data = chunk.map(|c| c.data).unwrap_or_default();
-                output.extend_from_slice(&data[..data.len().min(max_output.saturating_sub(output.len()))]);
+        let began = Instant::now();
+        let frozen_before = container.time_frozen();
+        let time_frozen = || container.time_frozen().saturating_sub(frozen_before);
+        let in_time = loop {
+            let Some(left) = (timeout + time_frozen()).checked_sub(began.elapsed()) else { break false };
+            match tokio::time::timeout(left, attached.output.next()).await {
+                Ok(Some(chunk)) => {
+                    let data = chunk.map(|c| c.data).unwrap_or_default();
+                    output.extend_from_slice(&data[..data.len().min(max_output.saturating_sub(output.len()))]);
+                }
+                Ok(None) => break true,
+                Err(_) => {}
             }
         };
-        let in_time = tokio::time::timeout(timeout, collect).await.is_ok();
+        let was_mostly_frozen = time_frozen() > began.elapsed() / 2;
         if !in_time && let Ok(connection) = self.connection() {
             let _ = connection.signal(container.id.as_str(), &id, libc::SIGKILL).await;
         }
         let exit_code = if in_time { self.exec_inspect(&id)?.exit_code } else { None };
         locked(&self.inner.execs).remove(&id);
-        Ok(ProbeOutcome { exit_code, output: String::from_utf8_lossy(&output).into_owned() })
+        Ok(ProbeOutcome { exit_code, output: String::from_utf8_lossy(&output).into_owned(), was_mostly_frozen })
     }
 }
 

@@ -199,8 +199,10 @@ impl Engine {
         let operation = container.operation.lock().await;
         let record = container.record();
         let graph = self.graph(container);
+        // A stop of a running container must not wait for the copy.
+        let _operation = (!has_processes(&record)).then_some(operation);
+        let _pass = if scope == Scope::WithWritableVolumes { Some(self.wait_for_thaw(container).await) } else { None };
         if has_processes(&record) {
-            drop(operation);
             let root = match scope {
                 Scope::WithVolumes | Scope::WithWritableVolumes | Scope::WithNetworkFiles => {
                     Path::new("/proc").join(record.state.pid.to_string()).join("root")

@@ -67,9 +67,11 @@ impl Engine {
         };
         let engine = self.clone();
         let container = Arc::clone(container);
-        let started = record.state.started_at;
+        let frozen_before = container.time_frozen();
         self.inner.tasks.spawn(async move {
             loop {
+                // Freezes do not use up the start period.
+                let started = record.state.started_at.plus(container.time_frozen().saturating_sub(frozen_before));
                 let starting = clock::now().since(started) < duration(config.start_period, Duration::ZERO);
                 let unproved =
                     container.record().state.health.as_ref().is_none_or(|h| h.status == HealthStatus::Starting);
@@ -102,6 +104,7 @@ impl Engine {
         let outcome = self.probe(container, command.to_vec(), timeout, MAX_OUTPUT).await;
         let (exit_code, output) = match outcome {
             Ok(outcome) => match outcome.exit_code {
+                Some(code) if code != 0 && outcome.was_mostly_frozen => return,
                 Some(code) => (code, outcome.output),
                 None => (-1, format!("Health check exceeded timeout ({})", seconds(timeout))),
             },

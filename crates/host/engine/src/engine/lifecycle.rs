@@ -54,9 +54,11 @@ impl Engine {
 
     /// The caller holds the operation lock.
     pub(super) async fn stop_locked(&self, container: &Arc<Container>, options: &StopOptions) -> Result<()> {
+        // The pass keeps a new freeze from using up the grace period.
+        let _pass = self.interrupt_freezes(container, "stopped");
         let record = container.record();
         if record.state.status == Status::Paused {
-            self.freeze(container, false).await?;
+            self.set_paused(container, false).await?;
         }
         let signal = match options.signal.as_deref().filter(|s| !s.is_empty()) {
             Some(text) => parse_signal(text)?,
@@ -113,11 +115,14 @@ impl Engine {
             return Err(EngineError::Conflict(message));
         }
         let stop_signal = parse_signal(&record.config.stop_signal).unwrap_or(libc::SIGTERM);
-        if signal == libc::SIGKILL || signal == stop_signal {
+        let is_meant_to_end = signal == libc::SIGKILL || signal == stop_signal;
+        if is_meant_to_end {
             self.stop_by_user(&container);
         }
+        // A frozen process gets any other signal after the thaw.
+        let _pass = is_meant_to_end.then(|| self.interrupt_freezes(&container, "killed"));
         if signal == libc::SIGKILL && record.state.status == Status::Paused {
-            self.freeze(&container, false).await?;
+            self.set_paused(&container, false).await?;
         }
         if !self.signal(&container, signal).await? {
             let message = format!("cannot kill container: {key}: container {} is not running", record.id);
@@ -158,7 +163,10 @@ impl Engine {
     #[boxed]
     pub async fn pause(&self, key: &str) -> Result<()> {
         let container = self.find(key)?;
+        // The first wait is without the lock, which a stop needs.
+        drop(self.wait_for_thaw(&container).await);
         let _operation = container.operation.lock().await;
+        let _pass = self.wait_for_thaw(&container).await;
         let record = container.record();
         match record.state.status {
             Status::Running => {}
@@ -171,7 +179,7 @@ impl Engine {
             }
             _ => return Err(EngineError::NotRunning(record.id.to_string())),
         }
-        self.freeze(&container, true).await?;
+        self.set_paused(&container, true).await?;
         self.emit(&container.record(), "pause", &[]);
         Ok(())
     }
@@ -183,12 +191,13 @@ impl Engine {
         if container.record().state.status != Status::Paused {
             return Err(EngineError::Conflict(format!("container {} is not paused", container.id)));
         }
-        self.freeze(&container, false).await?;
+        let _pass = self.interrupt_freezes(&container, "unpaused");
+        self.set_paused(&container, false).await?;
         self.emit(&container.record(), "unpause", &[]);
         Ok(())
     }
 
-    async fn freeze(&self, container: &Container, frozen: bool) -> Result<()> {
+    async fn set_paused(&self, container: &Container, frozen: bool) -> Result<()> {
         let cgroup = self.cgroup(&container.record());
         let verb = if frozen { "pause" } else { "unpause" };
         try_blocking(move || {

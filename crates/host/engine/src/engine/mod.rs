@@ -9,7 +9,9 @@ mod durable;
 mod exec;
 mod files;
 mod forward;
+mod freeze;
 mod health;
+mod hook;
 mod image_mounts;
 mod lifecycle;
 mod links;
@@ -40,6 +42,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use self::files::{ExtractOptions, FileStat};
+pub use self::freeze::Frozen;
+pub use self::hook::Hook;
 pub use self::start::step::BuildStep;
 pub use self::workspace::Workspace;
 use crate::boxed;

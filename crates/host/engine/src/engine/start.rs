@@ -57,6 +57,7 @@ impl Engine {
             Status::Created | Status::Exited | Status::Restarting => {}
         }
         container.cancel_token();
+        let _pass = self.wait_for_thaw(container).await;
         let begun = Instant::now();
         match self.try_start(container, &record).await {
             Ok(launched) => {

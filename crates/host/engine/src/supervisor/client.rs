@@ -12,7 +12,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, oneshot};
 
 use super::packet;
-use super::protocol::{Answer, Exit, Launch, MAX_PACKET, Notice, Op, Packet, Request, Stdio};
+use super::protocol::{Answer, Exit, Freezer, Launch, MAX_PACKET, Notice, Op, Packet, Request, Stdio};
 use crate::config::EngineConfig;
 use crate::error::{EngineError, Result};
 
@@ -21,6 +21,8 @@ use crate::error::{EngineError, Result};
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Attempts to connect to a supervisor that has just been started.
 const START_TRIES: u32 = 100;
+/// Number of cgroups in one request. With the longest paths they still fit into a packet.
+const FREEZERS_PER_PACKET: usize = 15;
 
 /// Our ends of a process's stdio.
 #[derive(Debug, Default)]
@@ -83,6 +85,7 @@ struct Shared {
     exits: Mutex<HashMap<Key, ExitSlot>>,
     sequence: AtomicU64,
     seals: AtomicBool,
+    freezes: AtomicBool,
 }
 
 /// One connection. When it breaks, every call on it fails, and the engine opens another one.
@@ -108,6 +111,7 @@ impl Connection {
             exits: Mutex::default(),
             sequence: AtomicU64::new(1),
             seals: AtomicBool::new(false),
+            freezes: AtomicBool::new(false),
         });
         let (known_tx, mut known_rx) = mpsc::unbounded_channel();
         let reader = tokio::spawn(read_packets(Arc::clone(&shared), known_tx));
@@ -126,7 +130,8 @@ impl Connection {
     /// Returns the supervisor's process id.
     async fn hello(&self) -> Result<i32> {
         match self.request(Op::Hello).await? {
-            (Answer::Hello { pid, seals, .. }, _) => {
+            (Answer::Hello { pid, seals, freezes, .. }, _) => {
+                self.shared.freezes.store(freezes, Ordering::Relaxed);
                 self.shared.seals.store(seals, Ordering::Relaxed);
                 Ok(pid)
             }
@@ -137,6 +142,28 @@ impl Connection {
     /// Returns whether the supervisor, which may be an older version, supports `Security::sealed`.
     pub(crate) fn seals(&self) -> bool {
         self.shared.seals.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the supervisor supports [`Self::freeze`].
+    pub(crate) fn freezes(&self) -> bool {
+        self.shared.freezes.load(Ordering::Relaxed)
+    }
+
+    /// Freezes cgroups until the host has been up for `until`, at most. Does not wait for their processes.
+    pub(crate) async fn freeze(&self, number: u64, freezers: &[Freezer], until: Duration) -> Result<()> {
+        let until_ms = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);
+        for freezers in freezers.chunks(FREEZERS_PER_PACKET) {
+            let (answer, _) = self.request(Op::Freeze { number, freezers: freezers.to_vec(), until_ms }).await?;
+            if let Answer::Refused { message } = answer {
+                return Err(EngineError::Internal(message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the freeze had ended before.
+    pub(crate) async fn thaw(&self, number: u64) -> Result<bool> {
+        Ok(matches!(self.request(Op::Thaw { number }).await?.0, Answer::Done))
     }
 
     pub(crate) async fn launch(&self, launch: Launch) -> Result<Result<Launched, LaunchFailure>> {

@@ -36,6 +36,11 @@ pub enum Op {
     /// Kills the container once the host has been up for `until_ms`, unless a later lease replaces this one. It may be
     /// sent before the container starts; a container whose lease has ended does not start.
     Lease { id: String, until_ms: u64 },
+    /// Freezes cgroups until `Thaw`, until the host has been up for `until_ms`, or until the connection closes. A request
+    /// with the same number adds groups. Only for a supervisor that supports it (see [`Answer::Hello`]).
+    Freeze { number: u64, freezers: Vec<Freezer>, until_ms: u64 },
+    /// Ends a freeze. Refused if it had ended before.
+    Thaw { number: u64 },
     /// Replaces the program in place (`execve`), and keeps every child and descriptor.
     Upgrade { exe: String },
     /// Exits if there is no process left.
@@ -91,6 +96,7 @@ pub struct Security {
     pub rlimits: Vec<Rlimit>,
 }
 
+pub use crate::cgroup::Freezer;
 pub use crate::spec::limits::Rlimit;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -103,6 +109,9 @@ pub enum Answer {
         /// True if the supervisor supports [`Security::sealed`].
         #[serde(default)]
         seals: bool,
+        /// True if the supervisor supports [`Op::Freeze`].
+        #[serde(default)]
+        freezes: bool,
     },
     /// Comes with the descriptors that [`Stdio`] names.
     Started {

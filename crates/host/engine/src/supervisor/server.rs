@@ -1,5 +1,6 @@
 //! Main loop of the supervisor: requests from the daemon, results from helpers, and children that have ended.
 
+mod freezes;
 mod lease;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use skep_os::file::Durability;
 
+use self::freezes::Freezes;
 use super::helper::{self, ChildStdio, Outcome};
 use super::packet;
 use super::protocol::{Answer, Exit, Launch, MAX_PACKET, Notice, Op, PROTOCOL, Packet, Request, Stdio};
@@ -88,6 +90,7 @@ struct Server {
     idle_since: Option<Instant>,
     /// Times until which containers may run, in milliseconds since boot.
     leases: BTreeMap<String, u64>,
+    freezes: Freezes,
 }
 
 /// Starts the supervisor (or, with `resume`, continues after an upgrade) and runs its loop. In the foreground process,
@@ -145,6 +148,7 @@ impl Server {
             unclaimed: HashMap::new(),
             idle_since: None,
             leases: BTreeMap::new(),
+            freezes: Freezes::default(),
         }
     }
 
@@ -152,6 +156,7 @@ impl Server {
         loop {
             self.reap();
             self.end_leases();
+            self.freezes.thaw_due(lease::now_ms());
             self.answer_hello();
             if self.may_end() {
                 return Ok(());
@@ -225,6 +230,7 @@ impl Server {
 
     fn disconnect(&mut self) {
         self.daemon = None;
+        self.freezes.thaw_all();
         self.outgoing.clear();
         self.pending_hello = None;
         self.jobs.iter_mut().for_each(|job| job.seq = None);
@@ -283,6 +289,19 @@ impl Server {
                 self.lease(id, until_ms);
                 self.answer(seq, Answer::Done, Vec::new());
             }
+            Op::Freeze { number, freezers, until_ms } => {
+                let answer = match self.freezes.freeze(number, &freezers, until_ms) {
+                    Ok(()) => Answer::Done,
+                    Err(error) => Answer::Refused { message: error.to_string() },
+                };
+                self.answer(seq, answer, Vec::new());
+            }
+            Op::Thaw { number } => {
+                let was_frozen = self.freezes.thaw(number);
+                let answer =
+                    if was_frozen { Answer::Done } else { Answer::Refused { message: "no such freeze".into() } };
+                self.answer(seq, answer, Vec::new());
+            }
             Op::Upgrade { exe } => {
                 let message = self.upgrade(&exe);
                 self.answer(seq, Answer::Refused { message }, Vec::new());
@@ -326,7 +345,7 @@ impl Server {
         }
         let pid = nix::unistd::getpid().as_raw();
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        self.answer(seq, Answer::Hello { protocol: PROTOCOL, version, pid, seals: true }, Vec::new());
+        self.answer(seq, Answer::Hello { protocol: PROTOCOL, version, pid, seals: true, freezes: true }, Vec::new());
     }
 
     fn launch(&mut self, seq: u64, launch: Launch) -> std::io::Result<()> {

@@ -84,8 +84,10 @@ impl VolumeFiles {
     }
 
     /// Replaces a file when all of `input` is on disk. It keeps its owner and mode; a new file gets the directory's
-    /// owner.
+    /// owner. Waits for the thaw if the volume is frozen.
     pub fn write(&self, path: &Path, input: &mut dyn Read, length: Option<u64>) -> Result<()> {
+        let (gate, volumes) = (self.store.gate(), [self.name.clone()].into());
+        let _pass = gate.try_enter(&volumes).unwrap_or_else(|| self.runtime.block_on(gate.enter(&volumes)));
         self.store.begin_writing(&self.name, &self.user)?;
         self.inside("write", path, |root| {
             let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(not_regular)?;

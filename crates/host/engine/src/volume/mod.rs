@@ -16,6 +16,7 @@ mod copy;
 mod error;
 mod files;
 mod fill;
+pub(crate) mod gate;
 mod local;
 mod store;
 mod types;
@@ -24,7 +25,7 @@ pub use error::VolumeError;
 pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
-pub use store::VolumeStore;
+pub use store::{ScratchFolder, StandbyFolder, VolumeStore};
 pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

@@ -3,6 +3,8 @@
 mod copies;
 mod markers;
 mod plugins;
+mod scratch;
+mod standbys;
 mod survey;
 mod writers;
 
@@ -21,6 +23,9 @@ use skep_os::file::{Durability, empty_directory, sync_directory, write};
 use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
+pub use self::scratch::ScratchFolder;
+pub use self::standbys::StandbyFolder;
+use super::gate::Gate;
 use super::types::{Access, Populate, Saved, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 use super::{Result, VolumeError, copy, fill, local};
 use crate::boxed;
@@ -52,6 +57,7 @@ struct Inner {
     /// `volumes`.
     dangling: Mutex<BTreeMap<String, BTreeSet<String>>>,
     seals: RwLock<Option<Seals>>,
+    gate: Gate,
     changes: watch::Sender<()>,
 }
 
@@ -131,6 +137,7 @@ impl VolumeStore {
                 volumes: Mutex::new(volumes),
                 dangling: Mutex::default(),
                 seals: RwLock::default(),
+                gate: Gate::default(),
                 changes: watch::Sender::default(),
             };
             Ok(Self { inner: Arc::new(inner) })
@@ -232,11 +239,6 @@ impl VolumeStore {
         entry.references.extend(container_id.map(str::to_owned));
         let entry = entry.clone();
         Some(self.volume(name, &entry))
-    }
-
-    /// Returns a new path in the directory that is emptied at every start.
-    fn scratch(&self) -> PathBuf {
-        self.inner.root.join(SCRATCH).join(random_name())
     }
 
     fn make(&self, name: &str, saved: &Saved) -> Result<()> {

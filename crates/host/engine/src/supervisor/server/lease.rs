@@ -7,7 +7,7 @@ use super::Server;
 use crate::supervisor::protocol::Launch;
 use crate::sys;
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     u64::try_from(skep_os::clock::since_boot().as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -46,7 +46,8 @@ impl Server {
         }
     }
 
-    /// Time to wait for events: until the next lease ends, or the next check whether the supervisor is still needed.
+    /// Time to wait for events: until the next lease or freeze ends, or the next check whether the supervisor is still
+    /// needed.
     pub(super) fn poll_timeout(&self) -> Option<rustix::event::Timespec> {
         const IDLE_CHECK_MS: u64 = 1000;
         const RETRY_MS: u64 = 20;
@@ -56,9 +57,10 @@ impl Server {
         let now = if self.leases.is_empty() { 0 } else { now_ms() };
         // A killed process is checked again until it is reaped.
         let lease = self.leased().map(|(until, _)| until.saturating_sub(now).clamp(RETRY_MS, LEASE_CHECK_MS)).min();
+        let freeze = self.freezes.first_deadline().map(|until| until.saturating_sub(now_ms()).min(LEASE_CHECK_MS));
         let pending_hello = self.pending_hello.map(|(_, until)| until.saturating_duration_since(Instant::now()));
         let pending_hello = pending_hello.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(RETRY_MS));
-        let wait = idle.into_iter().chain(lease).chain(pending_hello).min()?;
+        let wait = idle.into_iter().chain(lease).chain(freeze).chain(pending_hello).min()?;
         let seconds = wait / 1000;
         let millis = wait % 1000;
         Some(rustix::event::Timespec {

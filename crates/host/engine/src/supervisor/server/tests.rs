@@ -1,7 +1,7 @@
 //! A daemon that dies while a container is being started, and its successor.
 
 use super::*;
-use crate::supervisor::protocol::Request;
+use crate::supervisor::protocol::{Freezer, Request};
 
 /// A supervisor without a background process, in a directory of its own.
 fn server(folder: &Path) -> Server {
@@ -91,7 +91,23 @@ fn a_container_that_starts_after_the_new_daemons_wait_is_killed() {
 }
 
 #[test]
-fn an_older_supervisor_does_not_support_sealed_directories() {
+fn an_older_supervisor_supports_neither_sealed_directories_nor_freezes() {
     let said = r#"{"answer":"hello","protocol":1,"version":"0.1.0","pid":7}"#;
-    assert!(matches!(serde_json::from_str(said).unwrap(), Answer::Hello { seals: false, .. }));
+    assert!(matches!(serde_json::from_str(said).unwrap(), Answer::Hello { seals: false, freezes: false, .. }));
+}
+
+#[test]
+fn a_freeze_ends_when_the_daemons_connection_closes() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut server = server(folder.path());
+    // A plain file stands for the kernel's.
+    let state = folder.path().join("cgroup.freeze");
+    std::fs::write(&state, "0").unwrap();
+    let daemon = connects(&mut server, folder.path());
+    let freezers = vec![Freezer::V2(folder.path().to_owned())];
+    server.handle(Request { seq: 2, op: Op::Freeze { number: 1, freezers, until_ms: u64::MAX } });
+    assert_eq!(std::fs::read_to_string(&state).unwrap(), "1");
+    drop(daemon);
+    server.poll().unwrap();
+    assert_eq!(std::fs::read_to_string(&state).unwrap(), "0");
 }

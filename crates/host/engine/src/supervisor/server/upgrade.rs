@@ -42,6 +42,9 @@ impl Server {
         if !self.jobs.is_empty() {
             return "a process is being started, try again".to_owned();
         }
+        if self.freezes.first_deadline().is_some() {
+            return "containers are frozen, try again".to_owned();
+        }
         self.flush();
         match self.try_upgrade(exe) {
             Ok(never) => match never {},

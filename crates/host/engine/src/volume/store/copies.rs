@@ -15,7 +15,8 @@ use skep_model::{Labels, Timestamp};
 use skep_os::locked;
 
 use super::markers::{MARKER, read_marker, sync};
-use super::{DATA, DESCRIPTION, DRIVER, VolumeStore, make_folder, write_json};
+use super::scratch::delete_in_background;
+use super::{DATA, DESCRIPTION, DRIVER, VolumeStore, make_folder, read_description, write_json};
 use crate::volume::types::Saved;
 use crate::volume::{Result, VolumeError, copy, local};
 
@@ -23,6 +24,8 @@ use crate::volume::{Result, VolumeError, copy, local};
 const SET_ASIDE: &str = ".aside";
 const ARRIVING: &str = ".arriving";
 const ASIDE_NOTE: &str = "aside.json";
+/// Length of a container's id as `docker ps` shows it.
+const SHORT_ID: usize = 12;
 
 /// Content of `volumes/.aside/<key>/aside.json`.
 #[derive(Serialize, Deserialize)]
@@ -35,6 +38,10 @@ struct AsideNote {
 
 fn read_note(folder: &Path) -> Option<AsideNote> {
     serde_json::from_slice(&fs::read(folder.join(ASIDE_NOTE)).ok()?).ok()
+}
+
+fn random_key() -> String {
+    format!("{:016x}", rand::random::<u64>())
 }
 
 /// Renames a directory, and returns once that is on disk.
@@ -80,6 +87,49 @@ impl VolumeStore {
         self.vacate(name, |_| self.move_aside(name, &folder))?;
         self.emit("destroy", name, DRIVER, BTreeMap::new());
         Ok(())
+    }
+
+    /// Like [`Self::set_aside`], but fails while a running container has the volume. Such a container would go on
+    /// writing to the old files after a restore.
+    pub fn set_aside_unused(&self, name: &str) -> Result<()> {
+        match self.entry(name).ok().and_then(|entry| entry.mounts.into_keys().next()) {
+            None => self.set_aside(name),
+            Some(user) => Err(VolumeError::Conflict(format!(
+                "the volume {name} is still in use by the container {}; stop it",
+                user.get(..SHORT_ID).unwrap_or(&user)
+            ))),
+        }
+    }
+
+    /// Turns `folder` into a copy of the volume `name` that was set aside at `since`, under the key of `marker`. The
+    /// folder is on the volumes' file system, and the caller has synced the files in its `_data`. An earlier copy with
+    /// that key gets another one.
+    pub fn keep_aside(
+        &self,
+        folder: &Path,
+        name: &str,
+        marker: &Marker,
+        labels: Labels,
+        since: Timestamp,
+    ) -> Result<()> {
+        let copy = self.keyed(SET_ASIDE, &marker.key())?;
+        self.folder(name)?;
+        let is_described = folder.join(DESCRIPTION).exists();
+        let described = is_described.then(|| read_description(folder)).flatten();
+        let created_at = described.map_or_else(skep_os::clock::now, |saved| saved.created_at);
+        // This fails without `_data`, which `make_folder` would create empty.
+        self.write_marker(folder, marker)?;
+        make_folder(folder, &Saved { created_at, labels, ..Saved::default() })?;
+        let note = AsideNote { name: name.to_owned(), marker: Some(marker.clone()), since };
+        write_json(&folder.join(ASIDE_NOTE), &note)?;
+        let area = self.make_area(SET_ASIDE)?;
+        let _layout = locked(&self.inner.layout);
+        if copy.exists() {
+            move_folder(&copy, &area.join(random_key()))?;
+        }
+        let moved = move_folder(folder, &copy);
+        self.note_change();
+        moved
     }
 
     /// Makes a copy that is set aside the volume that it was, with a new marker.
@@ -204,7 +254,7 @@ impl VolumeStore {
         let area = self.make_area(SET_ASIDE)?;
         let marker = read_marker(folder);
         let key = marker.as_ref().map(Marker::key).filter(|key| !area.join(key).exists());
-        let key = key.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
+        let key = key.unwrap_or_else(random_key);
         let copy = self.keyed(SET_ASIDE, &key)?;
         let note = AsideNote { name: name.to_owned(), marker, since: skep_os::clock::now() };
         write_json(&folder.join(ASIDE_NOTE), &note)?;
@@ -227,12 +277,6 @@ impl VolumeStore {
             move_folder(copy, &scratch)?;
         }
         self.note_change();
-        let delete = move || {
-            if let Err(error) = fs::remove_dir_all(&scratch) {
-                tracing::warn!(path = %scratch.display(), %error, "could not delete a volume's copy, the next start will");
-            }
-        };
-        let deleting = std::thread::Builder::new().name("delete-copy".to_owned()).spawn(delete);
-        deleting.map(drop).map_err(VolumeError::io("delete", copy))
+        delete_in_background(scratch).map_err(VolumeError::io("delete", copy))
     }
 }

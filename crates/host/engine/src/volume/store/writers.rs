@@ -6,6 +6,7 @@
 use skep_os::{read_locked, write_locked};
 
 use super::{Entry, VolumeStore};
+use crate::volume::gate::Gate;
 use crate::volume::{Result, Seals, VolumeError};
 
 impl VolumeStore {
@@ -18,6 +19,10 @@ impl VolumeStore {
     /// [`crate::volume::VolumeFiles`] has an id that is no container's.
     pub fn writers(&self, name: &str) -> Vec<String> {
         self.volumes().get(name).map(|entry| entry.writers.iter().cloned().collect()).unwrap_or_default()
+    }
+
+    pub(crate) fn gate(&self) -> &Gate {
+        &self.inner.gate
     }
 
     /// Lets a user that has mounted the volume for reading write to it, until it unmounts it.

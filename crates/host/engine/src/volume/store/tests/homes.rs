@@ -179,3 +179,34 @@ async fn a_sealed_volume_keeps_its_writers_and_gets_only_new_readers() {
     assert_eq!(store.writers("data"), [""; 0]);
     assert_eq!(text(&store), "rows");
 }
+
+#[tokio::test]
+async fn a_restored_copy_replaces_the_data_once_no_container_runs_on_it() {
+    let (dir, store) = store().await;
+    marked(&store, "new rows").await;
+    store.reference("data", "c1").unwrap();
+    store.mount("data", "c1", Access::Write, None).await.unwrap();
+    let labels = Labels::from([("from".to_owned(), "backup".to_owned())]);
+    let scratch = store.scratch_folder().unwrap();
+    let keep = || store.keep_aside(scratch.path(), "data", &marker(2), labels.clone(), Timestamp(5));
+    assert!(keep().is_err(), "a restore that has not ended is no empty copy");
+    fs::create_dir(scratch.data()).unwrap();
+    fs::write(scratch.data().join("file"), "old rows").unwrap();
+    assert!(store.staged().unwrap().is_empty() && survey(&store).set_aside.is_empty());
+    keep().unwrap();
+    drop(scratch);
+    let copy = survey(&store).set_aside[&marker(2).key()].clone();
+    assert_eq!((copy.name.as_str(), copy.marker, copy.since), ("data", Some(marker(2)), Timestamp(5)));
+
+    assert_eq!(store.set_aside_unused("data").unwrap_err().kind(), ErrorKind::Conflict);
+    store.unmount("data", "c1").await.unwrap();
+    store.set_aside_unused("data").unwrap();
+    store.bring_back("data", &marker(2).key(), &marker(3)).unwrap();
+    assert_eq!(store.referenced_by("c1")[0].labels, labels);
+    assert_eq!(Vec::from_iter(survey(&store).set_aside.into_keys()), [marker(1).key()]);
+
+    let abandoned = store.scratch_folder().unwrap();
+    let restarted = reopen(dir.path()).await;
+    assert_eq!((restarted.marker("data"), text(&restarted).as_str()), (Some(marker(3)), "old rows"));
+    assert!(!abandoned.path().exists());
+}
