@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skep_model::NodeId;
-use skep_model::backup::{BackupRun, Job, Part, Retention, SWARM_STATE, Work};
+use skep_model::backup::{BackupRun, Job, Part, Retention, SWARM_STATE, Snapshot, Work};
 use skep_store::View;
 
 use super::progress;
@@ -72,17 +72,17 @@ fn retention(scene: &Scene<'_>, name: &str) -> Option<Retention> {
         return of_target;
     }
     let policy = policies::for_backups(scene.uses, name)?.0;
-    policy.retention.or(of_target).filter(|_| !has_failing_partner(scene, name))
+    policy.retention.or(of_target).filter(|_| !has_partner_behind(scene, name))
 }
 
-/// Whether the backups of a companion, or of a scheduled volume of the same stack, fail. The last moment that all of
-/// them have must stay.
-fn has_failing_partner(scene: &Scene<'_>, name: &str) -> bool {
-    let last_good = scene.histories.get(name).and_then(|history| history.last_good.as_ref());
-    let Some(details) = last_good.map(|snapshot| &snapshot.details) else { return false };
+/// Whether a companion lacks the volume's last moment, or the backups of a scheduled volume of its stack fail. The last
+/// moment that all of them have must stay.
+fn has_partner_behind(scene: &Scene<'_>, name: &str) -> bool {
+    let last_good = |name: &str| scene.histories.get(name)?.last_good.as_ref();
+    let Some(Snapshot { moment, details, .. }) = last_good(name) else { return false };
+    let is_behind = |other: &String| last_good(other).is_none_or(|snapshot| snapshot.moment != *moment);
     let stack = |other: &str| policies::stack_of(scene.uses, scene.records.get(other)?);
-    scene.histories.iter().filter(|(_, history)| history.failure.is_some()).any(|(other, history)| {
-        let is_of_stack = history.schedule.is_some() && details.stack.is_some() && stack(other) == details.stack;
-        is_of_stack || details.companions.contains(other)
-    })
+    let mut failing = scene.histories.iter().filter(|(_, other)| other.failure.is_some() && other.schedule.is_some());
+    details.companions.iter().any(is_behind)
+        || (details.stack.is_some() && failing.any(|(other, _)| stack(other) == details.stack))
 }
