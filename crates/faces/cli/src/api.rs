@@ -20,6 +20,8 @@ use crate::context::Daemon;
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(45);
+/// Time limit for a response that may need the backup target. The daemon's own limits end sooner, and name the cause.
+const TARGET_TIMEOUT: Duration = Duration::from_mins(15);
 
 #[derive(Clone)]
 pub(crate) struct Api(pub(crate) Client);
@@ -44,8 +46,22 @@ impl Api {
     }
 
     async fn call(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Bytes> {
+        self.call_within(TIMEOUT, method, path, body).await
+    }
+
+    /// Sends a request for which the daemon may have to read the backup target.
+    pub(crate) async fn call_patiently<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<T> {
+        decode(&self.call_within(TARGET_TIMEOUT, method, path, encode(body)?).await?)
+    }
+
+    async fn call_within(&self, limit: Duration, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Bytes> {
         let exchange = async { Ok(self.0.send(self.request(method, path, body)?).await?.collect().await?.to_bytes()) };
-        tokio::time::timeout(TIMEOUT, exchange).await.context("the daemon did not answer")?
+        tokio::time::timeout(limit, exchange).await.context("the daemon did not answer")?
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
@@ -98,6 +114,13 @@ fn encode(body: &impl Serialize) -> serde_json::Result<Vec<u8>> {
 
 pub(crate) fn decode<T: DeserializeOwned>(answer: &[u8]) -> anyhow::Result<T> {
     serde_json::from_slice(answer).context("cannot parse the daemon's response")
+}
+
+/// Path of the snapshots of some volumes or of a stack. Without either, it lists all in the target.
+pub(crate) fn snapshots_path(volumes: &[String], stack: Option<&str>) -> String {
+    let volumes = volumes.iter().map(|name| format!("volume={}", escaped(name)));
+    let query = Vec::from_iter(volumes.chain(stack.map(|name| format!("stack={}", escaped(name)))));
+    format!("/skep/snapshots?{}", query.join("&"))
 }
 
 /// Escapes any text as one segment of a path.

@@ -1,4 +1,4 @@
-//! `skep swarm backup` and `restore`: copy a backup between a file and the daemon.
+//! `skep swarm backup` and `restore`: copy a backup between a file and the daemon, or restore one from a backup target.
 
 use std::io::{IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -9,18 +9,21 @@ use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
 use serde::Deserialize;
+use skep_api::backup::RestoreSwarmRequest;
 use skep_client::empty;
 use skep_os::file::Durability;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use crate::api::Api;
+use crate::credentials::{Credentials, read_recovery_key};
 
 #[derive(Subcommand)]
 pub enum BackupCommand {
@@ -44,29 +47,51 @@ pub enum BackupCommand {
     /// encrypted with another key is refused and changes nothing. The replaced state is kept (swarm.replaced beside
     /// swarm in the data root) until the restored swarm has a leader. Workers that know this host's address come back
     /// by themselves. Other managers must leave the swarm and join again. A context counts only if --context names it.
-    Restore {
-        /// File to read; `-` is standard input
-        file: PathBuf,
-        #[command(flatten)]
-        seal: SealArgs,
-        /// Replace the swarm of which this host is the only manager
-        #[arg(long)]
-        force: bool,
-        /// Address or interface to listen on, with a port, as for docker swarm init [default: 0.0.0.0:2377]
-        #[arg(long, value_name = "ADDR")]
-        listen_addr: Option<String>,
-        /// Address or interface to advertise, with a port, as for docker swarm init
-        #[arg(long, value_name = "ADDR")]
-        advertise_addr: Option<String>,
-        /// Address or interface for data path traffic, as for docker swarm init
-        #[arg(long, value_name = "ADDR")]
-        data_path_addr: Option<String>,
-    },
+    ///
+    /// With --from the backup comes from a backup target, which gets the swarm's state after each backup of volumes.
+    /// `skep volume restore --all` then brings back the data of lost hosts.
+    #[command(after_help = "Examples:
+  skep swarm restore swarm.backup --passphrase-file passphrase
+  skep swarm restore --from s3:https://s3.example.com/backups --recovery-key-file recovery.key")]
+    Restore(Box<RestoreArgs>),
+}
+
+#[derive(Args)]
+pub struct RestoreArgs {
+    /// File to read; `-` is standard input
+    #[arg(required_unless_present = "from")]
+    #[arg(conflicts_with_all = ["from", "recovery_key_file", "snapshot", "Credentials"])]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    seal: SealArgs,
+    /// Read the backup from this target, written as for `skep backup-target set`
+    #[arg(long, value_name = "URL", requires = "recovery_key_file", conflicts_with = "SealArgs")]
+    from: Option<String>,
+    /// File with the target's recovery key
+    #[arg(long, value_name = "FILE")]
+    recovery_key_file: Option<PathBuf>,
+    /// Id of a snapshot of _swarm in the target [default: the newest]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    snapshot: Option<String>,
+    /// Replace the swarm of which this host is the only manager
+    #[arg(long)]
+    force: bool,
+    /// Address or interface to listen on, with a port, as for docker swarm init [default: 0.0.0.0:2377]
+    #[arg(long, value_name = "ADDR")]
+    listen_addr: Option<String>,
+    /// Address or interface to advertise, with a port, as for docker swarm init
+    #[arg(long, value_name = "ADDR")]
+    advertise_addr: Option<String>,
+    /// Address or interface for data path traffic, as for docker swarm init
+    #[arg(long, value_name = "ADDR")]
+    data_path_addr: Option<String>,
+    #[command(flatten)]
+    credentials: Credentials,
 }
 
 /// Key with which a backup was encrypted.
 #[derive(Args)]
-pub struct SealArgs {
+struct SealArgs {
     /// Decrypt with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
@@ -83,7 +108,9 @@ pub(crate) async fn run(api: &Api, command: BackupCommand) -> anyhow::Result<()>
         BackupCommand::Backup { file, passphrase_file } => {
             backup(&file, api, &SealArgs { passphrase_file, unlock_key_file: None }).await
         }
-        BackupCommand::Restore { file, seal, force, listen_addr, advertise_addr, data_path_addr } => {
+        BackupCommand::Restore(mut arguments) => {
+            let Some(file) = arguments.file.take() else { return restore_from_target(api, *arguments).await };
+            let RestoreArgs { seal, force, listen_addr, advertise_addr, data_path_addr, .. } = *arguments;
             let query =
                 [("listenAddr", listen_addr), ("advertiseAddr", advertise_addr), ("dataPathAddr", data_path_addr)];
             let given = query.iter().filter_map(|(name, value)| Some(format!("&{name}={}", value.as_ref()?)));
@@ -232,7 +259,30 @@ async fn restore(file: &Path, api: &Api, seal: &SealArgs, path: &str) -> anyhow:
     let request = request(api, "POST", path, seal)?.body(StreamBody::new(parts).boxed_unsync())?;
     let answer = api.0.send(request).await?.into_body().collect().await?.to_bytes();
     let node_id: String = serde_json::from_slice(&answer).context("cannot parse the daemon's response")?;
+    print_restored(&node_id);
+    Ok(())
+}
+
+async fn restore_from_target(api: &Api, arguments: RestoreArgs) -> anyhow::Result<()> {
+    let source = arguments.from.zip(arguments.recovery_key_file);
+    let (url, key_file) = source.context("give a file, or --from and --recovery-key-file")?;
+    let request = RestoreSwarmRequest {
+        access: arguments.credentials.read(&url)?,
+        url,
+        recovery_key: read_recovery_key(&key_file)?.printable().expose().to_owned(),
+        snapshot: arguments.snapshot.unwrap_or_default(),
+        listen_addr: arguments.listen_addr.unwrap_or_default(),
+        advertise_addr: arguments.advertise_addr.unwrap_or_default(),
+        data_path_addr: arguments.data_path_addr.unwrap_or_default(),
+        force: arguments.force,
+    };
+    let node_id: String = api.call_patiently("POST", "/skep/restore/from-target", &request).await?;
+    print_restored(&node_id);
+    println!("If the hosts of its volumes are lost, run 'skep volume restore --all' to bring their data back.");
+    Ok(())
+}
+
+fn print_restored(node_id: &str) {
     println!("Swarm restored: this node ({node_id}) is its only manager.");
     println!("To add others, run 'docker swarm join-token manager' (or worker) and follow the instructions.");
-    Ok(())
 }

@@ -1,23 +1,40 @@
 //! Completes the names of objects in a shell, by asking the daemon.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use serde::de::DeserializeOwned;
+use skep_api::backup::SnapshotList;
 use skep_api::node::Node;
-use skep_model::overview::{Overview, each};
+use skep_model::overview::{Overview, VolumeRow, each};
 use skep_model::text::plain;
 
-use crate::api::{Api, block_on};
+use crate::api::{Api, block_on, snapshots_path};
 use crate::context::Daemon;
+
+/// The command line that is being completed.
+struct Line(String);
+
+impl Line {
+    fn current() -> Self {
+        // bash splits words at these two.
+        Self(Vec::from_iter(std::env::args()).join(" ").replace(" : ", ":").replace(" @ ", "@").replace('=', " "))
+    }
+
+    fn flag(&self, names: &[&str]) -> Option<String> {
+        self.0.split_whitespace().skip_while(|word| !names.contains(word)).nth(1).map(str::to_owned)
+    }
+
+    fn has(&self, word: &str) -> bool {
+        self.0.split_whitespace().any(|other| other == word)
+    }
+}
 
 /// A shell waits for it, and an error just means no names.
 fn ask(names: impl AsyncFnOnce(Api) -> anyhow::Result<Vec<String>>) -> Vec<CompletionCandidate> {
-    // bash splits words at these two.
-    let line = Vec::from_iter(std::env::args()).join(" ").replace(" : ", ":").replace(" @ ", "@").replace('=', " ");
-    let flag =
-        |names: [&str; 2]| line.split_whitespace().skip_while(|word| !names.contains(word)).nth(1).map(str::to_owned);
-    let daemon = Daemon { host: flag(["-H", "--host"]), context: flag(["-c", "--context"]) };
+    let line = Line::current();
+    let daemon = Daemon { host: line.flag(&["-H", "--host"]), context: line.flag(&["-c", "--context"]) };
     let found = block_on(async { tokio::time::timeout(Duration::from_secs(3), names(Api::of(&daemon)?)).await? });
     found.into_iter().flatten().map(Into::into).collect()
 }
@@ -31,6 +48,36 @@ pub(crate) fn names<T: DeserializeOwned + 'static>(path: &'static str, name: fn(
 
 pub(crate) fn nodes() -> ArgValueCandidates {
     names("/nodes", |node: Node| node.description.hostname)
+}
+
+pub(crate) fn volumes() -> ArgValueCandidates {
+    names("/skep/volumes", |volume: VolumeRow| volume.name)
+}
+
+/// The stacks that have volumes.
+pub(crate) fn stacks() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let volumes: Vec<VolumeRow> = api.get("/skep/volumes").await?;
+            let stacks = BTreeSet::from_iter(volumes.iter().map(|volume| plain(&volume.stack)));
+            Ok(stacks.into_iter().filter(|stack| !stack.is_empty()).collect())
+        })
+    })
+}
+
+/// The snapshots of the volume or the stack on the line, or else all.
+pub(crate) fn snapshots() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let line = Line::current();
+            let known: Vec<VolumeRow> = api.get("/skep/volumes").await?;
+            let stack = line.flag(&["--stack"]);
+            let named = known.into_iter().map(|volume| volume.name).filter(|name| stack.is_none() && line.has(name));
+            let path = snapshots_path(&Vec::from_iter(named), stack.as_deref());
+            let found: SnapshotList = api.get(&path).await?;
+            Ok(found.snapshots.iter().map(|snapshot| plain(&format!("{:.8}", snapshot.id))).collect())
+        })
+    })
 }
 
 pub(crate) fn tasks() -> ArgValueCandidates {

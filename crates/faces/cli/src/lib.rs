@@ -9,8 +9,11 @@ mod accounts;
 mod alerts;
 mod api;
 mod backup;
+mod backup_target;
 mod complete;
+mod consent;
 mod context;
+mod credentials;
 mod format;
 mod network;
 mod proxy;
@@ -73,10 +76,14 @@ pub enum Command {
     Service(Group<service::ServiceCommand>),
     /// Commands for networks that `docker network` lacks
     Network(Group<network::NetworkCommand>),
-    /// See and move the volumes of services, on all nodes
+    /// See, move, back up and restore the volumes of services, on all nodes
     ///
     /// A named local volume has a home: the node that has its data. Its tasks run there, or wait.
     Volume(Group<volume::VolumeCommand>),
+    /// Manage the place to which volumes and the swarm's state are backed up
+    ///
+    /// A swarm has one target: a folder, an S3 bucket or an SFTP server. Each volume has a restic repository in it.
+    BackupTarget(Group<backup_target::TargetCommand>),
     /// Manage the built-in proxy for HTTP and HTTPS
     ///
     /// Routes are labels of services: skep.http=app.example.com, or those of Traefik.
@@ -106,6 +113,7 @@ impl Command {
             Self::Service(it) => service::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
             Self::Volume(group) => volume::run(&Api::of(&group.daemon)?, group.command).await?,
+            Self::BackupTarget(group) => backup_target::run(&group.daemon, group.command).await?,
             Self::Proxy(it) => proxy::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::DialStdio(daemon) => tunnel::dial_stdio(&daemon).await?,
         }

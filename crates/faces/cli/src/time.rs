@@ -13,6 +13,12 @@ pub(crate) fn relative(time: &str) -> String {
     }
 }
 
+/// Turns a past time into `2 hours`. A time that another clock puts ahead of this one counts as now.
+pub(crate) fn age(time: &str) -> Option<String> {
+    let time = Timestamp::parse_rfc3339(time)?;
+    Some(human_duration(now().since(time)).to_lowercase())
+}
+
 /// Parses a duration such as `90s`, `30m`, `1h`, `7d` or `1h30m`.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     let wrong = || format!("invalid duration {text:?}: use 90s, 30m, 1h, 7d or 1h30m");

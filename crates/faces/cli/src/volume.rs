@@ -1,21 +1,24 @@
-//! `skep volume …`: the homes, copies and moves of the volumes that services use.
+//! `skep volume …`: the homes, copies, moves and backups of the volumes that services use.
 
+pub(crate) mod backups;
+mod moves;
 mod progress;
+pub(crate) mod runs;
 pub(crate) mod words;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
-use anyhow::ensure;
+use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand};
-use clap_complete::ArgValueCandidates;
 use serde::Serialize;
 use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest};
 use skep_model::overview::{DrainPreview, VolumeRow};
 use skep_model::text::plain;
 
+use self::backups::{BackupArgs, RestoreArgs, SnapshotsArgs};
 use crate::api::{Api, decode, escaped};
 use crate::complete;
+use crate::consent::{self, Consent};
 use crate::format::{Format, List};
 
 const VOLUMES: &str = "/skep/volumes";
@@ -31,9 +34,9 @@ pub enum VolumeCommand {
         #[command(flatten)]
         list: List,
     },
-    /// Show a volume's home, users, other copies and move
+    /// Show a volume's home, users, other copies, backups and standby, and the work under way
     Inspect {
-        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
         #[command(flatten)]
         format: Format,
@@ -42,9 +45,9 @@ pub enum VolumeCommand {
     ///
     /// The data is copied while the tasks run. They are stopped for the last round, which reads each changed file
     /// whole. After a failure they run on the old node again. The old node keeps its copy for a day. Other volumes of
-    /// the same tasks move, too. Interrupting this command does not end the move.
+    /// the same tasks move, too. Interrupting this command does not end the move; `skep volume cancel` does.
     Move {
-        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
         /// Hostname or id of the new home
         #[arg(add = complete::nodes())]
@@ -56,17 +59,49 @@ pub enum VolumeCommand {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Make a node's copy the volume's data, when its home is lost or there are several copies
+    /// Back volumes up now, at one moment
     ///
-    /// Everything that is not in that copy is given up. `skep volume inspect` lists the copies.
-    Promote {
-        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
+    /// The data is uploaded while the tasks run. They are frozen only while the files that changed meanwhile are
+    /// copied, unless a label names another method (skep.backup.hook, skep.backup.consistency). Other volumes of the
+    /// same tasks are backed up, too. The exit code is 0 only if all were saved. Interrupting this command does not end
+    /// the backup; `skep volume cancel` does. `skep backup-target set` chooses the place and the schedule.
+    #[command(after_help = "Examples:
+  skep volume backup shop_data
+  skep volume backup --stack shop")]
+    Backup(BackupArgs),
+    /// List the snapshots in the backup target, oldest first
+    ///
+    /// A snapshot's consistency is paused (the files of one instant, as after a power failure), hook (the output of a
+    /// command such as pg_dump) or live (files that may be of different instants).
+    Snapshots(SnapshotsArgs),
+    /// Restore volumes from the backup target, in place or under a new name
+    ///
+    /// The command says what it would replace, and asks. The snapshot is downloaded beside the present data while the
+    /// tasks run. Then they are stopped, and start on the restored data. The replaced data is kept for a day. After a
+    /// failure the present data stays in use. Interrupting this command does not end the restore; `skep volume cancel`
+    /// does.
+    #[command(after_help = "Examples:
+  skep volume restore shop_data                                   the newest snapshot, in place
+  skep volume restore shop_data --snapshot 4f2a91c0 --as monday   an older one, as a new volume
+  skep volume restore --stack shop                                all volumes of a stack")]
+    Restore(RestoreArgs),
+    /// End a volume's requested move, its backup or its restore
+    Cancel {
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
-        /// Hostname or id of the node that has the copy
-        #[arg(add = complete::nodes())]
-        node: String,
-        /// Take the set-aside copy with this key [default: the node's volume, or else its newest copy]
-        #[arg(long, value_name = "KEY")]
+    },
+    /// Make the standby or another copy the volume's data, when its home is lost or there are several copies
+    ///
+    /// Everything that is not in that copy is given up, so the command prints the copy's age, and asks. Volumes that
+    /// have their standby together are promoted together. `skep volume inspect` lists the copies.
+    Promote {
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+        volume: String,
+        /// Hostname or id of the node that has the copy [default: the standby's]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
+        node: Option<String>,
+        /// Take the set-aside copy with this key [default: the node's standby, its volume, or else its newest copy]
+        #[arg(long, value_name = "KEY", requires = "node")]
         copy: Option<String>,
         #[command(flatten)]
         consent: Consent,
@@ -75,7 +110,7 @@ pub enum VolumeCommand {
     ///
     /// Without --node no data is deleted: its host sets it aside, and `skep volume promote` can bring it back.
     Forget {
-        #[arg(value_parser = NonEmptyStringValueParser::new(), add = names())]
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
         /// Keep the volume, and delete the copies that this node has set aside
         #[arg(long, add = complete::nodes())]
@@ -88,29 +123,26 @@ pub enum VolumeCommand {
     },
 }
 
-#[derive(Args)]
-pub struct Consent {
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    force: bool,
-}
-
-fn names() -> ArgValueCandidates {
-    complete::names(VOLUMES, |volume: VolumeRow| volume.name)
-}
-
 /// A change that gives data up.
 pub(crate) enum Sacrifice {
-    Promote { node: String, copy: Option<String> },
+    /// An empty `node` stands for that of the standby.
+    Promote {
+        node: String,
+        copy: Option<String>,
+    },
     Forget,
-    Discard { node: String, copy: Option<String> },
+    Discard {
+        node: String,
+        copy: Option<String>,
+    },
 }
 
 pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()> {
     match command {
         VolumeCommand::Ls { drain: None, list } => {
             let volumes: Vec<VolumeRow> = api.get(VOLUMES).await?;
-            list.print(&["Name", "Home", "State", "Size", "UsedBy", "Copies"], volumes.iter().map(words::Listed::from))
+            let columns = ["Name", "Home", "State", "Size", "UsedBy", "Copies", "LastBackup", "Standby"];
+            list.print(&columns, volumes.iter().map(words::Listed::from))
         }
         VolumeCommand::Ls { drain: Some(node), list } => {
             let preview = drain_preview(api, &node).await?;
@@ -121,7 +153,7 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
             Ok(())
         }
         VolumeCommand::Inspect { volume, format } => {
-            let volume = inspect(api, &volume).await?;
+            let volume: VolumeRow = api.get(&path(&volume)).await?;
             format.report(&volume, || writeln!(io::stdout(), "{}", words::details(&volume).join("\n")))
         }
         VolumeCommand::Move { volume, node, detach, quiet } => {
@@ -130,10 +162,19 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
                 println!("{volume}");
                 return Ok(());
             }
-            progress::await_move(api, &volume, &target, quiet).await
+            println!("{}", moves::follow(api, path(&volume), &target, quiet).await?);
+            Ok(())
+        }
+        VolumeCommand::Backup(arguments) => backups::back_up(api, arguments).await,
+        VolumeCommand::Snapshots(arguments) => backups::list(api, arguments).await,
+        VolumeCommand::Restore(arguments) => backups::restore(api, arguments).await,
+        VolumeCommand::Cancel { volume } => {
+            consent::explain(&cancel(api, &volume).await?);
+            println!("{volume}");
+            Ok(())
         }
         VolumeCommand::Promote { volume, node, copy, consent } => {
-            with_consent(api, &volume, &Sacrifice::Promote { node, copy }, &consent).await
+            with_consent(api, &volume, &Sacrifice::Promote { node: node.unwrap_or_default(), copy }, &consent).await
         }
         VolumeCommand::Forget { volume, node, copy, consent } => {
             let sacrifice = node.map_or(Sacrifice::Forget, |node| Sacrifice::Discard { node, copy });
@@ -142,8 +183,8 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
     }
 }
 
-async fn inspect(api: &Api, volume: &str) -> anyhow::Result<VolumeRow> {
-    api.get(&format!("{VOLUMES}/{}", escaped(volume))).await
+fn path(volume: &str) -> String {
+    format!("{VOLUMES}/{}", escaped(volume))
 }
 
 pub(crate) async fn drain_preview(api: &Api, node: &str) -> anyhow::Result<DrainPreview> {
@@ -151,12 +192,17 @@ pub(crate) async fn drain_preview(api: &Api, node: &str) -> anyhow::Result<Drain
 }
 
 async fn post(api: &Api, volume: &str, verb: &str, body: &impl Serialize) -> anyhow::Result<Effect> {
-    decode(&api.post(&format!("{VOLUMES}/{}/{verb}", escaped(volume)), body).await?)
+    decode(&api.post(&format!("{}/{verb}", path(volume)), body).await?)
 }
 
 /// Returns the id of the target.
 pub(crate) async fn request_move(api: &Api, volume: &str, node: String) -> anyhow::Result<String> {
     Ok(post(api, volume, "move", &MoveRequest { node }).await?.node_id)
+}
+
+/// Returns sentences on the work that is ended.
+pub(crate) async fn cancel(api: &Api, volume: &str) -> anyhow::Result<Vec<String>> {
+    Ok(post(api, volume, "cancel", &()).await?.consequences)
 }
 
 impl Sacrifice {
@@ -177,14 +223,9 @@ impl Sacrifice {
 }
 
 async fn with_consent(api: &Api, volume: &str, sacrifice: &Sacrifice, consent: &Consent) -> anyhow::Result<()> {
-    let consequences = sacrifice.submit(api, volume, !consent.force).await?;
-    eprintln!("{}", consequences.join("\n"));
+    consent::explain(&sacrifice.submit(api, volume, !consent.force).await?);
     if !consent.force {
-        ensure!(io::stdin().is_terminal(), "nothing was changed, because there is no terminal to ask on: use --force");
-        eprint!("Continue? [y/N] ");
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+        consent::ask()?;
         sacrifice.submit(api, volume, false).await?;
     }
     println!("{volume}");

@@ -141,4 +141,34 @@ mod tests {
         use clap::CommandFactory;
         Cli::command().debug_assert();
     }
+
+    #[test]
+    fn a_backup_or_restore_is_refused_if_it_is_ambiguous_or_would_ignore_a_flag() {
+        let is_valid = |line: &str| Cli::try_parse_from(["skep"].into_iter().chain(line.split(' '))).is_ok();
+        for line in [
+            "volume backup data log -d",
+            "volume restore data --snapshot 4f2a --as monday --node node2 -f",
+            "volume promote data",
+            "backup-target set --virtual-host s3:https://s3.example.invalid/backups",
+            "swarm restore file --passphrase-file passphrase --force",
+            "swarm restore --from /backups --recovery-key-file key --snapshot 4f2a --force",
+        ] {
+            assert!(is_valid(line), "{line}");
+        }
+        for line in [
+            "volume backup",
+            "volume backup data --all",
+            "volume restore --force",
+            "volume restore data --as=",
+            "volume restore --stack shop --as monday",
+            "volume snapshots data --stack shop",
+            "swarm restore",
+            "swarm restore --from /backups",
+            "swarm restore file --region eu-1",
+            "swarm restore file --snapshot 4f2a",
+            "swarm restore --from /backups --recovery-key-file key --passphrase-file passphrase",
+        ] {
+            assert!(!is_valid(line), "{line}");
+        }
+    }
 }

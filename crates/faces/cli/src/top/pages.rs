@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{Overview, each};
+use skep_model::overview::{Overview, SnapshotRow, VolumeRow, each};
 use skep_model::usage::Usage;
 
-use crate::volume::words::{self, Listed};
+use crate::volume::words::{self, Listed, ListedSnapshot};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Kind {
@@ -17,6 +17,8 @@ pub(super) enum Kind {
     Node,
     Container,
     Volume,
+    /// Its name is that of its volume.
+    Snapshot,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -33,17 +35,27 @@ pub(super) enum Action {
     PromoteCopy,
     Forget,
     DiscardCopies,
+    BackUp,
+    Cancel,
+    Restore,
+    RestoreAs,
 }
 
 impl Action {
-    /// Whether it asks for a number, a port or a node.
+    /// Whether it asks for a number, a port, a node or a name.
     pub(super) fn takes_input(self) -> bool {
-        matches!(self, Self::Scale | Self::Forward | Self::Move | Self::PromoteCopy | Self::DiscardCopies)
+        matches!(
+            self,
+            Self::Scale | Self::Forward | Self::Move | Self::PromoteCopy | Self::DiscardCopies | Self::RestoreAs
+        )
     }
 
     /// Whether its effect on data is shown before the user confirms it.
     pub(super) fn has_preview(self) -> bool {
-        matches!(self, Self::Drain | Self::PromoteCopy | Self::Forget | Self::DiscardCopies)
+        matches!(
+            self,
+            Self::Drain | Self::PromoteCopy | Self::Forget | Self::DiscardCopies | Self::Restore | Self::RestoreAs
+        )
     }
 }
 
@@ -71,6 +83,8 @@ pub(super) enum Page {
     Join,
     Volumes,
     Volume(Target),
+    /// The snapshots of one volume, or all in the backup target.
+    Snapshots(Option<Target>),
     /// The effect of an action with this input, while the user is asked to confirm it.
     Preview(Action, Target, String),
     Logs(Target),
@@ -78,8 +92,8 @@ pub(super) enum Page {
     Help,
 }
 
-/// The pages of `:` and of the keys 1 to 9.
-pub(super) const JUMPS: [Page; 9] = [
+/// The pages of `:`. The first nine have the keys 1 to 9.
+pub(super) const JUMPS: [Page; 10] = [
     Page::Services(None),
     Page::Tasks(None),
     Page::Nodes,
@@ -89,6 +103,7 @@ pub(super) const JUMPS: [Page; 9] = [
     Page::Alerts,
     Page::Join,
     Page::Volumes,
+    Page::Snapshots(None),
 ];
 
 #[derive(Clone, Default)]
@@ -117,6 +132,7 @@ impl Page {
         match self {
             Self::Services(Some(of))
             | Self::Tasks(Some(of))
+            | Self::Snapshots(Some(of))
             | Self::Logs(of)
             | Self::Explain(of)
             | Self::Volume(of)
@@ -139,7 +155,10 @@ impl Page {
             Self::Containers => &["NAME", "NODE", "STATUS", "IMAGE"],
             Self::Images => &["IMAGE", "NODE", "SIZE", "ID"],
             Self::Alerts => &["ALERT", "MESSAGE"],
-            Self::Volumes => &["NAME", "HOME", "STATE", "SIZE", "USED BY", "COPIES", "MOVE"],
+            Self::Volumes => {
+                &["NAME", "HOME", "STATE", "SIZE", "USED BY", "COPIES", "LAST BACKUP", "STANDBY", "UNDER WAY"]
+            }
+            Self::Snapshots(_) => &["VOLUME", "ID", "TIME", "AGE", "CONSISTENCY", "SIZE", "HOST"],
             Self::Join | Self::Volume(_) | Self::Preview(..) | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
         }
     }
@@ -232,10 +251,33 @@ fn nodes(swarm: &Overview) -> Vec<Row> {
 fn volumes(swarm: &Overview) -> Vec<Row> {
     let rows = each(&swarm.volumes).map(|(name, volume)| {
         let shown = Listed::from(volume);
-        let cells = [shown.name, shown.home, shown.state, &shown.size, &shown.used_by, &shown.copies, &shown.progress];
-        Row { is_unwell: volume.failing, ..Row::new(Kind::Volume, name, &cells) }
+        let cells = [
+            shown.name,
+            shown.home,
+            shown.state,
+            &shown.size,
+            &shown.used_by,
+            &shown.copies,
+            &shown.last_backup,
+            &shown.standby,
+            &shown.progress,
+        ];
+        Row { is_unwell: problem(volume).is_some(), ..Row::new(Kind::Volume, name, &cells) }
     });
     rows.collect()
+}
+
+/// Returns the sentence on the volume's first state that needs attention.
+pub(super) fn problem(volume: &VolumeRow) -> Option<&String> {
+    let of_backup = volume.backup.as_ref().filter(|backup| backup.failing).map(|backup| &backup.summary);
+    let of_standby = volume.standby.as_ref().filter(|standby| standby.failing).map(|standby| &standby.summary);
+    volume.failing.then_some(&volume.summary).or(of_backup).or(of_standby)
+}
+
+pub(super) fn snapshot(snapshot: &SnapshotRow) -> Row {
+    let shown = ListedSnapshot::from(snapshot);
+    let cells = [shown.volume, &shown.id, &shown.time, &shown.age, shown.consistency, &shown.size, shown.host];
+    Row::new(Kind::Snapshot, &snapshot.id, &cells)
 }
 
 fn stacks(swarm: &Overview) -> Vec<Row> {

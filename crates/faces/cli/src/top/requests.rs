@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use skep_api::ObjectVersion;
+use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted};
 use skep_api::node::Node;
 use skep_api::swarm::Swarm;
 use skep_model::overview::LogLine;
@@ -16,10 +17,10 @@ use tokio::io::{AsyncBufRead, Lines};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
-use super::pages::{Action, Kind, Page, Row, Target, bytes};
+use super::pages::{Action, Kind, Page, Row, Target, bytes, snapshot};
 use super::state::News;
 use crate::api::{Api, escaped};
-use crate::volume::{self, Sacrifice};
+use crate::volume::{self, Sacrifice, backups, runs};
 use crate::{service, swarm, tunnel};
 
 pub(super) const WATCH: &str = "/skep/watch";
@@ -62,6 +63,7 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
         }
         Page::Join => join_commands(&api).await,
         Page::Logs(of) => logs(&api, &of, &news).await.map(|()| Vec::new()),
+        Page::Snapshots(of) => snapshots(&api, of, &news).await.map(|()| Vec::new()),
         Page::Containers => on_all_nodes(&api, "/containers/json?all=1", container, &news).await.map(|()| Vec::new()),
         Page::Images => on_all_nodes(&api, "/images/json", image, &news).await.map(|()| Vec::new()),
         _ => return,
@@ -79,7 +81,38 @@ fn sacrifice(action: Action, node: &str) -> Option<Sacrifice> {
     }
 }
 
+async fn snapshots(api: &Api, of: Option<Target>, news: &Sender<News>) -> anyhow::Result<()> {
+    let found = backups::snapshots(api, of.map(|volume| volume.id).as_slice(), None).await?;
+    news.send(News::Rows(found.snapshots.iter().rev().map(snapshot).collect())).await?;
+    anyhow::ensure!(found.problems.is_empty(), found.problems.join(" "));
+    Ok(())
+}
+
+/// The request names the snapshot, so it restores what its preview has described.
+async fn restore(api: &Api, action: Action, of: &Target, name: &str, dry_run: bool) -> anyhow::Result<RunStarted> {
+    anyhow::ensure!(action == Action::Restore || !name.is_empty(), "The new volume needs a name.");
+    let request = RestoreRequest {
+        volume: of.name.clone(),
+        snapshot: of.id.clone(),
+        new_name: name.to_owned(),
+        dry_run,
+        ..RestoreRequest::default()
+    };
+    backups::request_restore(api, &request).await
+}
+
+/// Returns the result of a backup or restore, once it has ended.
+async fn await_run(api: &Api, started: RunStarted, news: &Sender<News>) -> anyhow::Result<String> {
+    news.send(News::Notice("It is requested, and goes on if you quit.".to_owned())).await?;
+    let run = runs::follow(api, &started.run_id, true).await?;
+    runs::check(&run)?;
+    Ok(runs::results(&run).join("; "))
+}
+
 async fn preview(api: &Api, action: Action, target: &Target, input: &str) -> anyhow::Result<Vec<String>> {
+    if target.kind == Kind::Snapshot {
+        return Ok(restore(api, action, target, input, true).await?.consequences);
+    }
     match sacrifice(action, input) {
         Some(sacrifice) => sacrifice.submit(api, &target.id, true).await,
         None => Ok(volume::words::drain(&volume::drain_preview(api, &target.id).await?)),
@@ -184,6 +217,16 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         volume::request_move(&api, &target.id, input.to_owned()).await?;
         return Ok(format!("The move of {} is requested.", target.name));
     }
+    if action == Action::BackUp {
+        let request = BackupRequest { volumes: vec![target.id.clone()], ..BackupRequest::default() };
+        return await_run(&api, backups::request_backup(&api, &request).await?, &news).await;
+    }
+    if action == Action::Cancel {
+        return Ok(volume::cancel(&api, &target.id).await?.join(" "));
+    }
+    if target.kind == Kind::Snapshot {
+        return await_run(&api, restore(&api, action, target, input, false).await?, &news).await;
+    }
     if let Some(sacrifice) = sacrifice(action, input) {
         return Ok(sacrifice.submit(&api, &target.id, false).await?.join(" "));
     }
@@ -206,6 +249,7 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         Action::Promote => spec["Role"] = json!("manager"),
         Action::Demote => spec["Role"] = json!("worker"),
         Action::Forward | Action::Move | Action::PromoteCopy | Action::Forget | Action::DiscardCopies => {}
+        Action::BackUp | Action::Cancel | Action::Restore | Action::RestoreAs => {}
     }
     api.post(&path, &spec).await?;
     Ok(format!("{} is being updated.", target.name))

@@ -5,7 +5,7 @@ use skep_model::overview::each;
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::pages::{Action, Kind, Row};
+use super::pages::{Action, Kind, Row, problem};
 use super::state::{Prompt, State};
 
 pub(super) type Line = StyledContent<String>;
@@ -89,7 +89,10 @@ fn remark(State { swarm, place, notice, .. }: &State) -> &str {
     let id = &place.selected.id;
     let of_service = || Some(&swarm.services.get(id)?.as_ref()?.finding.as_ref()?.says);
     let of_node = || Some(&swarm.nodes.get(id)?.as_ref()?.problem);
-    let of_volume = || Some(&swarm.volumes.get(id).filter(|_| place.selected.kind == Kind::Volume)?.as_ref()?.summary);
+    let of_volume = || {
+        let volume = swarm.volumes.get(id).filter(|_| place.selected.kind == Kind::Volume)?.as_ref()?;
+        Some(problem(volume).unwrap_or(&volume.summary))
+    };
     of_volume().or_else(of_service).or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
 }
 
@@ -101,7 +104,8 @@ fn last_line(state: &State) -> String {
         Kind::Task => "l logs  s shell  f forward",
         Kind::Container => "s shell  f forward",
         Kind::Node => "Enter tasks  D drain  A activate  P promote",
-        Kind::Volume => "Enter details  M move  P promote  F forget  X delete copies",
+        Kind::Volume => "Enter details  M move  B back up  s snapshots  P promote  C cancel",
+        Kind::Snapshot => "R restore in place  N restore under a new name  Esc back",
     };
     match &state.prompt {
         None => format!("{keys}  / filter  : jump  ? help  q quit"),
@@ -110,7 +114,17 @@ fn last_line(state: &State) -> String {
         Some((Prompt::Ask(Action::Scale, it), input)) => format!("Replicas of {}: {input}_", it.name),
         Some((Prompt::Ask(Action::Forward, it), input)) => format!("[LOCAL:]PORT of {}: {input}_", it.name),
         Some((Prompt::Ask(Action::Move, volume), input)) => format!("Move {} to the node: {input}_", volume.name),
+        Some((Prompt::Ask(Action::RestoreAs, _), input)) => format!("Name of the new volume: {input}_"),
+        Some((Prompt::Ask(Action::PromoteCopy, volume), input)) => {
+            format!("Node with the copy of {} (none for the standby): {input}_", volume.name)
+        }
         Some((Prompt::Ask(_, volume), input)) => format!("Node with the copy of {}: {input}_", volume.name),
+        Some((Prompt::Confirm(Action::BackUp, volume), _)) => format!("Back up {} now? [y/N]", volume.name),
+        Some((Prompt::Confirm(Action::Cancel, volume), _)) => format!("Cancel the work on {}? [y/N]", volume.name),
+        Some((Prompt::Confirm(Action::RestoreAs, of), name)) => format!("Restore {} as {name}? [y/N]", of.name),
+        Some((Prompt::Confirm(Action::PromoteCopy, _), node)) if node.trim().is_empty() => {
+            "Promote the standby? [y/N]".to_owned()
+        }
         Some((Prompt::Confirm(Action::PromoteCopy, _), node)) => format!("Promote the copy on {node}? [y/N]"),
         Some((Prompt::Confirm(Action::DiscardCopies, _), node)) => format!("Delete the copies on {node}? [y/N]"),
         Some((Prompt::Confirm(action, target), _)) => format!("{action:?} {}? [y/N]", target.name),
@@ -120,10 +134,10 @@ fn last_line(state: &State) -> String {
 #[cfg(test)]
 mod tests {
     use crossterm::event::KeyCode;
-    use skep_model::overview::{NodeRow, VolumeRow};
+    use skep_model::overview::{NodeRow, SnapshotRow, VolumeRow};
 
-    use super::super::pages::Page;
-    use super::super::state::Effect;
+    use super::super::pages::{Page, snapshot};
+    use super::super::state::{Effect, News};
     use super::*;
 
     fn add_node(state: &mut State, name: &str) {
@@ -156,6 +170,22 @@ mod tests {
         assert_eq!(state.press(KeyCode::Down), None);
         let act = press(&mut state, "y");
         assert!(matches!(act, Some(Effect::Act(Action::PromoteCopy, to, node)) if to.id == "data" && node == "node2"));
+        assert_eq!(state.place.page, Page::Volumes);
+    }
+
+    #[test]
+    fn a_restore_takes_the_chosen_snapshot_and_a_no_leads_back_to_the_list() {
+        let mut state = State::new(String::new());
+        state.swarm.volumes.insert("data".into(), Some(VolumeRow { name: "data".into(), ..VolumeRow::default() }));
+        let row = |id: &str| snapshot(&SnapshotRow { id: id.into(), volume: "data".into(), ..SnapshotRow::default() });
+        for keys in ["9s", "Rn"] {
+            assert!(
+                matches!(press(&mut state, keys), Some(Effect::Load(Page::Snapshots(Some(of)))) if of.id == "data")
+            );
+            state.learn(News::Rows(vec![row("newer"), row("older")]));
+        }
+        let act = press(&mut state, "jRy");
+        assert!(matches!(act, Some(Effect::Act(Action::Restore, of, _)) if of.id == "older" && of.name == "data"));
         assert_eq!(state.place.page, Page::Volumes);
     }
 

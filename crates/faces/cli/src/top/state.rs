@@ -190,6 +190,7 @@ impl State {
             (Kind::Stack | Kind::Service | Kind::Task, '\n' | 'l') => return self.open(Page::Logs(target)),
             (Kind::Service, 'e') => return self.open(Page::Explain(target)),
             (Kind::Volume, '\n') => return self.open(Page::Volume(target)),
+            (Kind::Volume, 's') => return self.open(Page::Snapshots(Some(target))),
             (Kind::Task | Kind::Container, 's') => return Some(Effect::Shell(target)),
             (Kind::Task | Kind::Container, 'f') => Action::Forward,
             (Kind::Service, 'S') => Action::Scale,
@@ -203,6 +204,10 @@ impl State {
             (Kind::Volume, 'P') => Action::PromoteCopy,
             (Kind::Volume, 'F') => Action::Forget,
             (Kind::Volume, 'X') => Action::DiscardCopies,
+            (Kind::Volume, 'B') => Action::BackUp,
+            (Kind::Volume, 'C') => Action::Cancel,
+            (Kind::Snapshot, 'R') => Action::Restore,
+            (Kind::Snapshot, 'N') => Action::RestoreAs,
             _ => return None,
         };
         if !action.takes_input() {
@@ -220,11 +225,17 @@ impl State {
     fn edit(&mut self, prompt: Prompt, mut input: String, key: KeyCode) -> Option<Effect> {
         match (&prompt, key) {
             (Prompt::Confirm(action, target), _) => {
-                // The page below a preview comes from the overview, so it needs no loading.
                 if let Some(place) = self.earlier.pop_if(|_| action.has_preview()) {
                     self.place = place;
                 }
-                return (key == KeyCode::Char('y')).then(|| Effect::Act(*action, target.clone(), input));
+                let is_yes = key == KeyCode::Char('y');
+                // The other pages below a preview come from the overview, so they need no loading.
+                match self.place.page {
+                    Page::Snapshots(_) if is_yes => self.place = Place::new(Page::Volumes),
+                    Page::Snapshots(_) => return self.load(),
+                    _ => {}
+                }
+                return is_yes.then(|| Effect::Act(*action, target.clone(), input));
             }
             (Prompt::Ask(action, target), KeyCode::Enter) if action.has_preview() => {
                 return self.confirm(*action, target.clone(), input);

@@ -1,110 +1,186 @@
-//! Follows a move until it has ended: with a bar on a terminal, and otherwise with a line for each step.
+//! Polls work that takes time, and shows its progress: with bars on a terminal, and otherwise with a line for each step.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use crossterm::cursor::MoveToPreviousLine;
 use crossterm::terminal::{self, Clear, ClearType};
-use skep_model::overview::{MoveRow, VolumeRow};
+use serde::de::DeserializeOwned;
 use skep_model::text::plain;
 
 use crate::api::Api;
 
-const POLL_PERIOD: Duration = Duration::from_millis(200);
+const SHORTEST_PERIOD: Duration = Duration::from_millis(10);
+const LONGEST_PERIOD: Duration = Duration::from_millis(200);
+/// Time for which failed requests are repeated. It covers an election, and a restart of the daemon.
+const PATIENCE: Duration = Duration::from_mins(1);
 const BAR_WIDTH: u64 = 20;
-/// Without a terminal, a round has at most this many lines.
-const LINES_PER_ROUND: u64 = 10;
+/// Without a terminal, a phase has a line for each of this many parts.
+const LINES_PER_PHASE: u64 = 10;
 
-/// Fails with the leader's reason unless the volume ends up on the node with the id `target`.
-pub(super) async fn await_move(api: &Api, name: &str, target: &str, quiet: bool) -> anyhow::Result<()> {
-    let mut display = Display { is_terminal: io::stderr().is_terminal(), shown_step: None };
-    let ended = loop {
-        let volume = super::inspect(api, name).await;
-        match &volume {
-            Ok(VolumeRow { moving: Some(_), .. }) if quiet => {}
-            Ok(VolumeRow { moving: Some(moving), .. }) => display.show(moving),
-            _ => break volume,
-        }
-        tokio::time::sleep(POLL_PERIOD).await;
-    };
-    display.clear();
-    let volume = ended.with_context(|| format!("cannot follow the move of {name}, which may still be under way"))?;
-    println!("{}", outcome(&volume, target)?);
-    Ok(())
+/// Requests one object again and again.
+pub(super) struct Poller<'a> {
+    api: &'a Api,
+    path: String,
+    /// Time of the first request.
+    began: Option<Instant>,
 }
 
-fn outcome(volume: &VolumeRow, target: &str) -> anyhow::Result<String> {
-    let name = &volume.name;
-    if volume.home_id == target {
-        return Ok(plain(&format!("{name} is on {} now.", volume.home)));
+impl<'a> Poller<'a> {
+    pub(super) fn new(api: &'a Api, path: String) -> Self {
+        Self { api, path, began: None }
     }
-    let reason = volume.failure.as_ref().map_or("the move was called off", |failure| &failure.reason);
-    Err(anyhow!(plain(&format!("volume {name} was not moved: {}. {}", reason.trim_end_matches('.'), volume.summary))))
+
+    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> anyhow::Result<T> {
+        match self.began {
+            Some(began) => tokio::time::sleep(period(began.elapsed())).await,
+            None => self.began = Some(Instant::now()),
+        }
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            match self.api.get(&self.path).await {
+                Err(error) if is_temporary(&error) && Instant::now() < deadline => {}
+                answer => return answer,
+            }
+            tokio::time::sleep(LONGEST_PERIOD).await;
+        }
+    }
 }
 
-struct Display {
-    is_terminal: bool,
-    /// Phase, round and tenth of the round that were shown last.
-    shown_step: Option<(String, u32, u64)>,
+/// The period grows with the time that has passed, so that waiting adds at most a hundredth to the work's time.
+fn period(elapsed: Duration) -> Duration {
+    (elapsed / 100).clamp(SHORTEST_PERIOD, LONGEST_PERIOD)
+}
+
+fn is_temporary(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(skep_client::Error::Refused { status, .. }) => status.is_server_error(),
+        Some(skep_client::Error::Connect { .. } | skep_client::Error::NoAnswer(_)) => true,
+        Some(skep_client::Error::Request { .. } | skep_client::Error::UnknownRequest(_)) => false,
+        // The others are time-outs and connections that broke in the body.
+        None => !error.is::<serde_json::Error>(),
+    }
+}
+
+/// The state of one piece of work.
+pub(super) struct Step {
+    /// Tells this piece and its phase from all others.
+    pub(super) phase: String,
+    pub(super) text: String,
+    pub(super) done_bytes: u64,
+    /// Zero if it is unknown.
+    pub(super) total_bytes: u64,
+}
+
+impl Step {
+    /// Returns how many of `parts` equal parts are done.
+    fn share(&self, parts: u64) -> u64 {
+        self.done_bytes.saturating_mul(parts).checked_div(self.total_bytes).unwrap_or(0).min(parts)
+    }
+
+    fn bar(&self) -> String {
+        let done = self.share(BAR_WIDTH);
+        format!("[{}]", String::from_iter((0..BAR_WIDTH).map(|cell| if cell < done { '=' } else { ' ' })))
+    }
+}
+
+/// Progress on standard error. Dropping it erases the bars.
+pub(super) enum Display {
+    Quiet,
+    /// The lines that are on the screen.
+    Bars(Vec<String>),
+    /// The phases, and their parts, that have had a line.
+    Lines(BTreeSet<(String, u64)>),
 }
 
 impl Display {
-    fn show(&mut self, moving: &MoveRow) {
-        let step = Some((moving.phase.clone(), moving.round, share(moving, LINES_PER_ROUND)));
-        if self.is_terminal {
-            // A line that wraps cannot be overwritten.
-            let columns = terminal::size().ok().map(|(columns, _)| usize::from(columns)).filter(|columns| *columns > 0);
-            let line = format!("{} {}", bar(moving), plain(&moving.progress));
-            eprint!("\r{line:.*}{}", columns.unwrap_or(80) - 1, Clear(ClearType::UntilNewLine));
-        } else if step != self.shown_step {
-            eprintln!("{}", plain(&format!("to {}: {}", moving.to, moving.progress)));
+    pub(super) fn new(quiet: bool) -> Self {
+        match quiet {
+            true => Self::Quiet,
+            false if io::stderr().is_terminal() => Self::Bars(Vec::new()),
+            false => Self::Lines(BTreeSet::new()),
         }
-        self.shown_step = step;
     }
 
-    fn clear(&self) {
-        if self.is_terminal && self.shown_step.is_some() {
-            eprint!("\r{}", Clear(ClearType::UntilNewLine));
+    pub(super) fn show(&mut self, steps: &[Step]) {
+        match self {
+            Self::Quiet => {}
+            Self::Bars(shown) => {
+                let size = terminal::size().ok().filter(|(columns, rows)| *columns > 1 && *rows > 1);
+                let (columns, rows) = size.unwrap_or((80, 24));
+                replace(shown, bars(steps, columns.into(), rows.into()));
+            }
+            Self::Lines(printed) => new_lines(printed, steps).iter().for_each(|line| eprintln!("{line}")),
         }
     }
 }
 
-/// Returns how many of `parts` equal parts of the round are done.
-fn share(moving: &MoveRow, parts: u64) -> u64 {
-    moving.done_bytes.saturating_mul(parts).checked_div(moving.total_bytes).unwrap_or(0).min(parts)
+impl Drop for Display {
+    fn drop(&mut self) {
+        if let Self::Bars(shown) = self {
+            replace(shown, Vec::new());
+        }
+    }
 }
 
-fn bar(moving: &MoveRow) -> String {
-    let done = share(moving, BAR_WIDTH);
-    format!("[{}]", String::from_iter((0..BAR_WIDTH).map(|cell| if cell < done { '=' } else { ' ' })))
+/// Lines that wrap or scroll away cannot be overwritten, so the bars stay within the screen.
+fn bars(steps: &[Step], columns: usize, rows: usize) -> Vec<String> {
+    let line = |step: &Step| format!("{} {}", step.bar(), plain(&step.text)).chars().take(columns - 1).collect();
+    steps.iter().take(rows - 1).map(line).collect()
+}
+
+fn replace(shown: &mut Vec<String>, lines: Vec<String>) {
+    if *shown == lines {
+        return;
+    }
+    let up = MoveToPreviousLine(1).to_string().repeat(shown.len());
+    let text = String::from_iter(lines.iter().map(|line| format!("{line}{}\n", Clear(ClearType::UntilNewLine))));
+    eprint!("{up}{text}{}", Clear(ClearType::FromCursorDown));
+    *shown = lines;
+}
+
+fn new_lines(printed: &mut BTreeSet<(String, u64)>, steps: &[Step]) -> Vec<String> {
+    let new = steps.iter().filter(|step| printed.insert((step.phase.clone(), step.share(LINES_PER_PHASE))));
+    new.map(|step| plain(&step.text)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use skep_model::overview::FailedMove;
+    use hyper::StatusCode;
 
     use super::*;
 
-    #[test]
-    fn the_bar_keeps_its_width_when_the_volume_is_empty_or_grows() {
-        let bar = |done_bytes, total_bytes| bar(&MoveRow { done_bytes, total_bytes, ..MoveRow::default() });
-        assert_eq!(bar(0, 0), "[                    ]");
-        assert_eq!(bar(1, 4), "[=====               ]");
-        assert_eq!(bar(u64::MAX, 4), "[====================]");
+    fn step(phase: &str, done_bytes: u64, total_bytes: u64) -> Step {
+        Step { phase: phase.into(), text: format!("{phase} {done_bytes}"), done_bytes, total_bytes }
     }
 
     #[test]
-    fn a_move_that_ends_elsewhere_is_an_error_with_the_leaders_reason() {
-        let volume = VolumeRow {
-            name: "data".into(),
-            home: "node1".into(),
-            home_id: "one".into(),
-            summary: "Its data is on node1.".into(),
-            failure: Some(FailedMove { reason: "node2 has no room".into(), ..FailedMove::default() }),
-            ..VolumeRow::default()
-        };
-        assert_eq!(outcome(&volume, "one").unwrap(), "data is on node1 now.");
-        let error = outcome(&volume, "two").unwrap_err().to_string();
-        assert_eq!(error, "volume data was not moved: node2 has no room. Its data is on node1.");
+    fn the_bar_keeps_its_width_when_the_volume_is_empty_or_grows() {
+        assert_eq!(step("", 0, 0).bar(), "[                    ]");
+        assert_eq!(step("", 1, 4).bar(), "[=====               ]");
+        assert_eq!(step("", u64::MAX, 4).bar(), "[====================]");
+    }
+
+    #[test]
+    fn the_bars_fit_the_screen() {
+        let steps = [step("data", 1, 2), step("log", 2, 2), step("more", 0, 2)];
+        assert_eq!(bars(&steps, 27, 3), ["[==========          ] dat", "[====================] log"]);
+    }
+
+    #[test]
+    fn a_log_gets_a_line_for_each_tenth_of_each_volume() {
+        let mut printed = BTreeSet::new();
+        assert_eq!(new_lines(&mut printed, &[step("data", 0, 100), step("log", 0, 100)]), ["data 0", "log 0"]);
+        assert_eq!(new_lines(&mut printed, &[step("data", 9, 100), step("log", 10, 100)]), ["log 10"]);
+    }
+
+    #[test]
+    fn polling_outlasts_an_election_and_a_restart_but_not_a_refusal() {
+        let refused = |status| anyhow::Error::from(skep_client::Error::Refused { status, message: String::new() });
+        assert!(is_temporary(&refused(StatusCode::SERVICE_UNAVAILABLE)));
+        assert!(is_temporary(&skep_client::Error::Connect { host: String::new(), source: "refused".into() }.into()));
+        assert!(!is_temporary(&refused(StatusCode::UNAUTHORIZED)));
+        assert!(!is_temporary(&crate::api::decode::<u32>(b"<html>").unwrap_err()));
     }
 }

@@ -1,11 +1,23 @@
-//! Volumes as cells of a table and as lines of text, for `skep volume` and `skep top`.
+//! Volumes and their backups as cells of a table and as lines of text, for `skep volume` and `skep top`.
+
+use std::time::Duration;
 
 use serde::Serialize;
-use skep_model::overview::{CopyRow, DrainPreview, DrainedVolume, VolumeRow};
+use skep_api::container::human_duration;
+use skep_model::overview::{
+    BackupRow, CopyRow, DrainPreview, DrainedVolume, FailedBackup, JobRow, SnapshotRow, StandbyRow, TargetRow,
+    VolumeRow,
+};
 use skep_model::size::format_bytes;
 use skep_model::text::plain;
 
-use crate::time::relative;
+use crate::time::{age, relative};
+
+/// The cell of a fact that does not apply.
+const NONE: &str = "-";
+
+/// A title and its value.
+type Fact = (&'static str, String);
 
 /// A row of `skep volume ls`.
 #[derive(Serialize)]
@@ -20,6 +32,10 @@ pub(crate) struct Listed<'a> {
     pub(crate) used_by: String,
     /// Nodes that have another copy.
     pub(crate) copies: String,
+    pub(crate) last_backup: String,
+    /// The standby's node and age.
+    pub(crate) standby: String,
+    /// The move, backup or restore that is under way.
     pub(crate) progress: String,
 }
 
@@ -36,7 +52,67 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
             bytes: volume.bytes,
             used_by: Vec::from_iter(volume.users.iter().map(|user| user.name.as_str())).join(", "),
             copies: nodes.join(", "),
-            progress: volume.moving.iter().map(|moving| format!("to {}: {}", moving.to, moving.progress)).collect(),
+            last_backup: volume.backup.as_ref().map_or_else(|| NONE.to_owned(), backup_cell),
+            standby: volume.standby.as_ref().map_or_else(|| NONE.to_owned(), standby_cell),
+            progress: describe_move(volume).or_else(|| volume.job.as_ref().map(describe_job)).unwrap_or_default(),
+        }
+    }
+}
+
+fn backup_cell(backup: &BackupRow) -> String {
+    let age = backup.last_good.as_ref().and_then(|snapshot| age(&snapshot.moment));
+    let time = age.map_or_else(|| "never".to_owned(), |age| format!("{age} ago"));
+    if backup.failing { format!("{time} ({})", backup.state) } else { time }
+}
+
+fn standby_cell(standby: &StandbyRow) -> String {
+    match age(&standby.moment) {
+        Some(age) if standby.failing => format!("{}, {age} old ({})", standby.node, standby.state),
+        Some(age) => format!("{}, {age} old", standby.node),
+        None if standby.node.is_empty() => standby.state.clone(),
+        None => format!("{} ({})", standby.node, standby.state),
+    }
+}
+
+/// A row of `skep volume snapshots`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ListedSnapshot<'a> {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    #[serde(rename = "FullID")]
+    full_id: &'a str,
+    pub(crate) volume: &'a str,
+    stack: &'a str,
+    /// RFC 3339.
+    moment: &'a str,
+    /// The moment to the second.
+    pub(crate) time: String,
+    pub(crate) age: String,
+    pub(crate) consistency: &'a str,
+    pub(crate) size: String,
+    bytes: u64,
+    files: u64,
+    pub(crate) host: &'a str,
+    companions: &'a [String],
+}
+
+impl<'a> From<&'a SnapshotRow> for ListedSnapshot<'a> {
+    fn from(snapshot: &'a SnapshotRow) -> Self {
+        Self {
+            id: format!("{:.8}", snapshot.id),
+            full_id: &snapshot.id,
+            volume: &snapshot.volume,
+            stack: &snapshot.stack,
+            moment: &snapshot.moment,
+            time: format!("{:.19} UTC", snapshot.moment.replace('T', " ")),
+            age: age(&snapshot.moment).unwrap_or_default(),
+            consistency: if snapshot.consistency.is_empty() { NONE } else { &snapshot.consistency },
+            size: format_bytes(snapshot.bytes),
+            bytes: snapshot.bytes,
+            files: snapshot.files,
+            host: &snapshot.host,
+            companions: &snapshot.companions,
         }
     }
 }
@@ -57,21 +133,18 @@ impl<'a> From<&'a DrainedVolume> for Drained<'a> {
 }
 
 fn size(bytes: Option<u64>) -> String {
-    bytes.map_or_else(|| "-".to_owned(), format_bytes)
+    bytes.map_or_else(|| NONE.to_owned(), format_bytes)
 }
 
-/// Lays a volume out for `skep volume inspect`. Facts that it does not have are left out.
+/// Lays a volume out for `skep volume inspect`.
 pub(crate) fn details(volume: &VolumeRow) -> Vec<String> {
     let listed = Listed::from(volume);
-    let failure = volume.failure.iter().map(|failure| {
-        let retry = match failure.retry_at.as_str() {
-            "" => String::new(),
-            time => format!("; next attempt {}", relative(time)),
-        };
-        format!("{} ({}, attempt {}{retry})", failure.reason, relative(&failure.at), failure.attempts)
-    });
+    let failure = volume
+        .failure
+        .iter()
+        .map(|failed| describe_failure(&failed.reason, &failed.at, failed.attempts, &failed.retry_at));
     let waiting = (!volume.waiting.is_empty()).then(|| format!("{}: {}", volume.waiting.join(", "), volume.obstacle));
-    let facts = [
+    let mut facts = vec![
         ("Name", volume.name.clone()),
         ("Stack", volume.stack.clone()),
         ("Home", volume.home.clone()),
@@ -79,13 +152,89 @@ pub(crate) fn details(volume: &VolumeRow) -> Vec<String> {
         ("Size", volume.bytes.map(format_bytes).unwrap_or_default()),
         ("Used by", listed.used_by),
         ("Waiting", waiting.unwrap_or_default()),
-        ("Moving", listed.progress),
-        ("Last moved", if volume.moved_at.is_empty() { String::new() } else { relative(&volume.moved_at) }),
+        ("Moving", describe_move(volume).unwrap_or_default()),
+        ("Last moved", when(&volume.moved_at)),
         ("Failed move", failure.collect()),
     ];
-    let copies = volume.copies.iter().map(|copy| ("Other copy", describe_copy(copy)));
-    let known = facts.into_iter().chain(copies).filter(|(_, value)| !value.is_empty());
-    known.map(|(title, value)| format!("{:<13}{}", format!("{title}:"), plain(&value))).collect()
+    facts.extend(volume.job.iter().map(|job| ("Under way", describe_job(job))));
+    facts.extend(volume.backup.iter().map(|backup| ("Schedule", describe_schedule(&backup.schedule))));
+    facts.extend(volume.backup.iter().flat_map(|backup| backup_facts("Backups", backup)));
+    facts.extend(volume.standby.iter().flat_map(standby_facts));
+    facts.extend(volume.failover.iter().map(|failover| ("Failover", failover.summary.clone())));
+    facts.extend(volume.copies.iter().map(|copy| ("Other copy", describe_copy(copy))));
+    lay_out(facts)
+}
+
+/// Lays the target out for `skep backup-target inspect`.
+pub(crate) fn target(target: &TargetRow) -> Vec<String> {
+    let mut facts = vec![
+        ("URL", target.url.clone()),
+        ("Region", target.region.clone()),
+        ("Virtual host", if target.virtual_host { "yes".to_owned() } else { String::new() }),
+        ("Host key", target.host_key.clone()),
+        ("Schedule", describe_schedule(&target.schedule)),
+        ("Keep", target.keep.clone()),
+    ];
+    facts.extend(backup_facts("Swarm state", &target.swarm_state));
+    facts.extend(target.job.iter().map(|job| ("Under way", describe_job(job))));
+    lay_out(facts)
+}
+
+/// Facts without a value are left out.
+fn lay_out(facts: Vec<Fact>) -> Vec<String> {
+    let known = facts.into_iter().filter(|(_, value)| !value.is_empty());
+    known.map(|(title, value)| format!("{:<16}{}", format!("{title}:"), plain(&value))).collect()
+}
+
+fn when(time: &str) -> String {
+    if time.is_empty() { String::new() } else { relative(time) }
+}
+
+fn backup_facts(title: &'static str, backup: &BackupRow) -> [Fact; 6] {
+    let failure =
+        |failed: &FailedBackup| describe_failure(&failed.reason, &failed.at, failed.attempts, &failed.retry_at);
+    let last_good = backup
+        .last_good
+        .iter()
+        .map(ListedSnapshot::from)
+        .map(|shown| format!("{} ago, snapshot {} ({}, {})", shown.age, shown.id, shown.consistency, shown.size));
+    [
+        (title, format!("{}. {}", backup.state, backup.summary)),
+        ("Last backup", last_good.collect()),
+        ("Next backup", when(&backup.next_due)),
+        ("Failed backup", backup.failure.iter().map(failure).collect()),
+        ("Trial restore", when(&backup.tried_at)),
+        ("Failed upkeep", backup.upkeep_failure.iter().map(failure).collect()),
+    ]
+}
+
+fn standby_facts(standby: &StandbyRow) -> [Fact; 2] {
+    let mut copy = Vec::from_iter(age(&standby.moment).map(|age| format!("{age} old")));
+    copy.extend(standby.bytes.map(format_bytes));
+    if standby.every_seconds > 0 {
+        let period = human_duration(Duration::from_secs(standby.every_seconds)).to_lowercase();
+        copy.push(format!("{period} between rounds"));
+    }
+    copy.extend(standby.pause_seconds.map(|seconds| format!("last pause {seconds:.2} s")));
+    copy.extend((standby.group.len() > 1).then(|| format!("group {}", standby.group.join(" "))));
+    [("Standby", format!("{}. {}", standby.state, standby.summary)), ("Standby copy", copy.join(", "))]
+}
+
+fn describe_schedule(schedule: &str) -> String {
+    if schedule.is_empty() { "none".to_owned() } else { schedule.to_owned() }
+}
+
+fn describe_move(volume: &VolumeRow) -> Option<String> {
+    volume.moving.as_ref().map(|moving| format!("to {}: {}", moving.to, moving.progress))
+}
+
+fn describe_job(job: &JobRow) -> String {
+    format!("{}: {}", job.kind, job.progress)
+}
+
+fn describe_failure(reason: &str, at: &str, attempts: u32, retry_at: &str) -> String {
+    let retry = if retry_at.is_empty() { String::new() } else { format!("; next attempt {}", relative(retry_at)) };
+    format!("{reason} ({}, attempt {attempts}{retry})", relative(at))
 }
 
 fn describe_copy(copy: &CopyRow) -> String {
@@ -106,4 +255,67 @@ pub(crate) fn drain(preview: &DrainPreview) -> Vec<String> {
         format!("  {}{size} {}", volume.name, volume.outcome)
     });
     preview.notes.iter().cloned().chain([String::new()]).chain(volumes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_os::clock::now;
+
+    use super::*;
+
+    fn hours_ago(hours: i64) -> String {
+        skep_model::Timestamp(now().0 - hours * 3_600_000_000_000).to_string()
+    }
+
+    fn protected() -> VolumeRow {
+        let snapshot = SnapshotRow {
+            id: "0123456789abcdef".into(),
+            moment: hours_ago(5),
+            consistency: "paused".into(),
+            bytes: 2048,
+            ..SnapshotRow::default()
+        };
+        let backup = BackupRow { state: "ok".into(), last_good: Some(snapshot), ..BackupRow::default() };
+        let standby =
+            StandbyRow { state: "ready".into(), node: "node2".into(), moment: hours_ago(2), ..StandbyRow::default() };
+        VolumeRow { name: "data".into(), backup: Some(backup), standby: Some(standby), ..VolumeRow::default() }
+    }
+
+    fn cells(volume: &VolumeRow) -> [String; 2] {
+        let listed = Listed::from(volume);
+        [listed.last_backup, listed.standby]
+    }
+
+    #[test]
+    fn the_list_has_the_ages_of_backup_and_standby_and_names_their_problems() {
+        assert_eq!(cells(&VolumeRow::default()), ["-", "-"]);
+        let mut volume = protected();
+        assert_eq!(cells(&volume), ["5 hours ago", "node2, 2 hours old"]);
+        volume.backup = Some(BackupRow { state: "overdue".into(), failing: true, ..BackupRow::default() });
+        volume.standby = volume.standby.map(|standby| StandbyRow { state: "stale".into(), failing: true, ..standby });
+        assert_eq!(cells(&volume), ["never (overdue)", "node2, 2 hours old (stale)"]);
+    }
+
+    #[test]
+    fn a_clock_that_is_behind_puts_no_standby_into_the_future() {
+        let standby = StandbyRow { node: "node2".into(), moment: hours_ago(-1), ..StandbyRow::default() };
+        assert_eq!(standby_cell(&standby), "node2, less than a second old");
+    }
+
+    #[test]
+    fn the_details_have_the_last_good_backup_beside_a_failure_in_plain_text() {
+        let mut volume = protected();
+        let failure =
+            FailedBackup { at: hours_ago(3), reason: "no\x1b[2J\nroom".into(), attempts: 2, retry_at: hours_ago(-4) };
+        volume.backup = volume.backup.map(|backup| BackupRow { failure: Some(failure), ..backup });
+        let lines = details(&volume);
+        for wanted in [
+            "Last backup:    5 hours ago, snapshot 01234567 (paused, 2 KiB)",
+            "Failed backup:  no room (3 hours ago, attempt 2; next attempt in 4 hours)",
+            "Standby copy:   2 hours old",
+        ] {
+            assert!(lines.iter().any(|line| line == wanted), "{lines:#?}");
+        }
+        assert!(!lines.iter().any(|line| line.starts_with("Trial restore")));
+    }
 }

@@ -1,0 +1,125 @@
+//! `skep backup-target …`: the place of the swarm's backups.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use skep_api::backup::{SetTargetRequest, TargetSet};
+use skep_api::volume_home::Effect;
+use skep_model::backup::check_word;
+use skep_model::overview::TargetRow;
+use skep_model::text::plain;
+
+use crate::api::Api;
+use crate::complete;
+use crate::consent::{self, Consent};
+use crate::context::Daemon;
+use crate::credentials::{Credentials, read_recovery_key};
+use crate::format::Format;
+use crate::volume::words;
+
+const TARGET: &str = "/skep/backup-target";
+
+#[derive(Subcommand)]
+pub enum TargetCommand {
+    /// Set the place of the backups; a new recovery key is printed, only once
+    ///
+    /// Backups are encrypted, and cannot be read without the recovery key. Store the key outside the swarm: with it and
+    /// the target, a new swarm restores everything.
+    ///
+    /// The folder or bucket must exist. A folder must be the same on every node, such as a mount of NFS. SFTP's PATH
+    /// begins in the user's home; //PATH is absolute. With the present URL, the command changes only what its flags
+    /// name.
+    #[command(after_help = "Examples:
+  skep backup-target set /mnt/backups --schedule @daily >recovery.key
+  skep backup-target set s3:https://s3.example.com/backups \\
+    --access-key-file id --secret-key-file secret
+  skep backup-target set sftp://skep@nas.example.com/backups \\
+    --ssh-key-file id_ed25519 --host-key 'ssh-ed25519 AAAA…'")]
+    Set(Box<SetArgs>),
+    /// Show the target, its schedule, and the last backup of the swarm's state
+    Inspect(Format),
+    /// Stop using the target; the backups in it stay
+    #[command(visible_alias = "remove")]
+    Rm(Consent),
+    /// Print the password with which restic opens a volume's backups; needs no daemon
+    #[command(after_help = "Example:
+  export RESTIC_PASSWORD=$(skep backup-target password shop_data --recovery-key-file recovery.key)
+  restic --repo /mnt/backups/shop_data snapshots")]
+    Password {
+        /// Name of the volume, or _swarm for the swarm's state
+        #[arg(add = complete::volumes())]
+        volume: String,
+        /// File with the target's recovery key
+        #[arg(long, value_name = "FILE")]
+        recovery_key_file: PathBuf,
+    },
+}
+
+#[derive(Args)]
+pub struct SetArgs {
+    #[arg(help = "/FOLDER, s3:https://HOST[:PORT]/BUCKET[/PREFIX] or sftp://USER@HOST[:PORT]/PATH")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    url: String,
+    /// Schedule for all volumes without the label skep.backup: '30 2 * * *' (UTC), @daily, '@every 6h' or off
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    schedule: Option<String>,
+    /// Retention for all volumes without the label skep.backup.keep [default: last=10,daily=7,weekly=4,monthly=6]
+    #[arg(long, value_name = "COUNTS", value_parser = NonEmptyStringValueParser::new())]
+    keep: Option<String>,
+    /// File with the recovery key of a target that has backups already
+    #[arg(long, value_name = "FILE")]
+    recovery_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+pub(crate) async fn run(daemon: &Daemon, command: TargetCommand) -> anyhow::Result<()> {
+    match command {
+        TargetCommand::Set(arguments) => set(&Api::of(daemon)?, *arguments).await,
+        TargetCommand::Inspect(format) => {
+            let target: TargetRow = Api::of(daemon)?.get(TARGET).await?;
+            format.report(&target, || writeln!(io::stdout(), "{}", words::target(&target).join("\n")))
+        }
+        TargetCommand::Rm(consent) => remove(&Api::of(daemon)?, &consent).await,
+        TargetCommand::Password { volume, recovery_key_file } => {
+            check_word("volume name", &volume, "._-")?;
+            println!("{}", read_recovery_key(&recovery_key_file)?.restic_password(&volume).expose());
+            Ok(())
+        }
+    }
+}
+
+async fn set(api: &Api, arguments: SetArgs) -> anyhow::Result<()> {
+    let given_key = arguments.recovery_key_file.as_deref().map(read_recovery_key).transpose()?;
+    let request = SetTargetRequest {
+        access: arguments.credentials.read(&arguments.url)?,
+        url: arguments.url,
+        schedule: arguments.schedule.unwrap_or_default(),
+        keep: arguments.keep.unwrap_or_default(),
+        recovery_key: given_key.map(|key| key.printable().expose().to_owned()).unwrap_or_default(),
+    };
+    let TargetSet { recovery_key, warnings } = api.call_patiently("PUT", TARGET, &request).await?;
+    eprintln!("The backup target is set.");
+    consent::explain(&warnings);
+    if recovery_key.is_empty() {
+        return Ok(());
+    }
+    let key = plain(&recovery_key);
+    // The daemon never sends the key again, so it must reach the user even if the output's disk is full.
+    writeln!(io::stdout(), "{key}").with_context(|| format!("cannot write the recovery key {key}: copy it from here"))
+}
+
+async fn remove(api: &Api, consent: &Consent) -> anyhow::Result<()> {
+    let path = if consent.force { TARGET.to_owned() } else { format!("{TARGET}?dryRun=1") };
+    let effect: Effect = api.call_patiently("DELETE", &path, &()).await?;
+    consent::explain(&effect.consequences);
+    if !consent.force {
+        consent::ask()?;
+        api.call_patiently::<Effect>("DELETE", TARGET, &()).await?;
+    }
+    println!("The backup target is removed.");
+    Ok(())
+}

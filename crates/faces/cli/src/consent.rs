@@ -1,0 +1,29 @@
+//! The question before a change that gives data up.
+
+use std::io::{self, IsTerminal};
+
+use anyhow::ensure;
+use clap::Args;
+use skep_model::text::plain;
+
+#[derive(Args)]
+pub struct Consent {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) force: bool,
+}
+
+/// Prints the daemon's sentences on standard error.
+pub(crate) fn explain(sentences: &[String]) {
+    sentences.iter().for_each(|sentence| eprintln!("{}", plain(sentence)));
+}
+
+/// Fails unless the user answers yes.
+pub(crate) fn ask() -> anyhow::Result<()> {
+    ensure!(io::stdin().is_terminal(), "nothing was changed, because there is no terminal to ask on: use --force");
+    eprint!("Continue? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! `skep volume backup`, `snapshots` and `restore`.
+
+use anyhow::ensure;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+use skep_api::backup::{BackupRequest, RestoreRequest, RunStarted, SnapshotList};
+
+use super::runs::{self, RUNS};
+use super::words::ListedSnapshot;
+use crate::api::{Api, snapshots_path};
+use crate::complete;
+use crate::consent::{self, Consent};
+use crate::format::List;
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("choice").required(true).args(["volumes", "stack", "all"])))]
+pub struct BackupArgs {
+    /// Names of volumes, or _swarm for the swarm's state
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+    volumes: Vec<String>,
+    /// Back up the volumes of this stack
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    stack: Option<String>,
+    /// Back up all volumes that have a home
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+#[derive(Args)]
+pub struct SnapshotsArgs {
+    /// Names of volumes, or _swarm for the swarm's state [default: all in the target]
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+    volumes: Vec<String>,
+    /// List the snapshots of this stack's volumes
+    #[arg(long, conflicts_with = "volumes", value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    stack: Option<String>,
+    #[command(flatten)]
+    list: List,
+}
+
+// No value may be empty: `--as "$UNSET"` would restore in place.
+#[derive(Args)]
+#[command(group(ArgGroup::new("choice").required(true).args(["volume", "stack", "all"])))]
+pub struct RestoreArgs {
+    /// Name of the volume that was backed up
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+    volume: Option<String>,
+    /// Restore the volumes of this stack
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::stacks())]
+    stack: Option<String>,
+    /// Restore all volumes in the target
+    #[arg(long)]
+    all: bool,
+    /// Id from `skep volume snapshots`; with --stack or --all it chooses the moment [default: the newest]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new(), add = complete::snapshots())]
+    snapshot: Option<String>,
+    /// Make a new volume with this name, and leave the present data alone
+    #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["stack", "all"])]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    new_name: Option<String>,
+    /// Node that gets the data [default: the home if it is up, or else a node that can run the services]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), add = complete::nodes())]
+    node: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+#[derive(Args)]
+struct Waiting {
+    /// Print the id of the run and return at once; `skep volume inspect` shows its progress
+    #[arg(short, long)]
+    detach: bool,
+    /// Show no progress
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Waiting {
+    async fn finish(&self, api: &Api, run_id: &str) -> anyhow::Result<()> {
+        if self.detach {
+            println!("{}", skep_model::text::plain(run_id));
+            return Ok(());
+        }
+        let run = runs::follow(api, run_id, self.quiet).await?;
+        runs::results(&run).iter().for_each(|line| println!("{line}"));
+        runs::check(&run)
+    }
+}
+
+pub(crate) async fn request_backup(api: &Api, request: &BackupRequest) -> anyhow::Result<RunStarted> {
+    api.call_patiently("POST", RUNS, request).await
+}
+
+pub(crate) async fn request_restore(api: &Api, request: &RestoreRequest) -> anyhow::Result<RunStarted> {
+    api.call_patiently("POST", &format!("{RUNS}/restore"), request).await
+}
+
+pub(crate) async fn snapshots(api: &Api, volumes: &[String], stack: Option<&str>) -> anyhow::Result<SnapshotList> {
+    api.call_patiently("GET", &snapshots_path(volumes, stack), &()).await
+}
+
+pub(super) async fn back_up(api: &Api, arguments: BackupArgs) -> anyhow::Result<()> {
+    let BackupArgs { volumes, stack, all, waiting } = arguments;
+    let started = request_backup(api, &BackupRequest { volumes, stack: stack.unwrap_or_default(), all }).await?;
+    consent::explain(&started.consequences);
+    waiting.finish(api, &started.run_id).await
+}
+
+pub(super) async fn list(api: &Api, arguments: SnapshotsArgs) -> anyhow::Result<()> {
+    let found = snapshots(api, &arguments.volumes, arguments.stack.as_deref()).await?;
+    let columns = ["ID", "Volume", "Time", "Age", "Consistency", "Size", "Files", "Host"];
+    arguments.list.print(&columns, found.snapshots.iter().map(ListedSnapshot::from))?;
+    ensure!(found.problems.is_empty(), found.problems.join("\n"));
+    Ok(())
+}
+
+pub(super) async fn restore(api: &Api, arguments: RestoreArgs) -> anyhow::Result<()> {
+    let request = RestoreRequest {
+        volume: arguments.volume.unwrap_or_default(),
+        stack: arguments.stack.unwrap_or_default(),
+        all: arguments.all,
+        snapshot: arguments.snapshot.unwrap_or_default(),
+        new_name: arguments.new_name.unwrap_or_default(),
+        node: arguments.node.unwrap_or_default(),
+        dry_run: !arguments.consent.force,
+        plan: String::new(),
+    };
+    let mut started = request_restore(api, &request).await?;
+    consent::explain(&started.consequences);
+    if request.dry_run {
+        consent::ask()?;
+        started = request_restore(api, &RestoreRequest { dry_run: false, plan: started.plan, ..request }).await?;
+    }
+    arguments.waiting.finish(api, &started.run_id).await
+}

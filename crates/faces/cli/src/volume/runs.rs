@@ -1,0 +1,82 @@
+//! Follows a backup or a restore until it has ended, and reads its result.
+
+use anyhow::{Context, bail};
+use skep_model::backup::SWARM_STATE;
+use skep_model::overview::{JobRow, RunRow};
+use skep_model::text::plain;
+
+use super::progress::{Display, Poller, Step};
+use crate::api::{Api, escaped};
+
+pub(super) const RUNS: &str = "/skep/backup-runs";
+
+/// Returns the run once it has ended, well or not.
+pub(crate) async fn follow(api: &Api, id: &str, quiet: bool) -> anyhow::Result<RunRow> {
+    let mut poller = Poller::new(api, format!("{RUNS}/{}", escaped(id)));
+    let mut display = Display::new(quiet);
+    loop {
+        let lost = "cannot follow the run, which may still be under way: see `skep volume inspect`";
+        let run: RunRow = poller.next().await.context(lost)?;
+        if !run.ended_at.is_empty() {
+            return Ok(run);
+        }
+        let unfinished = run.jobs.iter().filter(|job| !matches!(job.state.as_str(), "done" | "failed"));
+        display.show(&Vec::from_iter(unfinished.map(step)));
+    }
+}
+
+fn subject(job: &JobRow) -> &str {
+    if job.volume == SWARM_STATE { "the swarm's state" } else { &job.volume }
+}
+
+fn step(job: &JobRow) -> Step {
+    Step {
+        phase: format!("{} {}", job.volume, job.state),
+        text: format!("{}: {}", subject(job), job.progress),
+        done_bytes: job.done_bytes,
+        total_bytes: job.total_bytes.unwrap_or(0),
+    }
+}
+
+/// Returns a line for each volume that has succeeded.
+pub(crate) fn results(run: &RunRow) -> Vec<String> {
+    run.jobs.iter().filter(|job| job.state == "done").map(|job| plain(&step(job).text)).collect()
+}
+
+/// Fails unless every volume has succeeded.
+pub(crate) fn check(run: &RunRow) -> anyhow::Result<()> {
+    let failed = run.jobs.iter().filter(|job| job.state == "failed");
+    let reasons = failed.map(|job| plain(&format!("the {} of {} failed: {}", run.kind, subject(job), job.error)));
+    let reasons = Vec::from_iter(reasons);
+    match run.state.as_str() {
+        "done" => Ok(()),
+        "cancelled" => bail!("the {} was cancelled", run.kind),
+        state if reasons.is_empty() => bail!("the {} has ended in the state {state}", run.kind),
+        _ => bail!(reasons.join("\n")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_succeeds_only_if_every_volume_does() {
+        let job = |volume: &str, state: &str, text: &str| JobRow {
+            volume: volume.into(),
+            state: state.into(),
+            progress: text.into(),
+            error: text.into(),
+            ..JobRow::default()
+        };
+        let jobs = vec![job("data", "done", "saved"), job("log", "failed", "the hook\nsaid \x1b[2Jno")];
+        let mut run = RunRow { kind: "backup".into(), state: "failed".into(), jobs, ..RunRow::default() };
+        assert_eq!(results(&run), ["data: saved"]);
+        assert_eq!(check(&run).unwrap_err().to_string(), "the backup of log failed: the hook said no");
+        run.jobs.pop();
+        for (state, is_success) in [("done", true), ("cancelled", false), ("of a newer release", false)] {
+            run.state = state.into();
+            assert_eq!(check(&run).is_ok(), is_success, "{state}");
+        }
+    }
+}
