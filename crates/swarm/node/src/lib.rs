@@ -31,6 +31,7 @@ pub mod audit;
 mod backup;
 mod state;
 
+mod backups;
 mod disk;
 mod disk_report;
 mod sandboxes;

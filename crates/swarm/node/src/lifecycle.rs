@@ -24,6 +24,7 @@ use skep_net::Net;
 use crate::address;
 use crate::agent_loop::{EngineExecutor, Executor};
 use crate::audit::AuditLog;
+use crate::backups::Backups;
 use crate::config::NodeConfig;
 use crate::disk::DiskKeeper;
 use crate::events::EventLog;
@@ -40,6 +41,7 @@ use crate::volumes::Volumes;
 pub(crate) struct Host {
     pub(crate) sharing: Arc<Sharing>,
     pub(crate) proxy: Arc<HostProxy>,
+    pub(crate) backups: Backups,
     volumes: Volumes,
     engine: Engine,
     sandboxes: NetSandboxes,
@@ -93,7 +95,8 @@ impl Inner {
         let proxy = executor.proxy.clone();
         let sharing = Sharing::new(engine.images().clone(), builder);
         let volumes = Volumes::new(engine.clone(), executor.clone(), sharing.clone());
-        let host = Host { sharing, proxy, volumes, engine, sandboxes: sandboxes.clone() };
+        let backups = Backups::new(engine.clone(), config.hostname.clone());
+        let host = Host { sharing, proxy, backups, volumes, engine, sandboxes: sandboxes.clone() };
         let inner = Self::start_with(config, executor, Some(host)).await?;
         sandboxes.serve(&(inner.clone() as _));
         disk.start(&(inner.clone() as _));
@@ -269,6 +272,7 @@ impl Inner {
         if let Some(host) = &self.host {
             host.sandboxes.keep_attachments(&member);
             host.volumes.keep(&member);
+            host.backups.follow(&member);
         }
         member
     }

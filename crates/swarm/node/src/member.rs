@@ -11,6 +11,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use skep_agent::backups::JobStates;
 use skep_agent::role::{ManagerState, RETRY as ROLE_RETRY, RoleAction, RoleState};
 use skep_cluster::ca::CertificateFiles;
 use skep_cluster::gossip::Gossip;
@@ -58,6 +59,7 @@ pub(crate) struct Member {
     executor: Arc<dyn Executor>,
     assignments: watch::Sender<Option<Assignments>>,
     volume_report: watch::Sender<VolumeReport>,
+    job_states: watch::Sender<JobStates>,
     events: Arc<EventLog>,
     gossip: Gossip,
     cancel: CancellationToken,
@@ -181,6 +183,7 @@ impl Member {
             executor,
             assignments,
             volume_report,
+            job_states: watch::Sender::default(),
             events,
             gossip,
             cancel: cancel.clone(),
@@ -206,6 +209,11 @@ impl Member {
     /// The session sends each new value to the leader.
     pub(crate) fn volume_report(&self) -> &watch::Sender<VolumeReport> {
         &self.volume_report
+    }
+
+    /// States of this host's backups and restores, which become a part of the volumes' report.
+    pub(crate) fn job_states(&self) -> &watch::Sender<JobStates> {
+        &self.job_states
     }
 
     pub(crate) fn tls(&self) -> &LiveTls {

@@ -106,12 +106,13 @@ impl StateFiles {
         })
     }
 
-    /// Saves the assignments without secrets, configs, network keys and registry credentials: a worker never writes
-    /// those to disk unencrypted.
+    /// Saves the assignments without secrets, configs, network keys, and the credentials of registries and backups: a
+    /// worker never writes those to disk unencrypted.
     pub(crate) fn save_assignments(&self, facts: Option<&Facts>, set: &AssignmentSet) -> Result<()> {
         let mut set = set.clone();
         set.secrets.clear();
         set.configs.clear();
+        set.runs.clear();
         for network in set.networks.values_mut() {
             network.keys = None;
         }
@@ -121,7 +122,7 @@ impl StateFiles {
             }
         }
         for order in set.volumes.values_mut() {
-            if let Duty::Fetch { images, .. } = &mut order.duty {
+            if let Duty::Fetch { images, .. } | Duty::Standby { images, .. } = &mut order.duty {
                 images.clear();
             }
         }
@@ -163,6 +164,7 @@ impl StateFiles {
 
 #[cfg(test)]
 mod tests {
+    use skep_model::backup::{Credential, Details, Job, JobOrder, RunOrder, Stage, Target};
     use skep_model::network::{Network, NetworkKeys, NetworkSpec};
     use skep_model::secret::SecretBytes;
     use skep_model::{NetworkId, Timestamp};
@@ -203,5 +205,19 @@ mod tests {
         assert!(!bytes.windows(8).any(|part| part == &secret.0[..8]));
         assert_eq!(files.load_assignments().set.networks[&id].keys, None);
         assert!(!format!("{set:?}").contains(&format!("{:?}", &secret.0[..4])[1..14]));
+    }
+
+    #[test]
+    fn passwords_of_backups_are_neither_on_disk_nor_in_what_is_printed() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = StateFiles::new(folder.path());
+        let password = "a password that is on no worker's disk";
+        let job = Job::SaveState { details: Details::default() };
+        let jobs = [("_swarm".to_owned(), JobOrder { job, password: Credential::new(password), may_begin: true })];
+        let order = RunOrder { target: Target::Folder("/backups".into()), stage: Stage::Preparing, jobs: jobs.into() };
+        let set = AssignmentSet { runs: [("run".to_owned(), order)].into(), ..AssignmentSet::default() };
+        files.save_assignments(None, &set).unwrap();
+        assert!(!String::from_utf8_lossy(&fs::read(files.assignments_path()).unwrap()).contains(password));
+        assert!(!format!("{set:?}").contains(password));
     }
 }

@@ -4,6 +4,7 @@
 //! There is one file for reading each kind of object. Every user's write goes through [`Node::write`], which returns
 //! when the write is committed and applied on this manager, so that the next read of [`Node::view`] has it.
 
+mod backups;
 mod dashboard;
 mod doctor;
 mod door;

@@ -35,7 +35,7 @@ impl Node {
     /// Returns the parts of a backup with every write that was acknowledged before the call.
     #[boxed]
     pub async fn swarm_backup(&self, key: BackupKey) -> Result<Box<dyn Iterator<Item = Vec<u8>> + Send>> {
-        let parts: Box<dyn Iterator<Item = Vec<u8>> + Send> = Box::new(self.inner.backup(key).await?);
+        let parts: Box<dyn Iterator<Item = Vec<u8>> + Send> = Box::new(self.inner.manager()?.backup(key).await?);
         Ok(parts)
     }
 

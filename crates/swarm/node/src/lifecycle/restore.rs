@@ -1,4 +1,4 @@
-//! `skep swarm backup` and `restore`: saves the state of a running manager, and restores it as a swarm of one manager.
+//! `skep swarm restore`: restores a backup of a swarm's state as a swarm of one manager.
 //!
 //! The restored state is built in `swarm.restoring` and replaces `swarm/` by a rename. The previous state stays in
 //! `swarm.replaced` until the restored manager leads, and comes back if it does not. After a crash in between, the next
@@ -14,12 +14,11 @@ use skep_cluster::{NodeError, Result};
 use skep_model::NodeId;
 use skep_model::error::RpcCode;
 use skep_model::node::Role;
-use skep_store::{Batch, View};
+use skep_store::View;
 
 use super::{Inner, Membership, new_raft_id};
 use crate::address;
-use crate::backup::{self, BackupKey};
-use crate::clock::now;
+use crate::backup;
 use crate::config::RestoreRequest;
 use crate::state::{SavedState, StateFiles};
 
@@ -31,16 +30,6 @@ impl Inner {
     /// Directory of the replaced state, kept until the restored one works.
     fn replaced(&self) -> PathBuf {
         self.beside("replaced")
-    }
-
-    /// Returns the parts of a backup with every write that was acknowledged before the call.
-    pub(crate) async fn backup(&self, key: BackupKey) -> Result<impl Iterator<Item = Vec<u8>> + Send + use<>> {
-        let manager = self.manager()?;
-        // An empty write: once this manager has applied it, its view has every write that was acknowledged before.
-        manager.propose(Batch::new(now(), Vec::new())).await?;
-        let view = manager.view();
-        let sealed = tokio::task::spawn_blocking(move || backup::seal(&view, &key, now()));
-        sealed.await.map_err(|error| NodeError::Internal(error.to_string()))?
     }
 
     pub(crate) async fn restore(self: &Arc<Self>, request: RestoreRequest, file: Vec<u8>) -> Result<NodeId> {

@@ -8,6 +8,7 @@
 
 mod access;
 mod attach;
+mod backup;
 mod calls;
 mod dispatcher;
 mod formats;

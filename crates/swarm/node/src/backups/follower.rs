@@ -1,0 +1,178 @@
+//! The loop that follows the leader's orders about runs: takes the steps of `agent::backups`, and publishes the states.
+//!
+//! Tasks are frozen while the leader waits for a state, so the loop waits for nothing but its inputs. Each job and each
+//! freeze is a task of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_agent::backups::{Event, Jobs, Orders, Step};
+use skep_engine::Engine;
+use skep_model::Timestamp;
+use skep_model::backup::RunOrder;
+use skep_model::error::sentence;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::job::Work;
+use super::process::{Cue, Processes, Reporter};
+use crate::hostname::Hostname;
+use crate::member::Member;
+
+/// The way to a job's task. Dropping it cancels the job.
+struct Running {
+    cues: mpsc::UnboundedSender<Cue>,
+    _cancels: DropGuard,
+}
+
+pub(super) struct Follower {
+    member: Arc<Member>,
+    engine: Engine,
+    hostname: Hostname,
+    turns: Arc<Semaphore>,
+    jobs: Jobs,
+    /// The jobs that have not ended, by run and volume.
+    running: BTreeMap<(String, String), Running>,
+    /// Dropping a run's entry ends its freeze.
+    freezes: BTreeMap<String, DropGuard>,
+    /// Events with the name of their run. A job sends about four a second.
+    events: mpsc::UnboundedReceiver<(String, Event)>,
+    event_sender: mpsc::UnboundedSender<(String, Event)>,
+}
+
+impl Follower {
+    pub(super) fn new(member: Arc<Member>, engine: Engine, hostname: Hostname, turns: Arc<Semaphore>) -> Self {
+        let (event_sender, events) = mpsc::unbounded_channel();
+        Self {
+            member,
+            engine,
+            hostname,
+            turns,
+            jobs: Jobs::default(),
+            running: BTreeMap::new(),
+            freezes: BTreeMap::new(),
+            events,
+            event_sender,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let began = Instant::now();
+        let mut assignments = self.member.assignments();
+        let mut orders = Orders::new();
+        assignments.mark_changed();
+        loop {
+            let wakes_at = self.jobs.wakes_at();
+            tokio::select! {
+                biased;
+                Ok(()) = assignments.changed() => {
+                    let assignments = assignments.borrow_and_update();
+                    if let Some(fresh) = assignments.as_ref().filter(|assignments| assignments.fresh)
+                        && fresh.set.runs != orders
+                    {
+                        orders.clone_from(&fresh.set.runs);
+                    }
+                }
+                Some((run, event)) = self.events.recv() => self.note(run, event, began.elapsed()),
+                () = tokio::time::sleep_until(began + wakes_at.unwrap_or_default()), if wakes_at.is_some() => {}
+            }
+            while let Some((run, step)) = self.jobs.next_step(&orders, began.elapsed()) {
+                self.take(step, orders.get(&run), run);
+            }
+            if let Some(states) = self.jobs.report(began.elapsed()) {
+                self.member.job_states().send_replace(states);
+            }
+        }
+    }
+
+    fn note(&mut self, run: String, event: Event, now: Duration) {
+        match &event {
+            Event::Ended(volume, result) => match (self.running.remove(&(run.clone(), volume.clone())), result) {
+                (None, _) => return,
+                (Some(_), Ok(_)) => tracing::info!(run, volume, "a backup job is done"),
+                (Some(_), Err(error)) => tracing::warn!(run, volume, error, "a backup job failed"),
+            },
+            Event::Frozen(Err(error)) | Event::Thawed(Err(error)) => {
+                tracing::warn!(run, error, "cannot pause tasks for a backup");
+                self.freezes.remove(&run);
+            }
+            Event::Thawed(Ok(pause)) => tracing::info!(run, ?pause, "paused tasks for a backup"),
+            Event::Progress(..) | Event::Prepared(_) | Event::Frozen(Ok(())) | Event::Captured(_) => {}
+        }
+        self.jobs.note(&run, event, now);
+    }
+
+    fn take(&mut self, step: Step, order: Option<&RunOrder>, run: String) {
+        tracing::debug!(run, ?step, "next step of a backup run");
+        match step {
+            Step::Begin(volume) => self.start(run, volume, order, crate::clock::now()),
+            Step::Release { volume, moment } => self.start(run, volume, order, moment),
+            Step::Freeze { volumes, max_pause } => {
+                let thaw = CancellationToken::new();
+                tokio::spawn(freeze(self.engine.clone(), volumes, max_pause, thaw.clone(), self.reporter(&run)));
+                self.freezes.insert(run, thaw.drop_guard());
+            }
+            Step::Thaw => drop(self.freezes.remove(&run)),
+            Step::Capture { volume, moment } => self.cue(run, volume, Cue::Capture(moment)),
+            Step::Store(volume) => self.cue(run, volume, Cue::Store),
+            Step::Cancel(volume) => {
+                tracing::info!(run, volume, "cancelling a backup job");
+                self.running.remove(&(run, volume));
+            }
+        }
+    }
+
+    fn start(&mut self, run: String, volume: String, order: Option<&RunOrder>, moment: Timestamp) {
+        let Some((order, ordered)) = order.and_then(|order| Some((order, order.jobs.get(&volume)?))) else { return };
+        let cancel = CancellationToken::new();
+        let (cues, cue_receiver) = mpsc::unbounded_channel();
+        let work = Work {
+            processes: Processes {
+                program: self.engine.config().supervisor_exe.clone(),
+                target: order.target.clone(),
+                volume: volume.clone(),
+                turns: self.turns.clone(),
+                reporter: self.reporter(&run),
+                cancel: cancel.clone(),
+            },
+            member: Arc::downgrade(&self.member),
+            engine: self.engine.clone(),
+            hostname: self.hostname.get(),
+            order: ordered.clone(),
+            moment,
+        };
+        // A cancelled job outlives the loop until its process has ended, so that its files are removed after that.
+        tokio::spawn(Box::pin(work.run(cue_receiver)));
+        self.running.insert((run, volume), Running { cues, _cancels: cancel.drop_guard() });
+    }
+
+    /// A job that has ended ignores the cue.
+    fn cue(&self, run: String, volume: String, cue: Cue) {
+        if let Some(running) = self.running.get(&(run, volume)) {
+            let _ = running.cues.send(cue);
+        }
+    }
+
+    fn reporter(&self, run: &str) -> Reporter {
+        Reporter { run: run.to_owned(), events: self.event_sender.clone() }
+    }
+}
+
+/// Keeps the writers of the volumes frozen until `thaw` is cancelled.
+async fn freeze(engine: Engine, volumes: Vec<String>, max_pause: Duration, thaw: CancellationToken, to: Reporter) {
+    let Some(frozen) = thaw.run_until_cancelled(engine.freeze(volumes.into_iter().collect(), max_pause)).await else {
+        return;
+    };
+    let frozen = match frozen {
+        Ok(frozen) => frozen,
+        Err(error) => return to.send(Event::Frozen(Err(sentence(&error)))),
+    };
+    to.send(Event::Frozen(Ok(())));
+    let thawed = match thaw.run_until_cancelled(frozen.failed()).await {
+        Some(error) => Err(error),
+        None => frozen.thaw().await,
+    };
+    to.send(Event::Thawed(thawed.map_err(|error| sentence(&error))));
+}

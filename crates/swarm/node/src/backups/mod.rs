@@ -1,0 +1,47 @@
+//! This host's side of backups and restores (ADR 0030). `agent::backups` decides the steps, child processes move the
+//! data, and the engine freezes the writers.
+//!
+//! ```text
+//! assignments --orders--> follower --steps--> job --> child process --> target
+//!                           |  +------------> engine's freeze
+//!                           +--states--> the volumes' keeper --> report --> session
+//! ```
+//!
+//! Read first: `follower`, then `job`. `queries` reads a target for a user, outside any run.
+
+mod follower;
+mod job;
+mod process;
+mod queries;
+
+use std::sync::Arc;
+
+use skep_engine::Engine;
+use tokio::sync::Semaphore;
+
+use self::follower::Follower;
+use self::queries::Queries;
+use crate::hostname::Hostname;
+use crate::member::Member;
+
+/// Jobs that read, compress or upload at once. Each may take 200 MiB of memory.
+const TURNS: usize = 3;
+
+pub(crate) struct Backups {
+    engine: Engine,
+    hostname: Hostname,
+    turns: Arc<Semaphore>,
+    pub(crate) queries: Queries,
+}
+
+impl Backups {
+    pub(crate) fn new(engine: Engine, hostname: Hostname) -> Self {
+        Self { queries: Queries::new(engine.clone()), engine, hostname, turns: Arc::new(Semaphore::new(TURNS)) }
+    }
+
+    /// Carries out the member's orders until it stops, which cancels its jobs and ends their freezes.
+    pub(crate) fn follow(&self, member: &Arc<Member>) {
+        let follower = Follower::new(member.clone(), self.engine.clone(), self.hostname.clone(), self.turns.clone());
+        member.spawn(Box::pin(follower.run()));
+    }
+}

@@ -1,0 +1,142 @@
+//! Short jobs for a user who waits: tries a target, lists its snapshots, and fetches the swarm's state from it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use skep_access::{Listing, TargetContent};
+use skep_backup::{Action, ErrorKind, Job, Outcome, Repository};
+use skep_cluster::{NodeError, Result};
+use skep_engine::Engine;
+use skep_model::backup::{RecoveryKey, SWARM_STATE, SWARM_STATE_FILE, Snapshot, Target};
+use skep_model::error::sentence;
+use skep_os::blocking;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::process::UNEXPECTED;
+use crate::backup::BackupKey;
+
+/// Processes that answer queries at once. They have turns of their own, so that no query waits for a long backup.
+const TURNS: usize = 4;
+/// Time limit of a query, with its wait for a turn.
+const QUERY_TIME: Duration = Duration::from_secs(60);
+const FETCH_TIME: Duration = Duration::from_mins(10);
+/// Limit of the swarm's state, which is held in memory. An uploaded backup file has the same.
+const MAX_STATE_BYTES: u64 = 1 << 30;
+
+type Repositories = BTreeMap<String, skep_backup::Result<skep_backup::Listing>>;
+
+pub(crate) struct Queries {
+    engine: Engine,
+    turns: Semaphore,
+}
+
+impl Queries {
+    pub(super) fn new(engine: Engine) -> Self {
+        Self { engine, turns: Semaphore::new(TURNS) }
+    }
+
+    pub(crate) async fn probe(&self, target: Target, key: &RecoveryKey) -> Result<TargetContent> {
+        match self.ask(target, Action::Init { repository: Repository::new(key, SWARM_STATE) }, QUERY_TIME).await {
+            Ok(Outcome::Initialized { was_created: true }) => Ok(TargetContent::New),
+            Ok(Outcome::Initialized { was_created: false }) => Ok(TargetContent::HasBackups),
+            Ok(_) => Err(NodeError::Internal(UNEXPECTED.to_owned())),
+            Err(error) if error.kind == ErrorKind::WrongKey => Ok(TargetContent::HasOtherKey),
+            Err(error) => Err(node_error(error)),
+        }
+    }
+
+    pub(crate) async fn catalog(&self, target: Target, key: RecoveryKey, names: Vec<String>) -> Result<Vec<Listing>> {
+        let found = self.repositories(target.clone(), key.clone(), names).await?;
+        // A disk that is not mounted must not look like a target without backups.
+        if found.values().all(is_missing) {
+            self.snapshots_of_state(target, key).await?;
+        }
+        Ok(found.into_iter().map(|(name, result)| listing(name, result)).collect())
+    }
+
+    pub(crate) async fn fetch_state(
+        &self,
+        target: Target,
+        key: RecoveryKey,
+        snapshot: Option<String>,
+    ) -> Result<(Vec<u8>, BackupKey)> {
+        let repository = Repository::new(&key, SWARM_STATE);
+        let passphrase = repository.password.expose().to_owned();
+        let snapshot = match snapshot {
+            Some(id) => id,
+            None => self.snapshots_of_state(target.clone(), key).await?.pop().map(|newest| newest.id).ok_or_else(|| {
+                NodeError::BadRequest(format!(
+                    "{target} has no snapshot of a swarm's state; create a swarm, set this target with its recovery \
+                     key, and restore the volumes"
+                ))
+            })?,
+        };
+        let store = self.engine.volumes().clone();
+        let scratch = blocking(move || store.scratch_folder()).await;
+        let scratch = scratch.map_err(|error| NodeError::Internal(sentence(&error)))?;
+        self.ask(target, Action::Restore { repository, snapshot, folder: scratch.data() }, FETCH_TIME)
+            .await
+            .map_err(node_error)?;
+        let file = blocking(move || read_state(&scratch.data().join(SWARM_STATE_FILE))).await?;
+        Ok((file, BackupKey { passphrase, ..BackupKey::default() }))
+    }
+
+    async fn snapshots_of_state(&self, target: Target, key: RecoveryKey) -> Result<Vec<Snapshot>> {
+        let mut found = self.repositories(target, key, vec![SWARM_STATE.to_owned()]).await?;
+        let state = found.remove(SWARM_STATE).ok_or_else(|| NodeError::Internal(UNEXPECTED.to_owned()))?;
+        state.map(|listing| listing.snapshots).map_err(node_error)
+    }
+
+    async fn repositories(&self, target: Target, key: RecoveryKey, names: Vec<String>) -> Result<Repositories> {
+        match self.ask(target, Action::Catalog { key, names }, QUERY_TIME).await.map_err(node_error)? {
+            Outcome::Catalog { repositories } => Ok(repositories),
+            _ => Err(NodeError::Internal(UNEXPECTED.to_owned())),
+        }
+    }
+
+    /// The process is cancelled after `limit`, and if the caller goes away.
+    async fn ask(&self, target: Target, action: Action, limit: Duration) -> skep_backup::Result<Outcome> {
+        let job = Job { target, action };
+        let answer = async {
+            let _turn = self.turns.acquire().await;
+            skep_backup::perform(&self.engine.config().supervisor_exe, &job).await
+        };
+        timeout(limit, answer).await.unwrap_or_else(|_| {
+            let (target, seconds) = (&job.target, limit.as_secs());
+            let message = format!("{target} did not answer within {seconds} s: check that this host reaches it");
+            Err(skep_backup::Error { kind: ErrorKind::Unavailable, message })
+        })
+    }
+}
+
+fn listing(name: String, result: skep_backup::Result<skep_backup::Listing>) -> Listing {
+    match result {
+        Ok(skep_backup::Listing { snapshots, damaged }) => Listing { name, snapshots, damaged, problem: None },
+        Err(error) if error.kind == ErrorKind::NoRepository => Listing { name, ..Listing::default() },
+        Err(error) => Listing { name, problem: Some(error.message), ..Listing::default() },
+    }
+}
+
+fn is_missing(result: &skep_backup::Result<skep_backup::Listing>) -> bool {
+    result.as_ref().is_err_and(|error| error.kind == ErrorKind::NoRepository)
+}
+
+/// The user can mend all errors but those of skep or of this host.
+fn node_error(error: skep_backup::Error) -> NodeError {
+    match error.kind {
+        ErrorKind::Internal | ErrorKind::Destination => NodeError::Internal(error.message),
+        _ => NodeError::BadRequest(error.message),
+    }
+}
+
+/// Reads only a regular file, since the snapshot may be anybody's.
+fn read_state(path: &Path) -> Result<Vec<u8>> {
+    if !std::fs::symlink_metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_STATE_BYTES) {
+        return Err(NodeError::BadRequest(format!(
+            "cannot restore: the snapshot has no file {SWARM_STATE_FILE} of at most 1 GiB; choose one that skep made"
+        )));
+    }
+    std::fs::read(path).map_err(NodeError::file("read", path))
+}
