@@ -67,7 +67,44 @@ interface VolumeRow {
   Copies: CopyRow[];
   Moving: { To: string; DoneBytes: number; TotalBytes: number; Progress: string } | null;
   Failure: { At: string; Reason: string; RetryAt: string } | null;
+  Backup: BackupRow | null;
+  Job: JobRow | null;
+  Standby: StandbyRow | null;
+  Failover: { Summary: string } | null;
 }
+
+interface StandbyRow extends Record<"State" | "Summary" | "Node" | "NodeID" | "Moment", string> {
+  Failing: boolean;
+  Usable: boolean;
+  EverySeconds: number;
+  Bytes: number | null;
+  PauseSeconds: number | null;
+  Group: string[];
+}
+
+interface TargetRow extends Record<"URL" | "Kind" | "Region" | "HostKey" | "Schedule" | "Keep", string> {
+  VirtualHost: boolean;
+  SwarmState: BackupRow;
+  Job: JobRow | null;
+}
+
+interface BackupRow extends Record<"State" | "Summary" | "Schedule" | "NextDue" | "TriedAt", string> {
+  Failing: boolean;
+  LastGood: SnapshotRow | null;
+  Failure: FailedBackup | null;
+  UpkeepFailure: FailedBackup | null;
+}
+
+type FailedBackup = { At: string; Reason: string; Attempts: number; RetryAt: string };
+type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency", string> & {
+  Files: number;
+  Bytes: number;
+};
+type RunRow = { ID: string; CreatedAt: string; Jobs: JobRow[] };
+type JobRow = Record<"Kind" | "Volume" | "State" | "Progress", string> & {
+  DoneBytes: number;
+  TotalBytes: number | null;
+};
 
 /** A title, the value for sorting, filtering and CSV, and what is shown if that differs. */
 type Column<T> = [string, (row: T) => string | number, ((row: T) => Content)?];

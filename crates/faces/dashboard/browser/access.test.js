@@ -37,6 +37,10 @@ test("buttons follow the role at once, and a new password ends the session", asy
   await follow("shop_db");
   await follow("Terminal");
   await sees("/ #", ".xterm-rows");
+  sh("mkdir target; skep backup-target set $PWD/target");
+  await open("Backups");
+  await sees("There are no recent runs");
+  assert.deepEqual(await page.locator("main button").allInnerTexts(), ["Back up all"]);
   await open("Profile");
   await press("Change your password");
   await confirm({ Current: "correct-horse", New: "battery-staple" });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { page, sh, signIn } from "./browser.js";
-import { confirm, follow, look, open, press, sees, soon, test } from "./harness.js";
+import { CREATE, confirm, follow, look, MARKUP, open, press, sees, soon, test } from "./harness.js";
 
 await signIn();
 
@@ -149,4 +149,38 @@ test("nodes are drained and promoted, and the audit log says by whom", async () 
   for (const row of [/account ada.*node.updatenode3/, /account ada.*PUT .*shop_data/, /token.create.*node3/])
     await sees(row, "tr");
   await look("audit");
+});
+
+test("a target is set, and a volume is backed up to it and restored", async () => {
+  const folder = `${sh("mkdir target; pwd")}/target`;
+  sh(`${CREATE} --name notes --label skep.volume.standby=1s --mount src=notes,dst=/data --init busybox sleep 1d`);
+  await open("Backups");
+  await press("Set the target");
+  await confirm({ URL: `${folder}/${MARKUP}` }, MARKUP);
+  await look("target");
+  await confirm({ URL: folder, Schedule: "@yearly" }, "SKEP1-");
+  await look("recovery-key");
+  await press("Close");
+  await soon("docker exec notes.1 sh -c 'echo saved >/data/note' && echo written", "written");
+  await open("Volumes");
+  await sees(/notes.*never.*old/, "tr");
+  await follow("notes");
+  await press("Back up notes");
+  await confirm();
+  await sees(/notes.*paused/, "tr");
+  await look("backed-up");
+  await soon("docker exec notes.1 rm -f /data/note && echo deleted", "deleted");
+  await page.getByRole("button", { name: /^Restore notes from/ }).click();
+  await confirm({}, "kept for a day");
+  await look("restore");
+  await confirm();
+  await soon("docker exec notes.1 cat /data/note", "saved");
+  await open("Backups");
+  await sees(/restorenotesdone/, "tr");
+  await look("backups");
+  // The target is in use until the trial restore of the swarm's state has ended.
+  await soon("skep backup-target inspect --format '{{if .SwarmState.TriedAt}}{{json .Job}}{{end}}'", "null");
+  await press("Remove the target");
+  await confirm();
+  await sees("Nothing is backed up");
 });

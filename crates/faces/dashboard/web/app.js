@@ -6,6 +6,7 @@ import { html, redraw, screen } from "./lib/html.js";
 import { swarm, watch } from "./lib/swarm.js";
 import { Alerts, AllLogs, Audit, Events } from "./pages/activity.js";
 import { Accounts, Settings, Tokens } from "./pages/admin.js";
+import { Backups } from "./pages/backups.js";
 import { Containers, Disks, Images } from "./pages/hosts.js";
 import { Domains, Networks } from "./pages/networks.js";
 import { Nodes } from "./pages/nodes.js";
@@ -24,7 +25,7 @@ const menu = () => [
   { Overview, Stacks, Services, Tasks, Nodes },
   { Logs: AllLogs, Events, Alerts },
   { Domains, Networks, Secrets, Configs },
-  { Containers, Images, Volumes, Disks },
+  { Containers, Images, Volumes, Backups, Disks },
   { ...(isAdmin() ? { Audit, Accounts, Tokens, Settings } : {}), Profile },
 ];
 

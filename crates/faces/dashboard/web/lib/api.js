@@ -7,6 +7,7 @@ export const STACK_LABEL = "com.docker.stack.namespace";
 export const user = { Name: "", Role: "" };
 export const isAdmin = () => user.Role === "admin";
 export const ownStacks = () => user.Role.split(/[:,]/).slice(1);
+export const isOperator = () => isAdmin() || ownStacks().length > 0;
 /** @param {string} [stack] */
 export const mayChange = (stack = "") => isAdmin() || ownStacks().includes(stack);
 
@@ -45,6 +46,8 @@ const parse = async (response) => JSON.parse((await response.text()) || "null");
 export const get = (path) => send(path).then(parse);
 /** @type {(path: string, body?: Json) => Promise<Json>} */
 export const post = (path, body) => send(path, { method: "POST", body: JSON.stringify(body) }).then(parse);
+/** @type {(path: string, body: Json) => Promise<Json>} */
+export const put = (path, body) => send(path, { method: "PUT", body: JSON.stringify(body) }).then(parse);
 /** @param {string} path */
 export const remove = (path) => send(path, { method: "DELETE" });
 

@@ -16,6 +16,17 @@ export const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "
 export const date = (time) =>
   time ? new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" }) : "";
 
+/**
+ * The time that has passed, in its largest unit. A time that another clock puts ahead of this one counts as now.
+ * @param {string} time
+ */
+export function age(time) {
+  const seconds = Math.max(0, Date.now() - Date.parse(time)) / 1000;
+  const units = Object.entries({ day: 86_400, hour: 3600, minute: 60 });
+  const [unit, length] = units.find(([, length]) => seconds >= 2 * length) ?? ["second", 1];
+  return count(Math.floor(seconds / length), unit);
+}
+
 export const compare = new Intl.Collator("en", { numeric: true }).compare;
 /** @type {(a: { Name: string }, b: { Name: string }) => number} */
 export const byName = (a, b) => compare(a.Name, b.Name);

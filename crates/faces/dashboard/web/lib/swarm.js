@@ -5,6 +5,7 @@ import { redraw } from "./html.js";
 
 /** The manager sends a message every 10 seconds. */
 const SILENCE_MS = 25_000;
+const TABLES = /** @type {const} */ (["Nodes", "Services", "Tasks", "Usage", "Alerts", "Volumes", "BackupTarget"]);
 
 export const swarm = {
   /** Zero until the first message. */
@@ -22,9 +23,12 @@ export const swarm = {
   Alerts: new Map(),
   /** @type {Map<string, VolumeRow>} */
   Volumes: new Map(),
+  /** @type {Map<string, TargetRow>} */
+  BackupTarget: new Map(),
 };
 
 export const nodes = () => [...swarm.Nodes.values()].sort(byName);
+export const backupTarget = () => swarm.BackupTarget.get("target");
 export const services = () => [...swarm.Services.values()].sort(byName);
 
 /**
@@ -50,7 +54,7 @@ export function used(field, ...objects) {
 
 /** @param {Json} message */
 function apply(message) {
-  for (const table of /** @type {const} */ (["Nodes", "Services", "Tasks", "Usage", "Alerts", "Volumes"])) {
+  for (const table of TABLES) {
     if (!swarm.connected) swarm[table].clear();
     for (const [id, row] of Object.entries(message[table])) {
       if (row === null) swarm[table].delete(id);

@@ -1,11 +1,13 @@
-// The volumes of services: their homes, copies and moves. The daemon writes every sentence and makes every check.
+// The volumes of services: their homes, copies, moves, backups and standbys. The daemon makes every check.
 import { isAdmin, mayChange, post } from "../lib/api.js";
-import { byName, bytes, date } from "../lib/format.js";
+import { age, byName, bytes, date } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
-import { useGet, useLoad } from "../lib/load.js";
-import { nodes, swarm } from "../lib/swarm.js";
-import { badge, failure, heading, link, loading, meter, missing, nodeLink } from "../parts/basics.js";
+import { useGet } from "../lib/load.js";
+import { backupTarget, nodes, swarm } from "../lib/swarm.js";
+import { backUpAction, backupState, jobBar, lastBackup, Runs, Snapshots } from "../parts/backups.js";
+import { badge, facts, failure, heading, link, loading, missing, nodeLink, progressBar } from "../parts/basics.js";
 import { action } from "../parts/dialog.js";
+import { previewedAction } from "../parts/previews.js";
 import { dateColumn, sizeColumn, table } from "../parts/table.js";
 
 /** @param {{ Bytes: number | null }} object */
@@ -16,37 +18,30 @@ const state = ({ State, Failing }) => badge(State, Failing ? "failed" : State);
 const users = ({ Users }) =>
   Users.map(({ Name, ServiceID }, at) => [at > 0 && ", ", link(url`#/services/${ServiceID}`, Name)]);
 /** @param {VolumeRow} volume */
-const progress = ({ Moving }) => (Moving ? `to ${Moving.To}: ${Moving.Progress}` : "");
-/** @param {VolumeRow} volume */
-const progressBar = (volume) =>
-  volume.Moving &&
-  html`<div class="progress">${meter(volume.Moving.DoneBytes / volume.Moving.TotalBytes, progress(volume))}</div>`;
+const workUnderWay = ({ Moving, Job }) => [
+  Moving && progressBar(Moving.DoneBytes, Moving.TotalBytes, `to ${Moving.To}: ${Moving.Progress}`),
+  jobBar(Job),
+];
+/** @param {StandbyRow} standby */
+const standbyAge = ({ Node, Moment, State, Failing }) => [
+  Moment ? `${Node}, ${age(Moment)} old ` : `${Node} `,
+  (Failing || !Moment) && badge(State, Failing ? "failed" : State),
+];
 
 /** @type {Column<VolumeRow>[]} */
 const COLUMNS = [
   ["Name", (volume) => volume.Name, ({ Name }) => link(url`#/volumes/${Name}`, Name)],
   ["Home", (volume) => volume.Home, (volume) => nodeLink(volume.HomeID) || volume.Home],
-  ["State", (volume) => volume.State, (volume) => [state(volume), progressBar(volume)]],
+  ["State", (volume) => volume.State, (volume) => [state(volume), workUnderWay(volume)]],
   sizeColumn("Size", size),
   ["Used by", (volume) => volume.Users.map((user) => user.Name).join(", "), users],
   ["Other copies", (volume) => [...new Set(volume.Copies.map((copy) => copy.Node))].join(", ")],
+  ["Last backup", (volume) => volume.Backup?.LastGood?.Moment ?? "", ({ Backup }) => Backup && lastBackup(Backup)],
+  ["Standby", (volume) => volume.Standby?.Node ?? "", ({ Standby }) => Standby && standbyAge(Standby)],
 ];
 
-/**
- * Shows the daemon's account of a request before the user confirms it.
- * @param {{ path: string, body: Json }} props
- */
-function Consequences({ path, body }) {
-  const { data, error } = useLoad(() => post(path, { ...body, DryRun: true }));
-  return data ? data.Consequences.map((/** @type {string} */ sentence) => html`<p>${sentence}</p>`) : loading(error);
-}
-
-/** @type {(verb: string, object: string, path: string, body: Json) => Content} */
-const previewedAction = (verb, object, path, body) =>
-  action(verb, object, html`<${Consequences} path=${path} body=${body} />`, () => post(path, body));
-
 /** @param {VolumeRow} volume */
-function actions({ Name, Stack, HomeID }) {
+function actions({ Name, Stack, HomeID, Moving, Job }) {
   const others = nodes().filter((node) => node.id !== HomeID);
   const form = html`
     <label>New home
@@ -55,8 +50,12 @@ function actions({ Name, Stack, HomeID }) {
     <p>Its tasks run while it is copied, and pause for the last round.</p>`;
   /** @param {Json} body */
   const move = (body) => post(url`/skep/volumes/${Name}/move`, body).then(() => `The move of ${Name} is requested.`);
+  const work = Job?.Kind ?? "move";
+  const stop = () => post(url`/skep/volumes/${Name}/cancel`).then(({ Consequences }) => Consequences.join(" "));
   return [
     mayChange(Stack) && action("Move", Name, form, move),
+    mayChange(Stack) && backupTarget() && backUpAction(Name, { Volumes: [Name] }),
+    mayChange(Stack) && (Moving || Job) && action(`Stop ${work}`, `of ${Name}`, "The present data stays in use.", stop),
     isAdmin() && previewedAction("Forget", Name, url`/skep/volumes/${Name}/forget`, {}),
   ];
 }
@@ -64,11 +63,44 @@ function actions({ Name, Stack, HomeID }) {
 export const homeTable = () =>
   table("volumes of services", { data: [...swarm.Volumes.values()].sort(byName) }, COLUMNS, actions);
 
+/** @param {string} name */
+const promoteStandby = (name) =>
+  previewedAction("Promote", `the standby of ${name}`, url`/skep/volumes/${name}/promote`, {});
+
+/** @type {(name: string, standby: StandbyRow) => Content} */
+const standbySection = (name, standby) => html`
+  <div class="row"><h2>Standby</h2>${isAdmin() && standby.Usable && promoteStandby(name)}</div>
+  <p class=${standby.Failing ? "note bad" : ""}>${standby.Summary}</p>
+  ${
+    standby.NodeID &&
+    facts({
+      Node: nodeLink(standby.NodeID),
+      "Data of": standby.Moment && `${date(standby.Moment)} (${age(standby.Moment)} old)`,
+      Size: standby.Bytes !== null && bytes(standby.Bytes),
+      "Between rounds": `${standby.EverySeconds} s`,
+      "Last pause": standby.PauseSeconds !== null && `${standby.PauseSeconds.toFixed(2)} s`,
+      Group: standby.Group.length > 1 && standby.Group.join(", "),
+    })
+  }`;
+
+/** @param {VolumeRow} volume */
+function backupSection({ Name, Stack, Backup }) {
+  const hint = backupTarget()
+    ? "It has no backup and no schedule."
+    : link("#/backups", "The swarm has no backup target.");
+  const snapshots = html`<${Snapshots} key=${Name} query=${url`volume=${Name}`} trigger=${Backup?.LastGood?.ID} />`;
+  const runs = html`<h2>Recent runs</h2><${Runs} volume=${Name} trigger=${swarm.Index} />`;
+  return html`
+    <h2>Backups</h2>
+    ${Backup ? backupState(Backup) : html`<p class="card dim">${hint}</p>`}
+    ${backupTarget() && [mayChange(Stack) && snapshots, runs]}`;
+}
+
 /** @param {{ name: string }} props */
 export function Home({ name }) {
   const volume = swarm.Volumes.get(name);
   if (!volume) return missing("volume");
-  const { Failure, Waiting, HomeID } = volume;
+  const { Failure, Failover, Standby, Waiting, HomeID } = volume;
   /** @param {CopyRow} copy */
   const copyActions = ({ Node, NodeID, Key }) => {
     const object = `the copy ${Key ? `${Key} ` : ""}on ${Node}`;
@@ -96,9 +128,12 @@ export function Home({ name }) {
       ${HomeID && mayChange(volume.Stack) && link(url`#/volumes/${HomeID}/${name}`, "Files")}
     </p>
     <p class=${volume.Failing ? "note bad" : ""}>${volume.Summary}</p>
-    ${progressBar(volume)}
+    ${workUnderWay(volume)}
     ${Waiting.length > 0 && html`<p class="note">Waiting: ${Waiting.join(", ")}: ${volume.Obstacle}</p>`}
     ${failure(Failure ? `A move failed at ${date(Failure.At)}: ${Failure.Reason}.${retry}` : "")}
+    ${Failover && html`<p class="note">${Failover.Summary}</p>`}
+    ${Standby && standbySection(name, Standby)}
+    ${backupSection(volume)}
     <h2>Other copies</h2>
     ${table("other copies", { data: volume.Copies }, columns, isAdmin() ? copyActions : undefined)}`;
 }

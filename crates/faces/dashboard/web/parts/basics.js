@@ -48,6 +48,16 @@ export function meter(share, text = percent(share)) {
   return html`<span class=${share >= 0.9 ? "meter full" : "meter"} style=${style}>${text}</span>`;
 }
 
+/** @type {(done: number, total: number | null, text: string) => Content} */
+export const progressBar = (done, total, text) =>
+  html`<div class="progress">${meter(total ? Math.min(1, done / total) : 0, text)}</div>`;
+
+/** @param {Record<string, Content>} values by title; those without content are left out */
+export function facts(values) {
+  const known = Object.entries(values).filter(([, value]) => value);
+  return html`<dl class="card facts">${known.map(([title, value]) => html`<dt>${title}</dt><dd>${value}</dd>`)}</dl>`;
+}
+
 /**
  * Links to the views of an object, and the chosen view.
  * @param {string} base

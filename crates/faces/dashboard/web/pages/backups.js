@@ -1,0 +1,110 @@
+// The swarm's backup target, with the runs and the snapshots of all volumes.
+import { isAdmin, isOperator, put, remove } from "../lib/api.js";
+import { html } from "../lib/html.js";
+import { backupTarget, swarm } from "../lib/swarm.js";
+import { backUpAction, backupState, jobBar, Runs, Snapshots, SWARM_STATE } from "../parts/backups.js";
+import { copyable, facts, heading, tabs } from "../parts/basics.js";
+import { action, ask, field } from "../parts/dialog.js";
+import { Consequences, sentences } from "../parts/previews.js";
+
+const TARGET = "/skep/backup-target";
+const OPTIONAL = { required: false, spellcheck: false, autocomplete: "off" };
+
+/** @param {TargetRow} [target] */
+function targetForm(target) {
+  return html`
+    ${field("URL", { spellcheck: false, defaultValue: target?.URL })}
+    <small>
+      <code>/FOLDER</code> that is the same on every node, <code>s3:https://HOST/BUCKET/PREFIX</code> or${" "}
+      <code>sftp://USER@HOST/PATH</code>. ${target && "With the same URL, an empty field keeps its value."}
+    </small>
+    ${field("Schedule", { ...OPTIONAL, defaultValue: target?.Schedule, placeholder: "@daily, 30 2 * * * (UTC) or off" })}
+    ${field("Keep", { ...OPTIONAL, defaultValue: target?.Keep, placeholder: "such as daily=7,weekly=4" })}
+    ${field("Recovery key", { ...OPTIONAL, type: "password", placeholder: "only for a target that has backups" })}
+    <details>
+      <summary>S3</summary>
+      <div class="stack">
+        ${field("Access key", OPTIONAL)} ${field("Secret key", { ...OPTIONAL, type: "password" })}
+        ${field("Region", { ...OPTIONAL, placeholder: target?.Region })}
+        <label>Address of the bucket
+          <select name="VirtualHost">
+            <option value="null">${target?.Kind === "s3" ? "unchanged" : "default"}</option>
+            <option value="false">HOST/BUCKET</option>
+            <option value="true">BUCKET.HOST</option>
+          </select>
+        </label>
+      </div>
+    </details>
+    <details>
+      <summary>SFTP</summary>
+      <div class="stack">
+        ${field("Private key", { ...OPTIONAL, rows: 4, placeholder: "without a passphrase" }, "textarea")}
+        ${field("Host key", { ...OPTIONAL, placeholder: target?.HostKey || "ssh-ed25519 AAAA…" })}
+      </div>
+    </details>`;
+}
+
+/** @param {Json} values */
+async function setTarget(values) {
+  const { RecoveryKey, Warnings } = await put(TARGET, {
+    URL: values.URL.trim(),
+    Schedule: values.Schedule,
+    Keep: values.Keep,
+    RecoveryKey: values["Recovery key"],
+    Access: {
+      AccessKey: values["Access key"].trim(),
+      SecretKey: values["Secret key"].trim(),
+      Region: values.Region,
+      VirtualHost: JSON.parse(values.VirtualHost),
+      SSHKey: values["Private key"],
+      HostKey: values["Host key"],
+    },
+  });
+  if (RecoveryKey) ask({ title: "Recovery key", body: [sentences(Warnings), copyable(RecoveryKey)] });
+  else if (Warnings.length > 0) ask({ title: "Backup target", body: sentences(Warnings) });
+  return "The backup target is set.";
+}
+
+const removeAction = () =>
+  action(
+    "Remove",
+    "the target",
+    html`<${Consequences} dryRun=${() => remove(`${TARGET}?dryRun=1`).then((response) => response.json())} />`,
+    () => remove(TARGET),
+  );
+
+/** @param {PageProps} props */
+export function Backups({ path }) {
+  const target = backupTarget();
+  if (!target) {
+    return [
+      heading("Backups", isAdmin() && action("Set", "the target", targetForm(), setTarget)),
+      html`<p class="note">Nothing is backed up, because the swarm has no backup target. An admin sets one.</p>`,
+    ];
+  }
+  const lastBackups = [target.SwarmState, ...[...swarm.Volumes.values()].map((volume) => volume.Backup)];
+  const trigger = lastBackups.map((backup) => backup?.LastGood?.ID).join();
+  return html`
+    ${heading("Backups", isOperator() && backUpAction("volumes", { All: true }))}
+    <div class="row">
+      <h2>Target</h2>
+      ${isAdmin() && [action("Change", "the target", targetForm(target), setTarget), removeAction()]}
+    </div>
+    ${facts({
+      URL: target.URL,
+      Region: target.Region,
+      "Virtual host": target.VirtualHost && "yes",
+      "Host key": target.HostKey,
+      Schedule: target.Schedule || "none",
+      Keep: target.Keep,
+    })}
+    <div class="row">
+      <h2>The swarm's state</h2>
+      ${isAdmin() && backUpAction("the swarm's state", { Volumes: [SWARM_STATE] })}
+    </div>
+    ${backupState(target.SwarmState)} ${jobBar(target.Job)}
+    ${tabs("#/backups", path[0], {
+      Runs: html`<${Runs} trigger=${swarm.Index} />`,
+      Snapshots: isOperator() && html`<${Snapshots} query="" trigger=${trigger} />`,
+    })}`;
+}
