@@ -155,7 +155,7 @@ fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
 }
 
 /// The node's tasks that mount the volume, also those that have ended.
-fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
+pub(super) fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
     let tasks = view.tasks_of_node(node).map(|task| &**task);
     tasks.filter(move |task| volumes_of(view, task).iter().any(|volume| volume.name == name))
 }

@@ -16,6 +16,9 @@ pub(super) const CANCELLED: &str = "it was cancelled";
 pub(super) const HOST_AWAITED: Duration = Duration::from_mins(1);
 
 pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
+    if run.status.parts.is_empty() {
+        return restore::await_homes(scene, run);
+    }
     if run.status.target_since != scene.target_since {
         return fail_all(scene, run, "the backup target was replaced or removed meanwhile");
     }
@@ -40,7 +43,7 @@ pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
     } else if let Some(failed) = run.status.failures.keys().next() {
         fail_all(scene, run, &format!("{failed} could not be restored, so no volume was changed"));
     } else if run.status.parts.values().all(|part| restore::has_copy(scene.view, part)) {
-        restore::swap(scene, run);
+        return restore::swap(scene, run);
     }
     run.end_if_done(scene.plan.now());
 }

@@ -11,7 +11,8 @@ use super::progress;
 use super::run::{Run, Scene};
 use crate::fit::Destinations;
 use crate::volumes::moves;
-use crate::volumes::record::{Record, is_homeless_somewhere, is_ready, node_name, report};
+use crate::volumes::orders::tasks_on;
+use crate::volumes::record::{Record, is_homeless_somewhere, is_lost, is_ready, node_name, report};
 
 pub(super) fn begin(
     scene: &mut Scene<'_>,
@@ -93,7 +94,8 @@ pub(super) fn is_doomed(scene: &Scene<'_>, name: &str, part: &Part) -> bool {
     volume.status.spent.iter().any(|copy| copy.node == part.node && copy.key == marker.key())
 }
 
-/// Makes the restored copies the volumes' data. The tasks are stopped for it by `stop_tasks_without_their_data`.
+/// Makes the restored copies the volumes' data. The tasks are stopped for it by `stop_tasks_without_their_data`. The
+/// run has no parts afterwards.
 pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
     let now = scene.plan.now();
     for (name, part) in std::mem::take(&mut run.status.parts) {
@@ -111,8 +113,45 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
         (volume.spec.move_to, volume.status.failure) = (None, None);
         volume.status.settle(part.node.clone(), Origin::SetAside(marker.key()));
         scene.records.replace(vec![volume]);
-        run.status.results.insert(name, JobResult::Restored);
     }
+}
+
+/// Ends a run after its swap, when the homes have the restored data in place. It cannot be cancelled any more.
+pub(super) fn await_homes(scene: &mut Scene<'_>, run: &mut Run) {
+    let mut is_waiting = false;
+    for name in run.spec.work.volumes() {
+        if run.status.results.contains_key(name) || run.status.failures.contains_key(name) {
+            continue;
+        }
+        if scene.records.get(name).is_some_and(|volume| volume.is_at_hand(scene.view)) {
+            run.status.results.insert(name.to_owned(), JobResult::Restored);
+        } else if let Some(reason) = swap_failure(scene, name) {
+            run.status.failures.insert(name.to_owned(), reason);
+        } else {
+            is_waiting = true;
+        }
+    }
+    if !is_waiting {
+        run.end_if_done(scene.plan.now());
+    }
+}
+
+/// The reason why the home will not put the restored copy in place soon.
+fn swap_failure(scene: &mut Scene<'_>, name: &str) -> Option<String> {
+    let view = scene.view;
+    let home = scene.records.get(name).and_then(|volume| volume.status.home.node());
+    let Some(node) = home.and_then(|home| view.node(home)) else {
+        return Some(format!("the volume {name} was given up meanwhile, or its node was removed"));
+    };
+    let host = &node.description.hostname;
+    if is_lost(view, &node.id) {
+        let awaited_until = scene.plan.at_the_latest(node.status.since).plus(progress::HOST_AWAITED);
+        let reason = format!("{host} went down; it puts the restored copy in place when it returns");
+        return scene.plan.has_come(awaited_until).then_some(reason);
+    }
+    let is_stopping = tasks_on(view, &node.id, name).any(|task| !task.is_wanted() && task.may_be_running());
+    let problem = report(view, &node.id)?.problems.get(name).filter(|_| !is_stopping)?;
+    Some(format!("{host} cannot put the restored copy in place yet: {problem:.1000}"))
 }
 
 /// Has the copy of a restore that failed removed, in case its node has made or completes one.

@@ -18,13 +18,18 @@ impl World {
         self.request("restore", Work::Restore { volumes, node: None });
     }
 
-    /// Lets a volume's job make its copy, and returns the node.
+    /// Lets a volume's job end well, and returns the node.
     fn complete_copy(&mut self, volume: &str) -> String {
+        let node = self.put_copy(volume);
+        self.report_job(volume, JobState::Done(JobResult::Restored));
+        node
+    }
+
+    fn put_copy(&mut self, volume: &str) -> String {
         let part = self.run("restore").parts[volume].clone();
         let Job::Restore { marker, .. } = part.job else { panic!("no restore") };
         let copy = SetAsideCopy { name: volume.to_owned(), marker: Some(marker.clone()), ..SetAsideCopy::default() };
         self.disk(part.node.as_str()).report.set_aside.insert(marker.key(), copy);
-        self.report_job(volume, JobState::Done(JobResult::Restored));
         part.node.to_string()
     }
 }
@@ -46,6 +51,21 @@ fn tasks_run_until_every_copy_is_whole_and_the_old_data_stays_for_a_day() {
     assert!(world.disk(&home).report.set_aside.contains_key(&old));
     world.pass(SECOND);
     assert!(world.disk(&home).report.set_aside.is_empty());
+}
+
+#[test]
+fn a_restore_ends_only_when_its_home_has_the_data_in_place() {
+    let mut world = swarm_with_target(2);
+    world.restore(&["data"]);
+    let part = world.run("restore").parts["data"].clone();
+    world.put_copy("data");
+    world.work();
+    world.lead();
+    assert_eq!(world.home("data"), part.node.as_str());
+    world.lead();
+    assert!(!world.run("restore").stage.has_ended());
+    world.settle();
+    assert!(world.run("restore").stage.has_ended() && world.disk(part.node.as_str()).has_data("data"));
 }
 
 #[test]
