@@ -133,7 +133,7 @@ fn the_supervisor_thaws_the_tasks_of_a_dead_daemon() {
 
 #[test]
 fn a_standby_that_is_too_old_waits_for_a_user() {
-    let script = format!("{WITH_STANDBY}> no-room n5\n> run 6s\n> power n4 30s\n> run 10s\n");
+    let script = format!("{WITH_STANDBY}> no-room n5\n> run 9s\n> power n4 30s\n> run 10s\n");
     let story = play(&format!("{script}> promote-standby local-data\n> run 2s\n> calm\n"));
     let (unattended, attended) = story.split_once("> promote-standby").unwrap();
     assert!(!unattended.contains("is promoted"), "{story}");
@@ -152,4 +152,19 @@ fn the_swarms_state_is_saved_while_the_only_home_is_down() {
     let database = "> create db volumes=data\n> target /one scheduled\n> run 1s\n";
     let story = play(&format!("{database}> power n4 30s\n> run 13s\n"));
     assert!(story[story.find("fails for local-data").unwrap()..].contains("a snapshot of _swarm"), "{story}");
+}
+
+#[test]
+fn a_restored_volume_gets_a_new_standby() {
+    let story = play(&format!("{WITH_STANDBY}> back-up\n> run 3s\n> restore\n> run 3s\n"));
+    assert_eq!(story.matches("n5 has a whole standby of local-data").count(), 2, "{story}");
+}
+
+#[test]
+fn a_backup_to_a_target_that_is_down_or_was_replaced_does_not_count() {
+    let replaced = "> back-up\n> run 2s\n> target /other\n> run 100ms\n";
+    let story =
+        play(&format!("{STACK}{replaced}> target-down\n> back-up\n> run 1s\n> target-up\n> restore\n> run 1s\n"));
+    assert!(last_line(&story, "the backup of").ends_with("/other does not answer"), "{story}");
+    assert!(story.contains("(restore All) fails"), "{story}");
 }

@@ -1,4 +1,16 @@
 //! Tests that show the invariants of backups, restores and standbys histories that violate them.
+//!
+//! The real code was also broken on purpose, in one place at a time, and scripts like those of `tests/backups.rs` found
+//! each fault:
+//!
+//! - one_instant: a run on two hosts skips the stage `Freezing`;
+//! - pauses: a daemon ignores the limit of its freeze;
+//! - passwords: every node gets every job;
+//! - histories: a history outlasts its target. Seed 76 (`--model`) found a real fault: retention began while a
+//!   companion was still being uploaded;
+//! - schedules: a run does not cover its due time; a job that a restarted daemon has lost is awaited for ever;
+//! - restores: the swap comes with the first copy; the old data is discarded at once;
+//! - standbys: a promotion ignores the lease, the copy's age, or the rest of its group; a restore keeps the standby.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

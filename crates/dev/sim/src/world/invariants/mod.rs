@@ -223,8 +223,9 @@ pub(crate) struct Settled {
     /// Running tasks, and all containers, on each host.
     pub(crate) running: BTreeMap<NodeId, Vec<TaskId>>,
     pub(crate) containers: BTreeMap<NodeId, Vec<TaskId>>,
-    /// The leader's clock.
+    /// The leader's clock, and the time since which it trusts that.
     pub(crate) clock: Timestamp,
+    pub(crate) steady_since: Timestamp,
 }
 
 /// All invariants, and the state that they are checked against.
@@ -362,6 +363,8 @@ impl Watch {
 impl World {
     pub(crate) fn settled(&mut self) -> Holds {
         let managers = self.all_managers();
+        let leading = self.leading_host().unwrap_or(HostId(0));
+        let steady_since = self.leader(leading).map_or(Timestamp::ZERO, |leader| leader.steady_since);
         let settled = Settled {
             managers: managers.iter().map(|host| (*host, self.log.view(*host))).collect(),
             members: managers.first().map(|host| self.log.members(*host)).unwrap_or_default(),
@@ -371,7 +374,8 @@ impl World {
                 .iter()
                 .map(|h| (h.node_id.clone(), h.engine.containers.keys().cloned().collect()))
                 .collect(),
-            clock: self.hosts[self.leading_host().map_or(0, |host| host.0)].clock(self.now),
+            clock: self.hosts[leading.0].clock(self.now),
+            steady_since,
         };
         self.watch.settled(&settled)?;
         self.chores_settled()

@@ -13,7 +13,7 @@ impl Invariant for Quiet {
             let decision = tick(
                 view,
                 &Dirty::all(),
-                &mut Ctx { now: world.clock, steady_since: skep_model::Timestamp::ZERO, ids: &mut ids },
+                &mut Ctx { now: world.clock, steady_since: world.steady_since, ids: &mut ids },
             );
             if let Some(change) = decision.changes.first() {
                 return Err(format!(

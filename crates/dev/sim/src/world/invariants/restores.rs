@@ -32,10 +32,13 @@ impl Restores {
         for run in view.all::<BackupRun>() {
             let Work::Restore { volumes, .. } = &run.spec.work else { continue };
             let has_succeeded = run.status.stage.has_ended() && run.status.failures.is_empty();
+            let swapped = self.swapped.get(run.name);
             for (name, source) in volumes {
-                match self.swapped.get(run.name).and_then(|swapped| swapped.get(name)) {
+                match swapped.and_then(|swapped| swapped.get(name)) {
                     None if has_succeeded => return Err(format!("a restore has succeeded without replacing {name}")),
-                    Some(_) if !has_succeeded => return Err(format!("{name} is replaced by {:?}", run.status)),
+                    None if swapped.is_some() => {
+                        return Err(format!("a restore replaces other volumes, but not {name}"));
+                    }
                     Some(copy) if copy.snapshot != source.snapshot.id => {
                         return Err(format!("{name} gets the snapshot {}, not {}", copy.snapshot, source.snapshot.id));
                     }

@@ -1,4 +1,4 @@
-//! A standby only ever gains writes, so no empty or unrelated volume overwrites it. It is promoted with its whole group.
+//! A standby only ever gains writes, so no empty or unrelated volume overwrites it. It is promoted with its group.
 //! The leader does that by itself only when the old writers have stopped and the copy is young enough, and never
 //! removes the old home's data. After the faults end, every standby whose home is up is whole.
 

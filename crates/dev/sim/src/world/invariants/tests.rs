@@ -116,6 +116,7 @@ fn at_rest(view: View) -> Settled {
         running,
         containers,
         clock: Timestamp::from_secs(1),
+        steady_since: Timestamp::ZERO,
     }
 }
 

@@ -4,16 +4,15 @@ use skep_agent::backups::Event;
 use skep_model::Timestamp;
 use skep_model::backup::{Consistency, Job, JobOrder, JobResult, Method, Snapshot, Target};
 
-use super::jobs::JobDue;
 use super::target::{Saved, snapshot_id, tidy};
-use super::{Capture, CopyEvent, Folder, Restored, Stage, VolumeDue};
+use super::{Capture, CopyEvent, Folder, Restored, Stage};
 use crate::HostId;
 use crate::trace::Detail;
 use crate::world::World;
 
 pub(super) struct Child {
     /// Tells this process's events from those of a cancelled one.
-    number: u64,
+    pub(super) number: u64,
     order: JobOrder,
     target: Target,
     /// Id of the folder that a backup has opened, if the volume had the job's marker.
@@ -52,17 +51,6 @@ impl World {
         let child = Child { number: self.volumes.next_serial(), order, target, folder, captured: None };
         self.foreman(host).children.insert(key.clone(), child);
         self.instruct(host, key, work);
-    }
-
-    pub(super) fn instruct(&mut self, host: HostId, key: (String, String), work: Work) {
-        let Some(number) = self.foreman(host).children.get(&key).map(|child| child.number) else { return };
-        let dice = &mut self.volumes.dice;
-        let delay = match work {
-            _ if !self.calm && dice.percent(5) => dice.millis(1_000, 4_000),
-            Work::Capture(_) => dice.millis(1, 60),
-            Work::Prepare | Work::Store | Work::All(_) => dice.millis(20, 300),
-        };
-        self.plan_volumes(host, delay, VolumeDue::Job(JobDue::Child { key, number, work }));
     }
 
     /// Returns `None` if the child was cancelled.

@@ -1,6 +1,6 @@
 //! Freezes of the containers that write to some volumes. The supervisor ends each at its limit, also without a daemon.
 //!
-//! Writers write right before a freeze and right after it. So two copies show one instant only if their freezes overlap.
+//! Writers write right before and after a freeze. So two copies show one instant only if their freezes overlap.
 
 use std::time::Duration;
 

@@ -105,6 +105,18 @@ impl World {
         }
     }
 
+    /// Plans the end of a piece of a child's work.
+    pub(super) fn instruct(&mut self, host: HostId, key: (String, String), work: Work) {
+        let Some(number) = self.foreman(host).children.get(&key).map(|child| child.number) else { return };
+        let dice = &mut self.volumes.dice;
+        let delay = match work {
+            _ if !self.calm && dice.percent(5) => dice.millis(1_000, 4_000),
+            Work::Capture(_) => dice.millis(1, 60),
+            Work::Prepare | Work::Store | Work::All(_) => dice.millis(20, 300),
+        };
+        self.plan_volumes(host, delay, VolumeDue::Job(JobDue::Child { key, number, work }));
+    }
+
     fn work_on_jobs(&mut self, host: HostId) {
         let now = self.hosts[host.0].since_boot(self.now);
         loop {
