@@ -41,7 +41,11 @@ pub(crate) async fn admit(
     let action = format!("{} {}", request.method(), request.uri().path());
     let mut is_for_door = false;
     let verdict = match (&caller.role, route.need) {
-        (_, Need::Nothing | Need::Read) | (Role::Admin, _) | (Role::Operator(_), Need::AnyStack) => Ok(()),
+        (_, Need::Nothing | Need::Read) | (Role::Admin, _) => Ok(()),
+        (Role::Operator(_), Need::AnyStack) => {
+            is_for_door = route.names_objects_in_body;
+            Ok(())
+        }
         (_, Need::Admin) => Err(ApiError::forbidden("it needs the role admin")),
         (Role::ReadOnly, _) => Err(ApiError::forbidden("it needs the role operator or admin")),
         (Role::Operator(stacks), Need::Service | Need::Secret | Need::Config | Need::Network | Need::VolumeHome) => {

@@ -55,6 +55,8 @@ pub(crate) struct Route {
     pub(crate) need: Need,
     /// Whether a request with a token or session gets a line in the audit log, beside the lines of its changes.
     pub(crate) is_audited: bool,
+    /// For [`Need::AnyStack`]: the body names the objects, so only the door can refuse an operator.
+    pub(crate) names_objects_in_body: bool,
     pub(crate) forward: Forward,
     /// The response names a new exec, whose node and owner must be remembered.
     pub(crate) creates_exec: bool,
@@ -97,6 +99,7 @@ impl Route {
             path,
             need,
             is_audited: !matches!(need, Need::Nothing | Need::Read),
+            names_objects_in_body: false,
             forward: Forward::Never,
             creates_exec: false,
             redaction: None,
@@ -111,6 +114,10 @@ impl Route {
     /// For frequent requests that change nothing and hand out no secret, and for those that write a line of their own.
     pub(crate) fn unaudited(self) -> Self {
         Self { is_audited: false, ..self }
+    }
+
+    pub(crate) fn names_objects_in_body(self) -> Self {
+        Self { names_objects_in_body: true, ..self }
     }
 
     pub(crate) fn forward(self, forward: Forward) -> Self {

@@ -45,7 +45,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 .returns::<String>(),
         ),
         post("/skep/restore/from-target", Need::Admin, restore_from_target).body(TARGET_BYTES).manual(
-            doc("Does the same with the swarm's state in a backup target.")
+            doc("Makes this host the only manager of the swarm whose state is in a backup target.")
                 .takes::<RestoreSwarmRequest>()
                 .returns::<String>(),
         ),

@@ -24,7 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
         ),
         get("/skep/backup-runs/{id}", Need::Read, inspect)
             .manual(doc("Describes a run, with each volume's progress or result.").returns::<RunRow>()),
-        post("/skep/backup-runs", Need::AnyStack, back_up).body(NAMES_BYTES).manual(
+        post("/skep/backup-runs", Need::AnyStack, back_up).names_objects_in_body().body(NAMES_BYTES).manual(
             doc("Starts a backup of volumes at one moment. It has ended when its run has `EndedAt`.")
                 .takes::<BackupRequest>()
                 .status(202)
