@@ -124,7 +124,8 @@ fn kill_at_every_point(source: &Path, target: &Path, story: Story<'_>) -> usize 
     for point in 0.. {
         let mut connection = connect(source, target, story);
         update(&mut connection, source, target, story).unwrap();
-        let is_killed = is_killed_at(point, || connection.receiver.commit());
+        // The first kill comes between the storing of the number and the call.
+        let is_killed = point == 0 || is_killed_at(point - 1, || connection.receiver.commit());
         drop(connection);
         is_recovery_killed(point % 3, 1);
         assert_recovers(target, 1, &Snapshot::of(source));
@@ -163,9 +164,12 @@ fn generated_updates_are_rolled_back_from_any_point() {
     result.unwrap();
 }
 
-/// Writes back what suits the journal least: all of the copy, and the log's header without its records.
+/// Writes back what suits the journal least: all of the copy, and none of the log's records. The log's header is
+/// written back too early in the live round, and not at all in the last round, which takes the log beyond 100 kB.
 fn write_back_the_copy(target: &Path) {
-    if let Ok(log) = File::open(journal_of(target).join("log")) {
+    if let Ok(log) = File::open(journal_of(target).join("log"))
+        && log.metadata().unwrap().len() < 100_000
+    {
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         // SAFETY: the call takes an open descriptor and no memory.
         assert_eq!(unsafe { libc::sync_file_range(log.as_raw_fd(), 0, 4096, flags) }, 0);
