@@ -392,7 +392,7 @@ pub(super) fn check_running(record: &ContainerRecord) -> Result<()> {
 pub(super) struct ProbeOutcome {
     pub(super) exit_code: Option<i32>,
     pub(super) output: String,
-    /// True if the container was frozen for most of the time, so that a time limit of the command's own may have passed.
+    /// True if the container was frozen for most of the time, so that the command's own time limit may have passed.
     pub(super) was_mostly_frozen: bool,
 }
 

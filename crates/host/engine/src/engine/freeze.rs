@@ -1,7 +1,7 @@
 //! Freezes of the containers that write to some volumes, so that a backup or a standby gets the files of one instant.
 //!
-//! The supervisor freezes and thaws, so no fault of the daemon leaves a container frozen. A freeze is no `docker pause`:
-//! the container's status stays "running", and there are no events. Starts, execs, pauses and uploads wait for the thaw
+//! The supervisor freezes and thaws, so no fault of the daemon leaves a container frozen. Unlike `docker pause`, a
+//! freeze leaves the status "running" and causes no events. Starts, execs, pauses and uploads wait for the thaw
 //! (`volume/gate.rs`). A stop, a kill or an unpause does not wait: it ends the whole freeze, which then has failed.
 
 use std::collections::BTreeSet;
@@ -92,8 +92,8 @@ impl Engine {
         }
     }
 
-    /// A supervisor of an older release would drop the connection at the unknown request. The daemon replaces it when it
-    /// starts, but is refused while a process is being started.
+    /// A supervisor of an older release would drop the connection at the unknown request. The daemon replaces it when
+    /// it starts, but is refused while a process is being started.
     async fn supervisor_that_freezes(&self) -> Result<Connection> {
         let connection = self.connection()?;
         if !connection.freezes()

@@ -88,7 +88,9 @@ impl Hook {
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
         loop {
             tokio::task::consume_budget().await;
-            self.take_errors()?;
+            if let Some(data) = take(&mut self.stderr)? {
+                self.keep_errors(&data);
+            }
             if let Some(data) = take(&mut self.stdout)? {
                 return Ok(Some(data));
             }
@@ -112,20 +114,18 @@ impl Hook {
         }
     }
 
-    fn take_errors(&mut self) -> Result<bool> {
-        let Some(data) = take(&mut self.stderr)? else { return Ok(false) };
-        self.last_errors.extend_from_slice(&data);
+    fn keep_errors(&mut self, data: &[u8]) {
+        self.last_errors.extend_from_slice(data);
         self.last_errors.drain(..self.last_errors.len().saturating_sub(ERROR_BYTES));
-        Ok(true)
     }
 
     fn failure(&mut self, code: i32) -> EngineError {
         // A pipe holds 1 MiB. The limit is for a process that is left over and goes on writing.
         const MAX_READS: usize = 100;
-        for _ in 0..MAX_READS {
-            if !self.take_errors().unwrap_or(false) {
-                break;
-            }
+        if let Some(pipe) = self.stderr.take() {
+            // The runtime may not know yet that the pipe is readable, so it is not asked.
+            let read = || read_into(pipe.get_ref(), Bytes::copy_from_slice).ok().flatten();
+            std::iter::from_fn(read).take(MAX_READS).for_each(|data| self.keep_errors(&data));
         }
         EngineError::Conflict(match String::from_utf8_lossy(&self.last_errors).trim() {
             "" => format!("the hook ended with exit code {code}"),

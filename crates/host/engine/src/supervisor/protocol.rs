@@ -36,8 +36,8 @@ pub enum Op {
     /// Kills the container once the host has been up for `until_ms`, unless a later lease replaces this one. It may be
     /// sent before the container starts; a container whose lease has ended does not start.
     Lease { id: String, until_ms: u64 },
-    /// Freezes cgroups until `Thaw`, until the host has been up for `until_ms`, or until the connection closes. A request
-    /// with the same number adds groups. Only for a supervisor that supports it (see [`Answer::Hello`]).
+    /// Freezes cgroups until `Thaw`, until the host has been up for `until_ms`, or until the connection closes. A
+    /// request with the same number adds groups. Only for a supervisor that supports it (see [`Answer::Hello`]).
     Freeze { number: u64, freezers: Vec<Freezer>, until_ms: u64 },
     /// Ends a freeze. Refused if it had ended before.
     Thaw { number: u64 },

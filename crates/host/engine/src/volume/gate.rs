@@ -1,8 +1,8 @@
 //! The gate between freezes and the operations that begin or change the writing to a volume.
 //!
-//! An operation holds a [`Pass`], a freeze a [`Closure`]. A closure waits for the passes of its volumes, and no new ones
-//! are given until it is dropped. So the set of writers stands still during a freeze. The holder of a pass must not wait
-//! for another pass, or for a container's operation lock.
+//! An operation holds a [`Pass`], a freeze a [`Closure`]. A closure waits for the passes of its volumes, and no new
+//! ones are given until it is dropped. So the set of writers stands still during a freeze. The holder of a pass must
+//! not wait for another pass, or for a container's operation lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

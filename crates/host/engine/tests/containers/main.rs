@@ -7,6 +7,7 @@
 mod crash;
 mod devices;
 mod files;
+mod freezes;
 mod groups;
 mod host;
 mod lifecycle;
