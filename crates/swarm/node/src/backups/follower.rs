@@ -10,7 +10,7 @@ use std::time::Duration;
 use skep_agent::backups::{Event, Jobs, Orders, Step};
 use skep_engine::Engine;
 use skep_model::Timestamp;
-use skep_model::backup::RunOrder;
+use skep_model::backup::{JobState, RunOrder};
 use skep_model::error::sentence;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -94,10 +94,7 @@ impl Follower {
                 (Some(_), Ok(_)) => tracing::info!(run, volume, "a backup job is done"),
                 (Some(_), Err(error)) => tracing::warn!(run, volume, error, "a backup job failed"),
             },
-            Event::Frozen(Err(error)) | Event::Thawed(Err(error)) => {
-                tracing::warn!(run, error, "cannot pause tasks for a backup");
-                self.freezes.remove(&run);
-            }
+            Event::Frozen(Err(_)) | Event::Thawed(Err(_)) => drop(self.freezes.remove(&run)),
             Event::Thawed(Ok(pause)) => tracing::info!(run, ?pause, "paused tasks for a backup"),
             Event::Progress(..) | Event::Prepared(_) | Event::Frozen(Ok(())) | Event::Captured(_) => {}
         }
@@ -118,7 +115,10 @@ impl Follower {
             Step::Capture { volume, moment } => self.cue(run, volume, Cue::Capture(moment)),
             Step::Store(volume) => self.cue(run, volume, Cue::Store),
             Step::Cancel(volume) => {
-                tracing::info!(run, volume, "cancelling a backup job");
+                match self.jobs.states().get(&run).and_then(|states| states.get(&volume)) {
+                    Some(JobState::Failed(error)) => tracing::warn!(run, volume, error, "a backup job failed"),
+                    _ => tracing::info!(run, volume, "the leader has withdrawn a backup job"),
+                }
                 self.running.remove(&(run, volume));
             }
         }

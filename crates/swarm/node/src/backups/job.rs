@@ -19,6 +19,7 @@ use super::process::{CANCELLED, Cue, Input, Processes, UNEXPECTED};
 use crate::backup::BackupKey;
 use crate::member::Member;
 
+/// An error is for the user. The leader puts the node's name before it.
 type Result<T> = std::result::Result<T, String>;
 
 pub(super) struct Work {
@@ -142,13 +143,12 @@ impl Work {
 
     /// Keeps an empty or outdated copy from becoming the newest snapshot.
     fn check_marker(&self, marker: &Marker) -> Result<()> {
-        let (name, host) = (self.volume(), &self.hostname);
+        let name = self.volume();
         if self.engine.volumes().marker(name).as_ref() == Some(marker) {
             return Ok(());
         }
         Err(format!(
-            "the node {host} does not have the current data of the volume {name}; `skep volume inspect {name}` shows \
-             its copies"
+            "the node lacks the current data of the volume {name}; `skep volume inspect {name}` shows its copies"
         ))
     }
 
@@ -165,10 +165,8 @@ impl Work {
         let mut tasks = self.users().filter(|record| record.task.is_some() && is_of_service(record));
         tasks.find(|record| record.state.status == Status::Running).ok_or_else(|| {
             format!(
-                "cannot run the hook: no task of its service runs with the volume {} on the node {}; start the \
-                 service, and back up again",
-                self.volume(),
-                self.hostname
+                "cannot run the hook: no task of its service runs with the volume {}; start one, and back up again",
+                self.volume()
             )
         })
     }
@@ -178,10 +176,8 @@ impl Work {
         match self.users().find(|record| record.task.is_none()) {
             None => Ok(()),
             Some(container) => Err(format!(
-                "the container {} on the node {} uses the volume {} and is no task of a service; stop it, and restore \
-                 again",
+                "the container {} uses the volume {} and is no task of a service; stop it, and restore again",
                 container.name,
-                self.hostname,
                 self.volume()
             )),
         }

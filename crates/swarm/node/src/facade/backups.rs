@@ -16,7 +16,7 @@ impl Node {
         self.inner.host().backups.queries.probe(target, &key).await
     }
 
-    /// Lists the snapshots of these volumes in the swarm's target, or those of all its repositories if `names` is empty.
+    /// Lists the snapshots of these volumes in the swarm's target, or all that it has if `names` is empty.
     #[boxed]
     pub async fn backup_catalog(&self, names: Vec<String>) -> Result<Vec<Listing>> {
         let stored = self.view()?.get::<BackupTarget>(ONLY).map(|stored| stored.spec.clone());
