@@ -87,6 +87,8 @@ fn job(view: &View, run: &Run<'_>, name: &str) -> JobRow {
         done(row, result)
     } else if let Some(part) = run.status.parts.get(name) {
         under_way(view, run, part, row)
+    } else if source.is_some() && run.status.stage != Stage::Waiting {
+        in_state(row, "working", "stopping the tasks and swapping")
     } else {
         in_state(row, "waiting", "waiting for its turn")
     }

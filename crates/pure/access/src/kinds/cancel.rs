@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::backup::{BackupRun, SWARM_STATE, Work};
+use skep_model::backup::{BackupRun, SWARM_STATE, Stage, Work};
 use skep_model::resource::{Resource, Stored};
 use skep_model::volume::{MoveCause, Volume};
 use skep_store::View;
@@ -15,6 +15,9 @@ use crate::operator::{Operator, Verdict};
 use crate::request::Request;
 use crate::selection::Selection;
 
+const SWAPPING: &str = "the restored data is being put in place already. The old data is set aside, and \
+                        `skep volume inspect` lists it";
+
 /// The volume needs no record, because a restore may be about to make it.
 pub(crate) fn cancel(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let view = request.view;
@@ -23,7 +26,9 @@ pub(crate) fn cancel(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let mut changes = Vec::new();
     let mut consequences = Vec::new();
     let is_open = |run: &Stored<'_, BackupRun>| !run.status.stage.has_ended() && !run.spec.is_cancelled;
-    for run in view.all::<BackupRun>().filter(|run| is_open(run) && volumes_of(run).contains(name)) {
+    let runs = view.all::<BackupRun>().filter(|run| is_open(run) && volumes_of(run).contains(name));
+    let (swapping, cancellable): (Vec<_>, Vec<_>) = runs.partition(is_swapping);
+    for run in cancellable {
         request.authorize(|operator| may_cancel(operator, &run))?;
         let spec = BackupRun { is_cancelled: true, ..run.spec.clone() };
         changes.push(view.put(Resource::with_status(run.name, spec, run.status.clone()).owned_by(run.owner.cloned())));
@@ -38,12 +43,18 @@ pub(crate) fn cancel(request: &Request<'_>, name: &str) -> Result<Admitted> {
         changes.push(view.put(Resource::with_status(name, spec, volume.status.clone())));
         consequences.push(format!("The move of {name} to {} is cancelled.", hostname(view, to)));
     }
+    let obstacle = obstacle.or((!swapping.is_empty()).then(|| SWAPPING.to_owned()));
     if changes.is_empty() {
         let reason = obstacle.unwrap_or_else(|| "no requested move, backup or restore of it is under way".to_owned());
         return Err(cannot("cancel work on", name, &reason));
     }
-    consequences.extend(obstacle.map(|reason| format!("The volume still moves: {reason}.")));
+    consequences.extend(obstacle.map(|reason| format!("Not everything is cancelled: {reason}.")));
     Ok(request.admit_as("volume.cancel", name, changes).warning(consequences))
+}
+
+/// Whether a restore has fetched all its volumes, and the leader has made them the data.
+fn is_swapping(run: &Stored<'_, BackupRun>) -> bool {
+    matches!(run.spec.work, Work::Restore { .. }) && run.status.stage != Stage::Waiting && run.status.parts.is_empty()
 }
 
 /// With the companions that the leader has added, but not the swarm's state, which is saved in every backup.

@@ -223,3 +223,12 @@ fn an_operator_lists_only_the_snapshots_that_were_made_of_their_stacks() {
     }
     forbidden(listed("read-only", Selection::All));
 }
+
+#[test]
+fn a_restore_is_not_cancelled_once_it_swaps() {
+    let mut swarm = with_target();
+    swarm.save(DATA, snapshot("a", 1));
+    swarm.ask(ADMIN, &restore(DATA, |_| ())).unwrap();
+    swarm.set_statuses(&RunStatus { stage: Stage::Preparing, ..RunStatus::default() });
+    swarm.refuses(&cancel(DATA), "being put in place already");
+}

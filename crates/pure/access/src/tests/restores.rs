@@ -185,3 +185,16 @@ fn a_restore_takes_only_the_snapshots_that_were_shown_and_a_node_that_is_up() {
     swarm.lose("n2");
     swarm.refuses(&restore(DATA, |wish| wish.node = "n2".into()), "n2 is down");
 }
+
+#[test]
+fn a_volume_that_holds_its_stack_back_is_named_with_the_way_round_it() {
+    let mut swarm = with_target();
+    for (name, id, second) in [("shop_retired", "r1", 1), (DATA, "d1", 1), (DATA, "d2", 2)] {
+        swarm.save(name, snapshot(id, second));
+    }
+    let (_, told) = swarm.restores(&shop(""));
+    assert!(told.ends_with("shop_retired lacks their moment. `--snapshot d2` restores them without it."), "{told}");
+    assert_eq!(swarm.restores(&shop("d2")).0, "shop_data=d2");
+    let (_, told) = with_database().restores(&shop(""));
+    assert!(!told.contains("--snapshot"), "a companion cannot be left out: {told}");
+}

@@ -113,22 +113,18 @@ impl<'a> Catalog<'a> {
 
     /// Returns the newest moment that all the volumes and their companions have. Each volume has a snapshot.
     fn newest_whole(&self, names: &[&'a str]) -> Result<Choice<'a>> {
-        let moments = names.iter().flat_map(|name| self.newest_first(name)).map(|snapshot| snapshot.moment);
+        let snapshots = names.iter().flat_map(|name| self.newest_first(name));
+        let by_moment = BTreeMap::from_iter(snapshots.map(|snapshot| (snapshot.moment, snapshot)));
         let mut newest_partial = None;
-        for moment in BTreeSet::from_iter(moments).into_iter().rev() {
+        for (moment, snapshot) in by_moment.into_iter().rev() {
             match self.with_companions(names, moment) {
                 Ok(snapshots) => {
-                    let passed_over = newest_partial.map(|(newer, lacking): (Timestamp, &str)| {
-                        let newer = newer.whole_seconds();
-                        format!(
-                            "Newer snapshots, up to {newer}, are passed over, because {lacking} lacks their moment."
-                        )
-                    });
+                    let passed_over = newest_partial.map(|(newer, lacking)| self.passed_over(names, newer, lacking));
                     return Ok(Choice { snapshots, notes: Vec::from_iter(passed_over) });
                 }
                 Err(lacking) => {
                     self.check_readable(lacking)?;
-                    newest_partial.get_or_insert((moment, lacking));
+                    newest_partial.get_or_insert((snapshot, lacking));
                 }
             }
         }
@@ -138,6 +134,18 @@ impl<'a> Catalog<'a> {
              with --as",
             list(involved)
         ))
+    }
+
+    /// A volume that a stack no longer uses holds the others back for ever, so the sentence has the way round it.
+    fn passed_over(&self, names: &[&'a str], newer: &Snapshot, lacking: &str) -> String {
+        let moment = newer.moment.whole_seconds();
+        let mut sentence =
+            format!("Newer snapshots, up to {moment}, are passed over, because {lacking} lacks their moment.");
+        let present = Vec::from_iter(names.iter().copied().filter(|name| self.at(name, newer.moment).is_some()));
+        if self.with_companions(&present, newer.moment).is_ok() {
+            sentence += &format!(" `--snapshot {}` restores them without it.", newer.short_id());
+        }
+        sentence
     }
 
     /// Returns the volumes and their companions at the moment of a snapshot that the user chose.
