@@ -1,5 +1,7 @@
 //! Durations and times as people write and read them.
 
+use std::time::Duration;
+
 use skep_api::container::human_duration;
 use skep_model::Timestamp;
 use skep_os::clock::now;
@@ -13,10 +15,10 @@ pub(crate) fn relative(time: &str) -> String {
     }
 }
 
-/// Turns a past time into `2 hours`. A time that another clock puts ahead of this one counts as now.
+/// Turns a past time into `2 hours`. The least age is a second, also if another clock is ahead of this one.
 pub(crate) fn age(time: &str) -> Option<String> {
     let time = Timestamp::parse_rfc3339(time)?;
-    Some(human_duration(now().since(time)).to_lowercase())
+    Some(human_duration(now().since(time).max(Duration::from_secs(1))).to_lowercase())
 }
 
 /// Parses a duration such as `90s`, `30m`, `1h`, `7d` or `1h30m`.

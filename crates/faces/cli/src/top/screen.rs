@@ -84,14 +84,17 @@ fn summary(State { swarm, host, is_connected, .. }: &State) -> String {
     format!(" nodes {ready}/{nodes}   tasks {running}/{tasks}   alerts {alerts}   {host}")
 }
 
-/// The last notice, or what is wrong with the selection.
+/// The last notice, or the progress or problem of the selection.
 fn remark(State { swarm, place, notice, .. }: &State) -> &str {
     let id = &place.selected.id;
     let of_service = || Some(&swarm.services.get(id)?.as_ref()?.finding.as_ref()?.says);
     let of_node = || Some(&swarm.nodes.get(id)?.as_ref()?.problem);
     let of_volume = || {
         let volume = swarm.volumes.get(id).filter(|_| place.selected.kind == Kind::Volume)?.as_ref()?;
-        Some(problem(volume).unwrap_or(&volume.summary))
+        // A narrow screen has no room for the column with the progress.
+        let of_job = volume.job.as_ref().map(|job| &job.progress);
+        let progress = volume.moving.as_ref().map(|moving| &moving.progress).or(of_job);
+        Some(progress.or(problem(volume)).unwrap_or(&volume.summary))
     };
     of_volume().or_else(of_service).or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
 }

@@ -1,4 +1,4 @@
-//! Polls work that takes time, and shows its progress: with bars on a terminal, and otherwise with a line for each step.
+//! Polls work that takes time, and shows its progress: with bars on a terminal, and elsewhere with plain lines.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};

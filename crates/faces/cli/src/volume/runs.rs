@@ -38,9 +38,11 @@ fn step(job: &JobRow) -> Step {
     }
 }
 
-/// Returns a line for each volume that has succeeded.
+/// Returns a line for each volume that has succeeded. The swarm's state, which comes along, is last.
 pub(crate) fn results(run: &RunRow) -> Vec<String> {
-    run.jobs.iter().filter(|job| job.state == "done").map(|job| plain(&step(job).text)).collect()
+    let mut done = Vec::from_iter(run.jobs.iter().filter(|job| job.state == "done"));
+    done.sort_by_key(|job| job.volume == SWARM_STATE);
+    done.into_iter().map(|job| plain(&step(job).text)).collect()
 }
 
 /// Fails unless every volume has succeeded.
@@ -69,9 +71,13 @@ mod tests {
             error: text.into(),
             ..JobRow::default()
         };
-        let jobs = vec![job("data", "done", "saved"), job("log", "failed", "the hook\nsaid \x1b[2Jno")];
+        let jobs = vec![
+            job(SWARM_STATE, "done", "saved"),
+            job("data", "done", "saved"),
+            job("log", "failed", "the hook\nsaid \x1b[2Jno"),
+        ];
         let mut run = RunRow { kind: "backup".into(), state: "failed".into(), jobs, ..RunRow::default() };
-        assert_eq!(results(&run), ["data: saved"]);
+        assert_eq!(results(&run), ["data: saved", "the swarm's state: saved"]);
         assert_eq!(check(&run).unwrap_err().to_string(), "the backup of log failed: the hook said no");
         run.jobs.pop();
         for (state, is_success) in [("done", true), ("cancelled", false), ("of a newer release", false)] {

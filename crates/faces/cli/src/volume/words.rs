@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn a_clock_that_is_behind_puts_no_standby_into_the_future() {
         let standby = StandbyRow { node: "node2".into(), moment: hours_ago(-1), ..StandbyRow::default() };
-        assert_eq!(standby_cell(&standby), "node2, less than a second old");
+        assert_eq!(standby_cell(&standby), "node2, 1 second old");
     }
 
     #[test]

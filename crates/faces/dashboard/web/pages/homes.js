@@ -51,11 +51,12 @@ function actions({ Name, Stack, HomeID, Moving, Job }) {
   /** @param {Json} body */
   const move = (body) => post(url`/skep/volumes/${Name}/move`, body).then(() => `The move of ${Name} is requested.`);
   const work = Job?.Kind ?? "move";
+  const mayStop = work === "restore" ? isAdmin() : mayChange(Stack);
   const stop = () => post(url`/skep/volumes/${Name}/cancel`).then(({ Consequences }) => Consequences.join(" "));
   return [
     mayChange(Stack) && action("Move", Name, form, move),
     mayChange(Stack) && backupTarget() && backUpAction(Name, { Volumes: [Name] }),
-    mayChange(Stack) && (Moving || Job) && action(`Stop ${work}`, `of ${Name}`, "The present data stays in use.", stop),
+    mayStop && (Moving || Job) && action(`Stop ${work}`, `of ${Name}`, "The present data stays in use.", stop),
     isAdmin() && previewedAction("Forget", Name, url`/skep/volumes/${Name}/forget`, {}),
   ];
 }
