@@ -2,6 +2,7 @@
 //!
 //! The job also runs where one of them cannot be set.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -21,13 +22,20 @@ const MAX_CORES: usize = 4;
 /// Lowest memory limit. It counts reserved memory, such as the stacks of threads, which is more than the used.
 const MIN_MEMORY_LIMIT: u64 = 1 << 30;
 
-/// Limits the process to a quarter of the host's memory, and makes it the first victim if the host runs out.
+/// Limits the process to a quarter of the host's memory, and makes it the first victim if the host runs out. A
+/// panic ends it at once.
 pub(crate) fn confine_process() {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     // RLIMIT_DATA counts writable private memory. RLIMIT_AS would count the address space that malloc only reserves.
     lower_limit(Resource::Data, MIN_MEMORY_LIMIT.max(skep_os::memory::total_bytes() / 4));
     // A failed allocation aborts the process, and its core file would hold the keys.
     lower_limit(Resource::Core, 0);
+    // At the memory limit, starting a thread panics. The default hook then deadlocks if its backtrace finds no memory,
+    // and rustic_core's other threads may wait for the lost one.
+    std::panic::set_hook(Box::new(|panic| {
+        let _ = writeln!(std::io::stderr(), "{panic}");
+        std::process::abort();
+    }));
 }
 
 fn lower_limit(resource: Resource, value: u64) {

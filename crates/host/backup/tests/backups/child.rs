@@ -1,24 +1,21 @@
 //! The child process, as the daemon starts it.
 
 use std::fs::{self, File, Permissions};
-use std::io::Cursor;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
 
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, kill_process, prlimit};
 use skep_backup::{Action, Child, ErrorKind, Event, Job, Outcome, Phase, Signal, perform};
 use skep_model::backup::Consistency;
 
 use crate::files::{assert_same, files_in, noise};
 use crate::fixture::{Fixture, NAME, Process, assert_fails, snapshot_of, wait_until};
 
-/// Stands in for `skep backup-job`. The test harness writes to the standard output, so the events go to descriptor 3.
-#[test]
-#[ignore = "a helper process of the other tests"]
-fn backup_job() {
-    skep_backup::run(std::io::stdin(), File::options().write(true).open("/proc/self/fd/3").unwrap());
-}
+/// The test that stands in for `skep backup-job` if this variable is set.
+const STAND_IN: &str = "child::neither_an_error_nor_debug_shows_the_password";
+const AS_JOB: &str = "SKEP_TEST_BACKUP_JOB";
 
 /// Returns a program that writes its process id to `pid` and runs the script.
 fn script(fixture: &Fixture, script: &str) -> PathBuf {
@@ -30,7 +27,7 @@ fn script(fixture: &Fixture, script: &str) -> PathBuf {
 
 fn program(fixture: &Fixture) -> PathBuf {
     let tests = std::env::current_exe().unwrap();
-    script(fixture, &format!("exec {tests:?} --ignored --exact --nocapture child::backup_job 3>&1 >/dev/null"))
+    script(fixture, &format!("exec env {AS_JOB}=1 {tests:?} --exact --nocapture {STAND_IN} 3>&1 >/dev/null"))
 }
 
 fn pid(fixture: &Fixture) -> i32 {
@@ -138,6 +135,26 @@ async fn a_cancelled_child_removes_its_lock_and_a_killed_one_leaves_no_scratch_f
     assert_eq!(fixture.snapshots(), []);
 }
 
+#[tokio::test]
+async fn a_child_that_reaches_its_memory_limit_fails_at_once() {
+    let fixture = Fixture::new();
+    let mut child = Child::spawn(&program(&fixture), &fixture.paused_job());
+    assert_eq!(after_progress(&mut child).await, Event::Prepared);
+    let limit = Rlimit { current: Some(1 << 20), maximum: Some(1 << 20) };
+    prlimit(Pid::from_raw(pid(&fixture)), Resource::Data, limit).unwrap();
+    fixture.write("new", noise(2_000_000));
+    child.signal(Signal::Frozen { moment: fixture.next_moment() });
+    let ended = async {
+        if after_progress(&mut child).await == Event::Captured {
+            child.signal(Signal::Thawed);
+        }
+        outcome(&mut child).await
+    };
+    let ended = tokio::time::timeout(Duration::from_secs(50), ended).await.expect("the job hangs");
+    assert_fails(ended, ErrorKind::Crashed, "free memory");
+    assert_eq!(fixture.snapshots(), []);
+}
+
 #[test]
 fn a_child_ends_cleanly_when_nothing_reads_its_events() {
     let fixture = Fixture::new();
@@ -170,6 +187,11 @@ async fn a_child_that_crashes_or_hangs_fails_its_job() {
 
 #[test]
 fn neither_an_error_nor_debug_shows_the_password() {
+    if std::env::var_os(AS_JOB).is_some() {
+        // The test harness writes to the standard output, so the events go to descriptor 3.
+        let code = skep_backup::run(std::io::stdin(), File::options().write(true).open("/proc/self/fd/3").unwrap());
+        std::process::exit(i32::from(code != ExitCode::SUCCESS));
+    }
     let fixture = Fixture::new();
     let password = fixture.repository().password;
     let job = fixture.dump_job();
@@ -179,11 +201,11 @@ fn neither_an_error_nor_debug_shows_the_password() {
     let misplaced = line.replace("\"companions\":[]", &format!("\"companions\":\"{}\"", password.expose()));
     let too_long = " ".repeat(1 << 20) + &line;
     for (input, kind) in [(misplaced, ErrorKind::Invalid), (too_long, ErrorKind::Invalid), (line, ErrorKind::Hook)] {
-        let mut output = Vec::new();
-        let code = skep_backup::run(Cursor::new(input), &mut output);
-        let output = String::from_utf8(output).unwrap();
+        fs::write(fixture.path("input"), input).unwrap();
+        let ended = Command::new(program(&fixture)).stdin(File::open(fixture.path("input")).unwrap()).output().unwrap();
+        let output = String::from_utf8([ended.stderr, ended.stdout].concat()).unwrap();
         let last = serde_json::from_str(output.lines().next_back().unwrap()).unwrap();
         assert!(matches!(last, Event::Failed(error) if error.kind == kind), "{output}");
-        assert!(code == ExitCode::FAILURE && !output.contains(password.expose()));
+        assert!(ended.status.code() == Some(1) && !output.contains(password.expose()));
     }
 }

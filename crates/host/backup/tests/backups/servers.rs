@@ -36,6 +36,7 @@ impl Fixture {
         weed.current_dir(&data).env("TMPDIR", "/tmp").stdout(Stdio::null());
         self.servers.push(Process(weed.spawn().unwrap()));
 
+        // A server that is starting can leave a request unanswered, so each has a short time and is repeated.
         let put = |path: &str, body: &str| {
             let mut curl = Command::new("curl");
             curl.args([
@@ -44,7 +45,7 @@ impl Fixture {
                 "--noproxy",
                 "*",
                 "--max-time",
-                "20",
+                "4",
                 "--aws-sigv4",
                 "aws:amz:us-east-1:s3",
             ]);
