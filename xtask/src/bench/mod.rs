@@ -4,6 +4,7 @@
 //! Each time is measured from the request until polling `/tasks` every 10 ms shows the wanted state.
 
 mod api;
+mod backups;
 mod build;
 mod cluster;
 mod dashboard;
@@ -49,7 +50,7 @@ enum Part {
     Idle,
     /// Cost of metrics and speed of the dashboard with 50 hosts and 1,000 tasks; skep only, needs what ./test installs
     Dashboard,
-    /// Move of a volume under a writer, beside rsync; skep only, needs rsync
+    /// Move, backup and restore of a volume under a writer, beside rsync and restic; skep only, needs both
     Volumes,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,
@@ -87,7 +88,7 @@ pub(crate) struct Options {
     /// Containers per host when the network part measures how fast hosts learn of a change
     #[arg(long, default_value_t = 100)]
     containers: u64,
-    /// Size of the volume that the volumes part moves, in MiB
+    /// Size of the volume that the volumes part moves and backs up, in MiB
     #[arg(long, default_value_t = 1024)]
     volume_mib: u64,
     /// Number of files that share that size; 1000000 measures a million small ones
@@ -190,7 +191,12 @@ impl Run<'_> {
             Part::Network => network::measure(skep, options, tar, ours)?,
             Part::Idle => idle::measure(skep, ours)?,
             Part::Dashboard => dashboard::measure(skep, ours)?,
-            Part::Volumes => (0..rounds).try_for_each(|_| volumes::measure(skep, options, tar, ours))?,
+            Part::Volumes => {
+                for _ in 0..rounds {
+                    volumes::measure(skep, options, tar, ours)?;
+                    backups::measure(skep, options, tar, ours)?;
+                }
+            }
             Part::Scheduler => scheduler::measure()?,
             Part::Soak => soak::measure(skep, options.minutes, ours)?,
         }

@@ -15,9 +15,9 @@ use super::lab::Lab;
 use super::services::{IMAGE, ImageTar, give_image};
 use super::{Figures, Options};
 
-const VOLUME: &str = "data";
+pub(super) const VOLUME: &str = "data";
 const FILES_PER_FOLDER: u64 = 100;
-const LOG: &str = "log";
+pub(super) const LOG: &str = "log";
 /// Appends the time to the log 100 times a second, after a line that marks the task's start.
 const WRITER: &str = "trap exit TERM; exec >>/data/log; echo start
     while read now idle </proc/uptime; do echo $now; sleep 0.01; done";
@@ -26,30 +26,13 @@ const AGE_OF_FILES: Duration = Duration::from_secs(3);
 
 pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "volumes", None, 1, 1)?;
-    give_image(&lab, tar)?;
-    let mut api = lab.api(0)?;
-    let service = api.create(&json!({
-        "Name": "writer",
-        "TaskTemplate": {
-            "ContainerSpec": {
-                "Image": IMAGE,
-                "Command": ["/bin/sh", "-c", WRITER],
-                "Mounts": [{ "Type": "volume", "Source": VOLUME, "Target": "/data" }],
-            },
-        },
-    }))?;
-    api.await_running(&service, 1, |_| true)?;
-    let (source, target) = if mountpoint(&lab, 0).is_ok() { (0, 1) } else { (1, 0) };
-    let folder = mountpoint(&lab, source)?;
-    fill(&folder, options.volume_mib << 20, options.volume_files)?;
-    lab.shell(&folder, "sync")?;
-    std::thread::sleep(AGE_OF_FILES);
-
+    let (source, folder) = start_writer(&lab, options, tar)?;
+    let target = 1 - source;
     let (rsync_seconds, rsync_copy) = rsync(&lab, source, target, &folder)?;
     let move_seconds = move_volume(&lab, target)?;
-    let moved = mountpoint(&lab, target)?;
+    let moved = mountpoint(&lab, target, VOLUME)?;
     let mut pause = None;
-    api.until(|_| {
+    lab.api(0)?.until(|_| {
         pause = pause_seconds(&fs::read_to_string(moved.join(LOG))?);
         Ok(pause.is_some())
     })?;
@@ -69,9 +52,32 @@ pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut 
     Ok(())
 }
 
-/// Returns the volume's folder. Lab hosts keep their data on this machine's disk, so the path is valid here, too.
-fn mountpoint(lab: &Lab, host: usize) -> anyhow::Result<PathBuf> {
-    let volume = lab.api(host)?.call("GET", &format!("/volumes/{VOLUME}"), None)?;
+/// Starts the writer and fills its volume. Returns the volume's host and folder.
+pub(super) fn start_writer(lab: &Lab, options: &Options, tar: &ImageTar) -> anyhow::Result<(usize, PathBuf)> {
+    give_image(lab, tar)?;
+    let mut api = lab.api(0)?;
+    let service = api.create(&json!({
+        "Name": "writer",
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": IMAGE,
+                "Command": ["/bin/sh", "-c", WRITER],
+                "Mounts": [{ "Type": "volume", "Source": VOLUME, "Target": "/data" }],
+            },
+        },
+    }))?;
+    api.await_running(&service, 1, |_| true)?;
+    let home = if mountpoint(lab, 0, VOLUME).is_ok() { 0 } else { 1 };
+    let folder = mountpoint(lab, home, VOLUME)?;
+    fill(&folder, options.volume_mib << 20, options.volume_files)?;
+    lab.shell(&folder, "sync")?;
+    std::thread::sleep(AGE_OF_FILES);
+    Ok((home, folder))
+}
+
+/// Returns a volume's folder. Lab hosts keep their data on this machine's disk, so the path is valid here, too.
+pub(super) fn mountpoint(lab: &Lab, host: usize, name: &str) -> anyhow::Result<PathBuf> {
+    let volume = lab.api(host)?.call("GET", &format!("/volumes/{name}"), None)?;
     Ok(volume["Mountpoint"].as_str().context("no mountpoint")?.into())
 }
 
@@ -133,7 +139,7 @@ fn pause_seconds(log: &str) -> Option<f64> {
 }
 
 /// Returns the highest resident size that the host's daemon has had.
-fn peak_memory_mib(lab: &Lab, host: usize) -> anyhow::Result<f64> {
+pub(super) fn peak_memory_mib(lab: &Lab, host: usize) -> anyhow::Result<f64> {
     let script = "awk '/^VmHWM:/ { print $2 }' /proc/$(cat /run/skep.pid)/status";
     let answer = lab.run("exec", &[&lab.hosts[host].name, "--", "sh", "-c", script])?;
     let kib: f64 = answer.trim().parse().context("no memory figure")?;
