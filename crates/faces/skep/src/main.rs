@@ -34,6 +34,7 @@ fn main() -> ExitCode {
     match words.next().as_deref() {
         Some("supervisor") => return skep_engine::supervisor::main(words),
         Some("init") => return skep_engine::init::main(words),
+        Some("backup-job") => return skep_backup::run(std::io::stdin(), std::io::stdout()),
         _ => {}
     }
     clap_complete::CompleteEnv::with_factory(Cli::command).var(COMPLETE).complete();
