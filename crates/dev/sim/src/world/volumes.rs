@@ -23,7 +23,7 @@ mod target;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_agent::volumes::{Step, next_step, settled_removals};
+use skep_agent::volumes::{Step, is_replaced, next_step, settled_removals};
 use skep_control::dispatch::Heard;
 use skep_model::service::ServiceSpec;
 use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
@@ -48,6 +48,9 @@ use crate::trace::Detail;
 use crate::world::storage::{Kind, MOST_SLOTS, source_in_slot};
 use crate::world::wire::Up;
 use crate::world::{Event, World};
+
+/// Time for which a swap waits for containers before the host reports a problem (`volumes/steps.rs`).
+const STOP_AWAITED: Duration = Duration::from_secs(15);
 
 /// A timer of a host's daemon.
 pub(crate) enum VolumeDue {
@@ -106,6 +109,8 @@ struct Keeper {
     fetches: BTreeMap<String, Fetch>,
     mirrors: Mirrors,
     foreman: Foreman,
+    /// Time since which each swap has waited for containers.
+    waits_since: BTreeMap<String, Duration>,
     problems: BTreeMap<String, String>,
     /// The last report in the present session.
     reported: Option<HostVolumes>,
@@ -234,12 +239,28 @@ impl World {
         }
     }
 
+    /// Reports that a container keeps a volume from being set aside. Tasks that are stopped for a swap get some time.
+    fn wait_for_containers(&mut self, host: HostId, name: &str) {
+        if self.volumes.order(host, name).is_some_and(is_replaced) {
+            let since = self.volumes.keepers[host.0].waits_since.get(name).copied();
+            if since.is_none() {
+                self.volumes.keepers[host.0].waits_since.insert(name.to_owned(), self.now);
+                self.plan_volumes(host, STOP_AWAITED, VolumeDue::Keep);
+            }
+            if since.is_none_or(|since| self.now < since + STOP_AWAITED) {
+                return;
+            }
+        }
+        self.volumes.keepers[host.0].problems.insert(name.to_owned(), "a container uses the volume".to_owned());
+    }
+
     /// Returns false if the step has to wait.
     fn take_step(&mut self, host: HostId, name: &str, step: Step) -> bool {
         if step == Step::SetAside && self.is_mounted(host, name) {
-            self.volumes.keepers[host.0].problems.insert(name.to_owned(), "a container uses the volume".to_owned());
+            self.wait_for_containers(host, name);
             return false;
         }
+        self.volumes.keepers[host.0].waits_since.remove(name);
         self.tell(Detail::Step, format!("{host}: {name}: {step:?}"));
         let (serial, clock) = (self.volumes.next_serial(), self.hosts[host.0].clock(self.now));
         let disk = &mut self.volumes.disks[host.0];
