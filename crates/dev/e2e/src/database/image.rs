@@ -6,24 +6,27 @@ use std::process::Command;
 
 use crate::{Ran, busybox_folder, copy_program};
 
-pub(super) const NAME: &str = "postgres:debian";
+pub const NAME: &str = "postgres:debian";
 pub(super) const ENTRYPOINT: &str = "/bin/entrypoint";
 pub(super) const DATA: &str = "/data";
+/// Mount point for tests that keep the write-ahead log in a volume of its own.
+pub const LOG: &str = "/wal";
 /// The user `alice` of the busybox image: the server refuses to run as root.
-pub(super) const USER: u32 = 1000;
+pub const USER: u32 = 1000;
 
 /// The folder of the newest installed version, such as `/usr/lib/postgresql/15`.
-fn installation() -> PathBuf {
+pub fn installation() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|entry| entry.path());
     versions.filter(|path| path.join("bin/initdb").exists()).max().expect("the package postgresql is installed")
 }
 
 /// Tar archive of the root file system. As in the usual images, an empty volume becomes a new database, and the server
-/// is the container's first process, so its lock file does not keep a second one out.
-pub(super) fn archive() -> Vec<u8> {
+/// is the container's first process, so its lock file does not keep a second one out. `more` names further
+/// programs of the installation.
+pub fn archive(more: &[&str]) -> Vec<u8> {
     let (folder, installation) = (busybox_folder(), installation());
     let root = folder.path();
-    for program in ["bin/postgres", "bin/initdb", "lib/plpgsql.so", "lib/dict_snowball.so"] {
+    for program in ["bin/postgres", "bin/initdb", "lib/plpgsql.so", "lib/dict_snowball.so"].iter().chain(more) {
         copy_program(root, &installation.join(program).to_string_lossy());
     }
     let shared = Path::new("/usr/share/postgresql").join(installation.file_name().expect("a version"));
@@ -47,8 +50,10 @@ pub(super) fn archive() -> Vec<u8> {
     );
     let inside = |path: &str| root.join(path.trim_start_matches('/'));
     std::fs::write(inside(ENTRYPOINT), script).expect("a file");
-    std::fs::create_dir(inside(DATA)).expect("a folder");
-    chown(inside(DATA), Some(USER), Some(USER)).expect("tests run as root");
+    for mount_point in [inside(DATA), inside(LOG)] {
+        std::fs::create_dir(&mount_point).expect("a folder");
+        chown(&mount_point, Some(USER), Some(USER)).expect("tests run as root");
+    }
     for path in [inside(ENTRYPOINT), inside("/")] {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("a mode");
     }

@@ -11,7 +11,7 @@
 
 mod connection;
 mod fault;
-mod image;
+pub mod image;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,7 @@ impl Database {
     /// Creates the service with its data in the volume `rows`, and waits until it takes writes. `flags` are added to
     /// `docker service create`. Only the first host is given the image; the others fetch it.
     pub fn start(lab: &Lab, flags: &str) -> Self {
-        lab.docker_with_input(1, &["import", "-", image::NAME], &image::archive()).ok();
+        lab.docker_with_input(1, &["import", "-", image::NAME], &image::archive(&[])).ok();
         let line = format!(
             "service create --detach --no-resolve-image --name {SERVICE} --publish {PORT}:{PORT} --user {user} \
              --mount src=rows,dst={data} --stop-signal SIGINT --restart-delay 1s {flags} {image} {entrypoint}",

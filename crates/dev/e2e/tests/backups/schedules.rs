@@ -1,0 +1,31 @@
+//! Backups by a schedule.
+
+use std::collections::BTreeSet;
+
+use skep_e2e::{LATER, Lab, eventually};
+
+use crate::swarm::Swarm;
+
+#[test]
+fn a_schedule_saves_tries_a_restore_and_thins_out_without_disturbing_the_task() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target");
+    let labels = "--label 'skep.backup=@every 1s' --label skep.backup.keep=last=2";
+    let writer = "busybox sh -c 'while true; do date >>/data/log; sleep 0.1; done'";
+    swarm.create("db", "rows", &format!("{labels} --health-cmd true --health-interval 200ms {writer}"));
+    let container = swarm.container(1, "db");
+
+    let mut saved = BTreeSet::new();
+    eventually(LATER, "four backups", || {
+        saved.extend(swarm.inspect("rows")["Backup"]["LastGood"]["ID"].as_str().map(str::to_owned));
+        saved.len() >= 4
+    });
+    swarm.change("docker service update --detach --label-add 'skep.backup=@every 8784h' db");
+    swarm.await_upkeep("rows");
+    // Retention also keeps the snapshot that was tried.
+    eventually(LATER, "old snapshots are removed", || (2..=3).contains(&swarm.snapshots("rows").len()));
+    assert!(!swarm.snapshots("_swarm").is_empty());
+
+    assert_eq!(swarm.container(1, "db"), container);
+    assert_eq!(swarm.lab.docker(1, "events --since 0 --until 0s --filter event=pause --filter event=die").ok(), "");
+}

@@ -1,0 +1,100 @@
+//! A lab with a backup target, and questions about its snapshots.
+
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+
+use serde_json::Value;
+use skep_e2e::shell::Shell;
+use skep_e2e::{LATER, Lab, eventually};
+
+pub(crate) struct Swarm(Shell);
+
+impl Deref for Swarm {
+    type Target = Shell;
+
+    fn deref(&self) -> &Shell {
+        &self.0
+    }
+}
+
+impl DerefMut for Swarm {
+    fn deref_mut(&mut self) -> &mut Shell {
+        &mut self.0
+    }
+}
+
+impl Swarm {
+    /// Gives the hosts busybox, and makes the empty folder `$PWD/target`, which all hosts see. `None` on dockerd.
+    pub(crate) fn of(lab: Lab) -> Option<Self> {
+        let swarm = Self(Shell::of(lab)?);
+        swarm.lab.give_busybox();
+        swarm.sh("mkdir target").ok();
+        Some(swarm)
+    }
+
+    /// Sets the target, and writes its new recovery key to the file `key`.
+    #[track_caller]
+    pub(crate) fn set_target(&self, arguments: &str) {
+        self.sh(&format!("skep backup-target set {arguments} >key")).ok();
+    }
+
+    /// Creates a service with `volume` at `/data`, and waits until it runs. `rest` has further flags, the image and the
+    /// command.
+    #[track_caller]
+    pub(crate) fn create(&self, name: &str, volume: &str, rest: &str) {
+        let flags = format!("--name {name} --stop-grace-period 100ms --mount src={volume},dst=/data");
+        self.sh(&format!("docker service create --detach --no-resolve-image {flags} {rest}")).ok();
+        self.lab.await_running(name, 1);
+    }
+
+    /// Id of the running container of a service on a host.
+    #[track_caller]
+    pub(crate) fn container(&self, host: usize, service: &str) -> String {
+        let line = format!("ps --quiet --no-trunc --filter label=com.docker.swarm.service.name={service}");
+        self.lab.docker(host, &line).ok()
+    }
+
+    /// Ids of a volume's snapshots, oldest first.
+    #[track_caller]
+    pub(crate) fn snapshots(&self, volume: &str) -> Vec<String> {
+        self.sh(&format!("skep volume snapshots --quiet {volume}")).ok().lines().map(str::to_owned).collect()
+    }
+
+    #[track_caller]
+    pub(crate) fn inspect(&self, volume: &str) -> Value {
+        let row = self.sh(&format!("skep volume inspect --format '{{{{json .}}}}' {volume}")).ok();
+        serde_json::from_str(&row).expect("JSON")
+    }
+
+    /// Waits until no work on a volume's repository is left, and the record of its backups is as wanted.
+    #[track_caller]
+    pub(crate) fn await_record(&self, volume: &str, what: &str, is_wanted: impl Fn(&Value) -> bool) {
+        let mut last = Value::Null;
+        eventually(LATER, what, || {
+            let row = self.inspect(volume);
+            if row["Backup"] != last {
+                last = row["Backup"].clone();
+                eprintln!("waiting for {what}: {last}");
+            }
+            row["Job"].is_null() && is_wanted(&last)
+        });
+    }
+
+    #[track_caller]
+    pub(crate) fn await_upkeep(&self, volume: &str) {
+        self.await_record(volume, "a trial restore", |record| {
+            record["TriedAt"].as_str().is_some_and(|at| !at.is_empty())
+        });
+    }
+
+    pub(crate) fn data(&self, host: usize, volume: &str) -> PathBuf {
+        self.lab.data_root(host).join("volumes").join(volume).join("_data")
+    }
+
+    /// Runs restic on a volume's repository, with nothing of skep but the password. `target` ends with its URL.
+    #[track_caller]
+    pub(crate) fn restic(&self, target: &str, volume: &str, arguments: &str) -> String {
+        let password = format!("RESTIC_PASSWORD=$(skep backup-target password {volume} --recovery-key-file key)");
+        self.sh(&format!("{password} no_proxy='*' restic --no-cache {target}/{volume} {arguments}")).ok()
+    }
+}
