@@ -48,6 +48,14 @@ fn top_shows_and_steers_the_swarm_over_ssh() {
     press(":join Enter", "docker swarm join --token SWMTKN");
     press("'?'", "drain, activate");
     press("3 j D y", "ready    drain");
+
+    shell.sh(&format!("{CREATE} --name db --mount src=data,dst=/data --init busybox sleep 1d")).ok();
+    shell.sh("mkdir target; skep backup-target set $PWD/target").ok();
+    press("9", "data   node1   ready");
+    press("B y", "data: saved");
+    press("s", "snapshots(data) [1]");
+    press("N monday Enter", "Restore data as monday?");
+    press("y", "monday: restored");
     shell.lab.lab(&["kill", "node1"]).ok();
     shell.soon(screen, "DISCONNECTED");
     press("q", "ended 0");
