@@ -18,6 +18,7 @@ impl Swarm {
     fn backup_fails(&self, reason: &str) {
         self.sh("skep volume backup rows").fails(reason);
         self.soon("skep alert ls --format '{{json .}}' | grep rows", reason);
+        self.await_idle();
     }
 }
 

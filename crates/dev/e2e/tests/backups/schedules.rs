@@ -12,7 +12,7 @@ fn a_schedule_saves_tries_a_restore_and_thins_out_without_disturbing_the_task() 
     swarm.set_target("$PWD/target");
     let labels = "--label 'skep.backup=@every 1s' --label skep.backup.keep=last=2";
     let writer = "busybox sh -c 'while true; do date >>/data/log; sleep 0.1; done'";
-    swarm.create("db", "rows", &format!("{labels} --health-cmd true --health-interval 200ms {writer}"));
+    swarm.create("db", "rows", &format!("{labels} --health-cmd true --health-interval 1s {writer}"));
     let container = swarm.container(1, "db");
 
     let mut saved = BTreeSet::new();
@@ -27,5 +27,7 @@ fn a_schedule_saves_tries_a_restore_and_thins_out_without_disturbing_the_task() 
     assert!(!swarm.snapshots("_swarm").is_empty());
 
     assert_eq!(swarm.container(1, "db"), container);
-    assert_eq!(swarm.lab.docker(1, "events --since 0 --until 0s --filter event=pause --filter event=die").ok(), "");
+    let filters = "--filter event=start --filter event=pause --filter event=die";
+    let events = swarm.sh(&format!("docker events --since 1h --until 0s {filters} --format '{{{{.Action}}}}'")).ok();
+    assert_eq!(events, "start");
 }

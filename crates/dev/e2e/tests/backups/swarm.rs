@@ -66,7 +66,16 @@ impl Swarm {
         serde_json::from_str(&row).expect("JSON")
     }
 
-    /// Waits until no work on a volume's repository is left, and the record of its backups is as wanted.
+    /// Waits until every run has ended, also the upkeep that follows a backup of the swarm's state.
+    #[track_caller]
+    pub(crate) fn await_idle(&self) {
+        eventually(LATER, "all runs have ended", || {
+            let (_, runs) = self.lab.api("GET", "/skep/backup-runs", &Value::Null);
+            runs.as_array().is_some_and(|runs| runs.iter().all(|run| run["EndedAt"] != ""))
+        });
+    }
+
+    /// Waits until the record of a volume's backups is as wanted, and nothing works on the target.
     #[track_caller]
     pub(crate) fn await_record(&self, volume: &str, what: &str, is_wanted: impl Fn(&Value) -> bool) {
         let mut last = Value::Null;
@@ -76,8 +85,9 @@ impl Swarm {
                 last = row["Backup"].clone();
                 eprintln!("waiting for {what}: {last}");
             }
-            row["Job"].is_null() && is_wanted(&last)
+            is_wanted(&last)
         });
+        self.await_idle();
     }
 
     #[track_caller]

@@ -97,7 +97,6 @@ fn s3_and_the_recovery_key_give_a_new_swarm_the_stack_and_its_data() {
     swarm.sh("docker swarm init --advertise-addr $NODE1").ok();
     let original = swarm.deploy_shop();
     swarm.back_up_and_restore_as(&target, "from-s3", &original);
-    swarm.soon("skep volume snapshots --format '{{.Volume}}'", "_swarm");
     swarm.lab.lab(&["kill", "node1"]).ok();
 
     let new_host = format!("unix://{}", swarm.lab.socket(2));
