@@ -2,4 +2,5 @@
 
 mod homes;
 mod moves;
+mod standbys;
 mod swarm;

@@ -1,5 +1,5 @@
-//! Puts the states of backup jobs into the host's report. It runs beside the keeper's loop, which can wait for the disk,
-//! because writers on other hosts stay frozen until the leader has these states.
+//! Puts the states of backup jobs into the host's report. It runs beside the keeper's loop, which can wait for the
+//! disk, because writers on other hosts stay frozen until the leader has these states.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

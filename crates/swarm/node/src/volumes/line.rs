@@ -1,5 +1,5 @@
-//! The call that lasts for one update of a standby. Both ends send heartbeats, because a host that loses power closes no
-//! connection, and the transport needs a quarter of a minute to notice.
+//! The call that lasts for one update of a standby. Both ends send heartbeats, because a host that loses power closes
+//! no connection, and the transport needs a quarter of a minute to notice.
 
 use std::time::Duration;
 

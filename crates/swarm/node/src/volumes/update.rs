@@ -110,7 +110,8 @@ impl Updater {
                 Err(failure) => {
                     let problem = failure.into_text();
                     if last_problem.as_ref() != Some(&problem) {
-                        tracing::warn!(volumes = ?self.group.volumes.keys(), error = problem, "cannot update a standby");
+                        let volumes = self.group.volumes.keys();
+                        tracing::warn!(?volumes, error = problem, "cannot update a standby");
                     }
                     failures = failures.saturating_add(1);
                     last_problem = Some(problem.clone());
