@@ -52,7 +52,7 @@ fn with_faults(moment: &str, faults: &[(&str, Fault)], before: &str, after: &str
     let mut stories = Vec::new();
     for (victim, (fault, line)) in faults {
         let story = play(&format!("{before}> ambush {moment} {victim} {fault}\n{after}"));
-        let story = story[story.find("> ambush").unwrap()..].to_owned();
+        let story = story[story.find("> ambush").expect("the story has the script")..].to_owned();
         assert!(story.contains(line), "the fault did not strike:\n{story}");
         stories.push(story);
     }

@@ -14,6 +14,7 @@ use skep_os::locked;
 use crate::error::{Error, Result};
 use crate::job::{Phase, Progress};
 use crate::repository::Session;
+use crate::snapshot::Archived;
 use crate::watch::Watch;
 
 /// Reads a file's next bytes, as [`Read::read`] does.
@@ -47,12 +48,6 @@ pub(crate) enum Parent<'a> {
     Newest,
     /// The job's last pass.
     Pass(&'a Archived),
-}
-
-/// The result of a pass. Its added bytes include those of the passes that it builds on.
-pub(crate) struct Archived {
-    pub(crate) file: SnapshotFile,
-    pub(crate) room: u64,
 }
 
 pub(crate) fn archive(session: &Session, pass: Pass) -> Result<Archived> {

@@ -7,7 +7,7 @@ use rustic_core::repofile::SnapshotId;
 use skep_model::Timestamp;
 use skep_model::backup::{Consistency, check_word};
 
-use crate::archive::{Archived, Parent, Pass, archive};
+use crate::archive::{Parent, Pass, archive};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::input::Input;
@@ -15,7 +15,7 @@ use crate::job::{Backup, Event, Outcome, Phase, Progress, Repository, Source};
 use crate::lock::{Access, Lock};
 use crate::repository::Session;
 use crate::scratch::Scratch;
-use crate::snapshot::{self, DATA_FOLDER};
+use crate::snapshot::{self, Archived, DATA_FOLDER};
 use crate::store::Store;
 use crate::volume::Volume;
 use crate::{hook, paused};

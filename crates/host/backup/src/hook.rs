@@ -11,12 +11,12 @@ use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{FileType, TreeId};
 use skep_model::Timestamp;
 
-use crate::archive::{Archived, Item, Parent, Pass, archive};
+use crate::archive::{Item, Parent, Pass, archive};
 use crate::error::{Error, ErrorKind, Result};
 use crate::input::Input;
 use crate::job::Phase;
 use crate::repository::Session;
-use crate::snapshot;
+use crate::snapshot::{self, Archived};
 
 /// Type of an uncompressed tree in a pack's header.
 const TREE_BLOB: u8 = 1;

@@ -6,13 +6,18 @@ use serde::{Deserialize, Serialize};
 use skep_model::backup::{Consistency, Details, Snapshot};
 use skep_model::{Labels, Timestamp};
 
-use crate::archive::Archived;
 use crate::error::{Error, Result};
 use crate::job::Backup;
 
 /// Name of the volume's folder in a snapshot. A snapshot's root has no owner or mode, so the folder is an entry of it.
 pub(crate) const DATA_FOLDER: &str = "_data";
 const MAX_DETAILS_BYTES: usize = 256 << 10;
+
+/// The result of a pass. Its added bytes include those of the passes that it builds on.
+pub(crate) struct Archived {
+    pub(crate) file: SnapshotFile,
+    pub(crate) room: u64,
+}
 
 /// The JSON in a snapshot's `description`. It is a type of its own, so that a change of the model cannot change it.
 #[derive(Default, Serialize, Deserialize)]
@@ -22,6 +27,7 @@ struct Description {
     labels: Labels,
     stack: Option<String>,
     companions: Vec<String>,
+    stack_volumes: Vec<String>,
     /// Disk space that the files took. The summary's size also counts holes, and each name of a file.
     disk_bytes: Option<u64>,
 }
@@ -33,8 +39,9 @@ impl Description {
 }
 
 fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
-    let Details { swarm, labels, stack, companions } = details.clone();
-    serde_json::to_string(&Description { swarm, labels, stack, companions, disk_bytes }).map_err(Error::internal)
+    let Details { swarm, labels, stack, companions, stack_volumes } = details.clone();
+    serde_json::to_string(&Description { swarm, labels, stack, companions, stack_volumes, disk_bytes })
+        .map_err(Error::internal)
 }
 
 fn tag(consistency: Consistency) -> &'static str {
@@ -81,14 +88,14 @@ pub(crate) fn complete(
 
 pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
     let kinds = [Consistency::Hook, Consistency::Paused, Consistency::Live];
-    let Description { swarm, labels, stack, companions, disk_bytes: _ } = Description::of(file);
+    let Description { swarm, labels, stack, companions, stack_volumes, disk_bytes: _ } = Description::of(file);
     let nanoseconds = file.time.timestamp().as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
     Snapshot {
         id: file.id.to_hex().to_string(),
         moment: Timestamp(nanoseconds as i64),
         host: file.hostname.clone(),
         consistency: kinds.into_iter().find(|kind| file.tags.contains(tag(*kind))),
-        details: Details { swarm, labels, stack, companions },
+        details: Details { swarm, labels, stack, companions, stack_volumes },
         files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
         bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
     }

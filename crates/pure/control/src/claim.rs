@@ -9,6 +9,11 @@ use skep_model::storage::{Storage, failover_delay, written_by};
 use skep_model::task::{Task, TaskSpec};
 use skep_store::{SlotKey, View};
 
+/// Time for the kill to take effect on a machine under load.
+const KILL: Duration = Duration::from_secs(1);
+/// Clocks differ in rate by less than one part in this many.
+const CLOCKS: u32 = 50;
+
 /// A task's claim to be the only writer of its storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
@@ -44,6 +49,11 @@ impl Claim {
         };
         (!claim.delay.is_zero()).then_some(claim)
     }
+}
+
+/// Time after its node was declared down within which a task with this `stop-after` has surely ended.
+pub(crate) fn killed_within(stop_after: Duration) -> Duration {
+    stop_after + stop_after / CLOCKS + KILL
 }
 
 /// The storage of a template that no other task of the service writes to. A global service has none that matters: its

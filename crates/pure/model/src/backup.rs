@@ -9,20 +9,20 @@ mod order;
 pub mod policy;
 mod retention;
 mod run;
-mod snapshot;
 mod target;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::history::{BackupFailure, BackupHistory, Trial};
 pub use self::key::{Credential, RecoveryKey};
-pub use self::order::{JobOrder, JobProgress, JobResult, JobState, RunOrder};
+pub use self::order::{JobOrder, RunOrder};
 pub use self::policy::{Method, Policy};
 pub use self::retention::Retention;
 pub use self::run::{BackupRun, Job, MAX_VOLUMES_PER_RUN, Part, Restoration, RunStatus, Stage, Work};
-pub use self::snapshot::{Consistency, Details, Snapshot};
 pub use self::target::{S3Target, SftpTarget, Target, check_word};
+pub use crate::job_state::{JobProgress, JobResult, JobState};
 use crate::schedule::Schedule;
+pub use crate::snapshot::{Consistency, Details, Snapshot};
 
 /// Name of the repository and of the history of the swarm's own state. No volume's name begins with `_`.
 pub const SWARM_STATE: &str = "_swarm";

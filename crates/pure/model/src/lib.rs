@@ -44,9 +44,11 @@ pub mod access;
 pub mod alerts;
 pub mod backup;
 pub mod certificate;
+mod job_state;
 pub mod overview;
 pub mod resource;
 pub mod settings;
+mod snapshot;
 pub mod usage;
 
 pub mod assignment;

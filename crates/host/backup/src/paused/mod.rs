@@ -19,14 +19,14 @@ use skep_model::Timestamp;
 
 use self::capture::{Captured, MANIFEST, capture};
 use self::list::{Held, ListReader, ListWriter, Record, Uploaded};
-use crate::archive::{Archived, Content, Item, Parent, Pass, archive};
+use crate::archive::{Content, Item, Parent, Pass, archive};
 use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result};
 use crate::input::Input;
 use crate::job::{Event, Phase, Signal};
 use crate::repository::Session;
 use crate::scratch::{Scratch, unusable};
-use crate::snapshot::DATA_FOLDER;
+use crate::snapshot::{Archived, DATA_FOLDER};
 use crate::volume::{SETTLING_TIME, Volume, buffered};
 use crate::walk::Writers;
 

@@ -111,6 +111,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
         labels: [("team".to_owned(), "a, b".to_owned())].into(),
         stack: Some("shop".to_owned()),
         companions: vec!["shop_wal".to_owned()],
+        stack_volumes: vec!["db".to_owned()],
     };
     let moment = Timestamp(1_700_000_000_123_456_789);
     let source = Source::Live { folder: fixture.path("volume"), moment };
@@ -127,7 +128,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     assert_eq!(stored["paths"], serde_json::json!(["/_data"]));
     assert_eq!(
         stored["description"],
-        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","companions":["shop_wal"],"disk_bytes":8192}"#
+        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192}"#
     );
     let paused = fixture.back_up().unwrap();
     let dump = snapshot_of(execute(&fixture.dump_job(), Cursor::new(hook::end(0))).unwrap());

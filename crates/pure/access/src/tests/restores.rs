@@ -198,3 +198,16 @@ fn a_volume_that_holds_its_stack_back_is_named_with_the_way_round_it() {
     let (_, told) = with_database().restores(&shop(""));
     assert!(!told.contains("--snapshot"), "a companion cannot be left out: {told}");
 }
+
+#[test]
+fn a_volume_that_its_stack_has_given_up_does_not_hold_the_restore_back() {
+    let mut swarm = with_target();
+    swarm.save("shop_old", snapshot("o1", 1));
+    swarm.save(DATA, snapshot("d1", 1));
+    let mut newest = snapshot("d2", 2);
+    newest.details.stack_volumes = vec![DATA.into()];
+    swarm.save(DATA, newest);
+    let (chosen, warnings) = swarm.restores(&shop(""));
+    assert_eq!(chosen, format!("{DATA}=d2"));
+    assert!(warnings.contains("had given them up: shop_old."), "{warnings}");
+}

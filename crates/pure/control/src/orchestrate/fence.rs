@@ -11,21 +11,15 @@
 //! leader's clock showed at `d` means nothing here, nor does what this one's showed before it was set. Such a `d`
 //! counts as the moment since when this leader's clock can be trusted.
 
-use std::time::Duration;
-
 use skep_model::node::NodeState;
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use crate::claim::{Claim, predecessors};
+use crate::claim::{Claim, killed_within, predecessors};
 use crate::plan::Plan;
 
-/// Time for the kill to take effect on a machine under load.
-const KILL: Duration = Duration::from_secs(1);
-/// Clocks differ in rate by less than one part in this many.
-const CLOCKS: u32 = 50;
 /// The task counts as running until its host reports its end.
 const NEVER: Timestamp = Timestamp(i64::MAX);
 
@@ -49,11 +43,6 @@ pub(super) fn over_at(plan: &Plan, service: &Service, task: &Task) -> Option<Tim
 /// as it is in the store.
 pub(super) fn needed_until(plan: &Plan, service: &Service, task: &Task) -> Option<Timestamp> {
     ends_at(plan, task, || Claim::of(plan.view(), service, task))
-}
-
-/// Time after its node was declared down within which a task with this `stop-after` has surely ended.
-pub(crate) fn killed_within(stop_after: Duration) -> Duration {
-    stop_after + stop_after / CLOCKS + KILL
 }
 
 fn ends_at(plan: &Plan, task: &Task, claim: impl FnOnce() -> Option<Claim>) -> Option<Timestamp> {

@@ -23,7 +23,6 @@ use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{Change, NewTask, SlotKey, View};
 
-pub(crate) use self::fence::killed_within;
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::fit::Vacancies;

@@ -9,6 +9,7 @@ mod adopt;
 mod backups;
 mod drain;
 mod homes;
+mod job_orders;
 mod moves;
 mod orders;
 mod place;
@@ -43,8 +44,8 @@ use crate::plan::Plan;
 /// Limit of a host's encoded report. It fits into a log entry with room to spare.
 const MAX_REPORT_BYTES: usize = 1 << 20;
 
-/// Advances homes, moves, backups and standbys, and stops the tasks that are not with their data. It runs before the orchestrators, which
-/// leave a task on a drained node while its data is copied.
+/// Advances homes, moves, backups and standbys, and stops the tasks that are not with their data. It runs before the
+/// orchestrators, which leave a task on a drained node while its data is copied.
 pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     let view = plan.view().clone();
     let has_work = view.all::<Volume>().next().is_some() || backups::has_state(&view);

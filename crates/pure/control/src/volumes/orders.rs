@@ -13,9 +13,9 @@ use skep_model::volume::{
 };
 use skep_store::View;
 
-use super::backups;
+use super::job_orders;
 use super::record::{Record, report};
-use super::uses::{Uses, volumes_of};
+use super::uses::{Uses, tasks_on, volumes_of};
 
 /// Time beside its grace period in which a task leaves the balancers and is killed.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ impl<'a> Orders<'a> {
         for volume in names.into_iter().filter_map(|name| view.get::<Volume>(name)) {
             set.volumes.insert(volume.name.to_owned(), order(view, node, &volume));
         }
-        backups::add_orders(view, node, set);
+        job_orders::add_orders(view, node, set);
         set.tasks.retain(|_, task| !is_held_back(view, task));
         for task in set.tasks.values().filter(|task| !task.status.state.is_terminal()) {
             let names: BTreeSet<String> = volumes_of(view, task).iter().map(|volume| volume.name.to_owned()).collect();
@@ -152,12 +152,6 @@ fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
         Some((_, marker)) if has(&marker) && !record.is_at_hand(view) => marker.epoch.saturating_sub(1),
         Some(_) | None => record.status.last_epoch,
     }
-}
-
-/// The node's tasks that mount the volume, also those that have ended.
-pub(super) fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
-    let tasks = view.tasks_of_node(node).map(|task| &**task);
-    tasks.filter(move |task| volumes_of(view, task).iter().any(|volume| volume.name == name))
 }
 
 /// Longest time that the volume's tasks may take to stop.

@@ -14,8 +14,8 @@ use super::moves::can_keep;
 use super::policies::{self, StandbyWish};
 use super::record::{Record, Records, is_lost, is_ready, report};
 use super::uses::{Group, Uses, volumes_of};
+use crate::claim::killed_within;
 use crate::fit::Destinations;
-use crate::orchestrate::killed_within;
 use crate::plan::Plan;
 
 /// Time for which a standby's node may be down before another node gets the standby.
@@ -39,7 +39,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
         }
         match policies::for_standby(uses, &group) {
             // A stack that is removed and deployed again keeps its standby.
-            None if group.uses.is_empty() => {}
+            None if group.uses.is_empty() => volumes.iter_mut().for_each(|volume| leave_group(records, volume)),
             None => volumes.iter_mut().for_each(|volume| volume.retire_standby(now)),
             Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
                 provide(plan, &group, &wish, &mut volumes, &mut destinations);
@@ -55,6 +55,14 @@ fn is_in_the_way(volume: &Record) -> bool {
     let Some(standby) = &volume.status.standby else { return false };
     let target = volume.status.moving.as_ref().map(|moving| &moving.to);
     volume.status.home.node().into_iter().chain(target).any(|node| *node == standby.node)
+}
+
+/// Drops from an unused volume's group the members that have gone on without it.
+fn leave_group(records: &Records, volume: &mut Record) {
+    let group_of = |name: &str| Some(&records.get(name)?.status.standby.as_ref()?.group);
+    if let Some(standby) = &mut volume.status.standby {
+        standby.group.retain(|member| group_of(member).is_some_and(|group| group.contains(&volume.name)));
+    }
 }
 
 /// The node that has all the volumes, unless one is moving.

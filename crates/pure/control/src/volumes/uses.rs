@@ -9,7 +9,7 @@ use skep_model::service::Service;
 use skep_model::task::Task;
 use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
 use skep_model::volume::{Home, Volume};
-use skep_model::{STACK_LABEL, ServiceId};
+use skep_model::{NodeId, STACK_LABEL, ServiceId};
 use skep_store::View;
 
 use super::record::report;
@@ -164,6 +164,12 @@ pub(super) fn volumes_of<'a>(view: &'a View, task: &Task) -> Vec<Stored<'a, Volu
     let Some(service) = service else { return Vec::new() };
     let names: BTreeSet<String> = mounts::of_task(service, task).into_iter().map(|mount| mount.name).collect();
     names.iter().filter_map(|name| homed_volume(view, name)).collect()
+}
+
+/// The node's tasks that mount the volume, also those that have ended.
+pub(super) fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
+    let tasks = view.tasks_of_node(node).map(|task| &**task);
+    tasks.filter(move |task| volumes_of(view, task).iter().any(|volume| volume.name == name))
 }
 
 /// The slots that mount each volume, by the volume's name.

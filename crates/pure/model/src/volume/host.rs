@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Marker, StandbyCopy};
 use crate::Timestamp;
-use crate::backup::JobState;
+use crate::job_state::JobState;
 
 /// Limit of entries in each table of a report. A host with more volumes leaves out those without a marker first.
 pub const MAX_REPORTED: usize = 2_000;

@@ -71,7 +71,11 @@ impl<'a> Catalog<'a> {
         let mut choice = Choice::default();
         if id.is_empty() {
             for group in &groups {
-                choice.add(self.newest_whole(group)?)?;
+                let (used, retired) = self.split_off_retired(group);
+                choice.add(self.newest_whole(&used)?)?;
+                if !retired.is_empty() {
+                    choice.notes.push(format!("Not restored, since their stack had given them up: {}.", list(retired)));
+                }
             }
         } else {
             let snapshot = self.by_id(&names, id)?;
@@ -109,6 +113,14 @@ impl<'a> Catalog<'a> {
             }
         }
         Ok(stacks.into_values().chain(alone).collect())
+    }
+
+    /// Returns the volumes that a stack had at its last backup, and the others. Their moments would hold it back.
+    fn split_off_retired(&self, names: &[&'a str]) -> (Vec<&'a str>, Vec<&'a str>) {
+        let snapshots = names.iter().flat_map(|name| self.newest_first(name));
+        let telling = snapshots.filter(|snapshot| names.iter().any(|name| has_volume(snapshot, name)));
+        let newest = telling.max_by_key(|snapshot| snapshot.moment);
+        names.iter().partition(|name| newest.is_none_or(|snapshot| has_volume(snapshot, name)))
     }
 
     /// Returns the newest moment that all the volumes and their companions have. Each volume has a snapshot.
@@ -236,6 +248,11 @@ impl Choice<'_> {
         self.notes.extend(other.notes);
         Ok(())
     }
+}
+
+/// Whether the snapshot's stack had this volume.
+fn has_volume(snapshot: &Snapshot, name: &str) -> bool {
+    snapshot.details.stack_volumes.iter().any(|own| own == name)
 }
 
 pub(super) fn is_dump(snapshot: &Snapshot) -> bool {

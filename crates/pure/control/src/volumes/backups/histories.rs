@@ -1,24 +1,17 @@
-//! Keeps the history of each volume's backups: its schedule, and the results of its runs.
+//! Working copies of the histories, in which the results of runs are noted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::backup::{BackupFailure, BackupHistory, Job, JobResult, SWARM_STATE, Trial};
+use skep_model::backup::{BackupFailure, BackupHistory, Job, JobResult, Trial};
 use skep_model::resource::Resource;
-use skep_model::schedule::Schedule;
 use skep_store::View;
 
-use super::run::Scene;
 use crate::plan::Plan;
-use crate::volumes::policies;
 
 /// Delays before the attempts that follow a failed backup. After the last, the next due time is awaited.
 const RETRIES: [Duration; 3] = [Duration::from_mins(1), Duration::from_mins(5), Duration::from_mins(30)];
-/// Time for which a failure is shown if no schedule will try again.
-const FAILURE_SHOWN: Duration = Duration::from_hours(24);
-/// A stored time that is further ahead than this comes from a wrong clock, and would hold the schedule up.
-const CLOCK_MARGIN: Duration = Duration::from_hours(1);
 
 /// Working copies of all histories, by name.
 pub(in crate::volumes) struct Histories(BTreeMap<String, BackupHistory>);
@@ -30,6 +23,10 @@ impl Histories {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &BackupHistory)> {
         self.0.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&String, &mut BackupHistory)> {
+        self.0.iter_mut()
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&BackupHistory> {
@@ -92,47 +89,4 @@ impl Histories {
 
 fn failure(reason: &str, earlier_attempts: u32, now: Timestamp) -> BackupFailure {
     BackupFailure { at: now, reason: reason.to_owned(), attempts: earlier_attempts.saturating_add(1), retry_at: None }
-}
-
-/// Enters the schedules that the labels and the target give, and empties the histories of volumes that are gone.
-pub(super) fn follow_policies(scene: &mut Scene<'_>) {
-    let (now, usual) = (scene.plan.now(), scene.target.and_then(|target| target.schedule.as_ref()));
-    let mut schedules = BTreeMap::from([(SWARM_STATE, usual.cloned())]);
-    for volume in scene.records.iter() {
-        let policy = policies::for_backups(scene.uses, &volume.name).map(|(policy, _)| policy);
-        let policy = policy.filter(|policy| !policy.is_off && volume.home().is_some());
-        schedules.insert(&volume.name, policy.and_then(|policy| policy.schedule.or(usual.cloned())));
-    }
-    for (_, history) in scene.histories.0.iter_mut().filter(|(name, _)| !schedules.contains_key(name.as_str())) {
-        *history = BackupHistory::default();
-    }
-    for (name, schedule) in schedules {
-        let history = scene.histories.edit(name);
-        if history.target_since != scene.target_since {
-            follow_target(history, scene.target_since);
-        }
-        follow_schedule(history, schedule, now);
-    }
-}
-
-/// A new target has none of the earlier snapshots.
-fn follow_target(history: &mut BackupHistory, target_since: Timestamp) {
-    *history = BackupHistory {
-        target_since,
-        schedule: history.schedule.take(),
-        scheduled_since: history.scheduled_since,
-        covered_until: history.covered_until,
-        ..BackupHistory::default()
-    };
-}
-
-fn follow_schedule(history: &mut BackupHistory, schedule: Option<Schedule>, now: Timestamp) {
-    if history.schedule != schedule || history.covered_until > now.plus(CLOCK_MARGIN) {
-        (history.schedule, history.scheduled_since, history.covered_until) = (schedule, now, now);
-    }
-    if history.schedule.is_none() {
-        for failure in [&mut history.failure, &mut history.upkeep_failure] {
-            failure.take_if(|failure| failure.at.plus(FAILURE_SHOWN) <= now);
-        }
-    }
 }

@@ -5,10 +5,11 @@
 //!   a user's command ----/
 //! ```
 //!
-//! A volume is in one run at a time, and runs begin in the order in which they were made. `orders` tells the hosts.
+//! A volume is in one run at a time, and runs begin in the order in which they were made. `job_orders`, beside this
+//! module, tells the hosts.
 
+mod follow;
 mod histories;
-mod orders;
 mod progress;
 mod restore;
 mod run;
@@ -25,8 +26,7 @@ use skep_model::resource::ONLY;
 use skep_store::View;
 
 use self::histories::Histories;
-pub(super) use self::orders::add_orders;
-use self::run::{Run, Scene};
+use self::run::{HOST_AWAITED, Run, Scene};
 use super::record::Records;
 use super::uses::Uses;
 use crate::ctx::IdSource;
@@ -44,7 +44,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records, ids: 
     let (target, histories) = (stored.map(|stored| stored.spec), Histories::of(&view));
     let mut scene = Scene { view: &view, plan, uses, records, histories, ids, target, target_since };
     let mut runs = Run::unfinished(&view);
-    histories::follow_policies(&mut scene);
+    follow::follow_policies(&mut scene);
     for run in runs.iter_mut().filter(|run| run.is_under_way()) {
         progress::advance(&mut scene, run);
     }
@@ -100,7 +100,7 @@ fn must_wait(scene: &mut Scene<'_>, run: &Run, needed: &BTreeSet<String>) -> boo
     let is_moving = volumes().any(|volume| volume.status.moving.is_some());
     let lacks_manager = needed.contains(SWARM_STATE) && scene.manager().is_none();
     let is_unsettled = lacks_manager || volumes().any(|volume| volume.awaits_report(scene.view));
-    let awaited_until = scene.plan.at_the_latest(run.created_at).plus(progress::HOST_AWAITED);
+    let awaited_until = scene.plan.at_the_latest(run.created_at).plus(HOST_AWAITED);
     is_moving || (is_unsettled && !scene.plan.has_come(awaited_until))
 }
 
@@ -109,7 +109,11 @@ fn begin(scene: &mut Scene<'_>, run: &mut Run, needed: &BTreeSet<String>, is_sav
     run.status.target_since = scene.target_since;
     match run.spec.work.clone() {
         Work::Backup(_) => save::begin(scene, run, needed, is_saving_state),
-        Work::Restore { volumes, node } => restore::begin(scene, run, &volumes, node.as_ref()),
+        Work::Restore { volumes, node } => {
+            if let Err(reason) = restore::begin(scene, run, &volumes, node.as_ref()) {
+                progress::fail_all(scene, run, &reason);
+            }
+        }
         Work::Upkeep(name) => upkeep::begin(scene, run, &name),
     }
     run.end_if_done(scene.plan.now());

@@ -1,19 +1,16 @@
 //! Follows the hosts' reports of a run that is under way: ends its parts, and steps it through its stages.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use skep_model::backup::{Job, JobResult, JobState, Part, Stage, Work};
 use skep_model::node::NodeState;
 use skep_store::View;
 
 use super::restore;
-use super::run::{Run, Scene};
+use super::run::{HOST_AWAITED, Run, Scene};
 use crate::volumes::record::{node_name, report};
 
 pub(super) const CANCELLED: &str = "it was cancelled";
-/// Time for which a run waits for a host that is down or says nothing. A short outage does not end a long upload.
-pub(super) const HOST_AWAITED: Duration = Duration::from_mins(1);
 
 pub(super) fn advance(scene: &mut Scene<'_>, run: &mut Run) {
     if run.status.parts.is_empty() {

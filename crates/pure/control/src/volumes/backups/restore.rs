@@ -1,29 +1,29 @@
 //! Restores: each volume is restored beside its data, and when all copies are whole they take its place together.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use skep_model::backup::{Job, JobResult, Part, Restoration};
 use skep_model::volume::{Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
 use skep_store::View;
 
-use super::progress;
-use super::run::{Run, Scene};
+use super::run::{HOST_AWAITED, Run, Scene};
 use crate::fit::Destinations;
 use crate::volumes::moves;
-use crate::volumes::orders::tasks_on;
 use crate::volumes::record::{Record, is_homeless_somewhere, is_lost, is_ready, node_name, report};
+use crate::volumes::uses::tasks_on;
+
+/// Time after a task's end in which its host may still report that the task has the volume.
+const REPORT_AWAITED: Duration = Duration::from_secs(10);
 
 pub(super) fn begin(
     scene: &mut Scene<'_>,
     run: &mut Run,
     volumes: &BTreeMap<String, Restoration>,
     requested: Option<&NodeId>,
-) {
-    let nodes = match choose_nodes(scene, volumes, requested) {
-        Ok(nodes) => nodes,
-        Err(reason) => return progress::fail_all(scene, run, &reason),
-    };
+) -> Result<(), String> {
+    let nodes = choose_nodes(scene, volumes, requested)?;
     for ((name, Restoration { from, snapshot }), node) in volumes.iter().zip(nodes) {
         let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
             let (id, labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
@@ -34,6 +34,7 @@ pub(super) fn begin(
         run.status.parts.insert(name.clone(), Part { node, job, has_begun: false });
         scene.records.replace(vec![volume]);
     }
+    Ok(())
 }
 
 /// Returns a node for each volume. The volumes of a group get the same.
@@ -145,12 +146,17 @@ fn swap_failure(scene: &mut Scene<'_>, name: &str) -> Option<String> {
     };
     let host = &node.description.hostname;
     if is_lost(view, &node.id) {
-        let awaited_until = scene.plan.at_the_latest(node.status.since).plus(progress::HOST_AWAITED);
+        let awaited_until = scene.plan.at_the_latest(node.status.since).plus(HOST_AWAITED);
         let reason = format!("{host} went down; it puts the restored copy in place when it returns");
         return scene.plan.has_come(awaited_until).then_some(reason);
     }
-    let is_stopping = tasks_on(view, &node.id, name).any(|task| !task.is_wanted() && task.may_be_running());
-    let problem = report(view, &node.id)?.problems.get(name).filter(|_| !is_stopping)?;
+    let problem = report(view, &node.id)?.problems.get(name)?;
+    let stopped = || tasks_on(view, &node.id, name).filter(|task| !task.is_wanted());
+    let last_stop = stopped().map(|task| scene.plan.at_the_latest(task.status.at)).max();
+    let is_report_due = last_stop.is_some_and(|at| !scene.plan.has_come(at.plus(REPORT_AWAITED)));
+    if is_report_due || stopped().any(|task| task.may_be_running()) {
+        return None;
+    }
     Some(format!("{host} cannot put the restored copy in place yet: {problem:.1000}"))
 }
 

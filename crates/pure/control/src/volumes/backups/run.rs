@@ -1,5 +1,7 @@
 //! Working copies of the runs, and all else that a decision about them reads and changes.
 
+use std::time::Duration;
+
 use skep_model::backup::{BackupRun, BackupTarget, RunStatus, Stage, Work};
 use skep_model::id::base36_25;
 use skep_model::resource::Resource;
@@ -11,6 +13,9 @@ use crate::ctx::IdSource;
 use crate::plan::Plan;
 use crate::volumes::record::{Records, is_ready, report};
 use crate::volumes::uses::Uses;
+
+/// Time for which a run waits for a host that is down or says nothing. A short outage does not end a long upload.
+pub(super) const HOST_AWAITED: Duration = Duration::from_mins(1);
 
 pub(super) struct Scene<'a> {
     pub(super) view: &'a View,

@@ -57,11 +57,20 @@ fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Resu
     if let Some(reason) = volume.out_of_hand(scene.view) {
         return Err(reason);
     }
+    let stack = stack_of(scene.uses, volume);
     let details = Details {
         swarm: scene.swarm_id(),
         labels: volume.spec.labels.clone(),
-        stack: stack_of(scene.uses, volume),
+        stack_volumes: stack.as_ref().map_or_else(Vec::new, |stack| wanted_of_stack(scene, stack)),
+        stack,
         companions: paused_companions(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
     };
     Ok(Part { node: node.clone(), job: Job::Save { marker, method: method(scene, name), details }, has_begun: false })
+}
+
+/// The stack's volumes that a service writes to, and that no label excludes from backups.
+fn wanted_of_stack(scene: &Scene<'_>, stack: &str) -> Vec<String> {
+    let of_stack = scene.records.iter().filter(|volume| stack_of(scene.uses, volume).as_deref() == Some(stack));
+    let is_wanted = |name: &String| policies::for_backups(scene.uses, name).is_some_and(|(policy, _)| !policy.is_off);
+    of_stack.map(|volume| volume.name.clone()).filter(is_wanted).collect()
 }

@@ -126,6 +126,8 @@ fn the_hosts_of_a_stack_freeze_when_all_are_prepared_and_thaw_when_all_are_froze
     assert_eq!(world.job("data"), None);
     world.pass_to_next_hour();
     let stage = |world: &World| world.job("uploads").unwrap().0;
+    let Some((_, Job::Save { details, .. })) = world.job("data") else { panic!("no backup") };
+    assert_eq!(details.stack_volumes, ["data", "uploads"]);
     world.report_job("data", JobState::Prepared);
     assert_eq!(stage(&world), Stage::Preparing);
     world.report_job("uploads", JobState::Prepared);

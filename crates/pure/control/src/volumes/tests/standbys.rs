@@ -155,3 +155,14 @@ fn a_pinned_service_is_told_why_it_has_no_standby() {
     });
     assert_eq!(world.status("data").lacks_standby.unwrap(), "no other node can run all services that use it");
 }
+
+#[test]
+fn a_volume_whose_mount_is_removed_leaves_the_group_of_its_standby() {
+    let mut world = swarm(2);
+    let db = world.guarded_database();
+    world.update(&db, |spec| spec.task.container.mounts.truncate(1));
+    world.pass(DAY);
+    for name in ["data", "wal"] {
+        assert_eq!(Vec::from_iter(world.status(name).standby.unwrap().group), [name]);
+    }
+}

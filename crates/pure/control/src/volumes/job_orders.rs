@@ -8,7 +8,7 @@ use skep_model::backup::{BackupRun, BackupTarget, JobOrder, RunOrder};
 use skep_model::resource::ONLY;
 use skep_store::View;
 
-pub(in crate::volumes) fn add_orders(view: &View, node: &NodeId, set: &mut AssignmentSet) {
+pub(super) fn add_orders(view: &View, node: &NodeId, set: &mut AssignmentSet) {
     let Some(stored) = view.get::<BackupTarget>(ONLY) else { return };
     let BackupTarget { target, key, .. } = stored.spec;
     for run in view.all::<BackupRun>().filter(|run| run.status.target_since == stored.meta.created_at) {

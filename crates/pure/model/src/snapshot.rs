@@ -38,6 +38,8 @@ pub struct Details {
     pub stack: Option<String>,
     /// Other volumes of the same tasks that were paused at the same moment. They are restored together.
     pub companions: Vec<String>,
+    /// The volumes that the stack used and wanted backed up at that time. A restore of the stack leaves out others.
+    pub stack_volumes: Vec<String>,
 }
 
 impl Details {
