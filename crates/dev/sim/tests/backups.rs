@@ -168,3 +168,10 @@ fn a_backup_to_a_target_that_is_down_or_was_replaced_does_not_count() {
     assert!(last_line(&story, "the backup of").ends_with("/other does not answer"), "{story}");
     assert!(story.contains("(restore All) fails"), "{story}");
 }
+
+#[test]
+fn a_restore_waits_for_a_task_that_stops_slowly() {
+    let database = "> create db volumes=data image=stubborn:1 grace=16s\n> run 1s\n";
+    let story = play(&format!("{database}> back-up\n> run 2s\n> restore\n> run 18s\n"));
+    assert!(last_line(&story, "the restore of").ends_with("succeeds"), "{story}");
+}
