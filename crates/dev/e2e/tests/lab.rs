@@ -36,6 +36,9 @@ fn a_lab_of_five_hosts_leaves_nothing_behind() {
     assert_eq!(lab.on(3, &["sh", "-c", "exit 5"]).code, 5);
     lab.lab(&["kill", "node9"]).fails("no host named \"node9\"");
     lab.lab(&["start", "node2"]).fails("running already");
+    // On cgroup v1 a frozen process outlives its kill.
+    lab.docker(5, "run --detach --name frozen busybox sleep 1000").ok();
+    lab.docker(5, "pause frozen").ok();
     lab.lab(&["kill", "node5"]).ok();
     lab.lab(&["exec", "node5", "--", "true"]).fails("is not running");
     let name = lab.name().to_owned();

@@ -25,6 +25,20 @@ fn remove_tree(folder: &Path) {
     let _ = std::fs::remove_dir(folder);
 }
 
+fn thaw_tree(folder: &Path) {
+    let _ = std::fs::write(folder.join("freezer.state"), "THAWED");
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            thaw_tree(&entry.path());
+        }
+    }
+}
+
+/// Thaws the containers of a host. On cgroup v1 a frozen process does not end when it is killed.
+pub(crate) fn thaw(lab: &str, node: &str) {
+    thaw_tree(Path::new(&format!("/sys/fs/cgroup/freezer{}", parent(lab, node))));
+}
+
 /// Removes the cgroups of a host, or of the whole lab if `node` is `None`. They must be empty.
 pub(crate) fn remove(lab: &str, node: Option<&str>) {
     for hierarchy in hierarchies() {

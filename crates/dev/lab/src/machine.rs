@@ -343,7 +343,10 @@ impl Lab {
         if let Some(pid) = pid {
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             // The kernel ends every process in the PID namespace before pid 1 ends.
-            within(Duration::from_secs(10), || has_ended(pid));
+            within(Duration::from_secs(10), || {
+                cgroup::thaw(&self.file.name, &host.name);
+                has_ended(pid)
+            });
         }
         let _ = std::fs::remove_file(paths.pid);
         cgroup::remove(&self.file.name, Some(&host.name));
