@@ -45,6 +45,8 @@ fn answers_match_the_openapi_description() {
     shell.sh(&format!("{CREATE} --constraint node.hostname==none --name stuck busybox")).ok();
     shell.sh("skep swarm join-token create --role worker --ttl 1h --uses 2").ok();
     shell.soon("docker service logs x", "| started");
+    shell.sh("mkdir backups; skep backup-target set $PWD/backups >key; skep volume backup data").ok();
+    let run = shell.sh("skep volume backup --detach data").ok();
     let token = shell.sh("skep token create all --role admin").ok();
     let ask = |options: &str, path: &str| {
         shell.sh(&format!("get --fail-with-body --oauth2-bearer {token} {options} 'https://'$NODE1'{path}'")).ok()
@@ -65,7 +67,8 @@ fn answers_match_the_openapi_description() {
     for (method, path, options) in reads.chain(writes) {
         let responses = &description["paths"][path][method]["responses"];
         let content = &responses.get("201").unwrap_or(&responses["200"])["content"];
-        let url = path.replace("{id}", "stuck").replace("{name}", "data").replace("{node}", "node1") + "?service=x";
+        let id = if path.starts_with("/skep/backup-runs") { run.as_str() } else { "stuck" };
+        let url = path.replace("{id}", id).replace("{name}", "data").replace("{node}", "node1") + "?service=x";
         let (schema, text) = if let Some(schema) = content["application/json"].get("schema") {
             (schema, ask(&options, &url))
         } else if let Some(schema) = content["application/x-ndjson"].get("x-itemSchema") {
@@ -80,5 +83,5 @@ fn answers_match_the_openapi_description() {
         assert_eq!(faults(&description, schema, &serde_json::from_str(&text).expect(path), path), [""; 0]);
         checked += 1;
     }
-    assert!(checked >= 23, "only {checked} answers were checked");
+    assert!(checked >= 27, "only {checked} answers were checked");
 }
