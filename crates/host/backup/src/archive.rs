@@ -1,4 +1,4 @@
-//! One pass of rustic_core's archiver: it stores files, trees and their index, but no snapshot.
+//! Runs a pass of rustic_core's archiver, which stores files, trees and their index, but no snapshot.
 //!
 //! All kinds of backup go through the one type [`Feed`], since the archiver is generic and slow to compile.
 

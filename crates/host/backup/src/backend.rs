@@ -1,4 +1,4 @@
-//! One repository's files on a target, as rustic_core reads and writes them.
+//! A repository's files on a target, as rustic_core reads and writes them.
 //!
 //! Every change passes here, so this is where a job that has failed or lost its lock is stopped.
 

@@ -1,4 +1,4 @@
-//! One pass over the source's listing: compares it with the target's names and types, and plans each batch's changes.
+//! Compares the source's listing with the target's names and types, and plans each batch's changes.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;

@@ -83,7 +83,7 @@ pub struct SnapshotRow {
     pub bytes: u64,
 }
 
-/// One backup, restore or upkeep of some volumes.
+/// A backup, restore or upkeep of some volumes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RunRow {
@@ -98,11 +98,11 @@ pub struct RunRow {
     pub created_at: String,
     /// Empty until it has ended. The leader removes a run some time after that.
     pub ended_at: String,
-    /// One for each volume, ordered by name.
+    /// The job of each volume, ordered by name.
     pub jobs: Vec<JobRow>,
 }
 
-/// One volume's part in a run.
+/// A volume's part in a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobRow {

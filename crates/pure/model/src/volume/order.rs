@@ -51,7 +51,7 @@ pub enum Duty {
         labels: Labels,
         /// Images of the volume's services. They are pulled beforehand, so that a promotion needs no registry.
         images: Vec<ImagePull>,
-        /// As in [`Duty::Release`], for a volume of this name that the host has beside the standby.
+        /// The limit of [`Duty::Release`], for a volume of this name that the host has beside the standby.
         up_to: u64,
     },
     /// The host's copy is not the volume's data, and is set aside. A copy with an epoch above `up_to` stays, because

@@ -124,7 +124,7 @@ impl<S: Read + Write + Send> Replicas<S> {
             let outcomes = threads.into_iter().map(|thread| thread?.join().ok());
             outcomes.map(|outcome| outcome.unwrap_or_else(|| Err(Failure::lost_thread()))).collect()
         });
-        // One volume's failure breaks the streams of the others.
+        // The failure of one volume breaks the streams of the others.
         let failures = outcomes.into_iter().filter_map(Result::err);
         failures.min_by_key(|failure| matches!(failure, Failure::Broken(_))).map_or(Ok(()), Err)
     }
