@@ -5,6 +5,9 @@ type Json = ReturnType<typeof JSON.parse>;
 type Content = import("preact").ComponentChildren;
 type Usage = Record<"Cpu" | "Memory" | "Disk" | "Received" | "Sent" | "Read" | "Written", number>;
 type Finding = { Says: string; Advice?: string };
+type Tone = "idle" | "good" | "busy" | "warning" | "bad";
+type Health = { State: string; Tone: Tone; Summary: string };
+type SearchHit = Record<"Kind" | "ID" | "Name" | "Detail", string>;
 type LogLine = { Time: string; Source: string; Stderr: boolean; Text: string };
 
 interface NodeRow {
@@ -21,6 +24,7 @@ interface NodeRow {
   ReservedCpus: number;
   ReservedMemory: number;
   Problem: string;
+  Labels: Record<string, string>;
 }
 
 interface ServiceRow {
@@ -32,6 +36,7 @@ interface ServiceRow {
   Running: number;
   Desired: number;
   Ports: string;
+  Health: Health;
   Finding: Finding | null;
   Failing: boolean;
 }
@@ -44,7 +49,11 @@ interface TaskRow {
   Node: string;
   State: string;
   Error: string;
+  Since: string;
+  Outdated: boolean;
 }
+
+type BlobRow = Record<"Name" | "ID" | "Stack" | "UpdatedAt", string> & { Version: number; Services: string[] };
 
 type CopyRow = Record<"Node" | "NodeID" | "Key" | "State" | "SetAsideAt" | "RemoveAt", string> & {
   Bytes: number | null;

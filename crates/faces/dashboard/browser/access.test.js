@@ -30,6 +30,11 @@ test("buttons follow the role at once, and a new password ends the session", asy
   await open("Services");
   await sees("3 of 3");
   assert.equal(await page.getByText(/^(Scale|Accounts)/).count(), 0);
+  await open("Stacks");
+  await follow("shop");
+  await sees("shop_data", ".member");
+  assert.equal(await page.getByText(/^(Edit|Git|Remove)$/).count(), 0);
+  await open("Services");
   sh("skep account update bob --role operator:shop");
   await press("Scale shop_web");
   await confirm({ Replicas: "1" });

@@ -10,45 +10,57 @@ const spec = (service) => sh(`docker service inspect -f '{{json .Spec}}' ${servi
 
 /** @type {(old: string, next: string) => Promise<void>} */
 async function edit(old, next) {
-  await page.getByLabel("Specs").fill((await page.getByLabel("Specs").inputValue()).replace(old, next));
+  // The editor draws only the lines in sight, so its text is read from the clipboard.
+  await page.getByLabel("Text of spec.json").press("Control+a");
+  await page.keyboard.press("Control+c");
+  const text = await page.evaluate(() => navigator.clipboard.readText());
+  await page.evaluate((edited) => navigator.clipboard.writeText(edited), text.replace(old, next));
+  await page.keyboard.press("Control+v");
   await press("Review changes");
 }
 
-test("a stack of the stock CLI is edited, with the difference shown first, and rolled back", async () => {
-  const [web, db] = ["shop_web", "shop_db"].map(spec);
-  await open("Stacks");
+/** @param {string} service */
+async function openEditor(service) {
+  await open("Services");
+  await follow(service);
   await follow("Edit");
+}
+
+test("a service is edited, with the difference shown first, and rolled back", async () => {
+  const web = spec("shop_web");
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  await openEditor("shop_web");
   await edit("COLOUR=red", "COLOUR=blue");
   await sees("COLOUR=red", "del");
   await sees("COLOUR=blue", "ins");
   await look("difference");
   assert.equal(spec("shop_web"), web);
   await confirm();
-  assert.deepEqual([spec("shop_web"), spec("shop_db")], [web.replace("=red", "=blue"), db]);
-  await follow("Services");
-  await follow("shop_web");
+  assert.equal(spec("shop_web"), web.replace("=red", "=blue"));
+  await follow("Tasks");
   await look("service");
   await press("Roll back shop_web");
   await sees("COLOUR=red", "ins");
   await confirm();
   assert.equal(spec("shop_web"), web);
+  await open("Services");
+  await sees(/roll(ing|ed) back/, "tr .badge:not(.good)");
 });
 
 test("an edit takes units, names unknown keys, outlives another page, and overwrites nobody's change", async () => {
-  await open("Stacks");
-  await follow("Edit");
-  await edit("MemoryBytes: 512M", "MemoryBytes: 1s");
+  await openEditor("shop_db");
+  await edit('"512M"', '"1s"');
   await sees("one of the units G, M, K");
-  await edit("MemoryBytes: 1s", "MemoryBytes: 0.25G");
+  await edit('"MemoryBytes": "1s"', '"MemoryBytes": "0.25G"');
   await confirm();
   assert(spec("shop_db").includes('"MemoryBytes":268435456'));
   await page.reload();
-  await edit("shop_db:\n", "shop_db:\n  Replicaz: 2\n");
+  await edit("{", '{ "Replicaz": 2,');
   await sees("Unknown keys: shop_db.Replicaz");
   sh("docker service update -d --label-add other=1 shop_db");
   await follow("Logs");
   await follow("Edit");
-  await edit("Replicaz: 2", "RollbackConfig: { Parallelism: 2 }");
+  await edit('"Replicaz": 2', '"RollbackConfig": { "Parallelism": 2 }');
   await confirm({}, "Somebody has changed it meanwhile");
   assert(spec("shop_db").includes('"other":"1"'));
 });
@@ -87,15 +99,6 @@ test("a newer image is found and taken", async () => {
   await soon("docker service inspect app", `app:latest@${newer}`);
 });
 
-test("a rotated secret reaches its service at the same path", async () => {
-  await open("Secrets");
-  await press("Rotate shop_key");
-  await look("rotate");
-  await confirm({ Value: "nëw" });
-  await sees("shop_key.v2shop_db", "tr");
-  await soon("docker exec shop_db.1 cat /run/secrets/key", "nëw");
-});
-
 test("the files of a worker's volume are listed, uploaded and downloaded", async () => {
   const file = { name: "ü &#%.html", mimeType: "text/html", buffer: Buffer.alloc(3e6, "<p>\xff", "latin1") };
   sh("docker exec shop_db.1 mkdir '/data/a ?b'");
@@ -132,12 +135,18 @@ test("a prune reaches all nodes, and takes named volumes only when asked", async
   await sees(/Reclaimed 50.MiB/);
 });
 
-test("nodes are drained and promoted, and the audit log says by whom", async () => {
+test("nodes are labelled, drained and promoted, and the audit log says by whom", async () => {
   await open("Nodes");
   await press("Add a node");
   await sees(sh("docker swarm join-token worker | grep SWMTKN"), "pre");
   await look("join");
   await press("Close");
+  sh("docker node update --label-add old=1 node3");
+  await sees("old=1", ".chip");
+  await press("Label node3");
+  sh("docker node update --label-add meanwhile=1 node3");
+  await confirm({ Labels: "disk = ssd\nrule=a=b" });
+  assert.equal(sh("docker node inspect -f '{{.Spec.Labels}}' node3"), "map[disk:ssd meanwhile:1 rule:a=b]");
   await press("Drain node2");
   await sees(/shop_data.* stays: /, "dialog");
   await look("drain");
@@ -146,7 +155,7 @@ test("nodes are drained and promoted, and the audit log says by whom", async () 
   await soon("docker node ls --format '{{.Availability}} {{.ManagerStatus}}'", "Drain Reachable");
   await soon("skep -H $HOST3 token create there", "skep_there");
   await open("Audit");
-  for (const row of [/account ada.*node.updatenode3/, /account ada.*PUT .*shop_data/, /token.create.*node3/])
+  for (const row of ["ada updated the node node3.", /ada requested PUT .*shop_data/, /created the token there.node3/])
     await sees(row, "tr");
   await look("audit");
 });

@@ -8,7 +8,7 @@ await signIn();
 test("the picture has every node and task, follows changes, and highlights a service", async () => {
   await sees(/node2.*shop_db\.1/, ".node");
   sh(`${CREATE} --name agent --mode global skep/whoami`);
-  await sees("7 running tasks");
+  await sees("Tasks77 running", ".totals a");
   await sees(/node3.*CPU [\d.]+%.*agent\.node3/, ".node");
   await look("overview");
   await page.getByLabel("Highlight").selectOption("shop_db");
@@ -85,23 +85,23 @@ test("every page has its objects from all nodes", async () => {
   sh(`docker -H $HOST3 create --name lone busybox; docker -H $HOST3 tag busybox rare
     docker volume create --label 'com.docker.stack.namespace==1+1,"${MARKUP}' odd; echo 1 | docker config create site -`);
   for (const [title, row] of Object.entries({
-    Stacks: "shop2",
-    Services: /agentglobal3\/3/,
+    Stacks: /shop.*2/,
+    Services: "agentrunning3/3 global",
     Tasks: "shop_db.1node2running",
     Nodes: "node1leader",
-    Events: "service createlarge",
+    Events: "Service large was created.",
     Domains: /shop.testlocalin \d+ days/,
     Networks: /shop_default.*shop_db/,
-    Secrets: "shop_keyshop_db",
+    Secrets: "shop_key1shopshop_db",
     Configs: "site",
     Containers: "lonenode3",
     Images: /rare.*node3/,
     Disks: /node3.*MiB/,
-    Settings: "alerts.delay1s",
+    Settings: /alerts.delay.*1s/,
     Volumes: MARKUP,
   })) {
     await open(title);
-    await sees(row, "tr");
+    await sees(row, "main :is(tr, li)");
     await look(title.toLowerCase());
   }
   const [download] = await Promise.all([page.waitForEvent("download"), press("CSV of volumes")]);
@@ -123,5 +123,5 @@ test("it works on a phone in the dark, and says when a node or the manager is go
   sh("skep lab exec --name $LAB node1 -- pkill -9 -f '^[^ ]+ daemon --'");
   await sees("The manager does not answer");
   await soon("docker service rm large && echo removed", "removed");
-  await sees("3 services");
+  await sees("Services3", ".totals a");
 });

@@ -1,72 +1,44 @@
-// The frame around all pages: the menu, and the choice of the page by the URL `#/PAGE/PATH…`.
+// The frame around all pages: the keys, and the choice of the page by the URL `#/PAGE/PATH…`.
 import { render } from "preact";
 import { useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
-import { isAdmin, messageOf, user } from "./lib/api.js";
+import { messageOf, user } from "./lib/api.js";
 import { html, redraw, screen } from "./lib/html.js";
 import { swarm, watch } from "./lib/swarm.js";
-import { Alerts, AllLogs, Audit, Events } from "./pages/activity.js";
-import { Accounts, Settings, Tokens } from "./pages/admin.js";
-import { Backups } from "./pages/backups.js";
-import { Containers, Disks, Images } from "./pages/hosts.js";
-import { Domains, Networks } from "./pages/networks.js";
-import { Nodes } from "./pages/nodes.js";
-import { Overview } from "./pages/overview.js";
-import { Configs, Secrets } from "./pages/secrets.js";
-import { Services } from "./pages/services.js";
-import { applyTheme, Profile, resume, SignIn } from "./pages/session.js";
-import { Stacks } from "./pages/stacks.js";
-import { Tasks } from "./pages/tasks.js";
-import { Volumes } from "./pages/volumes.js";
-import { badge, failure, loading, missing } from "./parts/basics.js";
+import { focusMain, Menu, pages } from "./menu.js";
+import { applyTheme, resume, SignIn } from "./pages/session.js";
+import { failure, loading, missing } from "./parts/basics.js";
 import { ask, overlays } from "./parts/dialog.js";
-
-/** @returns {Record<string, (props: PageProps) => Content>[]} */
-const menu = () => [
-  { Overview, Stacks, Services, Tasks, Nodes },
-  { Logs: AllLogs, Events, Alerts },
-  { Domains, Networks, Secrets, Configs },
-  { Containers, Images, Volumes, Backups, Disks },
-  { ...(isAdmin() ? { Audit, Accounts, Tokens, Settings } : {}), Profile },
-];
-
-const focusMain = () => document.querySelector("main")?.focus({ preventScroll: true });
-
-/** @param {{ current: string }} props */
-function Menu({ current }) {
-  const [isOpen, setOpen] = useState(false);
-  /** @param {string} title */
-  const item = (title) => html`
-    <a href="#/${title.toLowerCase()}" aria-current=${title.toLowerCase() === current && "page"}>
-      ${title} ${title === "Alerts" && swarm.Alerts.size > 0 && badge(String(swarm.Alerts.size), "failed")}
-    </a>`;
-  return html`
-    <header class="side">
-      <button type="button" class="unseen" onClick=${focusMain}>Skip the menu</button>
-      <div class="row brand">
-        <img src="/assets/icon.svg" alt="" width="24" />skep
-        <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>Menu</button>
-      </div>
-      <nav aria-label="Pages" onClick=${() => setOpen(false)}>
-        ${menu().map((group) => html`<div>${Object.keys(group).map(item)}</div>`)}
-      </nav>
-    </header>`;
-}
+import { Search } from "./search.js";
 
 /** @param {{ name: string, path: string[] }} props */
 function Page({ name, path }) {
-  const [title, Chosen] =
-    menu()
-      .flatMap(Object.entries)
-      .find(([title]) => title.toLowerCase() === name) ?? [];
-  document.title = `${title ?? "Not found"} · skep`;
-  return Chosen ? html`<${Chosen} path=${path.map(decodeURIComponent)} />` : missing("page");
+  const page = pages().find(({ title }) => title.toLowerCase() === name);
+  document.title = `${page?.title ?? "Not found"} · skep`;
+  return page ? html`<${page.View} path=${path.map(decodeURIComponent)} />` : missing("page");
+}
+
+/**
+ * Ctrl+K opens the search. `/` goes to the page's filter, or to the search if the page has none.
+ * @type {(event: KeyboardEvent, search: () => void) => void}
+ */
+function onKey(event, search) {
+  const isTyping = document.activeElement?.matches("input, textarea, select, [contenteditable]");
+  const isSlash = event.key === "/" && !isTyping;
+  const isSearch = event.key === "k" && (event.ctrlKey || event.metaKey) && !event.defaultPrevented;
+  if (!(isSlash || isSearch) || document.querySelector("dialog[open]")) return;
+  event.preventDefault();
+  const filter = /** @type {HTMLElement | null} */ (document.querySelector("[type=search]"));
+  if (isSlash && filter) filter.focus();
+  else search();
 }
 
 function Frame() {
   const [name = "overview", ...path] = location.hash.split("/").slice(1).filter(Boolean);
   const [error, forgetError] = useErrorBoundary();
+  const [isSearching, setSearching] = useState(false);
   useLayoutEffect(() => {
     const ending = new AbortController();
+    addEventListener("keydown", (event) => onKey(event, () => setSearching(true)), { signal: ending.signal });
     watch(ending.signal);
     return () => {
       ending.abort();
@@ -82,11 +54,11 @@ function Frame() {
   }, [location.hash]);
   const page = error ? failure(`This page cannot be shown: ${error}`) : html`<${Page} name=${name} path=${path} />`;
   return html`
-    <${Menu} current=${name} />
-    <main tabindex="-1">
+    <${Menu} current=${name} search=${() => setSearching(true)} />
+    <main tabindex="-1" class=${swarm.connected ? "" : "stale"}>
       ${swarm.Index > 0 && !swarm.connected && failure("The manager does not answer. This is the last known state.")}
       ${swarm.Index ? page : loading()}
-      ${overlays()}
+      ${overlays()} ${isSearching && html`<${Search} onClose=${() => setSearching(false)} />`}
     </main>`;
 }
 
@@ -98,10 +70,5 @@ function App({ problem }) {
 }
 
 addEventListener("hashchange", redraw);
-addEventListener("keydown", (event) => {
-  if (event.key !== "/" || document.activeElement?.matches("input, textarea, select")) return;
-  event.preventDefault();
-  /** @type {HTMLElement | null} */ (document.querySelector("[type=search]"))?.focus();
-});
 applyTheme();
 render(html`<${App} problem=${await resume().then(() => "", messageOf)} />`, document.body);

@@ -33,6 +33,11 @@ fn the_dashboard_changes_the_swarm() {
 }
 
 #[test]
+fn the_dashboard_deploys_stacks() {
+    run("deploying");
+}
+
+#[test]
 fn the_dashboard_knows_its_users() {
     run("access");
 }

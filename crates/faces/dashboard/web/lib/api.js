@@ -48,6 +48,8 @@ export const get = (path) => send(path).then(parse);
 export const post = (path, body) => send(path, { method: "POST", body: JSON.stringify(body) }).then(parse);
 /** @type {(path: string, body: Json) => Promise<Json>} */
 export const put = (path, body) => send(path, { method: "PUT", body: JSON.stringify(body) }).then(parse);
+/** @type {(path: string, body: Blob) => Promise<Json>} */
+export const postBytes = (path, body) => send(path, { method: "POST", body }).then(parse);
 /** @param {string} path */
 export const remove = (path) => send(path, { method: "DELETE" });
 

@@ -8,7 +8,7 @@ const CONTEXT = 3;
  * @param {string} after
  */
 export function diff(before, after) {
-  const [a, b] = [before, after].map((text) => text.match(/.*\n/g) ?? []);
+  const [a, b] = [before, after].map((text) => (text ? text.replace(/\r?\n$/, "").split(/\r?\n/) : []));
   // common[i][j] is the length for the lines from a[i] and b[j] on.
   const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
   for (let i = a.length - 1; i >= 0; i--) {
@@ -20,7 +20,7 @@ export function diff(before, after) {
   const lines = [];
   for (let i = 0, j = 0; i < a.length || j < b.length; ) {
     const sign = a[i] === b[j] ? " " : i < a.length && common[i + 1][j] === common[i][j] ? "-" : "+";
-    lines.push(`${sign} ${sign === "+" ? b[j] : a[i]}`);
+    lines.push(`${sign} ${sign === "+" ? b[j] : a[i]}\n`);
     if (sign !== "+") i++;
     if (sign !== "-") j++;
   }

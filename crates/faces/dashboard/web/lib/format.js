@@ -27,6 +27,18 @@ export function age(time) {
   return count(Math.floor(seconds / length), unit);
 }
 
+/** @param {Uint8Array} data */
+export const base64 = (data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
+
+/**
+ * Returns the text of bytes, or null if a text field would change them: binary data, and Windows' line ends.
+ * @param {Uint8Array} data
+ */
+export function editableText(data) {
+  const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(data);
+  return /[\0\r\ufffd]/.test(text) ? null : text;
+}
+
 export const compare = new Intl.Collator("en", { numeric: true }).compare;
 /** @type {(a: { Name: string }, b: { Name: string }) => number} */
 export const byName = (a, b) => compare(a.Name, b.Name);
@@ -35,11 +47,12 @@ export const byName = (a, b) => compare(a.Name, b.Name);
 const hues = new Map();
 
 /**
- * A style that gives each name a colour of its own. The golden ratio keeps them apart. None is red, which means failure.
+ * A style that gives each name a colour of its own. The golden ratio keeps them apart. None is red, yellow or green,
+ * which stand for states.
  * @param {string} name
  */
 export function colour(name) {
-  if (!hues.has(name)) hues.set(name, 75 + 255 * ((0.7 + hues.size * 0.618) % 1));
+  if (!hues.has(name)) hues.set(name, 190 + 150 * ((0.7 + hues.size * 0.618) % 1));
   return { "--hue": hues.get(name) };
 }
 

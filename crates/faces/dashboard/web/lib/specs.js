@@ -43,6 +43,9 @@ export async function pinned(image) {
  */
 const unpinned = (image) => image.replace(/(:[^/@]+)@.*/, "$1");
 
+/** @param {Json} spec */
+export const specText = (spec) => `${JSON.stringify(spec, null, 2)}\n`;
+
 /**
  * A spec without its own name and its nulls, with units, and with names in place of ids.
  * @param {Json} stored

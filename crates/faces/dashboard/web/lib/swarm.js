@@ -5,7 +5,16 @@ import { redraw } from "./html.js";
 
 /** The manager sends a message every 10 seconds. */
 const SILENCE_MS = 25_000;
-const TABLES = /** @type {const} */ (["Nodes", "Services", "Tasks", "Usage", "Alerts", "Volumes", "BackupTarget"]);
+const TABLES = /** @type {const} */ ([
+  "Nodes",
+  "Stacks",
+  "Services",
+  "Tasks",
+  "Usage",
+  "Alerts",
+  "Volumes",
+  "BackupTarget",
+]);
 
 export const swarm = {
   /** Zero until the first message. */
@@ -13,6 +22,8 @@ export const swarm = {
   connected: false,
   /** @type {Map<string, NodeRow>} */
   Nodes: new Map(),
+  /** @type {Map<string, StackRow>} */
+  Stacks: new Map(),
   /** @type {Map<string, ServiceRow>} */
   Services: new Map(),
   /** @type {Map<string, TaskRow>} */
@@ -29,6 +40,7 @@ export const swarm = {
 
 export const nodes = () => [...swarm.Nodes.values()].sort(byName);
 export const backupTarget = () => swarm.BackupTarget.get("target");
+export const stacks = () => [...swarm.Stacks.values()].sort(byName);
 export const services = () => [...swarm.Services.values()].sort(byName);
 
 /**

@@ -2,22 +2,22 @@
 import { post, remove } from "../lib/api.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
-import { services, swarm } from "../lib/swarm.js";
-import { copyable, heading } from "../parts/basics.js";
+import { stacks, swarm } from "../lib/swarm.js";
+import { copyable, empty, heading, loading } from "../parts/basics.js";
 import { action, ask, field } from "../parts/dialog.js";
-import { dateColumn, table } from "../parts/table.js";
+import { dateColumn, presetText, table } from "../parts/table.js";
 
 export const NEW_PASSWORD = { type: "password", minLength: 10, autocomplete: "new-password" };
 
 /** @type {Column<Json>[]} */
-const COLUMNS = [["Name", (it) => it.Name], ["Role", (it) => it.Role], dateColumn("Created", (it) => it.CreatedAt)];
+const COLUMNS = [
+  ["Name", (it) => it.Name, ({ Name }) => html`<b>${Name}</b>`],
+  ["Role", (it) => it.Role],
+  dateColumn("Created", (it) => it.CreatedAt),
+];
 
 function roleField(defaultValue = "") {
-  const roles = new Set([
-    "read-only",
-    "admin",
-    ...services().flatMap((it) => (it.Stack ? `operator:${it.Stack}` : [])),
-  ]);
+  const roles = new Set(["read-only", "admin", ...stacks().map(({ Name }) => `operator:${Name}`)]);
   return html`
     ${field("Role", { list: "roles", defaultValue, placeholder: "read-only, operator:STACK,STACK or admin" })}
     <datalist id="roles">${[...roles].map((role) => html`<option value=${role} />`)}</datalist>`;
@@ -57,40 +57,50 @@ export function Tokens() {
     const { Token } = await post("/skep/tokens", { Name, Role, TTLSeconds: Days * 86_400 });
     ask({ title: `Token ${Name}`, body: ["It is shown only now.", copyable(Token)] });
   }
+  const none = empty("KeyRound", "There are no tokens.", "A token lets CI or a script use the API in a role.");
   return [
     heading("Tokens", action("Create", "a token", fields, create)),
     table(
       "tokens",
-      useGet("/skep/tokens", swarm.Index),
+      { ...useGet("/skep/tokens", swarm.Index), none },
       [...COLUMNS, dateColumn("Expires", (it) => it.ExpiresAt)],
       ({ Name }) => action("Remove", Name, "Its streams end, too.", () => remove(url`/skep/tokens/${Name}`)),
     ),
   ];
 }
 
+/** Titles of the groups of settings, by the first part of their keys. */
+const GROUPS = new Map(Object.entries({ dashboard: "Dashboard", oidc: "Single sign-on", alerts: "Alerts" }));
+
+/** @param {Element | null} row */
+const reveal = (row) => row?.scrollIntoView({ block: "center" });
+
+/** @param {Json} setting */
+function settingRow({ Key, Value, Description }) {
+  const defaultValue = ["(hidden)", "(set)"].includes(Value) ? "" : Value;
+  const input = field("Value", { defaultValue, spellcheck: false }, Key === "trusted-ca" ? "textarea" : "input");
+  /** @param {Json} values */
+  const set = (values) => post("/skep/settings", { [Key]: values.Value?.trim() ?? null });
+  const isFound = Key === presetText();
+  return html`
+    <li key=${Key} class=${isFound && "found"} ref=${isFound ? reveal : null}>
+      <div><b>${Key}</b><p class="dim">${Description}</p></div>
+      ${Value ? html`<code>${Value}</code>` : html`<small>not set</small>`}
+      <div class="row">
+        ${Value && action("Reset", Key, "Restores the default.", set)} ${action("Change", Key, [input, Description], set)}
+      </div>
+    </li>`;
+}
+
 export function Settings() {
+  /** @type {{ data?: Json[], error?: string }} */
+  const { data, error } = useGet("/skep/settings", swarm.Index);
   /** @param {Json} setting */
-  function change({ Key, Value, Description }) {
-    const defaultValue = ["(hidden)", "(set)"].includes(Value) ? "" : Value;
-    const input = field("Value", { defaultValue, spellcheck: false }, Key === "trusted-ca" ? "textarea" : "input");
-    /** @param {Json} values */
-    const set = (values) => post("/skep/settings", { [Key]: values.Value?.trim() ?? null });
-    return [
-      Value && action("Reset", Key, "Restores the default.", set),
-      action("Change", Key, [input, Description], set),
-    ];
-  }
-  return [
-    heading("Settings"),
-    table(
-      "settings",
-      useGet("/skep/settings", swarm.Index),
-      [
-        ["Key", (it) => it.Key],
-        ["Value", (it) => it.Value],
-        ["Description", (it) => it.Description],
-      ],
-      change,
-    ),
-  ];
+  const groupOf = ({ Key }) => GROUPS.get(Key.split(".")[0]) ?? "Swarm";
+  const sections = [...new Set(data?.map(groupOf))].map(
+    (title) => html`
+      <h2>${title}</h2>
+      <ul class="card list settings">${data?.filter((setting) => groupOf(setting) === title).map(settingRow)}</ul>`,
+  );
+  return [heading("Settings"), data ? sections : loading(error)];
 }

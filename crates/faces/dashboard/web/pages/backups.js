@@ -3,7 +3,7 @@ import { isAdmin, isOperator, put, remove } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { backupTarget, swarm } from "../lib/swarm.js";
 import { backUpAction, backupState, jobBar, Runs, Snapshots, SWARM_STATE } from "../parts/backups.js";
-import { copyable, facts, heading, tabs } from "../parts/basics.js";
+import { copyable, empty, facts, heading, tabs } from "../parts/basics.js";
 import { action, ask, field } from "../parts/dialog.js";
 import { Consequences, sentences } from "../parts/previews.js";
 
@@ -79,7 +79,11 @@ export function Backups({ path }) {
   if (!target) {
     return [
       heading("Backups", isAdmin() && action("Set", "the target", targetForm(), setTarget)),
-      html`<p class="note">Nothing is backed up, because the swarm has no backup target. An admin sets one.</p>`,
+      empty(
+        "Archive",
+        "Nothing is backed up.",
+        "The swarm has no backup target. An admin sets one: a folder, S3 or SFTP.",
+      ),
     ];
   }
   const lastBackups = [target.SwarmState, ...[...swarm.Volumes.values()].map((volume) => volume.Backup)];

@@ -5,7 +5,18 @@ import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { backupTarget, nodes, swarm } from "../lib/swarm.js";
 import { backUpAction, backupState, jobBar, lastBackup, Runs, Snapshots } from "../parts/backups.js";
-import { badge, facts, failure, heading, link, loading, missing, nodeLink, progressBar } from "../parts/basics.js";
+import {
+  badge,
+  facts,
+  failure,
+  heading,
+  link,
+  loading,
+  missing,
+  nodeLink,
+  progressBar,
+  trail,
+} from "../parts/basics.js";
 import { action } from "../parts/dialog.js";
 import { previewedAction } from "../parts/previews.js";
 import { dateColumn, sizeColumn, table } from "../parts/table.js";
@@ -122,9 +133,9 @@ export function Home({ name }) {
   ];
   const retry = Failure?.RetryAt ? ` The next attempt is at ${date(Failure.RetryAt)}.` : "";
   return html`
-    ${heading(name, actions(volume))}
-    <p class="row">
-      ${state(volume)} ${nodeLink(HomeID)} <span>${bytes(size(volume))}</span>
+    ${trail(link("#/volumes", "Volumes"))} ${heading(name, state(volume), actions(volume))}
+    <p class="row meta">
+      ${nodeLink(HomeID)} <span>${bytes(size(volume))}</span>
       ${volume.Users.length > 0 && html`<span>Used by ${users(volume)}</span>`}
       ${HomeID && mayChange(volume.Stack) && link(url`#/volumes/${HomeID}/${name}`, "Files")}
     </p>

@@ -1,12 +1,24 @@
 // Each node's containers and images, and the disk space that they take.
 import { isAdmin, post } from "../lib/api.js";
-import { bytes } from "../lib/format.js";
+import { byName, bytes } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { forAll, reloadAll, useGet, useNodes } from "../lib/load.js";
 import { nodes, used } from "../lib/swarm.js";
-import { badge, button, heading, inspection, link, loading, meter, tabs } from "../parts/basics.js";
+import {
+  badge,
+  button,
+  commas,
+  heading,
+  inspection,
+  link,
+  loading,
+  meter,
+  nodeLink,
+  tabs,
+  trail,
+} from "../parts/basics.js";
 import { action, field } from "../parts/dialog.js";
-import { dateColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
+import { ageColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
 import { Terminal } from "../parts/terminal.js";
 
 /** @param {PageProps} props */
@@ -27,7 +39,7 @@ function ContainerList() {
         ["Status", (it) => it.Status, (it) => badge(it.Status, it.State)],
         ["Image", (it) => it.Image.split("@")[0]],
       ],
-      (it) => isAdmin() && it.State === "running" && link(`${href(it)}/terminal`, "Terminal"),
+      (it) => isAdmin() && it.State === "running" && html`<a class="button" href="${href(it)}/terminal">Terminal</a>`,
     ),
   ];
 }
@@ -38,6 +50,7 @@ function Container({ path: [node, id, view] }) {
   if (!data) return [heading("Container"), loading(error)];
   const task = data.Config.Labels?.["com.docker.swarm.task.id"];
   return [
+    trail(link("#/containers", "Containers")),
     heading(data.Name.slice(1), task && link(url`#/tasks/${task}`, "Task and logs")),
     tabs(url`#/containers/${node}/${id}`, view, {
       Inspect: inspection(data),
@@ -46,16 +59,45 @@ function Container({ path: [node, id, view] }) {
   ];
 }
 
-export const Images = () => [
-  heading("Images", button("Refresh", reloadAll)),
-  table("images", useNodes("/images/json"), [
-    ["Image", (it) => it.RepoTags?.join(", ") || it.RepoDigests?.[0]?.split("@")[0] || "<none>"],
-    NODE_COLUMN,
-    ["ID", (it) => it.Id.slice(7, 19)],
-    dateColumn("Created", (it) => new Date(it.Created * 1000).toJSON()),
-    sizeColumn("Size", (it) => it.Size),
-  ]),
-];
+/**
+ * Joins the copies of each image. A node that has fetched an image from another node does not have its tag.
+ * @param {Json[]} copies
+ */
+function joinCopies(copies) {
+  const images = new Map(copies.map((copy) => [copy.Id, { ...copy, id: copy.Id, names: new Set(), holders: [] }]));
+  for (const { Id, RepoTags, node } of copies) {
+    images.get(Id).holders.push(node);
+    for (const tag of RepoTags ?? []) images.get(Id).names.add(tag);
+  }
+  const named = [...images.values()].map((image) => ({
+    ...image,
+    Name: [...image.names].join(", ") || image.RepoDigests?.[0]?.split("@")[0] || "<none>",
+  }));
+  return named.sort(byName);
+}
+
+export function Images() {
+  const { data, error } = useNodes("/images/json");
+  /** @type {(image: Json) => NodeRow[]} */
+  const holders = (image) => image.holders;
+  return [
+    heading("Images", button("Refresh", reloadAll)),
+    table("images", { data: data && joinCopies(data), error }, [
+      ["Image", (image) => image.Name, (image) => html`<b>${image.Name}</b>`],
+      [
+        "Nodes",
+        (image) =>
+          holders(image)
+            .map((node) => node.Name)
+            .join(", "),
+        (image) => commas(holders(image).map((node) => nodeLink(node.id))),
+      ],
+      ["ID", (image) => image.Id.slice(7, 19), (image) => html`<code>${image.Id.slice(7, 19)}</code>`],
+      ageColumn("Created", (image) => (image.Created > 0 ? new Date(image.Created * 1000).toJSON() : "")),
+      sizeColumn("Size", (image) => image.Size),
+    ]),
+  ];
+}
 
 /** The first two are chosen at the start. */
 const PRUNES = {

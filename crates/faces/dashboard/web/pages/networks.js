@@ -4,7 +4,7 @@ import { byName, count, date } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { badge, failure, heading, link } from "../parts/basics.js";
+import { badge, commas, empty, failure, heading, serviceLink, stackLink } from "../parts/basics.js";
 import { table } from "../parts/table.js";
 
 export function Networks() {
@@ -19,7 +19,7 @@ export function Networks() {
   return [
     heading("Networks"),
     table("networks", { data: data?.sort(byName), error }, [
-      ["Name", (it) => it.Name],
+      ["Name", (it) => it.Name, (network) => html`<b>${network.Name}</b>`],
       ["Driver", (it) => it.Driver],
       ["Subnet", (it) => it.IPAM?.Config?.[0]?.Subnet],
       [
@@ -30,13 +30,14 @@ export function Networks() {
             .join(", ")
             .toLowerCase(),
       ],
-      ["Stack", (it) => it.Labels?.[STACK_LABEL]],
+      ["Stack", (it) => it.Labels?.[STACK_LABEL], (network) => stackLink(network.Labels?.[STACK_LABEL])],
       [
         "Services",
         (it) =>
           users(it)
             .map((service) => service.Spec.Name)
             .join(", "),
+        (network) => commas(users(network).map((service) => serviceLink(service.Spec.Name))),
       ],
     ]),
   ];
@@ -49,14 +50,22 @@ function expiry({ Expires }) {
   return [badge(days < 0 ? "expired" : `in ${count(days, "day")}`, days < 7 ? "failed" : "ready"), " ", date(Expires)];
 }
 
+/** @param {Json} certificate */
+const site = ({ Name }) =>
+  /^[a-z\d.-]+$/i.test(Name) ? html`<a href="https://${Name}" target="_blank" rel="noreferrer">${Name} ↗</a>` : Name;
+
 export function Domains() {
   const { data, error } = useGet("/skep/proxy", swarm.Index);
+  if (data && data.Certificates.length + data.Routers.length + data.Warnings.length === 0) {
+    const advice = html`A service with the label <code>skep.http=shop.example.com</code> gets a route and a certificate.`;
+    return [heading("Domains"), empty("Globe", "There are no domains.", advice)];
+  }
   return [
     heading("Domains"),
     failure(data?.Warnings.join("\n")),
     html`<h2>Certificates</h2>`,
     table("certificates", { data: data?.Certificates, error }, [
-      ["Name", (it) => it.Name],
+      ["Name", (it) => it.Name, site],
       ["Issuer", (it) => it.Issuer],
       ["Expires", (it) => it.Expires, expiry],
       ["Error", (it) => it.Error],
@@ -64,10 +73,14 @@ export function Domains() {
     html`<h2>Routes</h2>`,
     table("routes", { data: data?.Routers, error }, [
       ["Rule", (it) => it.Rule],
-      ["Service", (it) => it.Service, (it) => it.Service && link(url`#/services/${it.Service}`, it.Service)],
+      ["Service", (it) => it.Service, (it) => it.Service && serviceLink(it.Service)],
       ["Entry point", (it) => it.EntryPoint],
       ["Protocol", (it) => it.Protocol],
-      ["Status", (it) => (it.Enabled ? "enabled" : "error")],
+      [
+        "Status",
+        (it) => (it.Enabled ? "enabled" : "error"),
+        ({ Enabled }) => (Enabled ? "enabled" : badge("error", "failed")),
+      ],
     ]),
   ];
 }

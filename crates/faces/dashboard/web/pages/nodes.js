@@ -9,15 +9,19 @@ import { nodes, swarm, tasksBy, used } from "../lib/swarm.js";
 import {
   badge,
   button,
+  chips,
   copyable,
   failure,
   heading,
   inspection,
+  link,
   loading,
+  meta,
   meter,
   missing,
   nodeLink,
   tabs,
+  trail,
 } from "../parts/basics.js";
 import { Charts } from "../parts/charts.js";
 import { action, ask, field } from "../parts/dialog.js";
@@ -28,11 +32,20 @@ import { taskTable } from "./tasks.js";
 /** @type {(title: string, share: (node: NodeRow) => number, text?: (node: NodeRow) => string) => Column<NodeRow>} */
 const meterColumn = (title, share, text) => [title, share, (it) => meter(share(it), text?.(it))];
 
+/** @param {NodeRow} node */
+const labelLines = (node) => Object.entries(node.Labels).map(([key, value]) => `${key}=${value}`);
+/** @param {NodeRow} node */
+const status = ({ State, Availability }) => [badge(State), Availability !== "active" && [" ", badge(Availability)]];
+
 /** @type {Column<NodeRow>[]} */
 const COLUMNS = [
-  ["Hostname", (it) => it.Name, (it) => nodeLink(it.id)],
+  [
+    "Hostname",
+    (node) => [node.Name, ...labelLines(node)].join(" "),
+    (node) => [nodeLink(node.id), chips(labelLines(node))],
+  ],
   ["Role", (it) => (it.Leader ? "leader" : it.Role)],
-  ["Status", (it) => `${it.State} ${it.Availability}`, (it) => [badge(it.State), " ", badge(it.Availability)]],
+  ["Status", (it) => `${it.State} ${it.Availability}`, status],
   meterColumn("CPU", (it) => used("Cpu", it) / it.Cpus),
   meterColumn(
     "Reserved CPUs",
@@ -48,13 +61,44 @@ const COLUMNS = [
   meterColumn("Disk", (it) => used("Disk", it) / it.Disk),
 ];
 
+/**
+ * Sends only the user's changes, so a label that somebody else sets meanwhile stays.
+ * @param {NodeRow} node
+ */
+function labelAction(node) {
+  const input = { required: false, rows: 6, spellcheck: false, placeholder: "disk=ssd\nzone=a" };
+  const form = html`
+    ${field("Labels", { ...input, defaultValue: labelLines(node).join("\n") }, "textarea")}
+    <p>
+      One KEY=VALUE on each line. A service asks for one by the constraint <code>node.labels.KEY == VALUE</code>. Tasks
+      whose constraint no longer matches are stopped.
+    </p>`;
+  /** @param {Json} values */
+  function run(values) {
+    const lines = String(values.Labels)
+      .split("\n")
+      .map((line) => line.trim())
+      .filter(Boolean);
+    const wanted = new Map(lines.map((line) => [line.split("=")[0].trim(), line.replace(/^[^=]*=?/, "").trim()]));
+    if (wanted.has("")) throw new Error("Each line needs a key before its =.");
+    return update(`/nodes/${node.id}`, (spec) => {
+      spec.Labels ??= {};
+      for (const key of Object.keys(node.Labels)) if (!wanted.has(key)) delete spec.Labels[key];
+      for (const [key, value] of wanted) if (node.Labels[key] !== value) spec.Labels[key] = value;
+    });
+  }
+  return action("Label", node.Name, form, run);
+}
+
 /** @param {NodeRow} node */
-function actions({ id, Name, Role, Availability, State }) {
+function actions(node) {
+  const { id, Name, Role, Availability, State } = node;
   /** @type {(verb: string, text: Content, change: Json) => Content} */
   const set = (verb, text, change) =>
     action(verb, Name, text, () => update(`/nodes/${id}`, (spec) => Object.assign(spec, change)));
   return (
     isAdmin() && [
+      labelAction(node),
       Availability === "active"
         ? set("Drain", html`<${DrainPreview} id=${id} />`, { Availability: "drain" })
         : set("Activate", "It takes new tasks again.", { Availability: "active" }),
@@ -115,15 +159,14 @@ function Fit() {
 /** @param {{ node: NodeRow, view?: string }} props */
 function Node({ node, view }) {
   const { data, error } = useGet(`/nodes/${node.id}`, swarm.Index);
-  const labels = Object.entries(data?.Spec.Labels ?? {}).map((pair) => pair.join("="));
-  const facts = [node.Role, node.Address, count(node.Cpus, "CPU"), bytes(node.Memory), ...labels];
   const views = {
     Usage: html`<${Charts} of="node" id=${node.id} />`,
     Tasks: taskTable(tasksBy("Node")(node.id)),
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`
-    ${heading(node.Name, actions(node))}
-    <p class="row">${badge(node.State)}${badge(node.Availability)}${facts.join(" · ")}</p>
+    ${trail(link("#/nodes", "Nodes"))} ${heading(node.Name, status(node), actions(node))}
+    ${meta(node.Leader ? "leader" : node.Role, node.Address, count(node.Cpus, "CPU"), bytes(node.Memory))}
+    ${chips(labelLines(node))}
     ${failure(node.Problem)} ${tabs(url`#/nodes/${node.id}`, view, views)}`;
 }

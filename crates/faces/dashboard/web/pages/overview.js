@@ -2,39 +2,82 @@
 import { useMemo } from "preact/hooks";
 import { byName, bytes, colour, count, percent } from "../lib/format.js";
 import { html, toValue, url } from "../lib/html.js";
-import { nodes, services, swarm, tasksBy, used } from "../lib/swarm.js";
-import { badge, heading, link, meter, nodeLink } from "../parts/basics.js";
+import { nodes, services, stacks, swarm, tasksBy, used } from "../lib/swarm.js";
+import { ago, badge, heading, healthBadge, link, meter, nodeLink } from "../parts/basics.js";
+import { icon } from "../parts/icons.js";
+import { newStackLink, noStacks } from "./stacks.js";
 
 /** A service can have thousands of tasks that find no node. */
 const MAX_TILES = 200;
 /** In a larger swarm, tiles have only names. */
 const MAX_DETAILED_TASKS = 100;
 const MAX_PROBLEMS = 5;
+const MAX_STACKS = 6;
+/** @type {Tone[]} */
+const WORST_FIRST = ["bad", "warning", "busy", "good", "idle"];
 
 /** @param {PageProps} props */
 export function Overview({ path: [marked = ""] }) {
   const tasksOf = tasksBy("Node");
-  const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length;
-  const totals = [
-    count(swarm.Nodes.size, "node"),
-    count(swarm.Services.size, "service"),
-    count(running, "running task"),
-  ];
   const highlight = html`
     <select aria-label="Highlight" value=${marked} onChange=${toValue((id) => location.replace(url`#/overview/${id}`))}>
       <option value="">Highlight a service</option>
       ${services().map(({ id, Name }) => html`<option key=${id} value=${id}>${Name}</option>`)}
     </select>`;
-  const waiting = html`<section class="card stack"><h2>Without a node</h2>${tiles(tasksOf(""), marked)}</section>`;
-  const example = "docker service create --name web --replicas 3 skep/whoami";
+  const waiting = html`<section class="card stack"><h3>Without a node</h3>${tiles(tasksOf(""), marked)}</section>`;
   return html`
-    ${heading("Overview", html`<span class="dim">${totals.join(" · ")}</span>`, highlight)}
-    ${problems()}
-    ${swarm.Services.size === 0 && html`<p class="note">Nothing runs yet. Try <code>${example}</code></p>`}
+    ${heading("Overview", swarm.Services.size > 0 && newStackLink())} ${problems()}
+    ${swarm.Services.size === 0 ? noStacks() : totals()}
+    ${swarm.Stacks.size > 0 && html`<h2>Stacks</h2><div class="grid">${stackCards()}</div>`}
+    <div class="row"><h2>Nodes</h2><span class="end">${swarm.Services.size > 0 && highlight}</span></div>
     <div class="grid">
       ${nodes().map((node) => card(node, tasksOf(node.id), marked))}
       ${tasksOf("").length > 0 && waiting}
     </div>`;
+}
+
+/** @type {(a: { Health: Health }, b: { Health: Health }) => number} */
+const worstFirst = (a, b) => WORST_FIRST.indexOf(a.Health.Tone) - WORST_FIRST.indexOf(b.Health.Tone);
+
+/**
+ * Counts the objects in each state, the worst first. The text has the tone of the worst.
+ * @param {{ Health: Health }[]} objects
+ */
+function states(objects) {
+  const all = objects.toSorted(worstFirst).map((object) => object.Health);
+  const counts = [...new Set(all.map((health) => health.State))].map(
+    (state) => `${all.filter((health) => health.State === state).length}\u00a0${state}`,
+  );
+  return html`<small class=${all[0]?.Tone}>${counts.join(", ")}</small>`;
+}
+
+function totals() {
+  /** @type {(title: string, shape: import("../parts/icons.js").IconName, total: number, detail: Content) => Content} */
+  const card = (title, shape, total, detail) => html`
+    <a class="card" href="#/${title.toLowerCase()}"><span class="dim">${title}</span>${icon(shape)}<b>${total}</b>${detail}</a>`;
+  /** @type {(total: number, well: number, state: string, tone: Tone) => Content} */
+  const share = (total, well, state, tone) =>
+    html`<small class=${well === total ? "good" : tone}>${well} ${state}${well < total && `, ${total - well} not`}</small>`;
+  const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length;
+  const ready = nodes().filter((node) => node.State === "ready").length;
+  return html`
+    <div class="totals">
+      ${card("Stacks", "Layers", swarm.Stacks.size, states(stacks()))}
+      ${card("Services", "Boxes", swarm.Services.size, states(services()))}
+      ${card("Tasks", "Box", swarm.Tasks.size, share(swarm.Tasks.size, running, "running", "warning"))}
+      ${card("Nodes", "Server", swarm.Nodes.size, share(swarm.Nodes.size, ready, "ready", "bad"))}
+    </div>`;
+}
+
+function stackCards() {
+  /** @param {StackRow} stack */
+  const card = ({ Name, Health, Revision, Running, Desired, DeployedAt }) => html`
+    <section key=${Name} class="card stack tight">
+      <div class="row"><h3>${link(url`#/stacks/${Name}`, Name)}</h3><span class="end">${healthBadge(Health)}</span></div>
+      <small>${Running} of ${count(Desired, "task")} · ${Revision > 0 && `revision ${Revision} · `}${ago(DeployedAt)}</small>
+      ${Health.Summary && html`<small>${Health.Summary}</small>`}
+    </section>`;
+  return stacks().sort(worstFirst).slice(0, MAX_STACKS).map(card);
 }
 
 /** Failing services and dead nodes show at once, before they are alerts. */
@@ -61,7 +104,7 @@ function card(node, tasks, marked) {
   return html`
     <section key=${node.id} class="card stack node">
       <div class="row">
-        <h2>${nodeLink(node.id)}</h2>
+        <h3>${nodeLink(node.id)}</h3>
         <small>${node.Leader ? "leader" : node.Role}</small>
         ${badge(node.State)}${node.Availability !== "active" && badge(node.Availability)}
       </div>
@@ -87,11 +130,11 @@ function drawTiles(tasks, marked, isDetailed) {
   const drawn = tasks
     .sort(byName)
     .slice(0, MAX_TILES)
-    .map(({ id, Name, Service, State, Image }) => {
-      const classes = `tile ${State === "running" ? "" : "waiting"} ${marked && (Service === marked ? "marked" : "faded")}`;
+    .map(({ id, Name, Service, State, Image, Outdated }) => {
+      const classes = `tile ${State === "running" && !Outdated ? "" : "waiting"} ${marked && (Service === marked ? "marked" : "faded")}`;
       return html`
-        <a key=${id} href="#/tasks/${id}" class=${classes} style=${colour(Name.split(".")[0])}>
-          ${State === "running" ? Name : `${Name} ${State}`}
+        <a key=${id} href="#/tasks/${id}" class=${classes} title=${Name} style=${colour(Name.split(".")[0])}>
+          ${Name}${State === "running" ? Outdated && html`<small>outdated</small>` : html`<small>${State}</small>`}
           ${isDetailed && details(id, Image)}
         </a>`;
     });

@@ -1,110 +1,100 @@
-// Secrets and configs, and their rotation.
-import { get, isAdmin, mayChange, post, remove, STACK_LABEL } from "../lib/api.js";
-import { byName, count } from "../lib/format.js";
-import { html } from "../lib/html.js";
-import { forAll, useLoad } from "../lib/load.js";
-import { update } from "../lib/specs.js";
+// Secrets and configs, each with its versions under one name.
+import { get, isAdmin, mayChange, post, postBytes, remove } from "../lib/api.js";
+import { base64, editableText } from "../lib/format.js";
+import { html, url } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
 import { swarm } from "../lib/swarm.js";
-import { button, heading } from "../parts/basics.js";
-import { action, ask, field } from "../parts/dialog.js";
-import { dateColumn, table } from "../parts/table.js";
+import { commas, empty, heading, serviceLink, stackLink } from "../parts/basics.js";
+import { action, ask, field, reviewButton } from "../parts/dialog.js";
+import { ageColumn, table } from "../parts/table.js";
+import { showRollout } from "../stacks/rollout.js";
 
-/** @typedef {"Secret" | "Config"} Kind */
+/** @typedef {"secret" | "config"} Kind */
 
-export const Secrets = () => html`<${List} kind="Secret" />`;
-export const Configs = () => html`<${List} kind="Config" />`;
+export const Secrets = () => html`<${List} key="secret" kind="secret" />`;
+export const Configs = () => html`<${List} key="config" kind="config" />`;
 
-/** @param {Kind} kind */
-const plural = (kind) => `${kind.toLowerCase()}s`;
-
-/**
- * A service's references to one secret or config.
- * @type {(spec: Json, kind: Kind, id: string) => Json[]}
- */
-const references = (spec, kind, id) =>
-  (spec.TaskTemplate.ContainerSpec[`${kind}s`] ?? []).filter((/** @type {Json} */ it) => it[`${kind}ID`] === id);
-
-/** @param {Kind} kind */
-async function load(kind) {
-  /** @type {Json[][]} */
-  const [objects, services] = await Promise.all([get(`/${plural(kind)}`), get("/services")]);
-  const specs = services.map((it) => it.Spec);
-  return objects
-    .map((it) => ({ ...it, ...it.Spec, users: specs.filter((spec) => references(spec, kind, it.ID).length) }))
-    .sort(byName);
-}
-
-/** @param {string} name */
-const fields = (name, value = "") => [
-  field("Name", { defaultValue: name }),
-  field("Value", { required: false, rows: 6, spellcheck: false, autocomplete: "off", defaultValue: value }, "textarea"),
+const valueFields = (defaultValue = "") => [
+  field("Value", { required: false, rows: 8, spellcheck: false, autocomplete: "off", defaultValue }, "textarea"),
   field("Or a file", { type: "file", required: false }),
 ];
 
-/** @type {(kind: Kind, values: Json, like?: Json) => Promise<{ ID: string }>} */
-async function create(kind, { Name, Value, "Or a file": file }, like) {
-  const data = new Uint8Array(await (file.name ? file : new Blob([Value])).arrayBuffer());
-  return post(`/${plural(kind)}/create`, {
-    ...like,
-    Name,
-    Data: btoa(Array.from(data, (it) => String.fromCharCode(it)).join("")),
-  });
-}
+/** @type {(values: Json) => Blob} */
+const contentOf = ({ Value, "Or a file": file }) => (file.name ? file : new Blob([Value]));
 
-const decode = (data = "") =>
-  new TextDecoder("utf-8", { ignoreBOM: true }).decode(Uint8Array.from(atob(data), (it) => it.charCodeAt(0)));
-/** A text field would change binary data and Windows' line ends. */
-const editable = (text = "") => (/[\r\ufffd]/.test(text) ? "" : text);
+/** @type {(kind: Kind, values: Json) => Promise<unknown>} */
+const create = async (kind, values) =>
+  post(`/${kind}s/create`, { Name: values.Name, Data: base64(new Uint8Array(await contentOf(values).arrayBuffer())) });
 
 /**
- * Secrets cannot change, so this makes a new one and moves the services to it. The old one stays for a rollback.
- * @type {(kind: Kind, old: Json) => void}
+ * Returns null if the config is no plain text, or the role may not read it.
+ * @param {BlobRow} config
  */
-function rotate(kind, old) {
-  const [, stem, version = 1] = old.Name.match(/^(.*?)(?:\.v(\d+))?$/);
-  const text = `Restarts ${count(old.users.length, "service")} with the new value at the same path. Put the new name in the stack file.`;
-  // After a failure, the same values go on with the same new object.
-  const created = new Map();
+async function configText({ ID }) {
+  const { Data } = (await get(url`/configs/${ID}`)).Spec;
+  return Data ? editableText(Uint8Array.from(atob(Data), (character) => character.charCodeAt(0))) : null;
+}
+
+/** @type {(kind: Kind, blob: BlobRow) => Promise<void>} */
+async function askForValue(kind, blob) {
+  const { Name, Services } = blob;
+  const effect =
+    Services.length > 0
+      ? `The tasks of ${Services.join(", ")} are replaced, and find the new value at the same path.`
+      : "No service uses it.";
   /** @param {Json} values */
   async function run(values) {
-    const key = [values.Name, values.Value, values["Or a file"].name].join();
-    if (!created.has(key)) created.set(key, (await create(kind, values, old.Spec)).ID);
-    const next = { [`${kind}ID`]: created.get(key), [`${kind}Name`]: values.Name };
-    const { error } = await forAll(old.users, ({ Name }) =>
-      update(`/services/${Name}`, (spec) => references(spec, kind, old.ID).map((it) => Object.assign(it, next))),
-    );
-    if (error) throw new Error(`${values.Name} was created, but these services keep ${old.Name}:\n${error}`);
+    const content = contentOf(values);
+    if (content.size === 0) throw new Error("Enter a value, or choose a file that is not empty.");
+    const { Changed, Revisions, Warnings } = await postBytes(url`/skep/${kind}s/${Name}/set`, content);
+    for (const [stack, revision] of Object.entries(Revisions)) showRollout(stack, revision);
+    return [Changed ? `${Name} has a new version.` : `${Name} has this value already.`, ...Warnings].join(" ");
   }
+  const present = kind === "config" ? await configText(blob) : null;
   ask({
-    title: `Rotate ${old.Name}`,
-    verb: "Rotate",
-    body: [fields(`${stem}.v${Number(version) + 1}`, editable(decode(old.Data))), text],
+    title: `New version of ${Name}`,
+    verb: "Set",
+    body: [valueFields(present ?? ""), html`<p>${effect}</p>`],
     run,
   });
 }
 
+/** @param {BlobRow} config */
+async function show(config) {
+  const text = await configText(config);
+  ask({ title: config.Name, body: text ? html`<pre class="card">${text}</pre>` : "It cannot be shown as text." });
+}
+
+/** @type {Column<BlobRow>[]} */
+const COLUMNS = [
+  ["Name", (blob) => blob.Name, (blob) => html`<b>${blob.Name}</b>`],
+  ["Version", (blob) => blob.Version],
+  ["Stack", (blob) => blob.Stack, (blob) => stackLink(blob.Stack)],
+  ["Used by", (blob) => blob.Services.join(", "), (blob) => commas(blob.Services.map(serviceLink))],
+  ageColumn("Changed", (blob) => blob.UpdatedAt),
+];
+
 /** @param {{ kind: Kind }} props */
 function List({ kind }) {
-  /** @param {Json} it */
-  const actions = (it) => [
-    it.Data && button("Show", () => ask({ title: it.Name, body: html`<pre>${decode(it.Data)}</pre>` }), it.Name),
-    mayChange(it.Labels?.[STACK_LABEL]) && [
-      button("Rotate", () => rotate(kind, it), it.Name),
-      action("Remove", it.Name, "Its value is lost.", () => remove(`/${plural(kind)}/${it.ID}`)),
+  /** @param {BlobRow} blob */
+  const actions = (blob) => [
+    kind === "config" && reviewButton("Show", () => show(blob), blob.Name),
+    mayChange(blob.Stack) && [
+      reviewButton("New version", () => askForValue(kind, blob), `of ${blob.Name}`),
+      blob.Services.length === 0 &&
+        action("Remove", blob.Name, `The value of version ${blob.Version} is lost.`, () =>
+          remove(url`/${kind}s/${blob.ID}`),
+        ),
     ],
   ];
-  const creation = action("Create", `a ${kind.toLowerCase()}`, fields(""), (values) => create(kind, values));
+  const creation = action("Create", `a ${kind}`, [field("Name"), valueFields()], (values) => create(kind, values));
+  const none = empty(
+    kind === "secret" ? "Lock" : "FileCog",
+    `There are no ${kind}s.`,
+    `A ${kind} is a file that the swarm hands to tasks. A stack declares its own under ${kind}s: in its Compose file.`,
+  );
   return [
-    heading(`${kind}s`, isAdmin() && creation),
-    table(
-      plural(kind),
-      useLoad(() => load(kind), swarm.Index),
-      [
-        ["Name", (it) => it.Name],
-        ["Used by", (it) => it.users.map((/** @type {Json} */ spec) => spec.Name).join(", ")],
-        dateColumn("Created", (it) => it.CreatedAt),
-      ],
-      actions,
-    ),
+    heading(kind === "secret" ? "Secrets" : "Configs", isAdmin() && creation),
+    table(`${kind}s`, { ...useGet(`/skep/${kind}s`, swarm.Index), none }, COLUMNS, actions),
   ];
 }

@@ -5,14 +5,31 @@ import { count, percent } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { forAll, useGet } from "../lib/load.js";
 import { services, swarm, tasksBy, used } from "../lib/swarm.js";
-import { badge, button, heading, inspection, link, loading, missing, tabs } from "../parts/basics.js";
+import {
+  badge,
+  button,
+  empty,
+  heading,
+  healthBadge,
+  healthCell,
+  inspection,
+  link,
+  loading,
+  meta,
+  missing,
+  stackLink,
+  tabs,
+  trail,
+} from "../parts/basics.js";
 import { Charts } from "../parts/charts.js";
 import { tell } from "../parts/dialog.js";
-import { Editor } from "../parts/editor.js";
 import { Logs } from "../parts/logs.js";
 import { changeImage, removal, restart, rollBack, scale, setImage } from "../parts/service-actions.js";
+import { SpecEditor } from "../parts/spec-editor.js";
 import { sizeColumn, table } from "../parts/table.js";
 import { TaskHistory, taskTable } from "./tasks.js";
+
+const ACTIONS = [scale, changeImage, restart, rollBack, removal];
 
 /** @param {PageProps} props */
 export function Services({ path: [id, view] }) {
@@ -21,8 +38,9 @@ export function Services({ path: [id, view] }) {
   return service ? html`<${Service} key=${service.id} service=${service} view=${view} />` : missing("service");
 }
 
-/** @param {ServiceRow} it */
-const replicas = (it) => badge(`${it.Running}/${it.Desired}`, it.Failing ? "failed" : it.Finding ? "" : "running");
+/** @param {ServiceRow} service */
+const replicas = ({ Mode, Running, Desired }) =>
+  Mode.endsWith("job") ? "job" : `${Running}/${Desired}${Mode === "global" ? " global" : ""}`;
 
 /** @param {{ rows: ServiceRow[] }} props */
 export function ServiceTable({ rows }) {
@@ -52,20 +70,17 @@ export function ServiceTable({ rows }) {
   const tasksOf = tasksBy("Service");
   /** @type {Column<ServiceRow>[]} */
   const columns = [
-    [
-      "Name",
-      (it) => it.Name,
-      (it) => [link(url`#/services/${it.id}`, it.Name), it.Finding && html`<small>${it.Finding.Says}</small>`],
-    ],
-    ["Mode", (it) => it.Mode],
-    ["Replicas", (it) => it.Running, replicas],
+    ["Name", (service) => service.Name, ({ id, Name }) => link(url`#/services/${id}`, Name)],
+    ["State", (service) => service.Health.State, (service) => healthCell(service.Health)],
+    ["Tasks", (it) => it.Running, replicas],
     ["CPU", (it) => used("Cpu", ...tasksOf(it.id)), (it) => percent(used("Cpu", ...tasksOf(it.id)))],
     sizeColumn("Memory", (it) => used("Memory", ...tasksOf(it.id))),
     ["Image", (it) => it.Image, (it) => [it.Image, " ", offer(it)]],
     ["Ports", (it) => it.Ports],
   ];
+  const none = empty("Boxes", "There are no services.", "Services come from a stack, or from docker service create.");
   return html`
-    ${table("services", { ...newest, data: rows }, columns, (it) => mayChange(it.Stack) && [scale(it), restart(it)])}
+    ${table("services", { ...newest, data: rows, none }, columns, (it) => mayChange(it.Stack) && [scale(it), restart(it)])}
     <p>${rows.length > 0 && button("Check for newer images", check)}</p>`;
 }
 
@@ -79,21 +94,21 @@ function Service({ service, view }) {
   const findings = explained.length === 0 && service.Finding ? [service.Finding] : explained;
   const { data, error } = useGet(`/services/${id}`, swarm.Index);
   const sentences = findings.map((it) => `${it.Says} ${it.Advice ?? ""}`);
+  const { Summary, Tone } = service.Health;
+  if (Summary && !findings.some(({ Says }) => Summary.includes(Says))) sentences.unshift(Summary);
   const views = {
     Tasks: taskTable(tasksBy("Service")(id)),
     Logs: html`<${Logs} of="service=${id}" />`,
     Usage: html`<${Charts} of="service" id=${id} />`,
     History: html`<${TaskHistory} service=${service} />`,
-    Edit: mayChange(Stack) && html`<${Editor} service=${Name} />`,
+    Edit: mayChange(Stack) && html`<${SpecEditor} service=${service} />`,
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`
-    ${heading(Name, mayChange(Stack) && [scale, changeImage, restart, rollBack, removal].map((it) => it(service)))}
-    <p class="row">
-      ${replicas(service)} ${[service.Image, service.Ports, data?.UpdateStatus?.Message].filter(Boolean).join(" · ")}
-      ${Stack && link(url`#/stacks/${Stack}`, `Stack ${Stack}`)} ${link(url`#/overview/${id}`, "Show on the nodes")}
-    </p>
-    ${sentences.length > 0 && html`<p class=${service.Failing ? "note bad" : "note"}>${sentences.join("\n")}</p>`}
+    ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
+    ${heading(Name, healthBadge(service.Health), mayChange(Stack) && ACTIONS.map((draw) => draw(service)))}
+    ${meta(replicas(service), service.Image, service.Ports, link(url`#/overview/${id}`, "Show on the nodes"))}
+    ${sentences.length > 0 && html`<p class="note ${Tone === "good" ? "idle" : Tone}">${sentences.join("\n")}</p>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}

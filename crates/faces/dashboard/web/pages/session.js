@@ -76,7 +76,7 @@ export function Profile() {
           <option value="">as the system</option><option>light</option><option>dark</option>
         </select>
       </label>
-      <p>The key / goes to the filter of a list or log.</p>
+      <p><kbd>Ctrl K</kbd> or <kbd>⌘ K</kbd> searches everything. <kbd>/</kbd> goes to the filter of a list or log.</p>
       <p><a href="/assets/vendor/LICENSES.txt">Licences of this page's libraries</a></p>
     </div>`;
 }

@@ -1,45 +1,127 @@
-// The list of stacks, and one stack.
-import { mayChange } from "../lib/api.js";
+// The list of stacks, one stack, and the page that creates one.
+import { isOperator, mayChange, remove } from "../lib/api.js";
+import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
-import { services } from "../lib/swarm.js";
-import { badge, heading, link, missing, tabs } from "../parts/basics.js";
-import { Editor } from "../parts/editor.js";
+import { useGet } from "../lib/load.js";
+import { services, stacks, swarm } from "../lib/swarm.js";
+import {
+  ago,
+  empty,
+  heading,
+  healthBadge,
+  healthCell,
+  link,
+  loading,
+  meta,
+  missing,
+  primaryLink,
+  tabs,
+  trail,
+} from "../parts/basics.js";
+import { action, reviewButton } from "../parts/dialog.js";
+import { icon } from "../parts/icons.js";
 import { Logs } from "../parts/logs.js";
 import { table } from "../parts/table.js";
+import { EditFiles, NewFiles } from "../stacks/editor.js";
+import { followedBranch, GitForm } from "../stacks/git.js";
+import { History } from "../stacks/history.js";
+import { Picture } from "../stacks/picture.js";
+import { reviewRollback } from "../stacks/plan.js";
+import { isAwaited, rollout } from "../stacks/rollout.js";
 import { ServiceTable } from "./services.js";
 
-/** @param {ServiceRow[]} own */
-const state = (own) =>
-  own.some((it) => it.Failing) ? "failed" : own.some((it) => it.Finding) ? "starting" : "running";
+/** No stack has this name, because names begin with a letter or digit. */
+const NEW = "_new";
+
+export const newStackLink = () => isOperator() && primaryLink(`#/stacks/${NEW}`, "Plus", "New stack");
+
+export const noStacks = () =>
+  empty(
+    "Layers",
+    "There are no stacks.",
+    "Paste a Compose file, upload its folder, or name a git repository. In a terminal, run skep deploy beside the file.",
+    newStackLink(),
+  );
 
 /** @param {PageProps} props */
 export function Stacks({ path: [name, view] }) {
-  const all = services();
-  /** @param {string} stack */
-  const of = (stack) => all.filter((it) => it.Stack === stack);
-  if (!name) {
-    const data = [...new Set(all.flatMap((it) => it.Stack || []))];
-    return [
-      heading("Stacks"),
-      table(
-        "stacks",
-        { data },
-        [
-          ["Name", (it) => it, (it) => link(url`#/stacks/${it}`, it)],
-          ["Services", (it) => of(it).length],
-          ["State", (it) => state(of(it)), (it) => badge(state(of(it)))],
-        ],
-        (it) => mayChange(it) && link(url`#/stacks/${it}/edit`, "Edit"),
-      ),
-    ];
-  }
-  if (of(name).length === 0) return missing("stack");
-  return [
-    heading(name),
-    tabs(url`#/stacks/${name}`, view, {
-      Services: html`<${ServiceTable} rows=${of(name)} />`,
-      Logs: html`<${Logs} of=${url`stack=${name}`} />`,
-      Edit: mayChange(name) && html`<${Editor} key=${name} stack=${name} />`,
-    }),
-  ];
+  if (!name) return list();
+  if (name === NEW && isOperator()) return creation(view);
+  const stack = swarm.Stacks.get(name);
+  if (stack) return html`<${Stack} key=${name} stack=${stack} view=${view} />`;
+  // The reply to a first deploy can come before the stack's row.
+  return isAwaited(name) ? [heading(name), loading()] : missing("stack");
+}
+
+/** @type {Column<StackRow>[]} */
+const COLUMNS = [
+  ["Name", (stack) => stack.Name, ({ Name }) => link(url`#/stacks/${Name}`, Name)],
+  ["State", (stack) => stack.Health.State, (stack) => healthCell(stack.Health)],
+  ["Services", (stack) => stack.Services],
+  ["Tasks", (stack) => stack.Running, (stack) => `${stack.Running}/${stack.Desired}`],
+  ["Revision", (stack) => stack.Revision, ({ Revision, Edited }) => `${Revision || "–"}${Edited ? ", edited" : ""}`],
+  ["Deployed", (stack) => stack.DeployedAt, ({ DeployedAt, Author }) => [ago(DeployedAt), Author && ` by ${Author}`]],
+  [
+    "Follows",
+    (stack) => stack.Git?.URL ?? "",
+    ({ Git }) => Git && html`<span class="chip" title=${Git.URL}>${icon("GitBranch")}${Git.Branch || "git"}</span>`,
+  ],
+];
+
+const list = () => [
+  heading("Stacks", swarm.Stacks.size > 0 && newStackLink()),
+  table(
+    "stacks",
+    { data: stacks(), none: noStacks() },
+    COLUMNS,
+    ({ Name }) => mayChange(Name) && html`<a class="button" href=${url`#/stacks/${Name}/edit`}>Edit</a>`,
+  ),
+];
+
+/** @param {string} [view] */
+const creation = (view) => [
+  trail(link("#/stacks", "Stacks")),
+  heading("New stack"),
+  tabs(`#/stacks/${NEW}`, view, { Files: html`<${NewFiles} />`, Git: html`<${GitForm} />` }),
+];
+
+/** @param {string} name */
+function removal(name) {
+  const text = "Removes its services, networks, secrets, configs and history. Volumes stay, with their data.";
+  return action("Remove", name, text, async () => {
+    await remove(url`/skep/stacks/${name}`);
+    location.assign("#/stacks");
+    return `${name} is being removed.`;
+  });
+}
+
+/** @param {{ stack: StackRow, view?: string }} props */
+function Stack({ stack, view }) {
+  const { Name, Health, Revision, Git } = stack;
+  /** @type {{ data?: StackDetail, error?: string }} */
+  const { data, error } = useGet(url`/skep/stacks/${Name}`, swarm.Index);
+  const rollBack = data?.RollbackTo
+    ? reviewButton("Roll back", () => reviewRollback(Name, data.RollbackTo), Name)
+    : null;
+  const views = {
+    Overview: [Git && followedBranch(Name, Git), data ? html`<${Picture} detail=${data} />` : loading(error)],
+    Services: html`<${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />`,
+    Logs: html`<${Logs} of=${url`stack=${Name}`} />`,
+    History: html`<${History} stack=${Name} />`,
+    Edit: mayChange(Name) && html`<${EditFiles} stack=${stack} />`,
+    Git: mayChange(Name) && html`<${GitForm} stack=${stack} />`,
+  };
+  const progress = (!view || view === "overview") && rollout(stack);
+  const isToldByRollout = progress && (stack.Deploying || stack.DeployFailure);
+  return html`
+    ${trail(link("#/stacks", "Stacks"))}
+    ${heading(Name, healthBadge(Health), mayChange(Name) && [rollBack, removal(Name)])}
+    ${meta(
+      Revision ? `Revision ${Revision}${stack.Edited ? ", edited since" : ""}` : "Made by docker stack deploy",
+      stack.DeployedAt && [ago(stack.DeployedAt), stack.Author && ` by ${stack.Author}`],
+      count(stack.Services, "service"),
+      `${stack.Running} of ${count(stack.Desired, "task")} running`,
+    )}
+    ${Health.Summary && !isToldByRollout && html`<p class="note ${Health.Tone}">${Health.Summary}</p>`}
+    ${tabs(url`#/stacks/${Name}`, view, { ...views, Overview: [progress, views.Overview] })}`;
 }

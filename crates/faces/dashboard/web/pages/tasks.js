@@ -5,6 +5,7 @@ import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { swarm, used } from "../lib/swarm.js";
 import {
+  ago,
   badge,
   button,
   copyable,
@@ -13,13 +14,17 @@ import {
   inspection,
   link,
   loading,
+  meta,
   nodeLink,
+  stackLink,
   tabs,
+  tonedBadge,
+  trail,
 } from "../parts/basics.js";
 import { Charts } from "../parts/charts.js";
 import { ask } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
-import { dateColumn, sizeColumn, table } from "../parts/table.js";
+import { ageColumn, sizeColumn, table } from "../parts/table.js";
 import { Terminal } from "../parts/terminal.js";
 
 /** @type {Column<TaskRow>[]} */
@@ -29,8 +34,13 @@ const COLUMNS = [
   [
     "State",
     (it) => `${it.State} ${it.Error}`.trim(),
-    (it) => [badge(it.State), it.Error && html`<small>${it.Error}</small>`],
+    (it) => [
+      it.Outdated ? tonedBadge(`${it.State}, outdated`, "warning") : badge(it.State),
+      it.Error && html`<small>${it.Error}</small>`,
+    ],
   ],
+  ["Image", (task) => task.Image],
+  ageColumn("Since", (task) => task.Since),
 ];
 
 /** @type {(title: string, ...fields: (keyof Usage)[]) => Column<TaskRow>} */
@@ -50,7 +60,8 @@ const mayEnter = (task) => mayChange(swarm.Services.get(task.Service)?.Stack);
 function toRow({ ID, ServiceID, NodeID, Slot, Status, Spec }) {
   const Name = `${swarm.Services.get(ServiceID)?.Name ?? ServiceID}.${Slot || swarm.Nodes.get(NodeID)?.Name}`;
   const [Image] = Spec.ContainerSpec.Image.split("@");
-  return { id: ID, Name, Image, Service: ServiceID, Node: NodeID, State: Status.State, Error: Status.Err ?? "" };
+  const status = { State: Status.State, Error: Status.Err ?? "", Since: Status.Timestamp, Outdated: false };
+  return { id: ID, Name, Image, Service: ServiceID, Node: NodeID, ...status };
 }
 
 /** @param {TaskRow[]} rows */
@@ -62,10 +73,13 @@ export const taskTable = (rows) =>
       ...COLUMNS,
       ["CPU", (it) => used("Cpu", it), (it) => percent(used("Cpu", it))],
       sizeColumn("Memory", (it) => used("Memory", it)),
-      pairColumn("Network in/out per s", "Received", "Sent"),
-      pairColumn("Disk read/write per s", "Read", "Written"),
+      pairColumn("Net in/out per s", "Received", "Sent"),
+      pairColumn("Disk r/w per s", "Read", "Written"),
     ],
-    (it) => it.State === "running" && mayEnter(it) && link(url`#/tasks/${it.id}/terminal`, "Terminal"),
+    (it) =>
+      it.State === "running" &&
+      mayEnter(it) &&
+      html`<a class="button" href=${url`#/tasks/${it.id}/terminal`}>Terminal</a>`,
   );
 
 /** @param {{ service: ServiceRow }} props */
@@ -75,11 +89,7 @@ export function TaskHistory({ service }) {
   const rows = data
     ?.map((it) => ({ ...it, ...toRow(it) }))
     .sort((a, b) => Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt));
-  return table("tasks", { data: rows, error }, [
-    ...COLUMNS,
-    dateColumn("Since", (it) => it.Status.Timestamp),
-    ["Image", (it) => it.Image],
-  ]);
+  return table("tasks", { data: rows, error }, COLUMNS);
 }
 
 /** @param {PageProps} props */
@@ -109,8 +119,10 @@ function Task({ id, view }) {
     Terminal: container && mayEnter(task) && html`<${Terminal} node=${task.Node} container=${container} />`,
     Inspect: inspection(data),
   };
+  const service = swarm.Services.get(task.Service);
   return html`
-    ${heading(task.Name, mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
-    <p class="row">${badge(task.State)}${nodeLink(task.Node)}${link(url`#/services/${task.Service}`, "Service")}</p>
+    ${trail(stackLink(service?.Stack), service && link(url`#/services/${service.id}`, service.Name))}
+    ${heading(task.Name, badge(task.State), mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
+    ${meta(nodeLink(task.Node), task.Image, ago(task.Since))}
     ${failure(task.Error)} ${tabs(url`#/tasks/${id}`, view, views)}`;
 }

@@ -1,20 +1,37 @@
 // Small pieces that most pages have.
-import { percent } from "../lib/format.js";
+import { age, date, percent } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { swarm } from "../lib/swarm.js";
+import { icon } from "./icons.js";
+
+/** @typedef {import("./icons.js").IconName} IconName */
 
 /** @type {(title: string, ...rest: Content[]) => Content} */
-export const heading = (title, ...rest) => html`<div class="row"><h1>${title}</h1>${rest}</div>`;
+export const heading = (title, ...rest) => html`<div class="row heading"><h1>${title}</h1>${rest}</div>`;
 /** @type {(href: string, text: Content) => Content} */
 export const link = (href, text) => html`<a href=${href}>${text}</a>`;
 /** @param {string} id */
 export const nodeLink = (id) => swarm.Nodes.has(id) && link(url`#/nodes/${id}`, swarm.Nodes.get(id)?.Name);
+/** @param {string} name */
+export const serviceLink = (name) => link(url`#/services/${name}`, name);
+/** @param {string} [name] */
+export const stackLink = (name) => name && (swarm.Stacks.has(name) ? link(url`#/stacks/${name}`, name) : name);
+/** @param {Content[]} links to the pages above this one */
+export const trail = (...links) =>
+  html`<nav class="trail dim" aria-label="Path">${links.filter(Boolean).map((item) => [item, " / "])}</nav>`;
+/** @param {Content[]} parts short facts below a heading */
+export const meta = (...parts) =>
+  html`<p class="row meta">${parts.filter(Boolean).map((part) => html`<span>${part}</span>`)}</p>`;
+/** @param {Content[]} items */
+export const commas = (items) => items.map((item, at) => [at > 0 && ", ", item]);
+/** @param {string} time */
+export const ago = (time) => time && html`<time datetime=${time} title=${date(time)}>${age(time)} ago</time>`;
 /** @param {string} [error] */
 export const failure = (error) => error && html`<p class="note bad" role="alert">${error}</p>`;
 /** @param {string} [error] */
 export const loading = (error) => failure(error) || html`<p class="dim" aria-busy="true">Loading…</p>`;
 /** @param {string} what */
-export const missing = (what) => [heading("Not found"), html`<p>There is no such ${what}.</p>`];
+export const missing = (what) => [heading("Not found"), empty("Search", `There is no such ${what}.`)];
 /** @param {Json} object */
 export const inspection = (object) => html`<pre class="card">${JSON.stringify(object, null, 2)}</pre>`;
 
@@ -26,18 +43,42 @@ export const inspection = (object) => html`<pre class="card">${JSON.stringify(ob
 export const button = (text, onClick, object) =>
   html`<button type="button" aria-label=${object && `${text} ${object}`} onClick=${onClick}>${text}</button>`;
 
+/** @type {(href: string, name: IconName, text: string) => Content} */
+export const primaryLink = (href, name, text) => html`<a class="button primary" href=${href}>${icon(name)}${text}</a>`;
+
+/**
+ * The card in place of a list that has no rows.
+ * @type {(name: IconName, title: string, advice?: Content, action?: Content) => Content}
+ */
+export const empty = (name, title, advice, action) => html`
+  <div class="card stack empty">${icon(name)}<b>${title}</b>${advice && html`<p class="dim">${advice}</p>`}${action}</div>`;
+
+/** @param {string} state of a task, node, container or volume */
+export function toneOf(state) {
+  if (/^(running|ready|active|complete)$/.test(state)) return "good";
+  if (/^(down|failed|rejected|dead)$/.test(state)) return "bad";
+  if (/^(new|assigned|accepted|preparing|starting|stopping|moving)$/.test(state)) return "busy";
+  return /^(shutdown|exited|created|unused)$/.test(state) ? "idle" : "warning";
+}
+
+/** @type {(text: string, tone: Tone) => Content} */
+export const tonedBadge = (text, tone) => html`<span class="badge ${tone}">${text}</span>`;
+
 /**
  * @param {string} text
  * @param {string} state decides the colour
  */
-export function badge(text, state = text) {
-  const tone = /^(running|ready|active|complete)$/.test(state)
-    ? "good"
-    : /^(down|failed|rejected)$/.test(state)
-      ? "bad"
-      : "";
-  return html`<span class="badge ${tone}">${text}</span>`;
-}
+export const badge = (text, state = text) => tonedBadge(text, toneOf(state));
+
+/** @param {Health} health */
+export const healthBadge = ({ State, Tone }) => tonedBadge(State, Tone);
+
+/** @param {Health} health */
+export const healthCell = (health) => [healthBadge(health), health.Summary && html`<small>${health.Summary}</small>`];
+
+/** @param {string[]} texts */
+export const chips = (texts) =>
+  texts.length > 0 && html`<div class="chips">${texts.map((text) => html`<span class="chip">${text}</span>`)}</div>`;
 
 /**
  * @param {number} share

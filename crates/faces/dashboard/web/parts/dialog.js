@@ -40,6 +40,26 @@ export const action = (verb, object, body, run) =>
   button(verb, () => ask({ title: `${verb} ${object}`, verb, body, run }), object);
 
 /**
+ * Runs work that needs no confirmation. A text that it returns, or its error, is shown as a message.
+ * @param {() => Promise<string | void>} work
+ */
+export const attempt = (work) =>
+  work().then(
+    (text) => text && tell(text),
+    (error) => tell(messageOf(error)),
+  );
+
+/**
+ * A button whose `review` asks the daemon for the effect, and then opens the dialog. A refusal is shown there instead.
+ * @type {(verb: string, review: () => Promise<void>, object: string) => Content}
+ */
+export function reviewButton(verb, review, object) {
+  /** @param {unknown} error */
+  const refuse = (error) => ask({ title: `${verb} ${object}`, body: failure(messageOf(error)) });
+  return button(verb, () => review().catch(refuse), object);
+}
+
+/**
  * The label is also the key of the value.
  * @param {string} label
  * @param {Record<string, unknown>} [attributes]

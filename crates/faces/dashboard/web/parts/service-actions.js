@@ -1,9 +1,8 @@
 // The buttons that change a service.
-import { get, messageOf, remove } from "../lib/api.js";
-import { pinned, update } from "../lib/specs.js";
-import { button, failure } from "./basics.js";
-import { action, ask, field } from "./dialog.js";
-import { difference } from "./editor.js";
+import { get, remove } from "../lib/api.js";
+import { pinned, specText, update } from "../lib/specs.js";
+import { action, ask, field, reviewButton } from "./dialog.js";
+import { difference } from "./difference.js";
 
 /** @param {ServiceRow} service */
 export function scale({ id, Name, Mode, Desired }) {
@@ -48,14 +47,11 @@ export function rollBack({ id, Name }) {
     const check = (present) => {
       if (JSON.stringify(present) !== JSON.stringify(Spec)) throw new Error("The service has changed meanwhile.");
     };
-    ask({
-      title,
-      verb: "Roll back",
-      body: await difference(Spec, PreviousSpec),
-      run: () => update(path, check, "&rollback=previous"),
-    });
+    const body = difference(specText(Spec), specText(PreviousSpec));
+    if (!body) throw new Error("The previous spec is the same as the present one.");
+    ask({ title, verb: "Roll back", body, run: () => update(path, check, "&rollback=previous") });
   }
-  return button("Roll back", () => review().catch((error) => ask({ title, body: failure(messageOf(error)) })), Name);
+  return reviewButton("Roll back", review, Name);
 }
 
 /** @param {ServiceRow} service */

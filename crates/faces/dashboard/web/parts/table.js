@@ -1,26 +1,44 @@
 // The table of all lists: it filters, sorts, exports CSV, and draws a hundred rows at a time.
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { bytes, compare, csv, date } from "../lib/format.js";
-import { html, toValue } from "../lib/html.js";
-import { button, failure, loading, nodeLink } from "./basics.js";
+import { html, redraw, toValue } from "../lib/html.js";
+import { ago, button, failure, loading, nodeLink } from "./basics.js";
 
 const PAGE_ROWS = 100;
+
+/** The text that the search has chosen for the filters of one page. */
+let preset = { hash: "", text: "" };
+addEventListener("hashchange", () => {
+  if (location.hash !== preset.hash) preset = { hash: "", text: "" };
+});
+
+export const presetText = () => preset.text;
+
+/** @type {(hash: string, text: string) => void} */
+export function presetFilter(hash, text) {
+  preset = { hash, text };
+  redraw();
+}
 
 /**
  * @template T
  * @param {string} name
- * @param {{ data?: T[], error?: string }} rows
+ * @param {{ data?: T[], error?: string, none?: Content }} rows `none` is shown if there are no rows
  * @param {Column<T>[]} columns
  * @param {(row: T) => Content} [actions]
  */
-export function table(name, { data, error }, columns, actions) {
-  return data ? html`${failure(error)}<${Table} ...${{ name, rows: data, columns, actions }} />` : loading(error);
+export function table(name, { data, error, none }, columns, actions) {
+  if (!data) return loading(error);
+  const list = html`<${Table} key=${name} ...${{ name, rows: data, columns, actions }} />`;
+  return [failure(error), data.length > 0 ? list : (none ?? html`<p class="card dim">There are no ${name}.</p>`)];
 }
 
 /** @type {<T>(title: string, value: (row: T) => number) => Column<T>} */
 export const sizeColumn = (title, value) => [title, value, (row) => bytes(value(row))];
 /** @type {(title: string, value: (row: Json) => string) => Column<Json>} */
 export const dateColumn = (title, value) => [title, value, (row) => date(value(row))];
+/** @type {(title: string, value: (row: Json) => string) => Column<Json>} */
+export const ageColumn = (title, value) => [title, value, (row) => ago(value(row))];
 /** @type {Column<Json>} */
 export const NODE_COLUMN = ["Node", (it) => it.node.Name, (it) => nodeLink(it.node.id)];
 
@@ -39,6 +57,9 @@ function Table({ name, rows, columns, actions }) {
   const [filter, setFilter] = useState("");
   const [[sorted, direction], setSort] = useState([-1, 1]);
   const [limit, setLimit] = useState(PAGE_ROWS);
+  useLayoutEffect(() => {
+    if (preset.text) setFilter(preset.text);
+  }, [preset]);
   const found = rows
     .map((row) => ({ row, values: columns.map(([, value]) => value(row) ?? "") }))
     .filter(({ values }) =>
@@ -60,19 +81,23 @@ function Table({ name, rows, columns, actions }) {
         ${actions && html`<td><div class="row">${actions(row)}</div></td>`}
       </tr>`,
   );
-  if (rows.length === 0) return html`<p class="card dim">There are no ${name}.</p>`;
   return html`
-    <div class="row">
+    <div class="row tools">
       <input type="search" aria-label="Filter ${name}" placeholder="Filter ${name}"
         value=${filter} onInput=${toValue(setFilter)} />
-      ${button("CSV", () => download(name, [titles, ...found.map((it) => it.values)]), `of ${name}`)}
+      <select class="order" aria-label="Sort ${name}" value=${sorted} onChange=${toValue((at) => setSort([Number(at), 1]))}>
+        <option value="-1">Sort</option>
+        ${titles.map((title, at) => html`<option value=${at}>${title}</option>`)}
+      </select>
       <span class="dim">${found.length} of ${rows.length}</span>
+      <span class="end">${button("CSV", () => download(name, [titles, ...found.map((it) => it.values)]), `of ${name}`)}</span>
     </div>
     <div class="card table">
       <table aria-label=${name}>
         <thead><tr>${head}${actions && html`<th scope="col"><span class="unseen">Actions</span></th>`}</tr></thead>
         <tbody>${body}</tbody>
       </table>
+      ${found.length === 0 && html`<p class="dim">No row has this text.</p>`}
     </div>
     ${found.length > limit && html`<p>${button("Show more", () => setLimit(limit * 2))}</p>`}`;
 }

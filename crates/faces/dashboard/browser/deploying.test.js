@@ -1,0 +1,161 @@
+import assert from "node:assert/strict";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { page, sh, signIn } from "./browser.js";
+import { confirm, follow, look, MARKUP, open, press, sees, soon, test } from "./harness.js";
+
+await signIn();
+
+const QUICK = `x-quick: &quick
+  image: busybox
+  stop_signal: SIGKILL
+  deploy: { update_config: { monitor: 1ms } }
+`;
+const BLOG = `${QUICK}services:
+  db:
+    <<: *quick
+    command: sleep 1d
+    volumes: [posts:/data]
+    secrets: [key]
+  migrate:
+    <<: *quick
+    command: sh -c "echo 'step 1 ${MARKUP}'; exit 0"
+    depends_on: [db]
+  web:
+    <<: *quick
+    command: sleep 1d
+    environment: { TITLE: "\${TITLE:?}" }
+    volumes: [./bin:/app:ro]
+    labels: { colour: red }
+    deploy: { labels: { skep.http: blog.test }, update_config: { monitor: 1ms } }
+    depends_on:
+      migrate: { condition: service_completed_successfully }
+volumes: { posts: {} }
+secrets: { key: { file: key.bin } }
+`;
+
+/** @param {string} text */
+const write = (text) => page.getByLabel("Text of compose.yaml").fill(text);
+
+/** @param {string} outcome */
+async function deploy(outcome) {
+  await confirm();
+  await sees(outcome, ".rollout h2 + .badge");
+}
+
+test("a pasted file shows the loader's error at its line, and deploys nothing", async () => {
+  await open("Stacks");
+  await follow("New stack");
+  await look("new-stack");
+  await write("services:\n  web:\n    image: busybox\n    imagee: busybox\n");
+  await sees("imagee", ".cm-line:nth-child(4) + .remark.bad");
+  await sees("compose.yaml:4", ".verdict");
+  await look("editor-error");
+  await write("services:\n  web:\n    image: busybox\n");
+  await sees("The files are valid: 1 service");
+  assert.equal(await page.locator(".remark").count(), 0);
+  await press("Discard");
+});
+
+test("an uploaded folder is planned, rolled out, and drawn", async () => {
+  mkdirSync("blog/bin", { recursive: true });
+  const files = {
+    "compose.yaml": BLOG,
+    ".env": "TITLE=private\n",
+    "key.bin": "\0\x01",
+    "bin/run": "#!/bin/sh\necho ran",
+  };
+  for (const [path, content] of Object.entries(files)) writeFileSync(`blog/${path}`, content);
+  await page.getByLabel("Upload a folder").setInputFiles("blog");
+  await sees("The files are valid: 3 services");
+  await look("editor");
+  await press("Review plan");
+  await sees(/blog_webcreate.*Waits for blog_migrate/, "dialog li");
+  await look("plan");
+  assert.equal(sh("docker service ls -q -f name=blog"), "");
+  await deploy("deployed");
+  await sees(/web.*running.*blog\.test.*after migrate has completed/, ".member");
+  await sees(/db.*blog_posts.*on node\d/, ".member");
+  await look("stack");
+  assert.equal(sh("docker exec blog_web.1 sh -c '/app/run; echo $TITLE'"), "ran\nprivate");
+  assert.equal(sh("docker exec blog_db.1 od -An -tx1 /run/secrets/key"), "00 01");
+});
+
+test("a failed edit shows its output, and no list shows the stack as well", async () => {
+  await follow("Edit");
+  await sees(".env", ".files");
+  await write(BLOG.replace("exit 0", "exit 7"));
+  await press("Review plan");
+  await deploy("rolled back");
+  await sees(`step 1 ${MARKUP}`, ".output");
+  await look("rolled-back");
+  for (const [title, row] of Object.entries({ Stacks: "tr", Overview: "section" })) {
+    await open(title);
+    await sees("rolled back", `${row}:has(a:text-is("blog")) .badge:not(.good)`);
+  }
+});
+
+test("an edit keeps the hidden .env, and the history shows its changes and rolls it back", async () => {
+  const colour = "docker service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Labels.colour}}' blog_web";
+  await follow("blog");
+  await follow("Edit");
+  await write(BLOG.replace("colour: red", "colour: blue"));
+  await press("Review plan");
+  await deploy("deployed");
+  assert.equal(sh(`${colour}; docker exec blog_web.1 sh -c 'echo $TITLE'`), "blue\nprivate");
+  await follow("History");
+  await press("Changes of revision 3");
+  await page.getByLabel("Compared with").selectOption("1");
+  await sees("colour: blue", "pre ins");
+  await look("changes");
+  await press("Close");
+  await look("history");
+  await press("Roll back to revision 1");
+  await deploy("deployed");
+  assert.equal(sh(colour), "red");
+});
+
+test("a new version of a secret reaches its service at the same path", async () => {
+  await open("Secrets");
+  await press("New version of blog_key");
+  await look("new-version");
+  await confirm({ Value: "nëw" });
+  await sees("blog_key2blogblog_db", "tr");
+  await soon("docker exec blog_db.1 cat /run/secrets/key", "nëw");
+});
+
+test("the search finds a stack by keyboard alone, and the stack is removed", async () => {
+  await page.keyboard.press("Control+k");
+  await page.keyboard.type("blog");
+  await sees("blog.test", "[role=option]");
+  await look("search");
+  await page.keyboard.press("Enter");
+  await press("Remove blog");
+  await confirm();
+  await soon("echo left: $(docker service ls -q -f name=blog | wc -l)", "left: 0");
+});
+
+test("a stack is deployed from git, and follows its branch until it is told not to", async () => {
+  mkdirSync("repository/deploy", { recursive: true });
+  writeFileSync(
+    "repository/deploy/compose.yaml",
+    `${QUICK}services: { app: { <<: *quick, command: "sleep \${TIME:?}" } }`,
+  );
+  const folder = sh(`cd repository; git init -q -b live; git add .
+    git -c user.name=Test -c user.email=test@example.com commit -qm 'Add the app'; pwd`);
+  await open("Stacks");
+  await follow("New stack");
+  await follow("Git");
+  const values = { Name: "wiki", Repository: folder, Branch: "live", Path: "deploy", Variables: "TIME=1d" };
+  for (const [name, value] of Object.entries(values)) await page.locator(`[name=${name}]`).fill(value);
+  await look("git");
+  await press("Review plan");
+  await confirm({}, "/skep/stacks/wiki/webhook");
+  await press("Close");
+  await sees("deployed", ".rollout h2 + .badge");
+  await look("following");
+  await press(`Stop following ${folder}`);
+  await confirm();
+  await page.getByRole("button", { name: "Look now" }).waitFor({ state: "detached" });
+  await follow("History");
+  await sees("Add the app");
+});

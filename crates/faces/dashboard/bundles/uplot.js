@@ -1,0 +1,2 @@
+// uPlot publishes no minified module.
+export { default } from "uplot";

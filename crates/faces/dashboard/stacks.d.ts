@@ -1,0 +1,86 @@
+// The types of the routes below /skep/stacks: crates/pure/model/src/overview/stacks.rs, stack/plan.rs beside it, and
+// crates/pure/api/src/stack.rs.
+
+interface StackRow extends Record<"Revision" | "Services" | "Running" | "Desired", number> {
+  Name: string;
+  Health: Health;
+  DeployedAt: string;
+  Author: string;
+  Deploying: boolean;
+  Edited: boolean;
+  DeployFailure: string;
+  Git: GitRow | null;
+}
+
+type GitRow = Record<"URL" | "Branch" | "Path" | "Author" | "Commit" | "Error", string> & { IntervalSeconds: number };
+
+interface StackDetail {
+  Services: StackMember[];
+  Volumes: StackVolume[];
+  RollbackTo: number;
+}
+
+interface StackMember extends Record<"Ports" | "Networks" | "Secrets" | "Configs" | "Nodes", string[]> {
+  ID: string;
+  ShortName: string;
+  Service: ServiceRow;
+  Depth: number;
+  Gates: { Service: string; Condition: string }[];
+  Routes: Record<"Rule" | "URL" | "Problem", string>[];
+  Mounts: MountRow[];
+}
+
+type MountRow = Record<"Kind" | "Source" | "Target", string> & { ReadOnly: boolean };
+type StackVolume = { Name: string; Health: Health; Home: string; Bytes: number | null };
+
+interface RevisionRow extends Record<"CreatedAt" | "EndedAt" | "Author" | "Origin" | "Description" | "Commit", string> {
+  Number: number;
+  Outcome: Health;
+  Current: boolean;
+  Changed: string[];
+  HasFiles: boolean;
+}
+
+interface DeployProgress {
+  Revision: number;
+  Phase: string;
+  Summary: string;
+  Services: ProgressRow[];
+  Failure: FailureReport | null;
+  End: DeployEnd | null;
+}
+
+type ProgressRow = Record<"Name" | "Step" | "Detail", string> & { Tone: Tone; Ready: number; Wanted: number };
+type DeployEnd = { Outcome: Health; Notes: string[] };
+
+interface FailureReport extends Record<"Service" | "Reason" | "Task" | "LinesError", string> {
+  Findings: Finding[];
+  Lines: string[];
+}
+
+interface StackPlan {
+  Revision: number;
+  Basis: string;
+  Services: ServicePlan[];
+  Others: string[];
+  Warnings: string[];
+}
+
+interface ServicePlan extends Record<"Overwritten" | "After" | "Starts" | "Stops" | "Problems", string[]> {
+  Name: string;
+  Action: "keep" | "create" | "update" | "run" | "replace" | "remove";
+  Changes: Record<"Field" | "Old" | "New", string>[];
+  HasDowntime: boolean;
+}
+
+interface DeployReply {
+  Revision: number;
+  Changed: boolean;
+  End: DeployEnd | null;
+  Warnings: string[];
+  Webhook: { Path: string; Secret: string } | null;
+}
+
+type FileProblem = { Error: boolean; File: string; Line: number; Column: number; Message: string };
+type CheckReply = { Valid: boolean; Problems: FileProblem[]; Services: string[] };
+type RevisionFiles = { Revision: number; Files: Record<string, string>; Profiles: string[]; Hidden: string[] };

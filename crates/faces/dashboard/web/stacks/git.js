@@ -1,0 +1,74 @@
+// Deploying from a git repository, and the branch that a stack follows.
+import { mayChange, post, remove } from "../lib/api.js";
+import { html, url } from "../lib/html.js";
+import { button, failure } from "../parts/basics.js";
+import { action, attempt, Form, field } from "../parts/dialog.js";
+import { icon } from "../parts/icons.js";
+import { words } from "./draft.js";
+import { nameField, optionFields, optionQuery } from "./options.js";
+import { confirmPlan } from "./plan.js";
+
+const OPTIONAL = { required: false, spellcheck: false, autocomplete: "off" };
+const FOLLOW = "Deploy each new commit";
+
+/** @param {Json} values */
+async function review(values) {
+  const stack = values.Name.trim();
+  const place = [values.Branch.trim(), values.Path.trim()].join(":").replace(/:$/, "");
+  const request = {
+    URL: values.Repository.trim() + (place && `#${place}`),
+    Watch: Boolean(values[FOLLOW]),
+    IntervalSeconds: Number(values["Seconds between looks"]),
+    Credentials: values.Credentials,
+    EnvFile: values.Variables,
+    Profiles: words(values.Profiles),
+  };
+  const [path, query] = [url`/skep/stacks/${stack}/git`, optionQuery(values)];
+  confirmPlan({
+    stack,
+    verb: "Deploy",
+    plan: await post(`${path}/plan?${query}`, request),
+    deploy: (basis) => post(`${path}?${query}${url`&basis=${basis}`}`, request),
+    hasOtherEffect: request.Watch,
+  });
+}
+
+/** @param {{ stack?: StackRow }} props */
+export function GitForm({ stack }) {
+  const git = stack?.Git;
+  const interval = { ...OPTIONAL, type: "number", min: 1, placeholder: 60, defaultValue: git?.IntervalSeconds };
+  return html`
+    <div class="card git-form">
+      <${Form} verb="Review plan" run=${review}>
+        ${stack ? html`<input type="hidden" name="Name" value=${stack.Name} />` : nameField()}
+        ${field("Repository", { spellcheck: false, placeholder: "https://example.com/team/shop.git", defaultValue: git?.URL })}
+        <div class="pair">
+          ${field("Branch", { ...OPTIONAL, placeholder: "the default branch", defaultValue: git?.Branch })}
+          ${field("Path", { ...OPTIONAL, placeholder: "a Compose file or its folder", defaultValue: git?.Path })}
+        </div>
+        ${field("Credentials", { ...OPTIONAL, rows: 2, placeholder: "only for a private repository" }, "textarea")}
+        <small class="help">A token, USER:PASSWORD, or a private SSH key followed by the host's lines of known_hosts.</small>
+        ${field("Variables", { ...OPTIONAL, rows: 3, placeholder: "NAME=value, as in .env; they win over the repository's" }, "textarea")}
+        ${git && html`<small>Credentials and variables are never shown. Enter them again.</small>`}
+        ${field(FOLLOW, { type: "checkbox", required: false, defaultChecked: true })}
+        ${optionFields({}, field("Seconds between looks", interval))}
+      <//>
+    </div>`;
+}
+
+/** @type {(stack: string, git: GitRow) => Content} */
+export function followedBranch(stack, { URL, Branch, Path, IntervalSeconds, Author, Commit, Error: problem }) {
+  const path = url`/skep/stacks/${stack}/git`;
+  const look = () => attempt(() => post(`${path}/check`).then(() => "The swarm looks at the branch now."));
+  const actions = mayChange(stack) && [
+    button("Look now", look),
+    action("Stop following", URL, "The services stay as they are. The webhook stops working.", () => remove(path)),
+  ];
+  const details = [Branch || "default branch", Path, Commit.slice(0, 8), `every ${IntervalSeconds} s`, `as ${Author}`];
+  return html`
+    <div class="card row">
+      ${icon("GitBranch")}<p>Follows <b>${URL}</b></p><small>${details.filter(Boolean).join(" · ")}</small>
+      <span class="row end">${actions}</span>
+    </div>
+    ${failure(problem)}`;
+}

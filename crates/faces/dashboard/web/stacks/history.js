@@ -1,0 +1,84 @@
+// A stack's revisions, the differences between two of them, and their files.
+import { useState } from "preact/hooks";
+import { mayChange } from "../lib/api.js";
+import { html, toValue, url } from "../lib/html.js";
+import { useGet } from "../lib/load.js";
+import { swarm } from "../lib/swarm.js";
+import { ago, button, empty, healthBadge, loading, tonedBadge } from "../parts/basics.js";
+import { ask, reviewButton } from "../parts/dialog.js";
+import { difference } from "../parts/difference.js";
+import { reviewRollback, servicePlans } from "./plan.js";
+
+/** @param {{ stack: string, from: number, to: number }} props */
+function FileChanges({ stack, from, to }) {
+  /** @type {{ data?: RevisionFiles, error?: string }[]} */
+  const [before, after] = [from, to].map((number) => useGet(url`/skep/stacks/${stack}/files?revision=${number}`));
+  if (!before.data || !after.data) return loading(before.error ?? after.error);
+  const [old, next] = [before.data.Files, after.data.Files];
+  return Object.keys({ ...old, ...next }).map((path) => {
+    const lines = difference(old[path] ?? "", next[path] ?? "");
+    return lines && [html`<h3>${path}</h3>`, lines];
+  });
+}
+
+/** @param {{ stack: string, revision: RevisionRow, all: RevisionRow[] }} props */
+function Changes({ stack, revision, all }) {
+  const to = revision.Number;
+  const [from, setFrom] = useState(all.findLast((other) => other.Number < to)?.Number ?? 0);
+  const { data, error } = useGet(url`/skep/stacks/${stack}/diff?to=${to}` + (from ? `&from=${from}` : ""));
+  const others = all.filter((other) => other.Number !== to);
+  const hasFiles = mayChange(stack) && revision.HasFiles && others.find((other) => other.Number === from)?.HasFiles;
+  return html`
+    <label class="row">Compared with
+      <select value=${from} onChange=${toValue((number) => setFrom(Number(number)))}>
+        ${all[0].Number === to && html`<option value="0">nothing</option>`}
+        ${others.map((other) => html`<option value=${other.Number}>revision ${other.Number}</option>`)}
+      </select>
+    </label>
+    ${data ? servicePlans(data.Services) : loading(error)}
+    ${hasFiles && html`<${FileChanges} key=${from} stack=${stack} from=${from} to=${to} />`}`;
+}
+
+/** @param {{ stack: string }} props */
+export function History({ stack }) {
+  /** @type {{ data?: RevisionRow[], error?: string }} */
+  const { data, error } = useGet(url`/skep/stacks/${stack}/history`, swarm.Index);
+  if (!data) return loading(error);
+  if (data.length === 0)
+    return empty(
+      "Layers",
+      "This stack has no revisions.",
+      "They begin with its first deploy from here or by skep deploy.",
+    );
+
+  /** @param {RevisionRow} revision */
+  const entry = (revision) => {
+    const { Number: number, Outcome, Description, Author, Commit, Changed, Current } = revision;
+    const object = `revision ${number}`;
+    const showChanges = () =>
+      ask({
+        title: `Changes of ${object}`,
+        body: html`<${Changes} stack=${stack} revision=${revision} all=${data} />`,
+      });
+    const mayReturn = mayChange(stack) && (revision !== data.at(-1) || swarm.Stacks.get(stack)?.Edited);
+    return html`
+      <li key=${number} class=${Outcome.Tone}>
+        <b class="number">${number}</b>
+        <div class="stack tight">
+          <div class="row">
+            <b>${Description}</b>${healthBadge(Outcome)}${Current && tonedBadge("current", "idle")}
+          </div>
+          ${Outcome.Tone !== "good" && Outcome.Summary && html`<p>${Outcome.Summary}</p>`}
+          <small>
+            ${ago(revision.CreatedAt)}${Author && ` by ${Author}`}${Commit && ` · commit ${Commit.slice(0, 8)}`}
+            ${Changed.length > 0 && ` · changed ${Changed.join(", ")}`}
+          </small>
+        </div>
+        <div class="row">
+          ${mayReturn && reviewButton("Roll back", () => reviewRollback(stack, number), `to ${object}`)}
+          ${button("Changes", showChanges, `of ${object}`)}
+        </div>
+      </li>`;
+  };
+  return html`<ol class="card list history" aria-label="Revisions">${data.toReversed().map(entry)}</ol>`;
+}

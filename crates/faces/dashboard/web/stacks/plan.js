@@ -1,0 +1,104 @@
+// The daemon's plan of a deploy, and the dialog in which the user confirms it.
+
+import { post } from "../lib/api.js";
+import { count } from "../lib/format.js";
+import { html, url } from "../lib/html.js";
+import { copyable, tonedBadge } from "../parts/basics.js";
+import { ask } from "../parts/dialog.js";
+import { showRollout } from "./rollout.js";
+
+/** @type {Record<ServicePlan["Action"], Tone>} */
+const TONES = { keep: "idle", create: "busy", update: "busy", run: "busy", replace: "warning", remove: "bad" };
+
+/** @param {string[]} names */
+function tally(names) {
+  const times = (/** @type {string} */ name) => names.filter((other) => other === name).length;
+  return [...new Set(names)].map((name) => (times(name) > 1 ? `${name} (${times(name)})` : name)).join(", ");
+}
+
+/** @param {ServicePlan} service */
+function servicePlan({ Name, Action, Changes, Overwritten, After, Starts, Stops, HasDowntime, Problems }) {
+  const changes = Changes.map(
+    ({ Field, Old, New }) => html`
+      <dt>${Field}</dt>
+      <dd>${Old && html`<del>${Old}</del>`}${Old && New && " → "}${New && html`<ins>${New}</ins>`}</dd>`,
+  );
+  const effects = [
+    After.length > 0 && `Waits for ${After.join(", ")}.`,
+    Starts.length > 0 && `Starts ${count(Starts.length, "task")} on ${tally(Starts)}.`,
+    Stops.length > 0 && `Stops ${Stops.join(", ")}.`,
+  ].filter(Boolean);
+  return html`
+    <li class="stack tight">
+      <div class="row">
+        <b>${Name}</b>${tonedBadge(Action, TONES[Action])}${HasDowntime && tonedBadge("downtime", "warning")}
+      </div>
+      ${changes.length > 0 && html`<dl class="facts changes">${changes}</dl>`}
+      ${effects.length > 0 && html`<small>${effects.join(" ")}</small>`}
+      ${Overwritten.length > 0 && html`<p class="note">Overwrites edits of ${Overwritten.join(", ")}.</p>`}
+      ${Problems.map((problem) => html`<p class="note bad">${problem}</p>`)}
+    </li>`;
+}
+
+/** @param {ServicePlan[]} services */
+export function servicePlans(services) {
+  const changed = services.filter((service) => service.Action !== "keep");
+  const kept = services.filter((service) => service.Action === "keep").map((service) => service.Name);
+  return html`
+    <ul class="card list plan">
+      ${changed.map(servicePlan)}
+      ${kept.length > 0 && html`<li class="dim">Unchanged: ${kept.join(", ")}</li>`}
+      ${services.length === 0 && html`<li class="dim">No service differs.</li>`}
+    </ul>`;
+}
+
+/** @param {NonNullable<DeployReply["Webhook"]>} webhook */
+const showWebhook = ({ Path, Secret }) =>
+  ask({
+    title: "Webhook",
+    body: [
+      html`<p>A webhook makes the swarm look at the branch right after a push. Its URL:</p>`,
+      copyable(`${location.origin}${Path}`),
+      html`<p>Its secret, which is shown only now:</p>`,
+      copyable(Secret),
+    ],
+  });
+
+/**
+ * Shows a plan. `deploy` gets the plan's basis, so the daemon refuses it if the stack has changed meanwhile.
+ * @param {object} request
+ * @param {string} request.stack
+ * @param {string} request.verb
+ * @param {StackPlan} request.plan
+ * @param {(basis: string) => Promise<DeployReply>} request.deploy
+ * @param {string} [request.title]
+ * @param {boolean} [request.hasOtherEffect] the request is worth sending even if no service changes
+ */
+export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stack}`, hasOtherEffect }) {
+  async function run() {
+    const { Revision, Changed, End, Warnings, Webhook } = await deploy(plan.Basis);
+    showRollout(stack, Revision);
+    location.assign(url`#/stacks/${stack}`);
+    if (Webhook) showWebhook(Webhook);
+    const news = Warnings.filter((warning) => !plan.Warnings.includes(warning));
+    return [...(Changed ? [] : [End?.Outcome.Summary ?? "Nothing has changed."]), ...news].join(" ");
+  }
+  const body = html`
+    <p class="dim">${plan.Revision ? `This makes revision ${plan.Revision}.` : "Nothing would change."}</p>
+    ${plan.Warnings.map((warning) => html`<p class="note">${warning}</p>`)}
+    ${servicePlans(plan.Services)}
+    ${plan.Others.length > 0 && html`<div class="stack tight">${plan.Others.map((text) => html`<p>${text}</p>`)}</div>`}`;
+  ask(plan.Revision || hasOtherEffect ? { title, body, verb, run } : { title, body });
+}
+
+/** @type {(stack: string, to: number) => Promise<void>} */
+export async function reviewRollback(stack, to) {
+  const path = url`/skep/stacks/${stack}/rollback`;
+  confirmPlan({
+    stack,
+    verb: "Roll back",
+    title: `Roll back ${stack} to revision ${to}`,
+    plan: await post(`${path}/plan?to=${to}`),
+    deploy: (basis) => post(path + url`?to=${to}&basis=${basis}`),
+  });
+}
