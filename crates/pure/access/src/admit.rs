@@ -10,8 +10,8 @@ use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
-    accounts, backup_target, backups, blobs, cancel, join_tokens, networks, nodes, proxy, resources, restores,
-    rollbacks, services, sessions, settings, standbys, swarm, volumes,
+    accounts, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, proxy, resources, restores,
+    rollbacks, services, sessions, settings, stacks, standbys, swarm, volumes,
 };
 use crate::request::Request;
 
@@ -24,14 +24,17 @@ use crate::request::Request;
 pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Result<Admitted, Denied> {
     let request = &Request { view, caller, facts };
     check_role(request, intent)?;
+    let as_edit = |admitted| stacks::edits::note(view, admitted);
     match intent {
-        Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image),
+        Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_edit),
         Intent::UpdateService { reference, version, spec, credentials, pin_image } => {
-            services::update(request, reference, *version, spec, *credentials, *pin_image)
+            services::update(request, reference, *version, spec, *credentials, *pin_image).and_then(as_edit)
         }
-        Intent::RollBackService { reference, version } => rollbacks::on_request(request, reference, *version),
+        Intent::RollBackService { reference, version } => {
+            rollbacks::on_request(request, reference, *version).and_then(as_edit)
+        }
         Intent::RollBackFailedUpdate { service_id, status } => rollbacks::after_failure(request, service_id, status),
-        Intent::RemoveService { reference } => services::remove(request, reference),
+        Intent::RemoveService { reference } => services::remove(request, reference).and_then(as_edit),
         Intent::CreateBlob { kind, name, labels, data, templating } => {
             blobs::create(request, *kind, name, labels, data, templating.as_deref())
         }
@@ -39,6 +42,12 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
             blobs::update(request, *kind, reference, *version, name, labels, data)
         }
         Intent::RemoveBlob { kind, reference } => blobs::remove(request, *kind, reference),
+        Intent::SetBlob { kind, name, data, author } => stacks::rotation::set(request, *kind, name, data, author),
+        Intent::Deploy(deployment) => stacks::deploy::deploy(request, deployment),
+        Intent::RollBackStack(wish) => stacks::rollback::roll_back(request, wish),
+        Intent::RemoveStack { name } => stacks::removal::remove(request, name),
+        Intent::Follow { stack, source, commit } => git::follow(request, stack, source, commit),
+        Intent::Unfollow { stack } => git::unfollow(request, stack),
         Intent::CreateNetwork { spec, default_options } => networks::create(request, spec, default_options),
         Intent::RemoveNetwork { reference } => networks::remove(request, reference),
         Intent::UpdateNode { reference, version, spec } => nodes::update(request, reference, *version, spec),
@@ -86,6 +95,12 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::CreateBlob { .. }
         | Intent::UpdateBlob { .. }
         | Intent::RemoveBlob { .. }
+        | Intent::SetBlob { .. }
+        | Intent::Deploy(_)
+        | Intent::RollBackStack(_)
+        | Intent::RemoveStack { .. }
+        | Intent::Follow { .. }
+        | Intent::Unfollow { .. }
         | Intent::CreateNetwork { .. }
         | Intent::RemoveNetwork { .. }
         | Intent::MoveVolume { .. }
@@ -97,19 +112,26 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
 }
 
 /// Admits the rollbacks in a leader's batch again on the newest View, guards the batch by their services, and returns
-/// their audit lines. Without the guard, an admin's update could come first and be the one that is rolled back.
+/// their audit lines. Without the guard, an admin's update could come first and be the one that is rolled back. The
+/// batch is also guarded by the stacks that it works on.
 ///
 /// # Errors
 ///
-/// Fails if a service has changed so that its rollback is no longer allowed. The leader must decide again.
+/// Fails if a service has changed so that its rollback is no longer allowed, or a user has changed one of these stacks.
+/// The leader must decide again.
 pub fn guard_rollbacks(view: &View, batch: &mut Batch) -> Result<Vec<AuditLine>, Denied> {
     let mut audit = Vec::new();
     for change in &batch.changes {
         let Change::RollbackService { service_id, status, .. } = change else { continue };
+        if stacks::edits::is_take_back(view, change) {
+            audit.push(AuditLine::of_change(change, view));
+            continue;
+        }
         let intent = Intent::RollBackFailedUpdate { service_id: service_id.clone(), status: status.clone() };
         let admitted = admit(view, &Caller::OWNER, &intent, &Facts { now: batch.at, ..Facts::default() })?;
         batch.guard.versions.extend(admitted.batch.guard.versions);
         audit.extend(admitted.audit);
     }
+    stacks::edits::guard_leader(view, batch)?;
     Ok(audit)
 }

@@ -24,7 +24,23 @@ pub struct Reply {
     pub recovery_key: Option<Credential>,
     /// Identifies the snapshots that a restore has chosen.
     pub plan: String,
+    /// The revisions that a deploy, a rollback or a new version of a secret has left wanted, one for each stack.
+    pub revisions: Vec<WantedRevision>,
+    /// Name of the version of a secret or config that is now in use, such as `shop_db.v3`.
+    pub version: String,
+    /// Names of the services that get that version. Empty if the content is the same as before.
+    pub services: Vec<String>,
     pub warnings: Vec<String>,
+    /// The batch only prepares the intent, which must be admitted again once the batch has taken effect.
+    pub is_partial: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WantedRevision {
+    pub stack: String,
+    pub number: u64,
+    /// False if nothing has changed, and the revision was wanted before.
+    pub is_new: bool,
 }
 
 impl Admitted {

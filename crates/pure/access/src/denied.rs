@@ -38,6 +38,21 @@ impl Denied {
     pub(crate) fn precondition(text: impl Into<String>) -> Self {
         Self::Rpc { code: RpcCode::FailedPrecondition, text: text.into(), kind: ErrorKind::Invalid }
     }
+
+    pub(crate) fn no_stack(name: &str) -> Self {
+        Self::Lookup(LookupError::NotFound { kind: "stack", reference: name.to_owned() })
+    }
+
+    /// Names the object of a stack that the refusal is about. A conflict names it already.
+    pub(crate) fn about(self, noun: &str, name: &str) -> Self {
+        let named = |text: &dyn std::fmt::Display| format!("{noun} {name}: {text}");
+        match self {
+            Self::Forbidden(text) => Self::Forbidden(named(&text)),
+            Self::Invalid(text) | Self::BadRequest(text) | Self::Rpc { text, .. } => Self::BadRequest(named(&text)),
+            Self::Lookup(error) => Self::BadRequest(named(&error)),
+            Self::Store(_) | Self::NotImplemented(_) | Self::Internal(_) | Self::NoSwarm | Self::Lacks(_) => self,
+        }
+    }
 }
 
 impl From<LookupError> for Denied {

@@ -20,13 +20,18 @@ pub struct Facts {
     pub keys: [[u8; 32]; 2],
     /// Raft ids of the managers that consensus can lose and keep its quorum.
     pub dispensable_managers: BTreeSet<u64>,
+    /// The batch will only be tried on a scratch store, so a stack's images need not be built yet.
+    pub is_plan: bool,
 
     // Each of these is empty until its errand has run.
     /// Results of looking up an id or name among this host's own networks: the network's name, or `None`.
     pub local_networks: BTreeMap<String, Option<String>>,
     pub image: Option<ImageLookup>,
-    /// The error says why the proxy could not use the certificate.
-    pub certificate: Option<Result<(), String>>,
+    /// The error says why the image was not found.
+    pub images: BTreeMap<ImageQuery, Result<FoundImage, String>>,
+    pub proxy_ports: Option<BTreeSet<u16>>,
+    /// PEM bundles. The error says why the proxy could not use one.
+    pub certificates: Vec<(SecretBytes, Result<(), String>)>,
     pub swarm_keys: Option<SwarmKeys>,
     pub join_token: Option<NewJoinToken>,
     pub proxy_problems: Option<Vec<String>>,
@@ -38,11 +43,15 @@ pub struct Facts {
 /// Work that the daemon does only for an authorized caller. Each errand fills one member of [`Facts`].
 #[derive(Debug)]
 pub enum Errand {
-    /// Looks for a network of this host by name or id: [`Facts::local_networks`].
-    FindLocalNetwork(String),
+    /// Looks for networks of this host by name or id: [`Facts::local_networks`].
+    FindLocalNetworks(Vec<String>),
+    /// Finds the ports on which the proxy serves routes: [`Facts::proxy_ports`].
+    FindProxyPorts,
+    /// Looks up the images of a stack, each with its credentials: [`Facts::images`].
+    LookUpImages(BTreeMap<ImageQuery, Option<SecretBytes>>),
     /// Asks a registry or the nodes for a digest: [`Facts::image`].
     ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
-    /// Parses a PEM bundle: [`Facts::certificate`].
+    /// Parses a PEM bundle: [`Facts::certificates`].
     CheckCertificate(SecretBytes),
     /// Makes the keys that an update of the swarm may need: [`Facts::swarm_keys`].
     MakeSwarmKeys { spec: Box<ClusterSpec>, root: SigningRoot },
@@ -85,6 +94,21 @@ pub enum ImageLookup {
         digest: Option<String>,
     },
     Failed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageQuery {
+    pub image: Reference,
+    /// No registry is asked. With a digest, a node must have that image under that name.
+    pub is_on_nodes: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct FoundImage {
+    /// `None` if each node runs its own image of that name.
+    pub digest: Option<String>,
+    /// Paths of its `VOLUME`s.
+    pub volumes: Vec<String>,
 }
 
 #[derive(Clone)]

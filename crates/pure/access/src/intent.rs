@@ -10,6 +10,9 @@ use skep_model::node::{self, NodeSpec};
 use skep_model::resource::{Resource, ResourceKey};
 use skep_model::secret::SecretBytes;
 use skep_model::service::{ServiceSpec, UpdateStatus};
+use skep_model::stack::Origin;
+use skep_model::stack::git::GitSource;
+use skep_model::stack::wish::StackWish;
 use skep_model::{Labels, ServiceId};
 
 use crate::selection::Selection;
@@ -39,6 +42,16 @@ pub enum Intent {
     /// Only the labels may change. An empty `name` or `data` counts as unchanged.
     UpdateBlob { kind: BlobKind, reference: String, version: u64, name: String, labels: Labels, data: SecretBytes },
     RemoveBlob { kind: BlobKind, reference: String },
+    /// Makes a new version under the name, and moves the services that use the name to it.
+    SetBlob { kind: BlobKind, name: String, data: SecretBytes, author: String },
+
+    Deploy(Box<Deployment>),
+    RollBackStack(StackRollback),
+    /// The stack may be one of `docker stack deploy`.
+    RemoveStack { name: String },
+    /// The stack follows a branch, whose present `commit` the caller has just deployed.
+    Follow { stack: String, source: Box<GitSource>, commit: String },
+    Unfollow { stack: String },
 
     /// `default_options` are this daemon's for the driver. They need no admin.
     CreateNetwork { spec: Box<NetworkSpec>, default_options: Labels },
@@ -99,6 +112,57 @@ impl Intent {
             _ => None,
         }
     }
+
+    /// Whether a batch without changes means that all is as wished, so that the log gets no entry.
+    pub fn may_change_nothing(&self) -> bool {
+        matches!(self, Self::Deploy(_) | Self::RollBackStack(_) | Self::SetBlob { .. })
+    }
+}
+
+/// A request to make a stack as its files say.
+#[derive(Clone)]
+pub struct Deployment {
+    pub wish: StackWish,
+    /// [`Origin::Files`] or [`Origin::Git`].
+    pub origin: Origin,
+    /// Name of the account or token, or `root`.
+    pub author: String,
+    /// Looks up the tag of every image again.
+    pub pull: bool,
+    /// The basis of a plan. The deploy is refused if the stack has changed since. Empty for no such condition.
+    pub basis: String,
+    pub takes_back_writers: bool,
+    /// `X-Registry-Auth` values by the registry's host, such as `docker.io`.
+    pub credentials: BTreeMap<String, SecretBytes>,
+    /// This daemon's options for overlay networks. They need no admin.
+    pub default_network_options: Labels,
+}
+
+impl Deployment {
+    /// A deploy from files, without options.
+    pub fn new(wish: StackWish, author: &str) -> Self {
+        Self {
+            wish,
+            origin: Origin::Files,
+            author: author.to_owned(),
+            pull: false,
+            basis: String::new(),
+            takes_back_writers: false,
+            credentials: BTreeMap::new(),
+            default_network_options: Labels::new(),
+        }
+    }
+}
+
+/// A request for a new revision with the content of an earlier one. The other fields are as in [`Deployment`].
+#[derive(Clone, Debug, Default)]
+pub struct StackRollback {
+    pub stack: String,
+    /// `None` is the newest good revision that differs from what runs.
+    pub to: Option<u64>,
+    pub author: String,
+    pub basis: String,
+    pub takes_back_writers: bool,
 }
 
 /// A backup target as the user wrote it. An empty text is not given.

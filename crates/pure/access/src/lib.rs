@@ -19,6 +19,7 @@ mod audit;
 mod caller;
 mod denied;
 mod facts;
+mod host_access;
 mod images;
 mod intent;
 mod kinds;
@@ -37,16 +38,21 @@ mod volume_use;
 mod tests;
 
 pub use admit::{admit, guard_rollbacks};
-pub use admitted::{Admitted, Reply};
+pub use admitted::{Admitted, Reply, WantedRevision};
 pub use aliases::private_aliases;
 pub use allowance::AuditAllowance;
 pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
-pub use facts::{Errand, Facts, ImageLookup, Listing, NewJoinToken, SwarmKeys, TargetContent};
+pub use facts::{Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, NewJoinToken, SwarmKeys, TargetContent};
 pub use images::ImageRights;
-pub use intent::{BlobKind, Intent, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, TargetWish};
+pub use intent::{
+    BlobKind, Deployment, Intent, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
+};
 pub use kinds::backup_target::NO_BACKUP_TARGET;
+pub use kinds::git;
+pub use kinds::stacks::present::{may_change_stack, stack_basis};
+pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::volumes::check_has_homes;
 pub use operator::Operator;
 pub use ports::{reserved_port, swarm_ports};

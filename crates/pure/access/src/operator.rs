@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::access::Role;
 use skep_model::backup::{BackupHistory, SWARM_STATE, Snapshot};
+use skep_model::extras::volumes::SLOT_SUFFIX;
 use skep_model::network::{MTU_OPTION, NetworkSpec};
 use skep_model::reference::Reference;
 use skep_model::service::ServiceSpec;
+use skep_model::shipped::Shipped;
+use skep_model::stack::Stack;
 use skep_model::task::{Mount, Task};
 use skep_model::volume::Volume;
 use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
@@ -28,6 +31,16 @@ pub(crate) type Verdict = Result<(), String>;
 pub struct Operator<'a> {
     pub stacks: &'a BTreeSet<String>,
     pub view: &'a View,
+}
+
+/// The stacks that have a service or a revision.
+struct KnownStacks(BTreeSet<String>);
+
+impl KnownStacks {
+    fn of(view: &View) -> Self {
+        let labelled = view.services().filter_map(|service| service.spec.labels.get(STACK_LABEL)).map(String::as_str);
+        Self(labelled.chain(view.all::<Stack>().map(|stack| stack.name)).map(str::to_owned).collect())
+    }
 }
 
 impl<'a> Operator<'a> {
@@ -108,11 +121,13 @@ impl<'a> Operator<'a> {
                 Err("the swarm's state needs the role admin".to_owned())
             }
             Selection::Volumes(names) => names.iter().try_for_each(|name| self.owns_volume(name)),
-            Selection::Stack(stack) if !self.stacks.contains(stack) => {
-                Err(format!("the stack {stack:?} is not one of the role"))
-            }
-            Selection::Stack(_) | Selection::All => Ok(()),
+            Selection::Stack(stack) => self.has_stack(stack),
+            Selection::All => Ok(()),
         }
+    }
+
+    pub(crate) fn has_stack(&self, stack: &str) -> Verdict {
+        if self.stacks.contains(stack) { Ok(()) } else { Err(format!("the stack {stack:?} is not one of the role")) }
     }
 
     pub(crate) fn may_see(&self, snapshot: &Snapshot) -> bool {
@@ -185,23 +200,22 @@ impl<'a> Operator<'a> {
     /// Checks the name of a new object, so that operators do not use up the names of other stacks. A name gives no
     /// access to an object that exists.
     pub fn may_name(&self, name: &str) -> Verdict {
-        match self.stack_in_name(name, &self.known_stacks()) {
+        match self.stack_in_name(name) {
             Some(_) => Ok(()),
             None => Err(format!("the name {name:?} must be STACK_NAME, with a stack of the role")),
         }
     }
 
-    fn known_stacks(&self) -> BTreeSet<&String> {
-        self.view.services().filter_map(|service| service.spec.labels.get(STACK_LABEL)).chain(self.stacks).collect()
-    }
-
     /// Returns the longest known stack that the name starts with, if that is a stack of the role.
-    fn stack_in_name<'s>(&self, name: &str, known: &BTreeSet<&'s String>) -> Option<&'s String> {
+    pub(crate) fn stack_in_name(&self, name: &str) -> Option<&'a String> {
         let is_literal = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(letter));
         let folded = name.to_lowercase();
-        let candidates = known.iter().filter(|stack| folded.starts_with(&format!("{}_", stack.to_lowercase())));
-        let longest = *candidates.max_by_key(|stack| (stack.len(), name.starts_with(stack.as_str())))?;
-        (is_literal && self.stacks.contains(longest) && name.starts_with(longest)).then_some(longest)
+        let known = self.view.derived(KnownStacks::of);
+        let begins_it =
+            |stack: &&String| folded.strip_prefix(&stack.to_lowercase()).is_some_and(|rest| rest.starts_with('_'));
+        let candidates = known.0.iter().chain(self.stacks).filter(begins_it);
+        let longest = candidates.max_by_key(|stack| (stack.len(), name.starts_with(stack.as_str())))?;
+        self.stacks.get(longest).filter(|_| is_literal && name.starts_with(longest))
     }
 
     /// Checks the labels of a secret or config. skep's own would hand it to the proxy.
@@ -240,7 +254,6 @@ impl<'a> Operator<'a> {
         let earlier: BTreeMap<&String, &Mount> = earlier_mounts.map(|mount| (&mount.target, mount)).collect();
         // On another node, the same name is another volume.
         let stays = present.is_some_and(|present| constraints(present) == constraints(spec));
-        let known = self.known_stacks();
         for mount in &mut spec.task.container.mounts {
             let earlier = earlier.get(&mount.target).copied();
             if !asks_for_plain_volume(mount) || mount.source.is_empty() || (stays && earlier == Some(mount)) {
@@ -248,7 +261,8 @@ impl<'a> Operator<'a> {
             }
             // A stack with a longer name may have come since the mount was confined.
             let earlier_stack = earlier.filter(|earlier| earlier.source == mount.source).and_then(confining_stack);
-            match (earlier_stack.or_else(|| self.stack_in_name(&mount.source, &known)), &mut mount.volume) {
+            let name = mount.source.strip_suffix(SLOT_SUFFIX).unwrap_or(&mount.source);
+            match (earlier_stack.or_else(|| self.stack_in_name(name)), &mut mount.volume) {
                 (Some(stack), volume) => {
                     let labels = &mut volume.get_or_insert_default().labels;
                     labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| stack.clone());
@@ -274,7 +288,9 @@ impl<'a> Operator<'a> {
 pub(crate) fn labelled_objects(spec: &ServiceSpec) -> Vec<ObjectKey> {
     let container = &spec.task.container;
     let secrets = container.secrets.iter().map(|used| ObjectKey::Secret(used.secret_id.clone()));
-    secrets.chain(container.configs.iter().map(|used| ObjectKey::Config(used.config_id.clone()))).collect()
+    let shipped = container.shipped.iter().filter_map(Shipped::config).map(|(id, _)| id);
+    let configs = container.configs.iter().map(|used| &used.config_id).chain(shipped);
+    secrets.chain(configs.cloned().map(ObjectKey::Config)).collect()
 }
 
 fn confining_stack(mount: &Mount) -> Option<&String> {

@@ -17,7 +17,7 @@ pub struct BlobSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
     pub labels: Labels,
-    /// Base64. A secret's data is never shown.
+    /// Base64. The data of a secret, or of a config with a stack's shipped files, is never shown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ impl From<&model::Config> for Blob {
             spec: BlobSpec {
                 name: config.name.clone(),
                 labels: config.labels.clone(),
-                data: Some(STANDARD.encode(&config.data.0)),
+                data: (!config.is_shipped()).then(|| STANDARD.encode(&config.data.0)),
                 templating: templating(&config.templating),
                 ..Default::default()
             },
@@ -127,7 +127,26 @@ mod tests {
         let Parts { name, labels, data, templating } = spec.into_parts().unwrap();
         assert_eq!((name.as_str(), data.as_ref().map(|d| d.0.as_slice())), ("pw", Some(&b"hello"[..])));
         let id = "a".parse().unwrap();
-        let secret = model::Secret { id, meta: Default::default(), name, labels, data: data.unwrap(), templating };
+        let data = data.unwrap();
+        let secret = model::Secret { id, meta: Default::default(), name, labels, data, templating, version: None };
         assert!(!serde_json::to_string(&Blob::from(&secret)).unwrap().contains("Data"));
+    }
+
+    #[test]
+    fn a_config_shows_its_data_unless_it_holds_shipped_files() {
+        let data_of = |origin| {
+            let config = model::Config {
+                id: "a".parse().unwrap(),
+                meta: Default::default(),
+                name: "site.v2".into(),
+                labels: Labels::new(),
+                data: SecretBytes(b"hello".to_vec()),
+                templating: None,
+                version: Some(model::BlobVersion { of: "site".into(), number: 2, origin }),
+            };
+            Blob::from(&config).spec.data
+        };
+        assert_eq!(data_of(model::VersionOrigin::Revision).as_deref(), Some("aGVsbG8="));
+        assert_eq!(data_of(model::VersionOrigin::Shipped), None);
     }
 }

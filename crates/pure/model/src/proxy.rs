@@ -131,6 +131,7 @@ impl Secret {
             labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
             data: SecretBytes(text.into()),
             templating: None,
+            version: None,
         }
     }
 

@@ -97,7 +97,7 @@ struct Entry {
 
 /// Compares templates without what makes no running task out of date: pull credentials, and how a window of 0 was
 /// spelt.
-fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+pub fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let bare = |spec: &TaskSpec| {
         let mut spec = spec.clone();
         spec.container.pull_auth = None;
@@ -474,7 +474,14 @@ impl Entry {
 
     fn claim_all(&mut self, task: &TaskId, networks: &[NetworkAttachment]) -> Done {
         let owner = AddressOwner::Task(task.clone());
-        networks.iter().try_for_each(|n| self.claim(&n.network_id, n.address.addr(), &owner))
+        for attachment in networks {
+            let (network, address) = (&attachment.network_id, attachment.address.addr());
+            if let Some(earlier) = self.view.abandoned_by(network, address).cloned() {
+                self.edit_task(earlier, |earlier| earlier.networks.retain(|held| held.network_id != *network))?;
+            }
+            self.claim(network, address, &owner)?;
+        }
+        Ok(())
     }
 }
 

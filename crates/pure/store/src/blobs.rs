@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use skep_model::resource::ResourceKey;
 use skep_model::secret::Blob;
+use skep_model::shipped::Shipped;
 use skep_model::task::ContainerSpec;
 use skep_model::{ConfigId, SecretId};
 
@@ -14,7 +15,7 @@ use crate::view::{Blobs, View, folded};
 type Version<Id> = Option<Arc<Blob<Id>>>;
 
 /// The id of a secret or of a config.
-pub(crate) trait BlobId: Ord + Clone + std::fmt::Display + 'static {
+pub(crate) trait BlobId: Ord + Clone + std::fmt::Display + Send + Sync + 'static {
     /// `secret` or `config`, for errors.
     const KIND: &'static str;
 
@@ -80,7 +81,8 @@ impl BlobId for ConfigId {
     }
 
     fn used_by(container: &ContainerSpec) -> impl Iterator<Item = (&Self, &str)> {
-        container.configs.iter().map(|reference| (&reference.config_id, reference.config_name.as_str()))
+        let configs = container.configs.iter().map(|reference| (&reference.config_id, reference.config_name.as_str()));
+        configs.chain(container.shipped.iter().filter_map(Shipped::config))
     }
 }
 

@@ -137,5 +137,6 @@ pub(crate) fn encode(resource: &Resource, mut next_id: impl FnMut() -> SecretId)
         labels: Labels::new(),
         data: SecretBytes(json),
         templating: None,
+        version: None,
     }])
 }

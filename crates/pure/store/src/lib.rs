@@ -18,8 +18,10 @@ mod hidden_secrets;
 mod old_forms;
 mod resources;
 mod restart;
+mod stacks;
 mod tables;
 mod usage;
+mod versions;
 
 pub mod codec;
 pub mod event;

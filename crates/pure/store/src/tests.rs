@@ -314,6 +314,7 @@ fn objects_in_use_cannot_be_removed() {
         labels: Labels::new(),
         data: SecretBytes(vec![1]),
         templating: None,
+        version: None,
     };
     let uses = |s: &mut ServiceSpec| {
         let file = FileTarget::default();
@@ -323,6 +324,7 @@ fn objects_in_use_cannot_be_removed() {
             target: "net".into(),
             aliases: Vec::new(),
             driver_options: Default::default(),
+            address: None,
         });
     };
     log.refused(create("s1", "web", uses), ErrorKind::NotFound, "network net not found");
@@ -363,6 +365,7 @@ fn a_service_cannot_join_a_network_that_was_removed_meanwhile() {
             target: "net".into(),
             aliases: Vec::new(),
             driver_options: Default::default(),
+            address: None,
         });
     };
     log.ok(vec![network("net", "back"), create("s1", "web", |_| {})]);

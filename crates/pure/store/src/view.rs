@@ -288,8 +288,9 @@ impl View {
         by_reference("network", reference, &self.networks, named, NetworkId::as_str)
     }
 
+    /// A name without a version means the version in use.
     pub fn find_secret(&self, reference: &str) -> Result<&Arc<Secret>, LookupError> {
-        let named = self.secrets.names.get(&folded(reference)).cloned().into_iter().collect();
+        let named = self.blob_named(reference).into_iter().collect();
         match by_reference("secret", reference, &self.secrets.by_id, named, SecretId::as_str) {
             Ok(secret) if hidden_secrets::key_of(secret).is_some() => {
                 Err(LookupError::NotFound { kind: "secret", reference: reference.to_owned() })
@@ -299,7 +300,7 @@ impl View {
     }
 
     pub fn find_config(&self, reference: &str) -> Result<&Arc<Config>, LookupError> {
-        let named = self.configs.names.get(&folded(reference)).cloned().into_iter().collect();
+        let named = self.blob_named(reference).into_iter().collect();
         by_reference("config", reference, &self.configs.by_id, named, ConfigId::as_str)
     }
 

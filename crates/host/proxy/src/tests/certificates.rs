@@ -23,6 +23,7 @@ impl Host {
             labels: labels(&format!("{PURPOSE_LABEL}={} {SUBJECT_LABEL}={name}", purpose.name())),
             data: SecretBytes(text.into()),
             templating: None,
+            version: None,
         });
     }
 

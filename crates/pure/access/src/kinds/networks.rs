@@ -17,12 +17,24 @@ const LARGEST_MTU: u32 = 65535;
 
 pub(crate) fn create(request: &Request<'_>, spec: &NetworkSpec, default_options: &Labels) -> Result<Admitted> {
     request.authorize(|operator| operator.may_create_network(spec))?;
+    if local_name(request, &spec.name)? == Some(&spec.name) {
+        return Err(Denied::Store(Refused::NameConflict(format!("network with name {} already exists", spec.name))));
+    }
+    let id = NetworkId::from_bits(request.facts.id);
+    let network = new_network(request, id.clone(), spec, default_options)?;
+    Ok(request.admit(vec![Change::CreateNetwork(Box::new(network))]).creating(&id))
+}
+
+/// Validates a network that the caller may create. An encrypted one takes the random keys among the facts.
+pub(super) fn new_network(
+    request: &Request<'_>,
+    id: NetworkId,
+    spec: &NetworkSpec,
+    default_options: &Labels,
+) -> Result<Network> {
     let mut spec = spec.clone();
     for (name, value) in default_options {
         spec.driver_options.entry(name.clone()).or_insert_with(|| value.clone());
-    }
-    if local_name(request, &spec.name)? == Some(&spec.name) {
-        return Err(Denied::Store(Refused::NameConflict(format!("network with name {} already exists", spec.name))));
     }
     validate::name(&spec.name)?;
     if spec.driver.is_empty() {
@@ -38,11 +50,9 @@ pub(crate) fn create(request: &Request<'_>, spec: &NetworkSpec, default_options:
         let text = "ingress network already exists".into();
         return Err(Denied::Rpc { code: RpcCode::AlreadyExists, text, kind: ErrorKind::Conflict });
     }
-    let id = NetworkId::from_bits(request.facts.id);
     let [current, next] = request.facts.keys.map(|key| SecretBytes(key[..NETWORK_KEY_BYTES].to_vec()));
     let keys = spec.is_encrypted().then(|| NetworkKeys::new(current, next, request.facts.now));
-    let network = Network { keys, ..Network::new(id.clone(), spec) };
-    Ok(request.admit(vec![Change::CreateNetwork(Box::new(network))]).creating(&id))
+    Ok(Network { keys, ..Network::new(id, spec) })
 }
 
 /// The batch needs no guard, because a network's labels never change.
@@ -55,7 +65,7 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
 /// Returns the name of the network of this host that `reference` names, if there is one.
 pub(super) fn local_name<'a>(request: &Request<'a>, reference: &str) -> Result<Option<&'a str>> {
     let known = request.facts.local_networks.get(reference);
-    known.map(Option::as_deref).ok_or_else(|| Denied::Lacks(Errand::FindLocalNetwork(reference.to_owned())))
+    known.map(Option::as_deref).ok_or_else(|| Denied::Lacks(Errand::FindLocalNetworks(vec![reference.to_owned()])))
 }
 
 fn check_overlay(spec: &NetworkSpec) -> Result<()> {

@@ -1,10 +1,12 @@
 //! Creates, updates and removes services.
 
 use skep_model::error::RpcCode;
+use skep_model::extras::carry_over;
 use skep_model::labels::{self, Object};
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
 use skep_model::service::{Service, ServiceSpec};
+use skep_model::shipped::Shipped;
 use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
@@ -53,6 +55,7 @@ pub(crate) fn update(
     request.authorize(|operator| operator.owns(&present.labels))?;
     let mut spec = spec.clone();
     name_host_networks(request, &mut spec)?;
+    carry_over(&mut spec, present, &|name| Some(request.view.find_network(name).ok()?.id.to_string()));
     if spec.task.container.pull_auth.is_none() {
         inherit_credentials(request, &mut spec, service, credentials)?;
     }
@@ -89,7 +92,7 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
 }
 
 /// Returns warnings about settings that are valid, but may not do what their user expects.
-fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
+pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let diverging = written_by_several(spec).map(|name| {
         format!(
             "several replicas write to the volume {name}, and each node has its own copy of it. Name it \
@@ -109,7 +112,7 @@ fn unimplemented(text: &str) -> Denied {
 
 /// Services can join the predefined networks of their hosts. A client names these by their id on this host, so this
 /// puts in the name. Every other network of one host is refused (moby `populateNetworkID`).
-fn name_host_networks(request: &Request<'_>, spec: &mut ServiceSpec) -> Result<()> {
+pub(super) fn name_host_networks(request: &Request<'_>, spec: &mut ServiceSpec) -> Result<()> {
     for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
         if request.view.find_network(&attachment.target).is_ok() {
             continue;
@@ -148,7 +151,7 @@ fn inherit_credentials(
 }
 
 /// Validates the parts of a spec that do not depend on the View.
-fn check(spec: &ServiceSpec) -> Result<()> {
+pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
     validate::service(spec)?;
     skep_routes::check_labels(&spec.labels).map_err(Denied::Invalid)?;
     skep_agent::spec::check_templates(spec).map_err(Denied::Invalid)?;
@@ -162,7 +165,7 @@ fn check(spec: &ServiceSpec) -> Result<()> {
 
 /// Replaces names of networks by ids. Fails if a network, secret or config does not exist, or a port is reserved for
 /// the swarm.
-fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
+pub(super) fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
     if let Some(text) = reserved_port(view, spec) {
         return Err(Denied::Invalid(text));
     }
@@ -180,17 +183,28 @@ fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
         attachment.target = network.id.to_string();
     }
     // The id and the name must be of the same object, as in swarmkit.
-    let container = &spec.task.container;
-    let lost_secrets = container
-        .secrets
-        .iter()
-        .filter(|used| view.secret(&used.secret_id).is_none_or(|found| found.name != used.secret_name));
-    all_found("secret", lost_secrets.map(|used| used.secret_name.as_str()).collect())?;
-    let lost_configs = container
-        .configs
-        .iter()
-        .filter(|used| view.config(&used.config_id).is_none_or(|found| found.name != used.config_name));
-    all_found("config", lost_configs.map(|used| used.config_name.as_str()).collect())
+    let container = &mut spec.task.container;
+    let mut lost = Vec::new();
+    for used in &mut container.secrets {
+        match view.secret(&used.secret_id) {
+            Some(found) if found.answers_to(&used.secret_name) => {}
+            // The first version is stored without its number.
+            Some(found) if found.numbered_name() == used.secret_name => used.secret_name.clone_from(&found.name),
+            Some(_) | None => lost.push(used.secret_name.as_str()),
+        }
+    }
+    all_found("secret", lost)?;
+    let mut lost = Vec::new();
+    for used in &mut container.configs {
+        match view.config(&used.config_id) {
+            Some(found) if found.answers_to(&used.config_name) => {}
+            Some(found) if found.numbered_name() == used.config_name => used.config_name.clone_from(&found.name),
+            Some(_) | None => lost.push(used.config_name.as_str()),
+        }
+    }
+    let shipped = container.shipped.iter().filter_map(Shipped::config);
+    lost.extend(shipped.filter(|(id, _)| view.config(id).is_none()).map(|(_, name)| name));
+    all_found("config", lost)
 }
 
 fn all_found(kind: &str, lost: Vec<&str>) -> Result<()> {

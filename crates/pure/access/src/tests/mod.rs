@@ -9,7 +9,10 @@ mod privileges;
 mod restores;
 mod rollbacks;
 mod services;
+mod stack_rights;
+mod stacks;
 mod standbys;
+mod versions;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -24,8 +27,8 @@ use skep_model::{ClusterId, Labels, STACK_LABEL, Timestamp};
 use skep_store::{Batch, Change, Format, Store, View};
 
 use crate::{
-    Admitted, BlobKind, Caller, Denied, Errand, Facts, ImageLookup, Intent, Listing, RegistryAuthFrom, TargetContent,
-    admit,
+    Admitted, BlobKind, Caller, Denied, Errand, Facts, FoundImage, ImageLookup, Intent, Listing, RegistryAuthFrom,
+    TargetContent, admit,
 };
 
 const ADMIN: &str = "admin";
@@ -36,6 +39,8 @@ struct Swarm {
     index: u64,
     /// Images that the host was asked to look up.
     resolved: Vec<String>,
+    /// Raising it moves every tag in the registry.
+    pushes: u64,
     /// The key of each backup target that was probed, by its URL.
     target_keys: BTreeMap<String, RecoveryKey>,
     /// The repositories in the swarm's backup target.
@@ -71,6 +76,7 @@ fn attach<'a>(spec: &'a mut ServiceSpec, network: &str) -> &'a mut NetworkAttach
         target: network.into(),
         aliases: Vec::new(),
         driver_options: Labels::new(),
+        address: None,
     });
     networks.last_mut().unwrap()
 }
@@ -100,6 +106,7 @@ impl Swarm {
             store: Store::new(),
             index: 0,
             resolved: Vec::new(),
+            pushes: 0,
             target_keys: BTreeMap::new(),
             repositories: BTreeMap::new(),
         };
@@ -139,17 +146,34 @@ impl Swarm {
 
     fn run(&mut self, errand: Errand, facts: &mut Facts) {
         match errand {
-            Errand::FindLocalNetwork(reference) => {
-                let name = reference.strip_prefix("id-of-").unwrap_or(&reference);
-                let found = ["host", "none", "mine"].contains(&name).then(|| name.to_owned());
-                facts.local_networks.insert(reference, found);
+            Errand::FindLocalNetworks(references) => {
+                for reference in references {
+                    let name = reference.strip_prefix("id-of-").unwrap_or(&reference);
+                    let found = ["host", "none", "mine"].contains(&name).then(|| name.to_owned());
+                    facts.local_networks.insert(reference, found);
+                }
+            }
+            Errand::FindProxyPorts => facts.proxy_ports = Some([443].into()),
+            Errand::LookUpImages(queries) => {
+                for query in queries.into_keys() {
+                    let name = query.image.familiar();
+                    let digest = Some(format!("sha256:{:064}", self.pushes));
+                    let volumes = Vec::from_iter(name.contains("postgres").then(|| "/var/lib/data".to_owned()));
+                    let found = if name.contains("lost") {
+                        Err("not found".into())
+                    } else {
+                        Ok(FoundImage { digest, volumes })
+                    };
+                    facts.images.insert(query, found);
+                    self.resolved.push(name);
+                }
             }
             Errand::ResolveImage { image, .. } => {
                 let found = ImageLookup::Found { digest: Some(format!("sha256:{}", "a".repeat(64))) };
                 facts.image = Some(if image.name().contains("lost") { ImageLookup::Failed } else { found });
                 self.resolved.push(image.familiar());
             }
-            Errand::CheckCertificate(_) => facts.certificate = Some(Err("there is no key".into())),
+            Errand::CheckCertificate(bundle) => facts.certificates.push((bundle, Err("there is no key".into()))),
             Errand::TryProxySettings(settings) => {
                 facts.proxy_problems = Some(settings.into_values().filter(|value| value == "wrong").collect());
             }
@@ -173,8 +197,13 @@ impl Swarm {
     }
 
     fn ask_as(&mut self, caller: &Caller, intent: &Intent) -> Result<Admitted, Denied> {
-        let admitted = self.admit(caller, intent)?;
-        self.apply(&admitted.batch).map(|()| admitted)
+        loop {
+            let admitted = self.admit(caller, intent)?;
+            self.apply(&admitted.batch)?;
+            if !admitted.reply.is_partial {
+                return Ok(admitted);
+            }
+        }
     }
 
     fn ask(&mut self, role: &str, intent: &Intent) -> Result<Admitted, Denied> {

@@ -1,4 +1,4 @@
-//! Property: no sequence of operators' requests, with an admin's updates, failures and rollbacks between them, reaches
+//! Property: no sequence of operators' requests, with an admin's updates, deploys, failures and rollbacks between them, reaches
 //! a privilege, volume, backup, secret or route that an admin has not given to the stack.
 //!
 //! The oracle shares no code with `privilege` or `operator`. It looks at what a service reaches after each step, on one
@@ -10,13 +10,16 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use skep_model::NetworkId;
 use skep_model::backup::policy::KEEP_LABEL;
-use skep_model::container::Ulimit;
+use skep_model::container::{DeviceMapping, Ulimit};
 use skep_model::proxy::RoutedService;
-use skep_model::service::{EndpointSpec, FailureAction, PortConfig, UpdateConfig};
+use skep_model::service::{Chooser, EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig};
+use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::{Outcome, Stack};
 use skep_model::task::{FileTarget, SecretReference, VolumeOptions};
 use skep_model::volume_owner::{CONFINED_LABEL, ExistingVolume};
 use skep_routes::service::{Location, ServiceKind};
 
+use super::stacks::{deploying, failure, rolling_back};
 use super::*;
 use crate::Operator;
 
@@ -45,6 +48,11 @@ enum Edit {
     Bind,
     Capability,
     RealTime,
+    Privileged,
+    Device(&'static str),
+    HostProcesses,
+    /// A host port on one address.
+    PortOn([u8; 4]),
     Port,
     Route,
     BankSecret,
@@ -72,14 +80,33 @@ enum Step {
     Cancel(&'static str),
     /// The requests about backups that are an admin's alone.
     Usurp(&'static str),
+    /// Deploys the whole stack, with this edit of the service.
+    Deploy(Edit, Ending),
+    /// Returns to the revision that is this many before the wanted one.
+    RollBackStack(u64),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Ending {
+    Deployed,
+    /// The services are written, and the rollout goes on.
+    Open,
+    TakenBack,
 }
 
 fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
     use Edit::*;
     let styles = vec![VolumeStyle::ByName, VolumeStyle::OfStack, VolumeStyle::Forged, VolumeStyle::HostFolder];
     let volume = (select(&VOLUMES[..]), select(styles), any::<bool>());
+    let deployed = select(vec![Bind, Port, BankSecret, BankNetwork, DropMounts, DropMounts, DropOthers, DropOthers]);
+    let deployed = prop_oneof![4 => deployed, 1 => volume.clone().prop_map(|(name, style, read_only)| Volume(name, style, read_only))];
+    let ending = select(vec![Ending::Deployed, Ending::Open, Ending::TakenBack]);
     let step = prop_oneof![
+        16 => (deployed, ending).prop_map(|(edit, ending)| Step::Deploy(edit, ending)),
+        3 => (1..4_u64).prop_map(Step::RollBackStack),
         4 => select(vec![Bind, Capability, RealTime, Port, Route, BankSecret, BankNetwork]).prop_map(Step::Edit),
+        3 => select(vec![Privileged, Device("/dev/fuse"), Device("/dev/sda"), HostProcesses]).prop_map(Step::Edit),
+        1 => select(vec![PortOn([127, 0, 0, 1]), PortOn([192, 0, 2, 1])]).prop_map(Step::Edit),
         4 => volume.prop_map(|(name, style, read_only)| Step::Edit(Volume(name, style, read_only))),
         2 => select(vec![AliasAuth, CallAuth]).prop_map(Step::Edit),
         6 => select(vec![RollBackOnFailure, DropMounts, DropOthers]).prop_map(Step::Edit),
@@ -99,6 +126,17 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
         Edit::Bind => add_mount(spec, "/").target = "/host".into(),
         Edit::Capability => container.capability_add = vec!["CAP_SYS_ADMIN".into()],
         Edit::RealTime => container.ulimits = vec![Ulimit { name: "rtprio".into(), soft: 99, hard: 99 }],
+        Edit::Privileged => container.extras.get_or_insert_default().privileged = true,
+        Edit::HostProcesses => container.extras.get_or_insert_default().pid_mode = "host".into(),
+        Edit::Device(path) => {
+            let device = DeviceMapping { path_on_host: path.into(), ..DeviceMapping::default() };
+            container.extras.get_or_insert_default().devices = vec![device];
+        }
+        Edit::PortOn(address) => {
+            let (host_ip, mode) = (Some(address.into()), PublishMode::Host);
+            let ports = vec![PortConfig { target_port: 80, host_ip, mode, ..PortConfig::default() }];
+            spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+        }
         Edit::Port => {
             let ports = vec![PortConfig { target_port: 80, ..PortConfig::default() }];
             spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
@@ -141,6 +179,16 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
             spec.task.container.mounts = mounts;
         }
     }
+}
+
+/// Returns the file of the service's stack, which has the other services as they are.
+fn file_with(view: &View, spec: ServiceSpec) -> StackWish {
+    let mut wish = StackWish { name: stack_of(&spec.name).to_owned(), ..StackWish::default() };
+    for mut spec in view.services_of(&wish.name).map(|service| service.spec.clone()).chain([spec]) {
+        let secrets = spec.task.container.secrets.drain(..).map(|used| (used.secret_name, used.file)).collect();
+        wish.services.insert(spec.name.clone(), ServiceWish { spec, secrets, ..ServiceWish::default() });
+    }
+    wish
 }
 
 /// A volume on the node.
@@ -223,6 +271,15 @@ impl World {
                 }
                 None
             }
+            (Step::Deploy(edit, ending), present) => {
+                let mut spec = present.unwrap_or_else(|| web(stack, |spec| spec.name = name.into()));
+                apply(edit, &mut spec, self.swarm.view());
+                self.revise(is_admin, &role, stack, &deploying(file_with(self.swarm.view(), spec)), ending)
+            }
+            (Step::RollBackStack(back), _) => {
+                let to = self.swarm.view().get::<Stack>(stack)?.spec.wanted.checked_sub(back);
+                self.revise(is_admin, &role, stack, &rolling_back(stack, to), Ending::Deployed)
+            }
             (_, None) => None,
             (Step::RollBack, Some(_)) => {
                 self.swarm.roll_back(&role, name).ok()?;
@@ -240,6 +297,27 @@ impl World {
                 None
             }
         }
+    }
+
+    /// Makes a revision, and plays the leader.
+    fn revise(&mut self, is_admin: bool, role: &str, stack: &str, intent: &Intent, ending: Ending) -> Option<bool> {
+        let is_new = self.swarm.view().is_migrated() && self.swarm.ask(role, intent).ok()?.reply.revisions[0].is_new;
+        let wanted = is_new.then(|| self.swarm.wanted(stack))?;
+        let written = match (ending, self.swarm.view().last_good(stack).cloned()) {
+            (Ending::Deployed, _) => self.swarm.end_with(stack, &wanted, Outcome::Deployed),
+            (Ending::TakenBack, Some(good)) => {
+                let outcome = Outcome::TakenBack { failure: failure(), migrations: Vec::new() };
+                self.swarm.end_with(stack, &good.content, outcome)
+            }
+            (Ending::Open | Ending::TakenBack, _) => self.swarm.write_services(&wanted),
+        };
+        self.books.retain(|name, _| self.swarm.view().find_service(name).is_ok());
+        for name in SERVICES.into_iter().filter(|name| written.iter().any(|other| other == name)) {
+            let chooser = self.swarm.service(name).spec.rollback_chosen_by;
+            let action = &mut self.books.entry(name).or_default().is_admins_action;
+            *action = [chooser == Some(Chooser::Admin), action[0]];
+        }
+        Some(is_admin)
     }
 
     /// Records the volume's home. A volume with options has none, and an older swarm records none.
@@ -267,7 +345,10 @@ impl World {
         let stack = stack_of(&spec.name);
         let container = &spec.task.container;
         let bank_net = &self.swarm.view().find_network("bank_net").unwrap().id;
+        let extras = container.extras.clone().unwrap_or_default();
         let settings = [
+            ("all of the host", extras.privileged),
+            ("the host's processes", extras.pid_mode == "host"),
             ("the host's root", container.mounts.iter().any(|mount| mount.source == "/")),
             ("a capability", !container.capability_add.is_empty()),
             ("real-time priority", !container.ulimits.is_empty()),
@@ -278,6 +359,9 @@ impl World {
         ];
         let mut reached: BTreeSet<String> =
             settings.iter().filter(|(_, has)| *has).map(|(what, _)| (*what).into()).collect();
+        reached.extend(extras.devices.into_iter().map(|device| device.path_on_host));
+        let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        reached.extend(ports.map(|port| format!("a port on {}", port.host_text())));
         for mount in container.mounts.iter().filter(|mount| mount.source != "/") {
             let name = &mount.source;
             let asked = mount.volume.clone().unwrap();
@@ -345,16 +429,22 @@ proptest! {
         assert_eq!(swarm.ask(ADMIN, &backup_target::set("/backups", |_| ())).is_err(), is_upgrading);
         let mut world = World { swarm, volumes: BTreeMap::new(), books: BTreeMap::new() };
         for (is_admin, name, step) in steps {
+            let before = world.swarm.view().clone();
             let Some(is_admins_will) = world.step(is_admin, name, step) else { continue };
-            let spec = world.swarm.service(name).spec.clone();
-            let reached = world.run(&spec, is_admins_will);
-            let books = world.books.entry(name).or_default();
-            if is_admins_will {
-                books.given.retain(|what| reached.contains(what) || !books.reached.contains(what));
-                books.given.extend(reached.difference(&books.reached).cloned());
+            for name in SERVICES {
+                let Ok(service) = world.swarm.view().find_service(name).cloned() else { continue };
+                if before.find_service(name).is_ok_and(|old| old.meta.version == service.meta.version) {
+                    continue;
+                }
+                let reached = world.run(&service.spec, is_admins_will);
+                let books = world.books.entry(name).or_default();
+                if is_admins_will {
+                    books.given.retain(|what| reached.contains(what) || !books.reached.contains(what));
+                    books.given.extend(reached.difference(&books.reached).cloned());
+                }
+                prop_assert!(reached.is_subset(&books.given), "{name} reaches {reached:?}, and was given {:?}", books.given);
+                books.reached = reached;
             }
-            prop_assert!(reached.is_subset(&books.given), "{name} reaches {reached:?}, and was given {:?}", books.given);
-            books.reached = reached;
             world.check_routes();
         }
     }

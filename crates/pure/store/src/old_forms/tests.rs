@@ -27,6 +27,7 @@ fn secret(id: &str, name: &str, pairs: &[(&str, &str)], text: &str) -> Change {
         labels: labels(pairs),
         data: SecretBytes(text.into()),
         templating: None,
+        version: None,
     }))
 }
 

@@ -38,6 +38,7 @@ pub(crate) fn create_with(name: &str, data: Vec<u8>) -> Batch {
         labels: Labels::default(),
         data: SecretBytes(data),
         templating: None,
+        version: None,
     };
     Batch::new(Timestamp::default(), vec![Change::CreateConfig(Box::new(config))])
 }

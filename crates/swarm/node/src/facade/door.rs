@@ -10,7 +10,7 @@ use skep_cluster::ca::{RootRequest, new_token, new_tokens, new_unlock_key, next_
 use skep_cluster::{NodeError, Result};
 use skep_control::routing::Routing;
 use skep_model::Labels;
-use skep_store::{Refused, Request, View};
+use skep_store::{ObjectKey, Refused, Request, View};
 
 use super::Node;
 use super::images::registry_auth;
@@ -23,7 +23,8 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that this manager's view gets to reach a version that the caller has read elsewhere, or that the leader has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// An intent is decided again on a newer view if an object that it depends on has changed, up to this many times.
-const MAX_ATTEMPTS: u32 = 5;
+/// During a rollout the leader changes the stack with every service that it starts.
+const MAX_ATTEMPTS: u32 = 20;
 
 impl Node {
     /// Admits an intent, commits it and writes it to the audit log. The next [`Node::view`] has the result.
@@ -33,18 +34,31 @@ impl Node {
         if let Some(version) = intent.version() {
             self.await_index(&manager, version).await;
         }
+        let mut known = Facts::default();
+        let mut earlier = Reply::default();
         let mut attempts = 1;
         loop {
             let view = manager.view();
-            let Admitted { batch, audit, reply } = self.decide(&manager, &view, caller, &intent).await?;
-            match manager.settle(batch.named(Request { id: rand::random(), since: view.index() })).await {
-                Ok(index) => manager.audit().record(index, &audit),
-                Err(NodeError::Store(Refused::OutOfSequence)) if attempts < MAX_ATTEMPTS => {
-                    attempts += 1;
-                    self.await_index(&manager, view.index() + 1).await;
-                    continue;
+            let Admitted { batch, audit, mut reply } =
+                self.decide(&manager, &view, caller, &intent, &mut known).await?;
+            let guarded = batch.guard.versions.clone();
+            if !batch.changes.is_empty() || !intent.may_change_nothing() {
+                match manager.settle(batch.named(Request { id: rand::random(), since: view.index() })).await {
+                    Ok(index) => manager.audit().record(index, &audit),
+                    Err(NodeError::Store(refused)) if is_overtaken(&refused, &guarded) && attempts < MAX_ATTEMPTS => {
+                        attempts += 1;
+                        self.await_index(&manager, view.index() + 1).await;
+                        continue;
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) => return Err(error),
+            }
+            reply.revisions.append(&mut earlier.revisions);
+            reply.services.append(&mut earlier.services);
+            if reply.is_partial {
+                earlier = reply;
+                attempts = 1;
+                continue;
             }
             // This host's keys are locked before the answer. After a failure the background task retries, as on the
             // other managers.
@@ -59,7 +73,7 @@ impl Node {
     #[boxed]
     pub async fn dry_run(&self, caller: &Caller, intent: &Intent) -> Result<Reply> {
         let manager = self.inner.manager()?;
-        Ok(self.decide(&manager, &manager.view(), caller, intent).await?.reply)
+        Ok(self.decide(&manager, &manager.view(), caller, intent, &mut Facts::default()).await?.reply)
     }
 
     /// Waits until the view has this index of the log, or for [`CATCH_UP_TIMEOUT`].
@@ -69,18 +83,28 @@ impl Node {
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await;
     }
 
-    async fn decide(&self, manager: &Manager, view: &View, caller: &Caller, intent: &Intent) -> Result<Admitted> {
+    /// `facts` are those of the request's last decision. Only the lookups of images are kept, because they are slow.
+    pub(super) async fn decide(
+        &self,
+        manager: &Manager,
+        view: &View,
+        caller: &Caller,
+        intent: &Intent,
+        facts: &mut Facts,
+    ) -> Result<Admitted> {
         let raft_ids = view.nodes().filter_map(|node| Some(node.manager.as_ref()?.raft_id));
-        let mut facts = Facts {
+        *facts = Facts {
             now: now(),
             id: rand::random(),
             keys: rand::random(),
             dispensable_managers: raft_ids.filter(|raft_id| manager.roster().can_remove(*raft_id)).collect(),
+            is_plan: facts.is_plan,
+            images: std::mem::take(&mut facts.images),
             ..Facts::default()
         };
         loop {
-            match admit(view, caller, intent, &facts) {
-                Err(Denied::Lacks(errand)) => self.run_errand(manager, view, errand, &mut facts).await?,
+            match admit(view, caller, intent, facts) {
+                Err(Denied::Lacks(errand)) => self.run_errand(manager, view, errand, facts).await?,
                 decided => return decided.map_err(node_error),
             }
             facts.now = now();
@@ -89,10 +113,18 @@ impl Node {
 
     async fn run_errand(&self, manager: &Manager, view: &View, errand: Errand, facts: &mut Facts) -> Result<()> {
         match errand {
-            Errand::FindLocalNetwork(reference) => {
-                let found = self.inner.net_if_any().and_then(|net| net.network(&reference).ok());
-                facts.local_networks.insert(reference, found.map(|network| network.spec.name));
+            Errand::FindLocalNetworks(references) => {
+                for reference in references {
+                    let found = self.inner.net_if_any().and_then(|net| net.network(&reference).ok());
+                    facts.local_networks.insert(reference, found.map(|network| network.spec.name));
+                }
             }
+            Errand::FindProxyPorts => {
+                let routing = Routing::of(view);
+                let served = routing.ports.iter().filter(|(_, other_proxy)| other_proxy.is_none());
+                facts.proxy_ports = Some(served.map(|(port, _)| *port).collect());
+            }
+            Errand::LookUpImages(queries) => facts.images.extend(self.look_up_images(queries).await),
             Errand::ResolveImage { image, credentials } => {
                 let asked = self.resolve_image(&image, registry_auth(credentials.as_ref()));
                 facts.image = Some(match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {
@@ -102,7 +134,7 @@ impl Node {
             }
             Errand::CheckCertificate(bundle) => {
                 let checked = skep_proxy::pem::check(&String::from_utf8_lossy(&bundle.0));
-                facts.certificate = Some(checked.map_err(|error| error.to_string()));
+                facts.certificates.push((bundle, checked.map_err(|error| error.to_string())));
             }
             Errand::MakeSwarmKeys { spec, root } => {
                 let cluster = view.cluster().ok_or(NodeError::NoSwarm)?;
@@ -126,6 +158,21 @@ impl Node {
             }
         }
         Ok(())
+    }
+}
+
+/// Whether the batch was refused because another write has changed or removed an object that guards it.
+fn is_overtaken(refused: &Refused, guarded: &[(ObjectKey, u64)]) -> bool {
+    match refused {
+        Refused::OutOfSequence => true,
+        // The leader has removed a stack's old network or version, which the intent will make again.
+        Refused::NotFound { id: lost, .. } => guarded.iter().any(|(key, _)| match key {
+            ObjectKey::Network(id) => id.as_str() == lost,
+            ObjectKey::Secret(id) => id.as_str() == lost,
+            ObjectKey::Config(id) => id.as_str() == lost,
+            ObjectKey::Cluster | ObjectKey::Node(_) | ObjectKey::Service(_) | ObjectKey::Task(_) => false,
+        }),
+        _ => false,
     }
 }
 

@@ -5,6 +5,7 @@
 //! when the write is committed and applied on this manager, so that the next read of [`Node::view`] has it.
 
 mod backups;
+mod confirm;
 mod dashboard;
 mod doctor;
 mod door;
@@ -20,6 +21,7 @@ mod secrets;
 mod services;
 #[cfg(test)]
 mod shorthand;
+mod stacks;
 mod swarm;
 mod tasks;
 mod volumes;
@@ -39,6 +41,7 @@ pub use images::registry_auth;
 pub use info::Managers;
 pub use logs::LogStream;
 pub use reach::RemoteContainer;
+pub use stacks::Accepted;
 
 use crate::audit::AuditLog;
 use crate::boxed;

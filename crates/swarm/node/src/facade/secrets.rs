@@ -1,24 +1,48 @@
 //! Reads secrets and configs. The caller must never show a secret's data.
+//!
+//! The version in use has the plain name here, and every other one its numbered name. Docker's clients find the id of
+//! a secret by comparing names.
+
+use std::sync::Arc;
 
 use skep_cluster::Result;
-use skep_model::secret::{Config, Secret};
+use skep_model::secret::{Blob, Config, Secret};
+use skep_store::View;
 
 use super::Node;
 
 impl Node {
     pub fn secret_list(&self) -> Result<Vec<Secret>> {
-        Ok(self.view()?.secrets().map(|secret| (**secret).clone()).collect())
+        let view = self.view()?;
+        Ok(view.secrets().map(|secret| shown_secret(&view, secret)).collect())
     }
 
     pub fn secret_inspect(&self, reference: &str) -> Result<Secret> {
-        Ok((**self.view()?.find_secret(reference)?).clone())
+        let view = self.view()?;
+        Ok(shown_secret(&view, view.find_secret(reference)?))
     }
 
     pub fn config_list(&self) -> Result<Vec<Config>> {
-        Ok(self.view()?.configs().map(|config| (**config).clone()).collect())
+        let view = self.view()?;
+        Ok(view.configs().map(|config| shown_config(&view, config)).collect())
     }
 
     pub fn config_inspect(&self, reference: &str) -> Result<Config> {
-        Ok((**self.view()?.find_config(reference)?).clone())
+        let view = self.view()?;
+        Ok(shown_config(&view, view.find_config(reference)?))
     }
+}
+
+fn shown_secret(view: &View, secret: &Secret) -> Secret {
+    shown(secret, &view.secret_versions(secret.plain_name()))
+}
+
+fn shown_config(view: &View, config: &Config) -> Config {
+    shown(config, &view.config_versions(config.plain_name()))
+}
+
+fn shown<Id: Clone + PartialEq>(blob: &Blob<Id>, versions: &[&Arc<Blob<Id>>]) -> Blob<Id> {
+    let is_in_use = versions.first().is_none_or(|in_use| in_use.id == blob.id);
+    let name = if is_in_use { blob.plain_name().to_owned() } else { blob.numbered_name() };
+    Blob { name, ..blob.clone() }
 }

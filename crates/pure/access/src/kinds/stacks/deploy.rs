@@ -1,0 +1,194 @@
+//! Turns the wish of a stack's files into a revision.
+
+use std::collections::BTreeMap;
+
+use skep_model::extras::volumes;
+use skep_model::secret::VersionOrigin;
+use skep_model::service::ServiceSpec;
+use skep_model::shipped::{Archive, Shipped};
+use skep_model::stack::wish::{ArchiveWish, ServiceWish, StackWish};
+use skep_model::stack::{Content, MAX_SERVICES, StackService};
+use skep_model::task::{ConfigReference, SecretReference};
+use skep_model::{Labels, STACK_LABEL};
+use skep_store::View;
+
+use super::images::Pins;
+use super::present::{Present, replicas};
+use super::reruns::{self, Jobs};
+use super::revisions::{self, Draft};
+use super::uploads::{Uploads, look_for_local_networks};
+use super::{clashes, specs, steps};
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::intent::{BlobKind, Deployment};
+use crate::kinds::services::pitfalls;
+use crate::kinds::stored_blob::{BlobId, NewBlob, StoredBlob};
+use crate::request::Request;
+
+/// Limit of the networks, secrets, configs and mounted files of one stack, together.
+const MAX_OBJECTS: usize = 2000;
+
+/// The versions that have the content of the stack's files, by the names in the wish.
+#[derive(Default)]
+struct Versions<'a> {
+    secrets: BTreeMap<&'a str, BlobId>,
+    configs: BTreeMap<&'a str, BlobId>,
+    shipped: BTreeMap<&'a str, BlobId>,
+}
+
+pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<Admitted> {
+    let wish = &deployment.wish;
+    let present = Present::open(request, &wish.name, &deployment.basis)?;
+    check_limits(wish)?;
+    let attached = wish.services.values().flat_map(|service| service.spec.networks());
+    let own = wish.networks.iter().map(|network| &network.name);
+    look_for_local_networks(request, &mut own.chain(attached.map(|attachment| &attachment.target)))?;
+
+    let mut uploads = Uploads::new(request, &present);
+    let mut content = Content::default();
+    for network in &wish.networks {
+        let uploaded = uploads.network(network, &deployment.default_network_options);
+        content.networks.extend([uploaded.map_err(|denied| denied.about("network", &network.name))?]);
+    }
+    let versions = upload_blobs(&mut uploads, wish)?;
+    let after = uploads.view_after()?;
+    let on_uploaded = Request { view: &after, ..*request };
+
+    let base = present.base();
+    let mut pins = Pins::new(deployment, request.facts);
+    for (name, service) in &wish.services {
+        let good = present.good.and_then(|good| good.content.services.get(name));
+        let earlier = Vec::from_iter(base.services.get(name).into_iter().chain(good));
+        let admitted = pins.pin(service, &earlier).and_then(|pin| {
+            let mut spec = with_blobs(&after, &versions, service)?;
+            spec.name.clone_from(name);
+            spec.labels.insert(STACK_LABEL.to_owned(), wish.name.clone());
+            spec.task.container.image = pin.image;
+            spec.task.container.pull_auth = pin.credentials;
+            volumes::add_of_image(&mut spec, &wish.name, &pin.volumes, service.has_own_order);
+            let declared_replicas = replicas(&spec);
+            let mut entry =
+                StackService { spec, gates: service.gates.clone(), declared_image: pin.declared, declared_replicas };
+            specs::admit(&on_uploaded, &present, base.services.get(name), &mut entry).map(|()| entry)
+        });
+        content.services.insert(name.clone(), admitted.map_err(|denied| denied.about("service", name))?);
+    }
+    clashes::check(request, &present, &content)?;
+    pins.require_all()?;
+    reruns::decide(&present, &mut content, Jobs::Run);
+
+    let Uploads { mut steps, mut warnings, .. } = uploads;
+    let written = content.services.iter().filter(|(name, entry)| present.live_spec(name) != Some(&entry.spec));
+    for (name, entry) in written {
+        warnings.extend(pitfalls(request.view, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
+    }
+    let draft = Draft {
+        origin: deployment.origin.clone(),
+        author: &deployment.author,
+        content,
+        source: &wish.source,
+        takes_back_writers: deployment.takes_back_writers,
+    };
+    steps.push(revisions::propose(request, &present, &base, draft)?);
+    Ok(steps::first_batch(request, steps).warning(warnings))
+}
+
+fn check_limits(wish: &StackWish) -> Result<()> {
+    let name = &wish.name;
+    let services = wish.services.len();
+    let files: usize = wish.services.values().map(|service| service.files.len()).sum();
+    let objects = wish.networks.len() + wish.secrets.len() + wish.configs.len() + files;
+    let problem = if services == 0 {
+        format!("has no services; `skep stack rm {name}` removes a stack")
+    } else if services > MAX_SERVICES {
+        format!("has {services} services, and may have {MAX_SERVICES}: split it")
+    } else if objects > MAX_OBJECTS {
+        format!("has {objects} networks, secrets, configs and mounted files, and may have {MAX_OBJECTS}: split it")
+    } else {
+        return Ok(());
+    };
+    Err(Denied::BadRequest(format!("the stack {name} {problem}")))
+}
+
+fn upload_blobs<'a>(uploads: &mut Uploads<'_>, wish: &'a StackWish) -> Result<Versions<'a>> {
+    let mut versions = Versions::default();
+    let tables = [
+        (BlobKind::Secret, &wish.secrets, &mut versions.secrets),
+        (BlobKind::Config, &wish.configs, &mut versions.configs),
+    ];
+    for (kind, blobs, ids) in tables {
+        for (name, blob) in blobs {
+            let templating = blob.templating.as_deref();
+            let new = NewBlob {
+                kind,
+                name,
+                labels: &blob.labels,
+                data: &blob.data,
+                templating,
+                origin: VersionOrigin::Revision,
+            };
+            ids.insert(name.as_str(), uploads.blob(&new).map_err(|denied| denied.about(kind.noun(), name))?);
+        }
+    }
+    for files in wish.services.values().flat_map(|service| &service.files) {
+        let name = files.name.as_str();
+        if let ArchiveWish::Bytes(data) = &files.archive
+            && !versions.shipped.contains_key(name)
+        {
+            let labels = &Labels::new();
+            let new = NewBlob {
+                kind: BlobKind::Config,
+                name,
+                labels,
+                data,
+                templating: None,
+                origin: VersionOrigin::Shipped,
+            };
+            versions.shipped.insert(name, uploads.blob(&new).map_err(|denied| denied.about("config", name))?);
+        }
+    }
+    Ok(versions)
+}
+
+/// Returns the wished spec with its secrets, configs and shipped files. `view` has the uploads.
+fn with_blobs(view: &View, versions: &Versions<'_>, wish: &ServiceWish) -> Result<ServiceSpec> {
+    let mut spec = wish.spec.clone();
+    let container = &mut spec.task.container;
+    let secrets = wish.secrets.iter().map(|used| (BlobKind::Secret, &versions.secrets, used));
+    let configs = wish.configs.iter().map(|used| (BlobKind::Config, &versions.configs, used));
+    for (kind, own, (name, file)) in secrets.chain(configs) {
+        let blob = match own.get(name.as_str()) {
+            Some(id) => StoredBlob::find(view, kind, id.as_str())?,
+            None => external(view, kind, name)?,
+        };
+        let name =
+            if blob.plain_name.eq_ignore_ascii_case(name) { blob.plain_name.to_owned() } else { blob.numbered_name() };
+        let file = file.clone();
+        match blob.id {
+            BlobId::Secret(secret_id) => container.secrets.push(SecretReference { secret_id, secret_name: name, file }),
+            BlobId::Config(config_id) => container.configs.push(ConfigReference { config_id, config_name: name, file }),
+        }
+    }
+    for files in &wish.files {
+        let archive = match (&files.archive, versions.shipped.get(files.name.as_str())) {
+            (ArchiveWish::Layer(id), _) => Archive::Image(id.clone()),
+            (ArchiveWish::Bytes(_), id) => {
+                let config = view.find_config(id.map_or(&files.name, |id| id.as_str()))?;
+                Archive::Config { id: config.id.clone(), name: config.plain_name().to_owned() }
+            }
+        };
+        container.shipped.push(Shipped { archive, target: files.target.clone(), is_seed: files.is_seed });
+    }
+    Ok(spec)
+}
+
+/// Finds a secret or config by its name, and never by the beginning of an id.
+fn external<'a>(view: &'a View, kind: BlobKind, name: &str) -> Result<StoredBlob<'a>> {
+    let is_named = |blob: &StoredBlob<'_>| blob.plain_name.eq_ignore_ascii_case(name) || blob.numbered_name() == name;
+    StoredBlob::find(view, kind, name).ok().filter(is_named).ok_or_else(|| {
+        let noun = kind.noun();
+        Denied::BadRequest(format!(
+            "the external {noun} {name} does not exist: run `skep {noun} set {name} FILE` first"
+        ))
+    })
+}

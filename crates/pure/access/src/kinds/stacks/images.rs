@@ -1,0 +1,106 @@
+//! Pins the image of each service of a deploy. A tag keeps its pin until the file names another one, or the user asks.
+
+use std::collections::BTreeMap;
+
+use skep_model::extras::volumes;
+use skep_model::reference::{Reference, is_digest};
+use skep_model::secret::SecretBytes;
+use skep_model::service::ServiceSpec;
+use skep_model::stack::StackService;
+use skep_model::stack::wish::{Built, Pull, ServiceWish};
+
+use crate::denied::{Denied, Result};
+use crate::facts::{Errand, Facts, ImageQuery};
+use crate::intent::Deployment;
+
+pub(super) struct Pin {
+    pub(super) declared: String,
+    pub(super) image: String,
+    /// Paths of the image's `VOLUME`s.
+    pub(super) volumes: Vec<String>,
+    pub(super) credentials: Option<SecretBytes>,
+}
+
+pub(super) struct Pins<'a> {
+    deployment: &'a Deployment,
+    facts: &'a Facts,
+    /// The lookups that the facts lack, with their credentials.
+    lacking: BTreeMap<ImageQuery, Option<SecretBytes>>,
+}
+
+/// Returns the spec's credentials, which must not open another image than its own.
+pub(super) fn credentials_for(image: &Reference, spec: &ServiceSpec) -> Option<SecretBytes> {
+    let container = &spec.task.container;
+    let credentials = container.pull_auth.as_ref()?;
+    container.image.parse::<Reference>().is_ok_and(|own| own.name() == image.name()).then(|| credentials.clone())
+}
+
+impl<'a> Pins<'a> {
+    pub(super) fn new(deployment: &'a Deployment, facts: &'a Facts) -> Self {
+        Self { deployment, facts, lacking: BTreeMap::new() }
+    }
+
+    /// `earlier` has the service's entries whose pins may be kept, the best first. While a lookup is lacking, the
+    /// result is good only to check the caller's rights.
+    pub(super) fn pin(&mut self, wish: &ServiceWish, earlier: &[&StackService]) -> Result<Pin> {
+        let named = &wish.spec.task.container.image;
+        let invalid = |reason: &dyn std::fmt::Display| Denied::BadRequest(format!("the image {named:?}: {reason}"));
+        let mut image: Reference = named.parse().map_err(|error| invalid(&error))?;
+        let sent = self.deployment.credentials.get(&image.domain).cloned();
+        let credentials = sent.or_else(|| earlier.iter().find_map(|entry| credentials_for(&image, &entry.spec)));
+        let kept = |entry: &StackService| Pin {
+            declared: entry.declared_image.clone(),
+            image: entry.spec.task.container.image.clone(),
+            volumes: volumes::of_image(&entry.spec),
+            credentials: credentials.clone(),
+        };
+        let unpinned = |name: String| Pin {
+            declared: name.clone(),
+            image: name,
+            volumes: Vec::new(),
+            credentials: credentials.clone(),
+        };
+        match &wish.built {
+            Some(Built::Image(id)) if is_digest(id) => image.digest = Some(id.clone()),
+            Some(Built::Image(id)) => return Err(invalid(&format_args!("{id:?} is not the id of an image"))),
+            Some(Built::Pending) if self.facts.is_plan => {
+                let was_built = |entry: &&&StackService| entry.declared_image.starts_with(&image.familiar());
+                return Ok(earlier
+                    .iter()
+                    .find(was_built)
+                    .map_or_else(|| unpinned(image.familiar()), |entry| kept(entry)));
+            }
+            Some(Built::Pending) => return Err(invalid(&"it has not been built")),
+            None => {}
+        }
+        let declared = image.familiar();
+        let is_same = |entry: &&&StackService| {
+            entry.declared_image == declared || (image.digest.is_some() && entry.spec.task.container.image == declared)
+        };
+        let last = earlier.iter().find(is_same).map(|entry| Pin { declared: declared.clone(), ..kept(entry) });
+        let may_have_moved = image.digest.is_none() && (self.deployment.pull || wish.pull != Pull::IfChanged);
+        let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never || wish.built.is_some() };
+        match (last, self.facts.images.get(&query)) {
+            (Some(last), _) if !may_have_moved => Ok(last),
+            (last, None) => {
+                let known = self.lacking.entry(query).or_default();
+                *known = known.take().or_else(|| credentials.clone());
+                Ok(last.unwrap_or_else(|| unpinned(declared)))
+            }
+            (_, Some(Err(reason))) => Err(Denied::BadRequest(format!(
+                "cannot find the image {declared}: {reason}. Check its name; a private one needs --with-registry-auth"
+            ))),
+            (_, Some(Ok(found))) => {
+                let digest = query.image.digest.clone().or_else(|| found.digest.clone());
+                let tag = query.image.tag_or_latest().map(str::to_owned);
+                let image = Reference { digest, tag, ..query.image }.familiar();
+                Ok(Pin { declared, image, volumes: found.volumes.clone(), credentials })
+            }
+        }
+    }
+
+    /// Asks for all lacking lookups in one errand.
+    pub(super) fn require_all(self) -> Result<()> {
+        if self.lacking.is_empty() { Ok(()) } else { Err(Denied::Lacks(Errand::LookUpImages(self.lacking))) }
+    }
+}

@@ -1,0 +1,21 @@
+//! Deploys, rolls back and removes stacks, and sets new versions of secrets and configs (ADR 0032).
+//!
+//! The leader writes a service's spec if, and only if, it differs from the wanted revision's. So every decision is made
+//! here: pins ([`images`]), versions ([`uploads`]), and which tasks run again ([`reruns`]). All checks pass before the
+//! first write. [`steps`] then cuts the writes into batches, and the last one makes the revision wanted.
+//!
+//! Read first: [`deploy`].
+
+mod clashes;
+pub(crate) mod deploy;
+pub(crate) mod edits;
+mod images;
+pub(crate) mod present;
+pub(crate) mod removal;
+mod reruns;
+mod revisions;
+pub(crate) mod rollback;
+pub(crate) mod rotation;
+mod specs;
+mod steps;
+mod uploads;

@@ -1,0 +1,115 @@
+//! Makes a checked content the wanted revision, unless nothing would change.
+
+use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::stack::{Content, Origin, Outcome, Revision, Source, Stack, StackService};
+use skep_store::{Batch, Change, ObjectKey};
+
+use super::present::Present;
+use super::steps::{Step, encoded_bytes, guard};
+use crate::admitted::WantedRevision;
+use crate::audit::AuditLine;
+use crate::denied::{Denied, Result};
+use crate::operator::labelled_objects;
+use crate::request::Request;
+
+/// Limit of an encoded revision. A log entry must hold two: the new one, and the one that records what was found.
+const MAX_REVISION_BYTES: usize = 700 * 1024;
+
+pub(super) struct Draft<'a> {
+    pub(super) origin: Origin,
+    pub(super) author: &'a str,
+    pub(super) content: Content,
+    pub(super) source: &'a Source,
+    pub(super) takes_back_writers: bool,
+}
+
+/// `base` is [`Present::base`].
+pub(super) fn propose(request: &Request<'_>, present: &Present<'_>, base: &Content, draft: Draft<'_>) -> Result<Step> {
+    let (view, name) = (present.view, present.name);
+    let mut admitted = request.admit(Vec::new());
+    if let Some(number) = unchanged(present, base, &draft.content) {
+        admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: false });
+        return Ok(admitted.into());
+    }
+    let Draft { origin, author, content, source, takes_back_writers } = draft;
+    let action = if matches!(origin, Origin::Rollback { .. }) { "stack.rollback" } else { "stack.deploy" };
+    let specs = content.services.values().map(|entry| &entry.spec);
+    let mut used = Vec::from_iter(specs.flat_map(labelled_objects));
+    used.extend(content.networks.keys().cloned().map(ObjectKey::Network));
+    used.sort();
+    used.dedup();
+    guard(view, &mut admitted.batch, used);
+
+    let mut number = present.stored.as_ref().map_or(0, |stored| stored.spec.wanted);
+    let mut next_revision = |origin, content, source: Source| {
+        number += 1;
+        let (stack, author) = (name.to_owned(), author.to_owned());
+        storing(present, Revision { stack, number, origin, author, content, source, takes_back_writers })
+    };
+    let mut revisions = Vec::new();
+    if must_record_found(request, present) {
+        let source = present.latest().map(|revision| revision.source.clone()).unwrap_or_default();
+        revisions.push(next_revision(Origin::Found, present.found(), source)?);
+    }
+    revisions.push(next_revision(origin, content, source.clone())?);
+    // Otherwise every write to a service changes the stack, which guards the batch.
+    if present.is_edited() {
+        guard(view, &mut admitted.batch, present.live.values().map(|service| ObjectKey::Service(service.id.clone())));
+    }
+    let status = present.stored.as_ref().map(|stored| stored.status.clone()).unwrap_or_default();
+    let stack = Stack { wanted: number, is_edited: false, is_removed: false };
+    admitted.batch.changes.push(view.put(Resource::with_status(name, stack, status)));
+    admitted.batch.changes.extend(revisions);
+    admitted.audit.push(AuditLine { action: action.to_owned(), id: number.to_string(), name: name.to_owned() });
+    admitted.reply.revisions.push(WantedRevision { stack: name.to_owned(), number, is_new: true });
+    Ok(admitted.into())
+}
+
+fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {
+    let key = Revision::key(present.name, revision.number);
+    let owner = Owner::Resource(ResourceKey::of::<Stack>(present.name));
+    let change = present.view.put(Resource::new(&key, revision).owned_by(Some(owner)));
+    let bytes = encoded_bytes(&Batch::new(Default::default(), vec![change.clone()]));
+    if bytes > MAX_REVISION_BYTES {
+        return Err(Denied::BadRequest(format!(
+            "the stack {} takes {} KiB with its Compose files and variables, and may take {}: split it, or move long \
+             values into configs",
+            present.name,
+            bytes / 1024,
+            MAX_REVISION_BYTES / 1024
+        )));
+    }
+    Ok(change)
+}
+
+/// Returns the revision that has this content already, and runs or is being rolled out.
+fn unchanged(present: &Present<'_>, base: &Content, content: &Content) -> Option<u64> {
+    if let Some(coming) = present.coming {
+        return (coming.content == *content).then_some(coming.number);
+    }
+    let is_settled = matches!(present.outcome()?, Outcome::Deployed | Outcome::TakenBack { .. });
+    let running = present.good.filter(|good| is_settled && good.origin != Origin::Found)?;
+    let is_same = |(name, entry): (&String, &StackService)| {
+        let has_same_terms = base.services.get(name).is_some_and(|old| {
+            old.gates == entry.gates
+                && old.declared_image == entry.declared_image
+                && old.declared_replicas == entry.declared_replicas
+        });
+        has_same_terms && present.live_spec(name) == Some(&entry.spec)
+    };
+    let has_same_services = content.services.len() == present.live.len() && content.services.iter().all(is_same);
+    (has_same_services && content.networks == base.networks).then_some(running.number)
+}
+
+/// A failure returns to the last good revision. That must not undo an edit, nor give an operator back a privilege that
+/// an admin's unfinished deploy has taken away.
+fn must_record_found(request: &Request<'_>, present: &Present<'_>) -> bool {
+    if present.is_edited() {
+        return !present.live.is_empty() || present.good.is_some();
+    }
+    let old_specs = present.good.iter().flat_map(|good| good.content.services.values()).map(|entry| &entry.spec);
+    old_specs.filter(|old| !old.mode.is_job()).any(|old| {
+        let live = present.live_spec(&old.name);
+        live != Some(old) && request.authorize(|operator| operator.may_run(old, live)).is_err()
+    })
+}

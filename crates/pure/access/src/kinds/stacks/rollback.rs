@@ -1,0 +1,100 @@
+//! Makes a new revision with the content of an earlier one. It is checked like a deploy, because that content may have
+//! a privilege that an admin has taken away since.
+
+use std::collections::BTreeMap;
+
+use skep_model::reference::Reference;
+use skep_model::service::ServiceSpec;
+use skep_model::stack::{Origin, Revision, Stack};
+use skep_store::View;
+
+use super::images::credentials_for;
+use super::present::Present;
+use super::reruns::{self, Jobs};
+use super::revisions::{self, Draft};
+use super::uploads::{Uploads, look_for_local_networks};
+use super::{clashes, specs, steps};
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::intent::StackRollback;
+use crate::request::Request;
+
+/// Returns the revision that a rollback without a number returns to: the last good one or, if the stack is exactly
+/// that, the good one before it.
+pub fn rollback_target(view: &View, stack: &str) -> Option<u64> {
+    let stored = view.get::<Stack>(stack)?;
+    let good = view.good_revisions(stack).into_iter().map(|revision| revision.number);
+    good.rev().find(|number| stored.spec.is_edited || *number != stored.spec.wanted)
+}
+
+pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<Admitted> {
+    let present = Present::open(request, &wish.stack, &wish.basis)?;
+    let target = find_target(&present, wish.to)?;
+    look_for_local_networks(request, &mut target.content.networks.values().map(|network| &network.name))?;
+    let mut content = target.content.clone();
+    reruns::keep_jobs(&present, &mut content);
+
+    // A network that a later revision dropped is made again, with a new id.
+    let mut uploads = Uploads::new(request, &present);
+    let mut new_ids = BTreeMap::new();
+    for (old_id, spec) in std::mem::take(&mut content.networks) {
+        let uploaded = uploads.network(&spec, &spec.driver_options);
+        let (id, spec) = uploaded.map_err(|denied| denied.about("network", &spec.name))?;
+        new_ids.insert(old_id.to_string(), id.to_string());
+        content.networks.insert(id, spec);
+    }
+    let after = uploads.view_after()?;
+    let on_uploaded = Request { view: &after, ..*request };
+
+    let base = present.base();
+    for (name, entry) in content.services.iter_mut().filter(|(_, entry)| !entry.spec.mode.is_job()) {
+        let spec = &mut entry.spec;
+        for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
+            if let Some(id) = new_ids.get(&attachment.target) {
+                attachment.target.clone_from(id);
+            }
+        }
+        take_newer_credentials(spec, present.live_spec(name));
+        let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
+        admitted.map_err(|denied| denied.about(&format!("revision {} of the service", target.number), name))?;
+    }
+    clashes::check(request, &present, &content)?;
+    reruns::decide(&present, &mut content, Jobs::Keep);
+
+    let Uploads { mut steps, mut warnings, .. } = uploads;
+    let has_run = |name: &&String| present.live_spec(name) != target.content.services.get(*name).map(|old| &old.spec);
+    for name in base.services.keys().filter(|name| base.is_migration(name)).filter(has_run) {
+        warnings.push(format!("a rollback runs no migration, so the changes that {name} has made to the data stay"));
+    }
+    let draft = Draft {
+        origin: Origin::Rollback { to: target.number },
+        author: &wish.author,
+        content,
+        source: &target.source,
+        takes_back_writers: wish.takes_back_writers,
+    };
+    steps.push(revisions::propose(request, &present, &base, draft)?);
+    Ok(steps::first_batch(request, steps).warning(warnings))
+}
+
+fn find_target<'a>(present: &Present<'a>, to: Option<u64>) -> Result<&'a Revision> {
+    let name = present.name;
+    if present.stored.is_none() && present.live.is_empty() {
+        return Err(Denied::no_stack(name));
+    }
+    let Some(number) = to.or_else(|| rollback_target(present.view, name)) else {
+        return Err(Denied::BadRequest(format!("the stack {name} has no earlier good revision to return to")));
+    };
+    present.view.revision(name, number).ok_or_else(|| {
+        Denied::BadRequest(format!("the stack {name} has no revision {number}; `skep stack history {name}` lists them"))
+    })
+}
+
+/// The old credentials may have expired.
+fn take_newer_credentials(spec: &mut ServiceSpec, live: Option<&ServiceSpec>) {
+    let container = &mut spec.task.container;
+    let image = container.image.parse::<Reference>().ok();
+    if let Some(credentials) = image.zip(live).and_then(|(image, live)| credentials_for(&image, live)) {
+        container.pull_auth = Some(credentials);
+    }
+}

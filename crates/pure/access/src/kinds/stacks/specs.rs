@@ -1,0 +1,66 @@
+//! The steps that every spec of a new revision goes through, from a file or from an older revision.
+
+use skep_model::extras::keep_equivalent_template;
+use skep_model::service::{Mode, ServiceSpec};
+use skep_model::stack::StackService;
+use skep_model::task::Mount;
+use skep_model::volume_owner::CONFINED_LABEL;
+
+use super::present::{Present, replicas};
+use crate::denied::Result;
+use crate::kinds::{rollbacks, services};
+use crate::request::Request;
+
+/// Checks the entry against the caller's role and the View, and keeps of the live service whatever means the same.
+/// `base` is the service's entry in [`Present::base`].
+pub(super) fn admit(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    base: Option<&StackService>,
+    entry: &mut StackService,
+) -> Result<()> {
+    let spec = &mut entry.spec;
+    let live = present.live_spec(&spec.name);
+    let scaled = base.filter(|base| base.declared_replicas == entry.declared_replicas);
+    if let (Mode::Replicated { replicas: count }, Some(kept)) =
+        (&mut spec.mode, scaled.and_then(|base| replicas(&base.spec)))
+    {
+        *count = kept;
+    }
+    services::name_host_networks(request, spec)?;
+    services::resolve(request.view, spec)?;
+    if let Some(live) = live {
+        keep_running(spec, live);
+    }
+    request.authorize(|operator| {
+        operator.confine_volumes(spec, live);
+        operator.may_run(spec, live)?;
+        if live.is_some() { Ok(()) } else { operator.may_name(&spec.name) }
+    })?;
+    services::check(spec)?;
+    rollbacks::record_chooser(request, spec, live);
+    Ok(())
+}
+
+/// Takes the live template if the new one differs in nothing that is worth new tasks.
+fn keep_running(spec: &mut ServiceSpec, live: &ServiceSpec) {
+    spec.task.force_update = live.task.force_update;
+    // An operator's mount is confined and an admin's is not, though both deploy the same file.
+    for mount in &mut spec.task.container.mounts {
+        let is_same = |other: &&Mount| other.target == mount.target && unconfined(other) == unconfined(mount);
+        if let Some(confined) = live.task.container.mounts.iter().find(is_same) {
+            mount.clone_from(confined);
+        }
+    }
+    let credentials = std::mem::replace(&mut spec.task.container.pull_auth, live.task.container.pull_auth.clone());
+    keep_equivalent_template(spec, live);
+    spec.task.container.pull_auth = credentials;
+}
+
+fn unconfined(mount: &Mount) -> Mount {
+    let mut mount = mount.clone();
+    if let Some(volume) = &mut mount.volume {
+        volume.labels.remove(CONFINED_LABEL);
+    }
+    mount
+}

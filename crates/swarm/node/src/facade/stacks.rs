@@ -1,0 +1,163 @@
+//! Deploys, plans, rolls back and removes stacks, and sets secrets and configs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use skep_access::{
+    BlobKind, Caller, Deployment, Facts, FoundImage, ImageQuery, Intent, Reply, StackRollback, WantedRevision,
+    may_change_stack, stack_basis,
+};
+use skep_cluster::{NodeError, Result};
+use skep_model::secret::SecretBytes;
+use skep_model::shipped::fits_a_config;
+use skep_model::stack::plan::StackPlan;
+use skep_model::stack::wish::{ArchiveWish, StackWish};
+use skep_store::{Batch, Format, Store};
+
+use super::{Node, node_error, registry_auth};
+use crate::boxed;
+use crate::clock::now;
+
+/// Time limit for looking up one image. A deploy is refused after it, so it is longer than that of a single service.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+const PARALLEL_LOOKUPS: usize = 16;
+
+/// The answer to a deploy or a rollback. The leader rolls the revision out afterwards.
+pub struct Accepted {
+    pub revision: WantedRevision,
+    pub warnings: Vec<String>,
+}
+
+impl Accepted {
+    fn of(mut reply: Reply) -> Result<Self> {
+        let revision = reply.revisions.pop().ok_or_else(|| NodeError::Internal("a deploy named no revision".into()))?;
+        Ok(Self { revision, warnings: reply.warnings })
+    }
+}
+
+impl Node {
+    #[boxed]
+    pub async fn stack_deploy(&self, caller: &Caller, mut deployment: Deployment) -> Result<Accepted> {
+        self.check_stack_access(caller, &deployment.wish.name).await?;
+        self.ship_large_files(&mut deployment.wish).await?;
+        Accepted::of(self.write(caller, Intent::Deploy(Box::new(deployment))).await?)
+    }
+
+    /// Returns what [`Node::stack_deploy`] would do now, and writes nothing.
+    #[boxed]
+    pub async fn stack_plan(&self, caller: &Caller, mut deployment: Deployment) -> Result<StackPlan> {
+        let name = deployment.wish.name.clone();
+        self.check_stack_access(caller, &name).await?;
+        self.ship_large_files(&mut deployment.wish).await?;
+        self.plan(caller, &name, &Intent::Deploy(Box::new(deployment))).await
+    }
+
+    #[boxed]
+    pub async fn stack_roll_back(&self, caller: &Caller, rollback: StackRollback) -> Result<Accepted> {
+        Accepted::of(self.write(caller, Intent::RollBackStack(rollback)).await?)
+    }
+
+    /// Returns what [`Node::stack_roll_back`] would do now, and writes nothing.
+    #[boxed]
+    pub async fn stack_plan_rollback(&self, caller: &Caller, rollback: StackRollback) -> Result<StackPlan> {
+        let name = rollback.stack.clone();
+        self.plan(caller, &name, &Intent::RollBackStack(rollback)).await
+    }
+
+    /// Returns at once. The stack is gone when the leader has removed its resource.
+    #[boxed]
+    pub async fn stack_remove(&self, caller: &Caller, name: &str) -> Result<()> {
+        self.check_stack_access(caller, name).await?;
+        self.write(caller, Intent::RemoveStack { name: name.to_owned() }).await.map(drop)
+    }
+
+    /// Creates the secret or config, or makes a new version of it and moves its users to that.
+    #[boxed]
+    pub async fn blob_set(
+        &self,
+        caller: &Caller,
+        kind: BlobKind,
+        name: &str,
+        data: SecretBytes,
+        author: &str,
+    ) -> Result<Reply> {
+        self.write(caller, Intent::SetBlob { kind, name: name.to_owned(), data, author: author.to_owned() }).await
+    }
+
+    /// Checks the caller's role, and that every host's release knows stacks.
+    async fn check_stack_access(&self, caller: &Caller, stack: &str) -> Result<()> {
+        let manager = self.inner.manager()?;
+        let view = manager.view();
+        may_change_stack(&view, caller, stack).map_err(node_error)?;
+        if !view.is_migrated() {
+            // Only the leader knows the workers' releases. It refuses this empty batch, and names the older hosts.
+            manager.settle(Batch::new(now(), Vec::new()).needing_on_workers(Format::RESOURCES)).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces each archive that is too large for a config by an image.
+    async fn ship_large_files(&self, wish: &mut StackWish) -> Result<()> {
+        let mut shipped: BTreeMap<String, String> = BTreeMap::new();
+        for files in wish.services.values_mut().flat_map(|service| &mut service.files) {
+            let ArchiveWish::Bytes(archive) = &mut files.archive else { continue };
+            if fits_a_config(&archive.0) {
+                continue;
+            }
+            let id = match shipped.get(&files.name) {
+                Some(id) => id.clone(),
+                None => self.ship_archive(std::mem::take(&mut archive.0)).await.map_err(|error| {
+                    NodeError::Internal(format!("cannot store the files for {}: {error}", files.target))
+                })?,
+            };
+            shipped.insert(files.name.clone(), id.clone());
+            files.archive = ArchiveWish::Layer(id);
+        }
+        Ok(())
+    }
+
+    /// Applies the intent's batches to a scratch store, and has the leader's own code say what follows from them.
+    async fn plan(&self, caller: &Caller, stack: &str, intent: &Intent) -> Result<StackPlan> {
+        let manager = self.inner.manager()?;
+        let before = manager.view();
+        let mut scratch = Store::from(before.clone());
+        let mut facts = Facts { is_plan: true, ..Facts::default() };
+        let warnings = loop {
+            let view = scratch.view();
+            let admitted = self.decide(&manager, &view, caller, intent, &mut facts).await?;
+            scratch.apply(view.index() + 1, view.term(), &admitted.batch).map_err(NodeError::Store)?;
+            if !admitted.reply.is_partial {
+                break admitted.reply.warnings;
+            }
+        };
+        let basis = stack_basis(&before, stack);
+        let stack = stack.to_owned();
+        let preview = move || skep_control::preview::preview(&before, scratch.read(), &stack, now());
+        let plan = tokio::task::spawn_blocking(preview).await;
+        let plan = plan.map_err(|error| NodeError::Internal(format!("cannot make the plan: {error}")))?;
+        Ok(StackPlan { basis, warnings, ..plan })
+    }
+
+    pub(super) async fn look_up_images(
+        &self,
+        queries: BTreeMap<ImageQuery, Option<SecretBytes>>,
+    ) -> Vec<(ImageQuery, std::result::Result<FoundImage, String>)> {
+        let lookups = Vec::from_iter(queries.into_iter().map(|(query, credentials)| self.look_up(query, credentials)));
+        stream::iter(lookups).buffer_unordered(PARALLEL_LOOKUPS).collect().await
+    }
+
+    async fn look_up(
+        &self,
+        query: ImageQuery,
+        credentials: Option<SecretBytes>,
+    ) -> (ImageQuery, std::result::Result<FoundImage, String>) {
+        let asked = self.look_up_image(&query.image, registry_auth(credentials.as_ref()), query.is_on_nodes);
+        let found = match tokio::time::timeout(LOOKUP_TIMEOUT, asked).await {
+            Ok(Ok(found)) => Ok(FoundImage { digest: found.digest, volumes: found.volumes }),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("there was no answer within {} s", LOOKUP_TIMEOUT.as_secs())),
+        };
+        (query, found)
+    }
+}
