@@ -1,0 +1,112 @@
+//! Reads env files: those of a project into its variables, and those of a service into its environment and labels.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::files::Kind;
+use crate::problem::Problem;
+use crate::project::Role;
+use crate::reader::{Reader, Text};
+use crate::tree::{Node, Value};
+use crate::variables::{Values, Variables};
+use crate::{dotenv, path};
+
+/// Returns the path of `.env` in `directory` if it is there. Python projects often have a folder of that name.
+pub(crate) fn default_file(reader: &Reader, directory: &str) -> Option<Node> {
+    let path = path::join(directory, ".env");
+    reader
+        .kind(&path)
+        .filter(|kind| *kind != Kind::Folder)
+        .map(|_| Node { value: Value::Text(path), ..Node::default() })
+}
+
+/// Adds the variables of files below those that are set.
+pub(crate) fn add_to_variables(reader: &mut Reader, files: &[Node], variables: &mut Variables) -> Result<(), Problem> {
+    let values = read(reader, files, variables)?;
+    variables.add_defaults(values);
+    Ok(())
+}
+
+/// Returns the variables of files, of which the last one wins.
+pub(crate) fn read(reader: &mut Reader, files: &[Node], variables: &Variables) -> Result<Values, Problem> {
+    let mut values = Values::new();
+    for file in files {
+        let text = reader.read(file, Role::Variables)?;
+        dotenv::parse(reader, &text, &|name| variables.get(name), &mut values)?;
+    }
+    Ok(values)
+}
+
+/// Carries out `env_file` and `label_file` of every service.
+pub(crate) fn add_to_services(reader: &mut Reader, variables: &Variables, root: &mut Node) -> Result<(), Problem> {
+    let mut loader = Loader { reader, variables, texts: BTreeMap::new() };
+    for (_, service) in root.map_mut("services") {
+        if let Some(files) = service.remove("env_file") {
+            loader.add(service, "environment", &files)?;
+        }
+        if let Some(files) = service.get("label_file").cloned() {
+            loader.add(service, "labels", &files)?;
+        }
+    }
+    Ok(())
+}
+
+struct Loader<'a, 'r> {
+    reader: &'a mut Reader<'r>,
+    variables: &'a Variables<'a>,
+    /// Files by path. Many services share one, and it may be a pipe that can be read only once.
+    texts: BTreeMap<String, Rc<Text>>,
+}
+
+impl Loader<'_, '_> {
+    /// Adds the values of `files` to the mapping under `key`, in which the service's own values win.
+    fn add(&mut self, service: &mut Node, key: &str, files: &Node) -> Result<(), Problem> {
+        let mut own = service.remove(key).unwrap_or_else(|| files.empty_map());
+        let mut values = Values::new();
+        let mut last = files;
+        for file in files.items() {
+            let path = file.get("path").unwrap_or(file);
+            let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
+            if is_optional && self.reader.kind(&path::clean(&path.printed())).is_none() {
+                continue;
+            }
+            let text = self.text(path)?;
+            let parse = match file.get("format") {
+                None => dotenv::parse,
+                Some(format) if format.as_str() == Some("raw") => dotenv::parse_raw,
+                Some(format) => return Err(format.problem(format!("unknown format {}: use raw", format.shown()))),
+            };
+            if key == "environment" {
+                let lookup = |name: &str| self.variables.get(name).or_else(|| own.text(name).map(str::to_owned));
+                parse(self.reader, &text, &lookup, &mut values)?;
+            } else {
+                // A file of labels sees no variables, only the labels of the files before it.
+                let mut labels = Values::new();
+                parse(self.reader, &text, &|name| values.get(name).cloned(), &mut labels)?;
+                values.extend(labels);
+            }
+            last = path;
+        }
+        // With several files, values point at the key that names them all.
+        let at = if files.items().len() == 1 { &last.at } else { files.key_position() };
+        for (name, value) in values {
+            if own.get(&name).is_none() {
+                own.insert(&name, Node { is_private: true, ..Node::new(Value::Text(value), at) });
+            }
+        }
+        if own.entries().next().is_some() {
+            service.insert(key, own);
+        }
+        Ok(())
+    }
+
+    fn text(&mut self, path: &Node) -> Result<Rc<Text>, Problem> {
+        if let Some(text) = self.texts.get(&path.printed()) {
+            self.reader.spend(0, text.content.len(), &path.at)?;
+            return Ok(text.clone());
+        }
+        let text = Rc::new(self.reader.read(path, Role::Variables)?);
+        self.texts.insert(path.printed(), text.clone());
+        Ok(text)
+    }
+}

@@ -1,0 +1,55 @@
+//! The steps of a load, in their order.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use crate::files::Files;
+use crate::model::{self, Scope};
+use crate::options::Options;
+use crate::problem::{Position, Problem};
+use crate::project::{Project, with_excerpt};
+use crate::reader::Reader;
+use crate::tree::Node;
+use crate::variables::Variables;
+use crate::{consistency, discover, env_files, normalize, path, select};
+
+/// Loads a project as `docker compose config` does, and stops at the first error.
+pub fn load(files: &dyn Files, options: &Options) -> Result<Project, Problem> {
+    let working_directory = path::clean(&options.working_directory);
+    let mut reader = Reader::new(files, &working_directory);
+    run(&mut reader, options).map_err(|problem| with_excerpt(problem, &reader.sources))
+}
+
+/// Returns the variables of env files, as `--env-file` reads them. `paths` are absolute, and the last file wins.
+/// The variables of `files` are used where a value names them, and are not returned.
+pub fn load_variables(files: &dyn Files, paths: &[String]) -> Result<BTreeMap<String, String>, Problem> {
+    let paths: Vec<Node> = paths.iter().map(|path| Node { value: path.as_str().into(), ..Node::default() }).collect();
+    env_files::read(&mut Reader::new(files, "."), &paths, &Variables::new(files))
+}
+
+fn run(reader: &mut Reader, options: &Options) -> Result<Project, Problem> {
+    let mut variables = Variables::new(reader.files);
+    let found = discover::find(reader, options, &mut variables)?;
+    let documents = model::read_documents(reader, &found.files)?;
+    let name = discover::project_name(reader, options, &variables, &found.directory, &documents)?;
+    variables.project_name = Some(name.clone());
+
+    let first_file = found.files.first().map(|file| file.printed()).unwrap_or_default();
+    let scope = Scope { directory: &found.directory, variables: &variables, chain: &[&first_file] };
+    let mut root = model::build(reader, scope, documents)?;
+    if root.entries().next().is_none() {
+        let at = Position { file: reader.name_of(&first_file).into(), ..Position::default() };
+        return Err(Problem::at(&at, "the Compose file is empty: add services"));
+    }
+    normalize::normalize(reader, &variables, &name, &mut root)?;
+
+    let profiles = discover::profiles(options, &variables);
+    let disabled_services = select::by_profiles(&mut root, &profiles);
+    consistency::check(&root, &disabled_services)?;
+    env_files::add_to_services(reader, &variables, &mut root)?;
+    select::drop_unused_resources(&mut root);
+
+    let files = take(&mut reader.sources);
+    let warnings = take(&mut reader.warnings).into_iter().map(|warning| with_excerpt(warning, &files)).collect();
+    Ok(Project { name, directory: found.directory, root, profiles, disabled_services, files, warnings })
+}
