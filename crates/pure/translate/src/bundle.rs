@@ -1,0 +1,140 @@
+//! The bundle: everything that a deploy reads, as one value that a client sends to a manager.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde::{Deserialize, Serialize};
+use skep_compose::{Options, path};
+use skep_model::stack::wish::ArchiveWish;
+
+/// Limit of the contents of all files in a bundle. The manager holds them in memory.
+pub const MAX_BUNDLE_BYTES: usize = 96 << 20;
+/// Limit of the files, folders and links in a bundle.
+pub const MAX_BUNDLE_ENTRIES: usize = 50_000;
+/// Limit of a bundle as JSON, which has room for Base64 and the paths.
+pub const MAX_BUNDLE_JSON_BYTES: usize = 160 << 20;
+
+/// The folder of files that come from no disk.
+const DEFAULT_FOLDER: &str = "/skep-project";
+
+/// A Compose project with its files, variables and options. Only `Files` is needed.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Bundle {
+    /// Name of the stack.
+    pub name: String,
+    /// Absolute path of the folder in which the command ran. Relative paths begin there.
+    pub folder: String,
+    /// Files, folders and links by path. The folders above an entry need not be listed.
+    pub files: BTreeMap<String, BundleFile>,
+    /// The variables of the client's environment that the files use. Those of `.env` are in that file.
+    pub variables: BTreeMap<String, String>,
+    /// Paths of the Compose files, as with `-f`. Without any: `compose.yaml` and the other default names.
+    pub compose_files: Vec<String>,
+    /// Paths as with `--env-file`. Without any: `.env`.
+    pub env_files: Vec<String>,
+    /// Active profiles. When a revision is edited, null keeps its profiles.
+    pub profiles: Option<Vec<String>>,
+    /// Path as with `--project-directory`, or empty.
+    pub project_directory: String,
+    /// Nothing is built: a service with `build` runs its `image`, or else the image of its last build.
+    pub no_build: bool,
+    /// Ids of built images, as `sha256:…`, by the service's name in the Compose file.
+    pub images: BTreeMap<String, String>,
+    /// Mounted files that come from an earlier revision, by absolute path.
+    #[serde(skip)]
+    pub(crate) archives: BTreeMap<String, ArchiveWish>,
+}
+
+/// A file, folder or symbolic link. An entry without any field is an empty file.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct BundleFile {
+    /// Content of a file as text.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub text: String,
+    /// Content of a file in Base64, instead of `Text`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub base64: String,
+    /// Target of a symbolic link.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub link: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_folder: bool,
+    /// Permission bits. The default is 0644 for a file and 0755 for a folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<u32>,
+}
+
+/// Files and variables may hold passwords, so only their names are printed.
+impl std::fmt::Debug for Bundle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Bundle({:?}, files {:?}, variables {:?})", self.name, self.files.keys(), self.variables.keys())
+    }
+}
+
+impl Bundle {
+    /// Returns a bundle with one file, `compose.yaml`.
+    pub fn of_text(name: &str, compose: &str) -> Self {
+        let files = BTreeMap::from([("compose.yaml".to_owned(), BundleFile::of_bytes(compose.as_bytes()))]);
+        Self { name: name.to_owned(), files, ..Self::default() }
+    }
+
+    pub(crate) fn folder(&self) -> String {
+        if self.folder.is_empty() { DEFAULT_FOLDER.to_owned() } else { path::join("/", &self.folder) }
+    }
+
+    pub(crate) fn options(&self) -> Options {
+        let given = |text: &String| (!text.is_empty()).then(|| text.clone());
+        Options {
+            working_directory: self.folder(),
+            files: self.compose_files.clone(),
+            name: given(&self.name),
+            profiles: self.profiles.clone().unwrap_or_default(),
+            env_files: self.env_files.clone(),
+            project_directory: given(&self.project_directory),
+        }
+    }
+
+    /// Returns the absolute path of a key of `files`.
+    pub(crate) fn path_of(&self, key: &str) -> String {
+        if key == STANDARD_INPUT { key.to_owned() } else { path::join(&self.folder(), key) }
+    }
+
+    /// Returns the key in `files` of an absolute path.
+    pub(crate) fn key_of(&self, path: &str) -> String {
+        match path::inside(&self.folder(), path) {
+            Some("") => ".".to_owned(),
+            Some(STANDARD_INPUT) | None => path.to_owned(),
+            Some(relative) => relative.to_owned(),
+        }
+    }
+}
+
+/// The path that `-f -` reads.
+pub(crate) const STANDARD_INPUT: &str = "-";
+
+impl BundleFile {
+    /// Returns a file with this content. Control characters would take six bytes each in JSON, so they need Base64.
+    pub fn of_bytes(bytes: &[u8]) -> Self {
+        let is_plain = |text: &&str| !text.bytes().any(|byte| byte < b' ' && !byte.is_ascii_whitespace());
+        match std::str::from_utf8(bytes).ok().filter(is_plain) {
+            Some(text) => Self { text: text.to_owned(), ..Self::default() },
+            None => Self { base64: BASE64_STANDARD.encode(bytes), ..Self::default() },
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> Result<Vec<u8>, String> {
+        match (self.text.is_empty(), self.base64.is_empty()) {
+            (_, true) => Ok(self.text.clone().into_bytes()),
+            (true, false) => BASE64_STANDARD.decode(&self.base64).map_err(|_| "its content is not Base64".to_owned()),
+            (false, false) => Err("it has both Text and Base64".to_owned()),
+        }
+    }
+
+    /// Returns the length of the content without decoding it.
+    pub(crate) fn size(&self) -> usize {
+        self.text.len() + self.base64.trim_end_matches('=').len() * 3 / 4
+    }
+}

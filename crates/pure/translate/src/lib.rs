@@ -1,0 +1,90 @@
+//! Turns a Compose project into a stack: decides what each key means on several hosts, or refuses it with a way out.
+//!
+//! ```text
+//!   client:   files --collect--> Bundle        manager:   Bundle --translate--> StackWish
+//! ```
+//!
+//! Both run the same code, so the client reports errors at once, and the manager trusts no client. The crate knows
+//! nothing of the swarm's state. Files and variables reach it only through [`skep_compose::Files`].
+//!
+//! Read first: `stack.rs` has the order of the steps, `bundle.rs` the input, and `keys.rs` the keys that are refused.
+//! docs/reference/compose.md has the meaning of every key.
+#![forbid(unsafe_code)]
+
+mod blobs;
+mod build;
+mod bundle;
+mod container;
+mod homes;
+mod host;
+mod input;
+pub mod keys;
+mod lifecycle;
+mod local;
+mod mounts;
+mod names;
+mod networks;
+mod ports;
+mod reader;
+mod resources;
+mod source;
+mod stack;
+mod steps;
+mod template;
+mod unpacked;
+mod values;
+
+use std::time::Duration;
+
+use skep_compose::{Files, Problem};
+
+pub use crate::build::{Build, Context};
+pub use crate::bundle::{Bundle, BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, MAX_BUNDLE_JSON_BYTES};
+pub use crate::reader::Confinement;
+use crate::reader::Reader;
+pub use crate::source::hidden_files;
+pub use crate::stack::Translation;
+use crate::unpacked::Unpacked;
+
+/// The input of [`collect`] beside the files.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    pub options: skep_compose::Options,
+    /// `--no-build`: see [`Bundle::no_build`].
+    pub no_build: bool,
+    /// Set for files that are not the user's own, such as a checkout of git.
+    pub confinement: Option<Confinement>,
+}
+
+/// Loads and translates a project, and records all that was read.
+pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translation), Problem> {
+    let options = request.options.clone();
+    let mut bundle = Bundle {
+        name: options.name.unwrap_or_default(),
+        folder: options.working_directory,
+        compose_files: options.files,
+        env_files: options.env_files,
+        profiles: Some(options.profiles),
+        project_directory: options.project_directory.unwrap_or_default(),
+        no_build: request.no_build,
+        ..Bundle::default()
+    };
+    let reader = Reader::recording(files, request.confinement.as_ref());
+    let translation = stack::translate(&reader, &bundle, None)?;
+    bundle.name = translation.wish.name.clone();
+    bundle.variables = reader.variables();
+    bundle.files = reader.into_entries().into_iter().map(|(path, file)| (bundle.key_of(&path), file)).collect();
+    Ok((bundle, translation))
+}
+
+/// Loads and translates a bundle. `monitor` replaces the monitor period of every service.
+pub fn translate(bundle: &Bundle, monitor: Option<Duration>) -> Result<Translation, Problem> {
+    let files = Unpacked::new(bundle)?;
+    let mut translation = stack::translate(&Reader::new(&files), bundle, monitor)?;
+    for build in &translation.builds {
+        let message =
+            format!("the image of {} will be built; its tasks are replaced if that changes it", build.service);
+        translation.warnings.push(Problem::at(&build.at, message));
+    }
+    Ok(translation)
+}

@@ -1,0 +1,177 @@
+//! The keys that decide when tasks start and are replaced: mode, restart, dependencies, and the order of updates.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_compose::Node;
+use skep_model::network::HOST;
+use skep_model::service::{FailureAction, Mode, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use skep_model::stack::{Condition, Gate};
+use skep_model::task::{RestartCondition, RestartPolicy};
+
+use crate::input::{Input, Result, Service};
+use crate::values::{given, scalar};
+use crate::{homes, names};
+
+const COMPLETED: &str = "service_completed_successfully";
+
+/// Returns the services whose completion another service awaits. They are migrations.
+pub(crate) fn awaited<'a>(input: &Input<'a>) -> BTreeSet<&'a str> {
+    let dependencies = input.project.services().flat_map(|(_, service)| service.map("depends_on"));
+    dependencies.filter(|(_, dependency)| dependency.text("condition") == Some(COMPLETED)).map(|(key, _)| key).collect()
+}
+
+pub(crate) fn translate(input: &Input<'_>, service: &mut Service<'_>, is_migration: bool) -> Result<()> {
+    let (node, wish) = (service.node, &mut service.wish);
+    wish.spec.mode = mode(input, node, is_migration)?;
+    let mut restart = restart(input, node)?;
+    if is_migration {
+        let written = node.find(&["deploy", "restart_policy"]).or(given(node, "restart"));
+        if let Some(written) = written.filter(|_| restart.condition != RestartCondition::None) {
+            let reason = "another service waits for it to complete, so it runs once and is not restarted";
+            input.warn(written, format!("the restart policy of {} has no effect: {reason}", service.key));
+        }
+        restart = never_restarted();
+    }
+    wish.spec.task.restart = Some(restart);
+    for (key, dependency) in node.map("depends_on") {
+        // An optional dependency may be in an inactive profile. Compose waits for no service without replicas.
+        let Some(other) = input.project.root.find(&["services", key]) else { continue };
+        if replicas(input, other)? == Some(0) {
+            continue;
+        }
+        let condition = match dependency.text("condition") {
+            Some("service_healthy") => Condition::Healthy,
+            Some(COMPLETED) => Condition::Completed,
+            _ => Condition::Started,
+        };
+        wish.gates.push(Gate {
+            service: names::scoped(input.stack(), key),
+            condition,
+            restarts: dependency.flag("restart"),
+        });
+    }
+    Ok(())
+}
+
+pub(crate) fn never_restarted() -> RestartPolicy {
+    RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() }
+}
+
+fn replicas(input: &Input<'_>, node: &Node) -> Result<Option<u64>> {
+    let of_deploy = node.get("deploy").map(|deploy| input.count(deploy, "replicas")).transpose()?.flatten();
+    Ok(of_deploy.or(input.count(node, "scale")?))
+}
+
+/// `restart: no` alone makes no job: nothing tells a program that ends from a server, and a deploy waits for a job.
+fn mode(input: &Input<'_>, node: &Node, is_migration: bool) -> Result<Mode> {
+    const MODES: [&str; 4] = ["replicated", "replicated-job", "global", "global-job"];
+    let deploy = node.get("deploy").unwrap_or(node);
+    let word = input.word(deploy, "mode", &MODES)?.map_or("", |index| MODES[index]);
+    let is_job = is_migration || word.ends_with("-job");
+    let count = replicas(input, node)?;
+    if word.starts_with("global") {
+        if count.is_some() {
+            return Err(input.refuse_key(deploy, "a global service has one task on each node: remove its replicas"));
+        }
+        return Ok(if is_job { Mode::GlobalJob } else { Mode::Global });
+    }
+    let replicas = count.unwrap_or(1);
+    Ok(if is_job {
+        Mode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas }
+    } else {
+        Mode::Replicated { replicas }
+    })
+}
+
+fn restart(input: &Input<'_>, node: &Node) -> Result<RestartPolicy> {
+    if let Some(policy) = node.find(&["deploy", "restart_policy"]) {
+        let condition =
+            match input.word(policy, "condition", &["none", "no", "on-failure", "any", "always", "unless-stopped"])? {
+                Some(0 | 1) => RestartCondition::None,
+                Some(2) => RestartCondition::OnFailure,
+                Some(_) | None => RestartCondition::Any,
+            };
+        let window = input.duration(policy, "window")?;
+        return Ok(RestartPolicy {
+            condition,
+            delay: input.duration(policy, "delay")?,
+            max_attempts: input.count(policy, "max_attempts")?.unwrap_or(0),
+            window: window.unwrap_or(Duration::ZERO),
+            has_zero_window: window == Some(Duration::ZERO),
+        });
+    }
+    let on_failure = RestartPolicy { condition: RestartCondition::OnFailure, ..RestartPolicy::default() };
+    let Some(value) = given(node, "restart") else { return Ok(on_failure) };
+    let text = scalar(value);
+    match (text.as_str(), text.strip_prefix("on-failure:").map(str::parse)) {
+        ("no", _) => Ok(never_restarted()),
+        ("always" | "unless-stopped", _) => Ok(RestartPolicy::default()),
+        ("on-failure", _) => Ok(on_failure),
+        (_, Some(Ok(max_attempts))) => Ok(RestartPolicy { max_attempts, ..on_failure }),
+        _ => {
+            let known = "no, always, unless-stopped, on-failure or on-failure:COUNT";
+            Err(input.refuse(value, format!("restart cannot be {}: use {known}", value.shown())))
+        }
+    }
+}
+
+/// Sets how updates and rollbacks proceed. It needs the service's mounts, ports and networks.
+pub(crate) fn set_updates(input: &Input<'_>, service: &mut Service<'_>, monitor: Option<Duration>) -> Result<()> {
+    let wish = &mut service.wish;
+    let [update, rollback] = ["update_config", "rollback_config"].map(|key| service.node.find(&["deploy", key]));
+    if wish.spec.mode.is_job() {
+        if let Some(section) = update.or(rollback) {
+            input.warn(
+                section,
+                format!("{} is a job, so its update_config and rollback_config have no effect", service.key),
+            );
+        }
+        return Ok(());
+    }
+    let order = if can_run_twice(&wish.spec) { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
+    let update_config = update_config(input, update, order, monitor)?;
+    // A file that asks for stop-first has a reason that holds for a rollback, too.
+    wish.spec.rollback = Some(self::update_config(input, rollback, update_config.order, monitor)?);
+    wish.spec.update = Some(update_config);
+    wish.has_own_order = update.is_some_and(|section| given(section, "order").is_some());
+    Ok(())
+}
+
+/// Whether a new task can run beside the one that it replaces.
+fn can_run_twice(spec: &ServiceSpec) -> bool {
+    let container = &spec.task.container;
+    let has_host_port =
+        spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).any(|port| port.mode == PublishMode::Host);
+    let has_own_address = spec.networks().iter().any(|network| network.address.is_some() || network.target == HOST);
+    let is_exclusive = container.extras.as_ref().is_some_and(|extras| {
+        let has_devices = !extras.devices.is_empty() || !extras.device_requests.is_empty();
+        has_devices || !extras.container_name.is_empty() || !extras.mac_address.is_empty()
+    });
+    let may_lack_room = spec.task.placement.as_ref().is_some_and(|placement| placement.max_replicas > 0);
+    !(container.mounts.iter().any(homes::writes_data)
+        || has_host_port
+        || has_own_address
+        || is_exclusive
+        || may_lack_room)
+}
+
+fn update_config(
+    input: &Input<'_>,
+    section: Option<&Node>,
+    order: UpdateOrder,
+    monitor: Option<Duration>,
+) -> Result<UpdateConfig> {
+    let Some(section) = section else { return Ok(UpdateConfig { order, monitor, ..UpdateConfig::default() }) };
+    const ACTIONS: [FailureAction; 3] = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
+    const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
+    Ok(UpdateConfig {
+        parallelism: input.count(section, "parallelism")?.unwrap_or(1),
+        delay: input.duration(section, "delay")?.unwrap_or(Duration::ZERO),
+        failure_action: ACTIONS
+            [input.word(section, "failure_action", &["pause", "continue", "rollback"])?.unwrap_or(0)],
+        monitor: monitor.or(input.duration(section, "monitor")?),
+        max_failure_ratio: section.get("max_failure_ratio").and_then(Node::as_float).unwrap_or(0.0) as f32,
+        order: input.word(section, "order", &["stop-first", "start-first"])?.map_or(order, |index| ORDERS[index]),
+    })
+}

@@ -1,0 +1,117 @@
+//! The key `volumes` of a service: named and anonymous volumes, folders of the host, and tmpfs.
+
+use std::collections::BTreeMap;
+
+use skep_compose::Node;
+use skep_model::extras::volumes::anonymous;
+use skep_model::names::is_volume_name;
+use skep_model::task::{BindOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
+
+use crate::input::{Input, Result, Service};
+use crate::local::{self, LocalFiles};
+use crate::template::{escape, has_action};
+use crate::values::{given, int, scalar, string, string_map};
+
+pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut Service<'_>) -> Result<()> {
+    for item in service.node.list("volumes") {
+        let target = string(item, "target");
+        if !target.starts_with('/') {
+            return Err(
+                input.refuse(item, "the path in the container must be absolute; a volume's name needs two letters")
+            );
+        }
+        let base = Mount {
+            target: escape(&target),
+            read_only: item.flag("read_only"),
+            consistency: string(item, "consistency"),
+            ..Mount::default()
+        };
+        let mount = match input.word(item, "type", &["volume", "bind", "tmpfs"])? {
+            Some(1) if local::source(input, item).is_some() => {
+                local.mount(input, item, service)?;
+                continue;
+            }
+            Some(1) => bind(input, item, base)?,
+            Some(2) => Mount { kind: MountKind::Tmpfs, tmpfs: item.get("tmpfs").map(tmpfs), ..base },
+            Some(_) | None => volume(input, item, &service.wish.spec.name, base)?,
+        };
+        service.wish.spec.task.container.mounts.push(mount);
+    }
+    Ok(())
+}
+
+fn tmpfs(options: &Node) -> TmpfsOptions {
+    let mode = options.get("mode").and_then(Node::as_mode).unwrap_or(0);
+    TmpfsOptions { size_bytes: int(options, "size"), mode, options: Vec::new() }
+}
+
+/// Whether a missing source is made, as it is for the short form.
+pub(crate) fn creates_source(item: &Node) -> bool {
+    item.get("bind").is_some_and(|bind| bind.get("create_host_path").and_then(Node::as_bool) != Some(false))
+}
+
+fn bind(input: &Input<'_>, item: &Node, base: Mount) -> Result<Mount> {
+    const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
+    let source = string(item, "source");
+    if !source.starts_with('/') {
+        return Err(
+            input.refuse(item, "the path on the host must begin with / or ./, and a volume's name needs two letters")
+        );
+    }
+    let is_socket = source.ends_with(".sock") || source.ends_with(".socket");
+    if source.ends_with("/docker.sock") {
+        input.warn(item, "docker.sock shows only the containers of the node on which the task runs");
+    }
+    let absent = Node::default();
+    let options = item.get("bind").unwrap_or(&absent);
+    let recursion = options.text("recursive");
+    let options = BindOptions {
+        propagation: PROPAGATIONS[input.word(options, "propagation", &PROPAGATIONS)?.unwrap_or(0)].to_owned(),
+        non_recursive: recursion == Some("disabled"),
+        // A folder in the place of a socket would keep its server from starting.
+        create_mountpoint: creates_source(item) && !is_socket,
+        read_only_non_recursive: recursion == Some("writable"),
+        read_only_force_recursive: recursion == Some("readonly"),
+    };
+    Ok(Mount { kind: MountKind::Bind, source: escape(&source), bind: Some(options), ..base })
+}
+
+fn volume(input: &Input<'_>, item: &Node, service: &str, base: Mount) -> Result<Mount> {
+    let (source, mut options) = match given(item, "source") {
+        Some(key) => named_volume(input, key)?,
+        None => {
+            let mount = anonymous(input.stack(), service, &string(item, "target"));
+            (mount.source, mount.volume.unwrap_or_default())
+        }
+    };
+    if let Some(own) = item.get("volume") {
+        options.no_copy = own.flag("nocopy");
+        options.subpath = string(own, "subpath");
+        for (key, value) in escaped(string_map(own, "labels")) {
+            options.labels.entry(key).or_insert(value);
+        }
+    }
+    Ok(Mount { kind: MountKind::Volume, source, volume: Some(options), ..base })
+}
+
+fn named_volume(input: &Input<'_>, key: &Node) -> Result<(String, VolumeOptions)> {
+    let definition = input.project.root.find(&["volumes", &scalar(key)]);
+    let definition = definition.ok_or_else(|| input.refuse(key, "this volume is not defined under `volumes`"))?;
+    let name = escape(&string(definition, "name"));
+    if !is_volume_name(&name) && !has_action(&name) {
+        let rule = "the name of a volume has 2 to 255 letters, digits, `_`, `.` and `-`: change it";
+        return Err(input.refuse(definition.get("name").unwrap_or(key), rule));
+    }
+    if definition.flag("external") {
+        return Ok((name, VolumeOptions::default()));
+    }
+    let (driver, driver_options) =
+        (escape(&string(definition, "driver")), escaped(string_map(definition, "driver_opts")));
+    let driver = (!driver.is_empty() || !driver_options.is_empty()).then_some((driver, driver_options));
+    Ok((name, VolumeOptions { labels: escaped(input.labels(definition)), driver, ..VolumeOptions::default() }))
+}
+
+fn escaped(mut values: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    values.values_mut().for_each(|value| *value = escape(value));
+    values
+}

@@ -1,0 +1,205 @@
+//! The [`Source`] of a revision, from which it can be edited and deployed again without the client's folder.
+//!
+//! Its private part has the options, variables and env files. Secrets, configs and mounted files are in the revision
+//! already, so it only says where.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use skep_compose::{Files, Problem, Project, Role, limits, path};
+use skep_model::secret::SecretBytes;
+use skep_model::shipped::{Archive, Entry, FileTree};
+use skep_model::stack::wish::ArchiveWish;
+use skep_model::stack::{Revision, Source};
+use skep_model::{ConfigId, SecretId};
+
+use crate::bundle::{Bundle, BundleFile};
+use crate::reader::Reader;
+
+/// [`Source::private`], as JSON. It is stored, so a field is never renamed.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Private {
+    /// Without the Compose files and the files in `kept`.
+    bundle: Bundle,
+    kept: Vec<Kept>,
+}
+
+/// A file or folder that the translation read.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Kept {
+    /// Absolute path.
+    pub(crate) path: String,
+    pub(crate) place: Place,
+    /// Name of the secret or config, or of the service that has the mount.
+    pub(crate) name: String,
+    /// Path of the mount in the container.
+    pub(crate) target: String,
+    pub(crate) mode: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Place {
+    /// In the private bundle.
+    Source,
+    Secret,
+    Config,
+    Mount,
+    /// A mounted path that did not exist.
+    Nowhere,
+}
+
+impl Kept {
+    pub(crate) fn new(path: &str, place: Place) -> Self {
+        Self { path: path.to_owned(), place, name: String::new(), target: String::new(), mode: 0o644 }
+    }
+}
+
+pub(crate) fn encode(
+    project: &Project,
+    reader: &Reader<'_>,
+    given: &Bundle,
+    mut kept: Vec<Kept>,
+) -> Result<Source, Problem> {
+    let mut bundle = Bundle {
+        name: project.name.clone(),
+        folder: given.folder.clone(),
+        variables: reader.variables(),
+        compose_files: given.compose_files.clone(),
+        env_files: given.env_files.clone(),
+        project_directory: given.project_directory.clone(),
+        no_build: given.no_build,
+        images: given.images.clone(),
+        ..Bundle::default()
+    };
+    kept.sort_by(|a, b| b.path.cmp(&a.path));
+    kept.dedup_by(|a, b| a.path == b.path && a.place == b.place);
+    let env_files = project.files.iter().filter(|file| file.role == Role::Variables).map(|file| &file.path);
+    for path in env_files.chain(kept.iter().filter(|file| file.place == Place::Source).map(|file| &file.path)) {
+        let bytes = reader.read(path, limits::FILE_BYTES);
+        let bytes = bytes.map_err(|error| Problem::new(format!("cannot read {path} again: {error}")))?;
+        bundle.files.insert(bundle.key_of(path), BundleFile::of_bytes(&bytes));
+    }
+    let compose_files = project.files.iter().filter(|file| file.role == Role::Compose);
+    let files = compose_files.map(|file| (bundle.key_of(&file.path), file.text.clone())).collect();
+    let private = serde_json::to_vec(&Private { bundle, kept }).map_err(|error| Problem::new(error.to_string()))?;
+    Ok(Source { files, profiles: project.profiles.clone(), private: SecretBytes(private) })
+}
+
+/// A revision that `docker stack deploy` left has no source, which counts as an empty one.
+fn decode(source: &Source) -> Result<Private, Problem> {
+    if source.private.0.is_empty() {
+        return Ok(Private::default());
+    }
+    // The parser's own message could quote a password.
+    let damaged =
+        |_| Problem::new("the revision's files are of a newer release of skep: deploy from the project's folder");
+    serde_json::from_slice(&source.private.0).map_err(damaged)
+}
+
+/// Returns the paths of a revision's files that are not shown: env files, secrets, configs and mounted files.
+pub fn hidden_files(source: &Source) -> Vec<String> {
+    let Private { bundle, kept } = decode(source).unwrap_or_default();
+    let kept = kept.iter().filter(|file| file.place != Place::Nowhere).map(|file| bundle.key_of(&file.path));
+    let mut paths: Vec<String> = kept.chain(bundle.files.keys().cloned()).collect();
+    paths.sort();
+    paths.dedup();
+    paths
+}
+
+impl Bundle {
+    /// Adds all files, variables, options and built images of a revision that this bundle does not have itself.
+    /// `secret` and `config` return the data of an object.
+    pub fn complete_from(
+        &mut self,
+        revision: &Revision,
+        secret: &dyn Fn(&SecretId) -> Option<SecretBytes>,
+        config: &dyn Fn(&ConfigId) -> Option<SecretBytes>,
+    ) -> Result<(), Problem> {
+        let Private { bundle: base, kept } = decode(&revision.source)?;
+        self.take_options(&base);
+        self.profiles.get_or_insert_with(|| revision.source.profiles.clone());
+        let containers = || revision.content.services.values().map(|service| &service.spec.task.container);
+        // Inner paths come first, because the tree of an outer one has only empty folders in their place.
+        for file in &kept {
+            let key = self.key_of(&file.path);
+            if self.files.contains_key(&key) {
+                continue;
+            }
+            let lost = || Problem::new(format!("revision {} no longer has {key}: upload it again", revision.number));
+            let data = match file.place {
+                Place::Source | Place::Nowhere => continue,
+                Place::Secret => {
+                    let mut used = containers().flat_map(|container| &container.secrets);
+                    used.find(|used| used.secret_name == file.name).and_then(|used| secret(&used.secret_id))
+                }
+                Place::Config => {
+                    let mut used = containers().flat_map(|container| &container.configs);
+                    used.find(|used| used.config_name == file.name).and_then(|used| config(&used.config_id))
+                }
+                Place::Mount => {
+                    let service = revision.content.services.get(&file.name).ok_or_else(lost)?;
+                    let mut shipped = service.spec.task.container.shipped.iter();
+                    match &shipped.find(|files| files.target == file.target).ok_or_else(lost)?.archive {
+                        Archive::Image(id) => {
+                            _ = self.archives.insert(file.path.clone(), ArchiveWish::Layer(id.clone()))
+                        }
+                        Archive::Config { id, .. } => {
+                            let tree = config(id).and_then(|data| FileTree::decode(&data.0).ok()).ok_or_else(lost)?;
+                            self.add_tree(&file.path, &tree, &kept);
+                        }
+                    }
+                    continue;
+                }
+            };
+            let content = BundleFile::of_bytes(&data.ok_or_else(lost)?.0);
+            self.files.insert(key, BundleFile { mode: Some(file.mode), ..content });
+        }
+        let texts =
+            revision.source.files.iter().map(|(key, text)| (key.clone(), BundleFile::of_bytes(text.as_bytes())));
+        for (key, file) in texts.chain(base.files) {
+            self.files.entry(key).or_insert(file);
+        }
+        Ok(())
+    }
+
+    fn take_options(&mut self, base: &Self) {
+        for (own, old) in [
+            (&mut self.name, &base.name),
+            (&mut self.folder, &base.folder),
+            (&mut self.project_directory, &base.project_directory),
+        ] {
+            if own.is_empty() {
+                own.clone_from(old);
+            }
+        }
+        for (own, old) in [(&mut self.compose_files, &base.compose_files), (&mut self.env_files, &base.env_files)] {
+            if own.is_empty() {
+                own.clone_from(old);
+            }
+        }
+        for (own, old) in [(&mut self.variables, &base.variables), (&mut self.images, &base.images)] {
+            let given: BTreeMap<String, String> = std::mem::replace(own, old.clone());
+            own.extend(given);
+        }
+        self.no_build |= base.no_build;
+    }
+
+    /// Adds the entries of a mounted tree, but not the mount points that it has for paths that did not exist.
+    fn add_tree(&mut self, root: &str, tree: &FileTree, kept: &[Kept]) {
+        let absent: Vec<&Kept> = kept.iter().filter(|file| file.place == Place::Nowhere).collect();
+        for (relative, entry) in tree.entries() {
+            let path = path::join(root, relative);
+            if absent.iter().any(|file| path::inside(&file.path, &path).is_some()) {
+                continue;
+            }
+            let file = match entry {
+                Entry::File { mode, data } => BundleFile { mode: Some(*mode), ..BundleFile::of_bytes(data) },
+                Entry::Folder { mode } => BundleFile { mode: Some(*mode), is_folder: true, ..BundleFile::default() },
+                Entry::Link { target } => BundleFile { link: target.clone(), ..BundleFile::default() },
+            };
+            let key = self.key_of(&path);
+            self.files.entry(key).or_insert(file);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The order of the steps from a project to a stack.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_compose::{Node, Problem};
+use skep_model::stack::MAX_SERVICES;
+use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::validate;
+
+use crate::build::{self, Build};
+use crate::bundle::Bundle;
+use crate::input::{Input, Result, Service};
+use crate::local::LocalFiles;
+use crate::reader::Reader;
+use crate::values::scalar;
+use crate::{blobs, container, homes, host, keys, lifecycle, mounts, names, networks, ports, resources, source, steps};
+
+/// Shorter values of variables are not hidden in the model's messages, in which they would match by chance.
+const SHORTEST_HIDDEN: usize = 4;
+
+/// A project as a stack.
+#[derive(Clone, Debug)]
+pub struct Translation {
+    pub wish: StackWish,
+    /// Builds whose images are not in [`Bundle::images`] yet. Each comes after those that it needs.
+    pub builds: Vec<Build>,
+    /// Names of the Compose files and env files that were read, in that order.
+    pub files: Vec<String>,
+    /// Warnings of the load and of the translation.
+    pub warnings: Vec<Problem>,
+}
+
+impl Translation {
+    /// Refuses a stack whose images are not built yet. Such a stack can be planned, but not deployed.
+    pub fn require_images(&self) -> Result<()> {
+        let Some(build) = self.builds.first() else { return Ok(()) };
+        let message = format!(
+            "the image of {} is not built: deploy with `skep deploy` or from git, or replace `build` by an `image`",
+            build.service
+        );
+        Err(Problem::at(&build.at, message))
+    }
+}
+
+pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Duration>) -> Result<Translation> {
+    let project = skep_compose::load(reader, &bundle.options())?;
+    let warnings = RefCell::new(project.warnings.clone());
+    let input = Input { project: &project, reader, bundle, warnings, kept: RefCell::default() };
+    check_project(&input)?;
+    keys::check(&input)?;
+
+    let mut wish = StackWish { name: project.name.clone(), ..StackWish::default() };
+    let mut services = services(&input, &mut wish)?;
+    let images = build::assign_images(&input, &mut services)?;
+    networks::add_links(&input, &mut services)?;
+    wish.networks = networks::of_stack(&input, &services)?;
+    ports::publish(&input, &mut services)?;
+    steps::add(&input, &images, &mut services)?;
+    homes::assign(&input, &mut services)?;
+    for mut service in services {
+        lifecycle::set_updates(&input, &mut service, monitor)?;
+        check_service(&input, &service)?;
+        let name = service.wish.spec.name.clone();
+        if wish.services.insert(name.clone(), service.wish).is_some() {
+            return Err(input.refuse_key(service.node, format!("two services would be named {name}: rename one")));
+        }
+    }
+    wish.source = source::encode(&project, reader, bundle, input.kept.take())?;
+    let files = project.files.iter().map(|file| file.name.clone()).collect();
+    Ok(Translation { wish, builds: images.builds, files, warnings: input.warnings.take() })
+}
+
+fn check_project(input: &Input<'_>) -> Result<()> {
+    let root = &input.project.root;
+    let place = root.get("services").unwrap_or(root);
+    match input.project.services().count() {
+        0 if input.project.disabled_services.is_empty() => Err(input.refuse_key(place, "the project has no services")),
+        0 => Err(input.refuse_key(place, "no service is in an active profile: choose one with --profile")),
+        1..=MAX_SERVICES => Ok(()),
+        _ => Err(input.refuse_key(place, format!("a stack may have {MAX_SERVICES} services: split the project"))),
+    }
+}
+
+/// Translates the keys that concern only their own service. Adds the secrets and configs that they use to `stack`.
+fn services<'a>(input: &Input<'a>, stack: &mut StackWish) -> Result<Vec<Service<'a>>> {
+    let local = LocalFiles::read(input)?;
+    let awaited = lifecycle::awaited(input);
+    let mut services = Vec::new();
+    for (key, node) in input.project.services() {
+        let mut service = Service { key, node, wish: ServiceWish::default() };
+        service.wish.spec.name = names::scoped(input.stack(), key);
+        container::translate(input, &mut service)?;
+        host::translate(input, &mut service)?;
+        resources::translate(input, &mut service)?;
+        lifecycle::translate(input, &mut service, awaited.contains(key))?;
+        networks::attach(input, &mut service)?;
+        mounts::translate(input, &local, &mut service)?;
+        blobs::translate(input, &mut service, stack)?;
+        services.push(service);
+    }
+    Ok(services)
+}
+
+/// Runs the checks of the swarm's API here, where a refusal can have a place: the key that it names, else the service.
+fn check_service(input: &Input<'_>, service: &Service<'_>) -> Result<()> {
+    let spec = &service.wish.spec;
+    let Err(invalid) = validate::service(spec) else { return Ok(()) };
+    let words: Vec<&str> = invalid.0.split([' ', ':', ',']).collect();
+    let keys: BTreeMap<&str, &Node> = service.node.entries().collect();
+    let place = words.iter().find_map(|word| keys.get(word).copied()).unwrap_or(service.node);
+    let mut message = invalid.0.clone();
+    hide_variables(service.node, &mut message);
+    Err(input.refuse_key(place, format!("{}: {message}", service.key)))
+}
+
+fn hide_variables(node: &Node, message: &mut String) {
+    let value = scalar(node);
+    if node.is_private && value.len() >= SHORTEST_HIDDEN {
+        *message = message.replace(&value, skep_model::stack::plan::HIDDEN);
+    }
+    for inner in node.items().iter().chain(node.entries().map(|(_, entry)| entry)) {
+        hide_variables(inner, message);
+    }
+}
