@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
 use skep_model::proxy::ProxySettings;
+use skep_model::resource::Resource;
 use skep_model::settings::Settings;
+use skep_model::stack::{Phase, Stack};
 use skep_model::volume::Volume;
 use skep_store::{Event, Object};
 
@@ -67,8 +69,10 @@ impl Dirty {
                     self.world = true;
                 }
             }
-            Object::Resource(..) => {
+            Object::Resource(old, new) => {
                 self.resources = true;
+                // A migration may begin only in one phase of a deploy.
+                self.everything |= changes_phase(old.as_deref(), new.as_deref());
                 // Tasks of any service may have waited for the volume's move.
                 self.everything |= event.is_about::<Volume>();
                 // Routes decide which networks hosts join, and the settings have the failover delay.
@@ -87,4 +91,11 @@ impl Dirty {
     pub fn take(&mut self) -> Self {
         std::mem::take(self)
     }
+}
+
+fn changes_phase(old: Option<&Resource>, new: Option<&Resource>) -> bool {
+    fn phase(resource: Option<&Resource>) -> Option<&Phase> {
+        Some(&resource?.of_kind::<Stack>()?.status.rollout.as_ref()?.phase)
+    }
+    phase(old) != phase(new)
 }

@@ -12,7 +12,7 @@
 //! where the last one stopped.
 //!
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
-//! [`volumes`] (data).
+//! [`volumes`] (data), [`stacks`] (deploys).
 #![forbid(unsafe_code)]
 
 mod claim;
@@ -34,9 +34,12 @@ pub mod certificates;
 pub mod dispatch;
 pub mod doctor;
 mod explain;
+pub mod following;
 pub mod membership;
+pub mod preview;
 pub mod routing;
 pub mod sharing;
+pub mod stacks;
 pub mod volumes;
 
 #[cfg(test)]

@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 use skep_model::resource::{Resource, ResourceKey};
 use skep_model::task::TaskState;
 use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH, TaskId, Timestamp};
-use skep_store::{Batch, Change, Store, View};
+use skep_store::{Batch, Change, Refused, Store, View};
+
+/// See [`Plan::reserve`].
+pub(crate) struct Place(usize);
 
 pub(crate) struct Plan {
     scratch: Store,
@@ -65,18 +68,36 @@ impl Plan {
 
     /// Plans a change. Returns false, and leaves it out, if it cannot be applied.
     pub(crate) fn push(&mut self, change: Change) -> bool {
-        let batch = Batch::new(self.now, vec![change]);
-        let index = self.scratch.read().index();
-        // The index stays the same, because versions mean nothing within a plan.
-        match self.scratch.apply(index, 0, &batch) {
-            Ok(events) if events.is_empty() => return true,
-            Ok(_) => {}
-            Err(_) => return false,
-        }
-        if let Some(change) = batch.changes.into_iter().next() {
+        self.try_push(change).is_ok()
+    }
+
+    /// Plans a change, or returns why it cannot be applied.
+    pub(crate) fn try_push(&mut self, change: Change) -> Result<(), Refused> {
+        if let Some(change) = self.apply(change)? {
             self.record(change);
         }
-        true
+        Ok(())
+    }
+
+    /// Keeps a place in the order of the changes, for one that is known only after those that follow it.
+    pub(crate) fn reserve(&mut self) -> Place {
+        self.changes.push(None);
+        Place(self.changes.len() - 1)
+    }
+
+    /// Plans a change in a reserved place. No later change may depend on it or concern the same object.
+    pub(crate) fn fill(&mut self, place: Place, change: Change) {
+        if let (Ok(change), Some(slot)) = (self.apply(change), self.changes.get_mut(place.0)) {
+            *slot = change;
+        }
+    }
+
+    /// Applies a change to the scratch store. Returns it if it has an effect.
+    fn apply(&mut self, change: Change) -> Result<Option<Change>, Refused> {
+        let batch = Batch::new(self.now, vec![change]);
+        // The index stays the same, because versions mean nothing within a plan.
+        let events = self.scratch.apply(self.view().index(), 0, &batch)?;
+        Ok(batch.changes.into_iter().next().filter(|_| !events.is_empty()))
     }
 
     /// Plans the last changes and returns the whole decision. `changes` must be valid for the current view, and each

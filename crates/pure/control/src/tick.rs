@@ -6,7 +6,7 @@ use skep_store::View;
 use crate::ctx::{Ctx, Decision};
 use crate::dirty::Dirty;
 use crate::plan::Plan;
-use crate::{allocate, orchestrate, resources, schedule, volumes};
+use crate::{allocate, orchestrate, resources, schedule, stacks, volumes};
 
 /// Decides what is due. An empty decision means that nothing has to be done before `wake_at`, or before something is
 /// marked again.
@@ -29,6 +29,12 @@ pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
     volumes::register(&mut plan, dirty, ctx.ids);
     allocate::tasks(&mut plan);
     let placed = schedule::assign(plan.view(), plan.now());
-    let wake_at = plan.wake_at();
-    Decision { changes: plan.conclude(placed), wake_at }
+    // Stacks are planned apart and come last: a service's new spec gets its version from the log, so no task can be
+    // made from it in the same decision.
+    let mut deploys = Plan::new(view, ctx.now, ctx.steady_since);
+    stacks::reconcile(&mut deploys, dirty, ctx.ids);
+    let wake_at = plan.wake_at().into_iter().chain(deploys.wake_at()).min();
+    let mut changes = plan.conclude(placed);
+    changes.extend(deploys.conclude(Vec::new()));
+    Decision { changes, wake_at }
 }

@@ -85,12 +85,18 @@ pub(crate) type Addition = (&'static str, Needs);
 pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
     let additions = [
         ("Batch.worker_format", Needs::of_managers(Format(2))),
+        ("Blob.version", Needs::of_managers(Format(2))),
         ("Change::Delete", Needs::of_managers(Format(2))),
         ("Change::Migrate", Needs::of_managers(Format(2))),
         ("Change::Put", Needs::of_managers(Format(2))),
+        ("ContainerSpec.extras", Needs::of_all(Format(2))),
+        ("ContainerSpec.shipped", Needs::of_all(Format(2))),
         ("Contents.migrated", Needs::of_managers(Format(2))),
         ("Contents.resources", Needs::of_managers(Format(2))),
         ("Contents.worker_format", Needs::of_managers(Format(2))),
+        ("NetworkAttachmentConfig.address", Needs::of_all(Format(2))),
+        ("NodeDescription.inventory", Needs::of_managers(Format(2))),
+        ("PortConfig.host_ip", Needs::of_all(Format(2))),
         ("RestartPolicy.has_zero_window", Needs::of_managers(Format(2))),
         ("ServiceSpec.rollback_chosen_by", Needs::of_managers(Format(2))),
     ];

@@ -7,12 +7,12 @@ use skep_store::SlotKey;
 
 use super::slot::slots;
 use super::{ServiceReconciler, TaskStart, may_keep};
-use crate::fit::fits_statically;
+use crate::fit::fits_service;
 
 impl ServiceReconciler<'_> {
     pub(super) fn global(&mut self, service: &Service) {
         let slots = slots(self.plan.view(), &service.id);
-        let fits_on = fits_statically(&service.spec.task);
+        let fits_on = fits_service(&service.spec);
         let nodes: Vec<_> = self.plan.view().nodes().cloned().collect();
         for node in &nodes {
             let key = SlotKey::Node(node.id.clone());

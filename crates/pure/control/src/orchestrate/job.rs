@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 
 use skep_model::service::Service;
 use skep_model::task::TaskState;
-use skep_store::SlotKey;
+use skep_store::{Change, SlotKey};
 
 use super::global::takes_new;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
-use crate::fit::fits_statically;
+use crate::fit::fits_service;
+use crate::stacks::{is_barred_migration, is_migration};
 
 impl ServiceReconciler<'_> {
     /// Removes tasks of earlier runs that have not ended.
@@ -23,6 +24,16 @@ impl ServiceReconciler<'_> {
                 self.desire(&task.id, TaskState::Remove);
             }
         }
+    }
+
+    /// Removes the tasks without a node of a migration that must not begin. Returns whether the service is one.
+    pub(super) fn holds_back(&mut self, service: &Service) -> bool {
+        let view = self.plan.view().clone();
+        let is_barred = is_barred_migration(&view, service);
+        for task in view.tasks_of_service(&service.id).filter(|task| is_barred && task.node_id.is_none()) {
+            self.plan.push(Change::RemoveTask { task_id: task.id.clone() });
+        }
+        is_barred
     }
 
     /// A replicated job: completes every slot from 0 once, at most `max_concurrent` at a time.
@@ -45,7 +56,7 @@ impl ServiceReconciler<'_> {
     pub(super) fn global_job(&mut self, service: &Service) {
         let Some(job) = service.job_status else { return };
         let slots = self.slots_of_run(service);
-        let fits_on = fits_statically(&service.spec.task);
+        let fits_on = fits_service(&service.spec);
         let nodes: Vec<_> = self.plan.view().nodes().cloned().collect();
         for node in nodes.iter().filter(|n| n.meta.created_at < job.last_execution && takes_new(n)) {
             let key = SlotKey::Node(node.id.clone());
@@ -69,5 +80,6 @@ impl ServiceReconciler<'_> {
         slot.tasks.iter().any(|t| t.status.state == TaskState::Complete)
             || slot.wanted().next().is_some()
             || self.is_finished(service, slot)
+            || (slot.tasks.iter().any(|t| t.node_id.is_some()) && is_migration(self.plan.view(), service))
     }
 }

@@ -80,12 +80,16 @@ impl ServiceReconciler<'_> {
             Mode::ReplicatedJob { max_concurrent, total_completions } => {
                 self.begin_run(service);
                 self.restart(service);
-                self.replicated_job(service, max_concurrent, total_completions);
+                if !self.holds_back(service) {
+                    self.replicated_job(service, max_concurrent, total_completions);
+                }
             }
             Mode::GlobalJob => {
                 self.begin_run(service);
                 self.restart(service);
-                self.global_job(service);
+                if !self.holds_back(service) {
+                    self.global_job(service);
+                }
             }
         }
         if !service.spec.mode.is_job() {

@@ -12,6 +12,7 @@ use skep_store::SlotKey;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over, may_keep, on_lost_node};
 use crate::plan::Plan;
+use crate::stacks::is_migration;
 use crate::volumes::stays_for_its_move;
 
 /// How long a task waits for the one it replaces to stop (swarmkit's `defaultOldTaskTimeout`).
@@ -37,6 +38,13 @@ impl ServiceReconciler<'_> {
             // Newest first: a task that has already been replaced needs no other replacement.
             for task in gone.into_iter().rev() {
                 if self.waits_for_its_node(service, &task) || stays_for_its_move(self.plan.view(), &task) {
+                    continue;
+                }
+                if is_migration(self.plan.view(), service) {
+                    // It may finish on a draining node. It gets no successor, because it may have run.
+                    if task.status.state.is_terminal() || on_lost_node(self.plan.view(), &task) {
+                        self.desire(&task.id, TaskState::Shutdown);
+                    }
                     continue;
                 }
                 match task.start_after {

@@ -19,6 +19,7 @@ use super::global::takes_new;
 use super::restart::extra_grace;
 use super::slot::{Slot, ended_by_itself, slots};
 use super::{ServiceReconciler, TaskStart, may_keep, on_lost_node};
+use crate::stacks::{has_ended_well, is_rolling_out};
 use crate::volumes::{holds_update, stays_for_its_move};
 
 /// Progress of one slot.
@@ -117,6 +118,13 @@ impl ServiceReconciler<'_> {
             let live: Vec<&Arc<Task>> = slot.live().collect();
             let runs = |t: &Task| t.status.state == TaskState::Running && stays(t);
             let is_new = |t: &Task| t.spec_version == service.spec_version;
+            // A chore may end before anybody has seen it run.
+            let is_done = |t: &Arc<Task>| is_new(t) && has_ended_well(service, t) && is_rolling_out(view, service);
+            if slot.tasks.iter().any(is_done) {
+                let old = Vec::from_iter(live.iter().filter(|t| !is_new(t)).map(|t| t.id.clone()));
+                old.iter().for_each(|id| self.desire(id, TaskState::Shutdown));
+                continue;
+            }
             let new = live.iter().rposition(|t| is_new(t) && runs(t));
             let Some(kept) = new.or_else(|| live.iter().rposition(|t| runs(t))) else { continue };
             let until = if new.is_some() { live.len() } else { kept };
@@ -168,7 +176,8 @@ impl ServiceReconciler<'_> {
         }
         // A rollback is never rolled back, and there is only one, because the spec before the previous one is not
         // stored.
-        let back = config.failure_action == FailureAction::Rollback && !rolling_back && service.previous_spec.is_some();
+        let can_go_back = !rolling_back && service.previous_spec.is_some() && !is_rolling_out(self.plan.view(), service);
+        let back = config.failure_action == FailureAction::Rollback && can_go_back;
         let mut obstacle = String::new();
         if back {
             let status = UpdateStatus {
@@ -294,8 +303,10 @@ fn failure<'a>(
     let early = |t: &Task| t.ran_since.is_none_or(|since| t.status.at.since(since) <= monitor);
     // An update of a global service goes on without the nodes that are down.
     let is_awaited = |t: &Task| t.is_live() && (t.slot.is_some() || !on_lost_node(view, t));
+    // Compose takes an exit with 0 for the end of the work, Swarm for a failure.
+    let is_excused = |t: &Task| has_ended_well(service, t) && is_rolling_out(view, service);
     attempts(service, slot).find_map(|task| {
-        if ended_by_itself(task.status.state) && early(task) {
+        if ended_by_itself(task.status.state) && early(task) && !is_excused(task) {
             Some((task, format!("failure or early termination of task {}", task.id)))
         } else if is_awaited(task) && task.status.state < TaskState::Running && due(service, task) <= now {
             Some((task, format!("task {} not running in time", task.id)))

@@ -6,8 +6,11 @@ use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
 use crate::backup::{BackupHistory, BackupRun, BackupTarget, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
+use crate::images::HostImages;
 use crate::proxy::ProxySettings;
 use crate::settings::Settings;
+use crate::stack::git::{GitSource, GitStatus};
+use crate::stack::{Revision, Stack, StackStatus};
 use crate::volume::{HostVolumes, Volume, VolumeStatus};
 
 /// The type of a kind's spec. A line in this file's table implements it.
@@ -77,4 +80,8 @@ kinds! {
     "backup-target": spec BackupTarget, status (), format 2;
     "backup-history": spec BackupHistory, status (), format 2;
     "backup-run": spec BackupRun, status RunStatus, format 2;
+    "stack": spec Stack, status StackStatus, format 2;
+    "revision": spec Revision, status (), format 2;
+    "host-images": spec HostImages, status (), format 2;
+    "git-source": spec GitSource, status GitStatus, format 2;
 }

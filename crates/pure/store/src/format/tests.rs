@@ -58,6 +58,9 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     ("AssignmentSet.homed", Format(2)),
     ("AssignmentSet.runs", Format(2)),
     ("AssignmentSet.volumes", Format(2)),
+    // A swarm with an older host has no stacks, and so no orders about their images.
+    ("AssignmentKeys.images", Format(2)),
+    ("AssignmentSet.images", Format(2)),
 ];
 
 /// Returns the names and shapes of everything that a program of this format writes.

@@ -1,0 +1,117 @@
+//! The plan of a deploy. [`fields`] compares specs; [`rehearsal`] runs the leader's own decisions on a scratch store, so
+//! the tasks and nodes of a plan are those of the deploy.
+
+mod fields;
+mod rehearsal;
+
+use skep_model::service::ServiceSpec;
+use skep_model::stack::plan::{PlannedAction, ServicePlan, StackPlan};
+use skep_model::stack::{Content, Origin, Revision, Stack};
+use skep_model::{Labels, STACK_LABEL, Timestamp};
+use skep_store::View;
+
+use self::fields::changes;
+use crate::stacks::{in_order, service_of};
+
+/// Returns what a deploy will do. `after` is `before` with the deploy's admitted batches. The caller fills in the basis
+/// and the warnings.
+pub fn preview(before: &View, after: &View, stack: &str, now: Timestamp) -> StackPlan {
+    let wanted_in = |view: &View| view.get::<Stack>(stack).map_or(0, |stored| stored.spec.wanted);
+    let mut plan = StackPlan { stack: stack.to_owned(), ..StackPlan::default() };
+    let Some(wanted) = after.revision(stack, wanted_in(after)).filter(|wanted| wanted.number != wanted_in(before))
+    else {
+        let kept = |name: &String| ServicePlan { name: name.clone(), ..ServicePlan::default() };
+        plan.services = before.services_of(stack).map(|service| kept(&service.spec.name)).collect();
+        plan.services.sort_by(|a, b| a.name.cmp(&b.name));
+        return plan;
+    };
+    plan.revision = wanted.number;
+    let live = Vec::from_iter(before.services_of(stack).map(|service| &service.spec));
+    let old_spec = |name: &str| service_of(before, stack, name).map(|service| &service.spec);
+    plan.services = differences(after, &old_spec, &live, &wanted.content);
+    note_overwritten(before, after, wanted, &mut plan.services);
+    rehearsal::run(after, stack, now, &mut plan.services);
+    plan.others = other_objects(before, after, wanted);
+    plan
+}
+
+/// Returns the differences between two revisions, without tasks and nodes.
+pub fn compare(view: &View, old: &Content, new: &Content) -> Vec<ServicePlan> {
+    let all_old = Vec::from_iter(old.services.values().map(|entry| &entry.spec));
+    differences(view, &|name| old.services.get(name).map(|entry| &entry.spec), &all_old, new)
+}
+
+fn differences<'a>(
+    view: &View,
+    old_spec: &dyn Fn(&str) -> Option<&'a ServiceSpec>,
+    all_old: &[&ServiceSpec],
+    new: &Content,
+) -> Vec<ServicePlan> {
+    let mut plans = Vec::new();
+    for name in in_order(new) {
+        let entry = &new.services[name];
+        let (old, spec) = (old_spec(name), &entry.spec);
+        let action = match old {
+            Some(old) if old == spec => PlannedAction::Keep,
+            Some(old) if std::mem::discriminant(&old.mode) != std::mem::discriminant(&spec.mode) => {
+                PlannedAction::Replace
+            }
+            _ if spec.mode.is_job() => PlannedAction::Run,
+            Some(_) => PlannedAction::Update,
+            None => PlannedAction::Create,
+        };
+        plans.push(ServicePlan {
+            name: name.to_owned(),
+            action,
+            changes: old.map_or_else(|| fields::of_new(spec), |old| changes(view, old, spec)),
+            after: entry.gates.iter().map(|gate| gate.service.clone()).collect(),
+            ..ServicePlan::default()
+        });
+    }
+    let mut removed =
+        Vec::from_iter(all_old.iter().map(|spec| &spec.name).filter(|name| !new.services.contains_key(*name)));
+    removed.sort();
+    let removal =
+        |name: &String| ServicePlan { name: name.clone(), action: PlannedAction::Remove, ..Default::default() };
+    plans.extend(removed.into_iter().map(removal));
+    plans
+}
+
+/// Names the fields that were edited since the last deploy, and that this one changes.
+fn note_overwritten(before: &View, after: &View, wanted: &Revision, plans: &mut [ServicePlan]) {
+    let stack = &wanted.stack;
+    if !before.get::<Stack>(stack).is_some_and(|stored| stored.spec.is_edited) {
+        return;
+    }
+    let mut deployed = before.revisions(stack);
+    deployed.retain(|revision| revision.origin != Origin::Found);
+    for plan in plans {
+        let Some(live) = service_of(before, stack, &plan.name) else { continue };
+        // The last deploy may have been taken back, so a field is edited only if it is in neither revision.
+        let good = before.last_good(stack);
+        let earlier = deployed.last().copied().into_iter().chain(good);
+        let specs = earlier.filter_map(|revision| revision.content.services.get(&plan.name));
+        let edits = Vec::from_iter(specs.map(|entry| changes(after, &entry.spec, &live.spec)));
+        let is_edited = |field: &&String| edits.iter().all(|edits| edits.iter().any(|edit| edit.field == **field));
+        plan.overwritten = plan.changes.iter().map(|change| &change.field).filter(is_edited).cloned().collect();
+    }
+}
+
+fn other_objects(before: &View, after: &View, wanted: &Revision) -> Vec<String> {
+    let is_own = |labels: &Labels| labels.get(STACK_LABEL) == Some(&wanted.stack);
+    let networks = after.networks().filter(|network| before.network(&network.id).is_none());
+    let secrets = after.secrets().filter(|secret| before.secret(&secret.id).is_none());
+    let configs = after.configs().filter(|config| before.config(&config.id).is_none() && !config.is_shipped());
+    let mut sentences =
+        Vec::from_iter(networks.map(|network| format!("The network {} is created.", network.spec.name)));
+    sentences.extend(secrets.map(|secret| format!("The secret {} is created.", secret.numbered_name())));
+    sentences.extend(configs.map(|config| format!("The config {} is created.", config.numbered_name())));
+    let earlier = after.revisions(&wanted.stack);
+    for network in after.networks().filter(|network| is_own(&network.spec.labels)) {
+        let has_it = |revision: &Revision| revision.content.networks.contains_key(&network.id);
+        if !has_it(wanted) && earlier.iter().any(|revision| has_it(revision)) {
+            sentences.push(format!("The network {} is removed once nothing uses it.", network.spec.name));
+        }
+    }
+    sentences
+}

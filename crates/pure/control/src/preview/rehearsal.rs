@@ -1,0 +1,143 @@
+//! Runs a deploy on a scratch store, with nodes that obey at once and tasks that never fail, and notes what happens to
+//! the tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::assignment::TaskReport;
+use skep_model::stack::plan::{PlannedAction, ServicePlan};
+use skep_model::stack::{Phase, Rollout, Stack};
+use skep_model::task::{Task, TaskState, TaskStatus};
+use skep_model::{STACK_LABEL, TaskId, Timestamp};
+use skep_store::{Batch, Change, Object, Store, View};
+
+use crate::ctx::{Ctx, SeededIds};
+use crate::dirty::Dirty;
+use crate::stacks::{Step, progress, service_of};
+use crate::tick::tick;
+
+/// Limit of the leader's decisions in one rehearsal. A rolling update takes about three for each task.
+const MAX_DECISIONS: usize = 2_000;
+
+struct Rehearsal<'a> {
+    store: Store,
+    stack: &'a str,
+    now: Timestamp,
+    dirty: Dirty,
+    /// Tasks of the stack that have changed since the nodes last obeyed.
+    changed: BTreeSet<TaskId>,
+    /// Host names of the new tasks, by service and task.
+    starts: BTreeMap<String, BTreeMap<TaskId, String>>,
+}
+
+pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [ServicePlan]) {
+    let own_tasks = after.tasks().filter(|task| is_of(stack, task));
+    let changed = own_tasks.map(|task| task.id.clone()).collect();
+    let store = Store::from(after.clone());
+    let mut rehearsal = Rehearsal { store, stack, now, dirty: Dirty::all(), changed, starts: BTreeMap::new() };
+    let served = Vec::from_iter(plans.iter().map(|plan| serves(after, stack, &plan.name)));
+    let mut ids = SeededIds(after.index());
+    rehearsal.obey();
+    rehearsal.starts.clear();
+    rehearsal.skip_fetching();
+    for _ in 0..MAX_DECISIONS {
+        let mut ctx = Ctx { now: rehearsal.now, steady_since: now, ids: &mut ids };
+        let decision = tick(rehearsal.store.read(), &rehearsal.dirty.take(), &mut ctx);
+        let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
+        for (plan, has_served) in plans.iter_mut().zip(&served) {
+            let is_changed = matches!(plan.action, PlannedAction::Update | PlannedAction::Replace);
+            plan.has_downtime |= *has_served && is_changed && !serves(rehearsal.store.read(), stack, &plan.name);
+        }
+        if rehearsal.obey() || has_decided {
+            continue;
+        }
+        match decision.wake_at.filter(|_| rehearsal.waits_only_for_time()) {
+            Some(at) => (rehearsal.now, rehearsal.dirty) = (at, Dirty::all()),
+            None => break,
+        }
+    }
+    for plan in plans {
+        rehearsal.note(after, plan);
+    }
+}
+
+fn is_of(stack: &str, task: &Task) -> bool {
+    task.service_labels.get(STACK_LABEL).is_some_and(|name| name == stack)
+}
+
+fn serves(view: &View, stack: &str, name: &str) -> bool {
+    let mut tasks = service_of(view, stack, name).into_iter().flat_map(|service| view.tasks_of_service(&service.id));
+    tasks.any(|task| task.is_wanted() && task.status.state == TaskState::Running)
+}
+
+impl Rehearsal<'_> {
+    /// Returns false if the changes are refused.
+    fn apply(&mut self, changes: Vec<Change>) -> bool {
+        let (index, term) = (self.store.read().index() + 1, self.store.read().term());
+        let Ok(events) = self.store.apply(index, term, &Batch::new(self.now, changes)) else { return false };
+        for event in &events {
+            self.dirty.mark(event);
+            if let Object::Task(_, Some(task)) = &event.object
+                && is_of(self.stack, task)
+            {
+                self.changed.insert(task.id.clone());
+            }
+        }
+        true
+    }
+
+    fn skip_fetching(&mut self) {
+        let view = self.store.view();
+        let Some(stack) = view.get::<Stack>(self.stack) else { return };
+        let mut status = stack.status.clone();
+        let (revision, begun) = (stack.spec.wanted, BTreeMap::new());
+        status.rollout = Some(Rollout { revision, phase: Phase::Applying, since: self.now, begun });
+        self.apply(vec![view.put(stack.with_status(status))]);
+    }
+
+    /// Brings every task that has a node to its desired state. Returns whether any had another.
+    fn obey(&mut self) -> bool {
+        let view = self.store.view();
+        let mut reports = Vec::new();
+        for task in std::mem::take(&mut self.changed).iter().filter_map(|id| view.task(id)) {
+            let Some(node) = task.node_id.as_ref().and_then(|id| view.node(id)) else { continue };
+            let state = task.desired_state.min(TaskState::Shutdown);
+            if task.status.state < TaskState::Assigned || task.status.state.is_terminal() || task.status.state >= state
+            {
+                continue;
+            }
+            if task.is_wanted() {
+                let starts = self.starts.entry(task.service_name.clone()).or_default();
+                starts.insert(task.id.clone(), node.description.hostname.clone());
+            }
+            let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
+            reports.push(TaskReport { task_id: task.id.clone(), status });
+        }
+        !reports.is_empty() && self.apply(vec![Change::SetTaskStatus(reports)])
+    }
+
+    /// Whether a delay keeps the deploy from going on. A task without a node would only run into its deadline.
+    fn waits_only_for_time(&self) -> bool {
+        let view = self.store.read();
+        let rollout = view.get::<Stack>(self.stack).and_then(|stack| stack.status.rollout.as_ref());
+        let is_applying = rollout.is_some_and(|rollout| rollout.phase == Phase::Applying);
+        let is_unplaced = view.waiting_tasks().any(|task| is_of(self.stack, task) && task.is_wanted());
+        let is_open = |step: &Step| matches!(step, Step::Waiting(_) | Step::Starting);
+        is_applying && !is_unplaced && progress(view, self.stack, self.now).iter().any(|row| is_open(&row.step))
+    }
+
+    fn note(&mut self, before: &View, plan: &mut ServicePlan) {
+        let view = self.store.read();
+        plan.starts = self.starts.remove(&plan.name).unwrap_or_default().into_values().collect();
+        plan.starts.sort();
+        let old =
+            service_of(before, self.stack, &plan.name).into_iter().flat_map(|old| before.tasks_of_service(&old.id));
+        let is_stopped = |task: &Task| {
+            plan.action == PlannedAction::Remove || view.task(&task.id).is_none_or(|task| !task.is_wanted())
+        };
+        plan.stops = old.filter(|task| task.is_live() && is_stopped(task)).map(|task| task.slot_name()).collect();
+        plan.stops.sort();
+        let waiting = view.waiting_tasks().filter(|task| task.service_name == plan.name && task.is_wanted());
+        let reasons = BTreeSet::from_iter(waiting.map(|task| &task.status.error).filter(|error| !error.is_empty()));
+        plan.problems = reasons.into_iter().cloned().collect();
+    }
+}

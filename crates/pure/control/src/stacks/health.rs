@@ -1,0 +1,243 @@
+//! Judges the tasks of a service's present spec: how many run, since when, and whether they have failed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::node::{Availability, Node, NodeState};
+use skep_model::proxy::HTTP_LABEL;
+use skep_model::service::{DEFAULT_UPDATE_MONITOR, FailureAction, Mode, Service, ServiceSpec, UpdateState};
+use skep_model::stack::{Condition, Failure};
+use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, RestartCondition, Task, TaskState};
+use skep_model::time::in_words;
+use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
+use skep_store::{SlotKey, View};
+
+use super::lookup::is_lost;
+use crate::fit::fits_statically;
+use crate::plan::Plan;
+
+/// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
+/// answers, and count on being restarted.
+const ATTEMPTS_WITHOUT_RISK: usize = 3;
+/// Limit of a task's error in a failure's reason, in characters.
+const QUOTED_ERROR: usize = 500;
+
+/// The numbers count slots.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Health {
+    pub(super) wanted: u64,
+    started: u64,
+    /// The task runs and is healthy, or has ended as it should.
+    pub(super) ready: u64,
+    completed: u64,
+    has_old_tasks: bool,
+    /// Time since which the youngest task has run.
+    pub(super) all_run_since: Timestamp,
+    /// A task's node has not reported to this leader yet, so the task may have ended.
+    has_silent_node: bool,
+}
+
+/// The rules by which a deploy judges one service.
+#[derive(Clone, Copy)]
+pub(super) struct Watch {
+    /// Failures before this time do not count.
+    pub(super) since: Timestamp,
+    pub(super) is_migration: bool,
+    /// Allows [`ATTEMPTS_WITHOUT_RISK`].
+    pub(super) is_lenient: bool,
+}
+
+/// Whether every task of the service has its present spec, and runs or has ended as it should.
+pub fn is_healthy(view: &View, service: &Service) -> bool {
+    Health::of(view, service).meets(Condition::Healthy)
+}
+
+/// Time that one task gets to run.
+pub(super) fn patience(spec: &ServiceSpec) -> Duration {
+    update_deadline(&spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE)
+}
+
+pub(super) fn monitor(spec: &ServiceSpec) -> Duration {
+    spec.update.and_then(|update| update.monitor).unwrap_or(DEFAULT_UPDATE_MONITOR)
+}
+
+/// Whether the task has exited with 0, and its service is not meant to run for ever.
+pub(crate) fn has_ended_well(service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Complete && (service.spec.mode.is_job() || !is_server(&service.spec))
+}
+
+/// Most Compose files have no `restart`, so a port, a route or a health check marks a server, too.
+fn is_server(spec: &ServiceSpec) -> bool {
+    let has_port = spec.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty());
+    let check = spec.task.container.healthcheck.as_ref().and_then(|check| check.test.first());
+    let always_restarts = spec.task.restart.unwrap_or_default().condition == RestartCondition::Any;
+    always_restarts || has_port || spec.labels.contains_key(HTTP_LABEL) || check.is_some_and(|kind| kind != "NONE")
+}
+
+/// Returns the tasks of the present spec by slot.
+fn slots<'a>(view: &'a View, service: &Service) -> BTreeMap<SlotKey, Vec<&'a Task>> {
+    let mut slots: BTreeMap<SlotKey, Vec<&Task>> = BTreeMap::new();
+    let kept = view.tasks_of_service(&service.id).filter(|task| task.desired_state < TaskState::Remove);
+    for task in kept.filter(|task| task.spec_version == service.spec_version) {
+        if let Some(key) = SlotKey::of(task) {
+            slots.entry(key).or_default().push(task);
+        }
+    }
+    slots
+}
+
+impl Health {
+    pub(super) fn of(view: &View, service: &Service) -> Self {
+        let fits = fits_statically(&service.spec.task);
+        let takes_task = |node: &Node| {
+            let is_too_young = service.job_status.is_some_and(|job| node.meta.created_at >= job.last_execution);
+            let is_active = node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
+            is_active && !is_too_young && fits(node)
+        };
+        let counts = |key: &SlotKey| match key {
+            SlotKey::Slot(_) => true,
+            SlotKey::Node(id) => view.node(id).is_some_and(|node| takes_task(node)),
+        };
+        let wanted = match service.spec.mode {
+            Mode::Replicated { replicas } => replicas,
+            Mode::ReplicatedJob { total_completions, .. } => total_completions,
+            Mode::Global | Mode::GlobalJob => view.nodes().map(|node| u64::from(takes_task(node))).sum(),
+        };
+        let is_old = |task: &Task| task.is_live() && task.spec_version != service.spec_version;
+        let mut tasks = view.tasks_of_service(&service.id);
+        let has_old_tasks = tasks.any(|task| is_old(task) && SlotKey::of(task).is_some_and(|key| counts(&key)));
+        let mut health = Self { wanted, has_old_tasks, ..Self::default() };
+        for (_, tasks) in slots(view, service).iter().filter(|(key, _)| counts(key)) {
+            health.add_slot(view, service, tasks);
+        }
+        health
+    }
+
+    fn add_slot(&mut self, view: &View, service: &Service, tasks: &[&Task]) {
+        let live = || tasks.iter().filter(|task| task.is_live() && !is_lost(view, task));
+        let running = live().find(|task| task.status.state == TaskState::Running);
+        let is_complete = live().next().is_none() && tasks.iter().any(|task| has_ended_well(service, task));
+        self.started += u64::from(is_complete || live().any(|task| task.status.state >= TaskState::Starting));
+        self.ready += u64::from(is_complete || running.is_some());
+        self.completed += u64::from(is_complete);
+        if let Some(task) = running {
+            // The report's time is by the host's clock, the change's by the leader's.
+            self.all_run_since = self.all_run_since.max(task.meta.updated_at);
+            let node = task.node_id.as_ref().and_then(|id| view.node(id));
+            self.has_silent_node |= node.is_some_and(|node| node.status.state != NodeState::Ready);
+        }
+    }
+
+    /// Whether all tasks are healthy, and this leader has seen them last the monitor period.
+    pub(super) fn has_lasted(&self, plan: &mut Plan, service: &Service) -> bool {
+        let monitored_until = plan.at_the_latest(self.all_run_since).plus(monitor(&service.spec));
+        self.meets(Condition::Healthy) && !self.has_silent_node && plan.has_come(monitored_until)
+    }
+
+    pub(super) fn meets(&self, condition: Condition) -> bool {
+        match condition {
+            Condition::Started => self.started >= self.wanted,
+            Condition::Healthy => self.ready >= self.wanted && !self.has_old_tasks,
+            Condition::Completed => self.completed >= self.wanted,
+        }
+    }
+
+    /// Time by which the next slot must be ready. `None` if all are; a migration that runs may take any time.
+    pub(super) fn deadline(&self, service: &Service, since: Timestamp) -> Option<Timestamp> {
+        let spec = &service.spec;
+        let grace = spec.task.container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD);
+        let delay = spec.update.map_or(Duration::ZERO, |update| update.delay);
+        let for_each_slot = patience(spec).saturating_add(grace).saturating_add(delay);
+        let slots = u32::try_from(self.ready + 1).unwrap_or(u32::MAX);
+        (!self.meets(Condition::Healthy)).then(|| since.plus(for_each_slot.saturating_mul(slots)))
+    }
+}
+
+impl Watch {
+    /// Returns the reason why the service has failed the deploy, if it has.
+    pub(super) fn failure(self, view: &View, service: &Service, health: &Health, now: Timestamp) -> Option<Failure> {
+        let slots = slots(view, service);
+        let tasks = || slots.values().flatten().copied();
+        let fail = |task: Option<&Task>, what: String| {
+            let name = &service.spec.name;
+            Some(Failure {
+                service: name.clone(),
+                task: task.map(|task| task.id.clone()),
+                reason: format!("{name} {what}"),
+            })
+        };
+        if self.is_migration {
+            let is_open = |task: &&Task| task.status.state != TaskState::Complete && task.node_id.is_some();
+            if let Some(task) = tasks().filter(is_open).find(|task| !task.is_live() || is_lost(view, task)) {
+                return fail(Some(task), how_it_ended(task));
+            }
+        } else if let Some(task) = self.failed_attempt(service, health, &slots) {
+            return fail(Some(task), how_it_ended(task));
+        }
+        let unready = || tasks().filter(|task| task.is_live()).find(|task| task.status.state < TaskState::Running);
+        let update = service.update_status.as_ref();
+        if let Some(paused) = update.filter(|update| is_paused(update.state)) {
+            let ended = tasks().filter(|task| has_failed(service, task)).max_by_key(|task| task.meta.updated_at);
+            return match (ended, unready()) {
+                (Some(task), _) => fail(Some(task), how_it_ended(task)),
+                (None, Some(task)) => fail(Some(task), why_it_is_late(service, Some(task))),
+                (None, None) => fail(None, format!("stopped its update: {}", paused.message)),
+            };
+        }
+        let is_late = health.deadline(service, self.since).is_some_and(|deadline| deadline <= now);
+        if is_late { fail(unready(), why_it_is_late(service, unready())) } else { None }
+    }
+
+    /// Returns the newest failed task, if more slots have failed than the spec allows.
+    fn failed_attempt<'a>(
+        self,
+        service: &Service,
+        health: &Health,
+        slots: &BTreeMap<SlotKey, Vec<&'a Task>>,
+    ) -> Option<&'a Task> {
+        let config = service.spec.update.unwrap_or_default();
+        let is_early = |task: &Task| task.ran_since.is_none_or(|at| task.status.at.since(at) <= monitor(&service.spec));
+        let counts = |task: &&&Task| has_failed(service, task) && task.meta.updated_at >= self.since;
+        let failed_in = |tasks: &Vec<&'a Task>| {
+            let failed = Vec::from_iter(tasks.iter().filter(counts).copied());
+            let attempts = if self.is_lenient { ATTEMPTS_WITHOUT_RISK } else { 1 };
+            // A task that is still wanted after its end has not been looked at by the orchestrator yet.
+            let is_given_up = !tasks.iter().any(|task| task.is_wanted() || has_ended_well(service, task));
+            let has_failed = is_given_up || failed.iter().filter(|task| is_early(task)).count() >= attempts;
+            failed.into_iter().max_by_key(|task| task.meta.updated_at).filter(|_| has_failed)
+        };
+        let failed = Vec::from_iter(slots.values().filter_map(failed_in));
+        let ratio = failed.len() as f32 / health.wanted.max(1) as f32;
+        let is_tolerated = config.failure_action == FailureAction::Continue || ratio <= config.max_failure_ratio;
+        failed.into_iter().max_by_key(|task| task.meta.updated_at).filter(|_| !is_tolerated)
+    }
+}
+
+fn is_paused(state: UpdateState) -> bool {
+    matches!(state, UpdateState::Paused | UpdateState::RollbackPaused)
+}
+
+fn has_failed(service: &Service, task: &Task) -> bool {
+    let ended_by_itself = matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+    ended_by_itself && !has_ended_well(service, task)
+}
+
+fn how_it_ended(task: &Task) -> String {
+    let error = &task.status.error;
+    match task.status.state {
+        TaskState::Complete => "exited with code 0, but is meant to keep running".to_owned(),
+        TaskState::Failed => format!("failed: {error:.QUOTED_ERROR$}"),
+        TaskState::Rejected => format!("could not be started: {error:.QUOTED_ERROR$}"),
+        _ => "was stopped or lost its node before it had completed; check what it has changed".to_owned(),
+    }
+}
+
+fn why_it_is_late(service: &Service, task: Option<&Task>) -> String {
+    let late = format!("was not healthy within {}", in_words(patience(&service.spec)));
+    match task.map(|task| &task.status) {
+        Some(status) if status.error.is_empty() => format!("{late}: a task is still {}", status.state.as_str()),
+        Some(status) => format!("{late}: {:.QUOTED_ERROR$}", status.error),
+        None => late,
+    }
+}

@@ -1,0 +1,89 @@
+//! Removes what a stack no longer needs between deploys: old revisions and networks, or the whole stack. Volumes always
+//! stay.
+
+use skep_model::resource::Stored;
+use skep_model::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
+use skep_model::{Labels, STACK_LABEL};
+use skep_store::{Change, View};
+
+use super::lookup::is_lost;
+use crate::plan::Plan;
+
+pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
+    if stack.spec.is_removed {
+        remove_stack(plan, view, stack.name);
+    } else if stack.spec.is_edited && view.services_of(stack.name).next().is_none() {
+        // `docker stack rm` knows only services, networks, secrets and configs.
+        forget(plan, view, stack.name);
+    } else {
+        let revisions = view.revisions(stack.name);
+        let good = view.last_good(stack.name);
+        remove_networks(plan, stack, &revisions, good);
+        remove_revisions(plan, view, stack, &revisions, good);
+    }
+}
+
+fn forget(plan: &mut Plan, view: &View, stack: &str) {
+    if let Some(removal) = view.delete::<Stack>(stack) {
+        plan.push(removal);
+    }
+}
+
+fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
+    let is_own = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|name| name == stack);
+    let planned = plan.len();
+    for service in view.services_of(stack) {
+        plan.push(Change::RemoveService { service_id: service.id.clone() });
+    }
+    let removed = view.services_with_tasks().filter(|id| view.service(id).is_none());
+    let mut ending = removed.flat_map(|id| view.tasks_of_service(id));
+    if plan.len() > planned || ending.any(|task| is_own(&task.service_labels) && !is_lost(view, task)) {
+        return;
+    }
+    // The store refuses to remove what another service uses. A secret with a label of skep's is the proxy's.
+    let is_removable = |labels: &Labels| is_own(labels) && !labels.keys().any(|key| key.starts_with("skep."));
+    for network in view.networks().filter(|network| is_own(&network.spec.labels)) {
+        plan.push(Change::RemoveNetwork { network_id: network.id.clone() });
+    }
+    for secret in view.secrets().filter(|secret| is_removable(&secret.labels)) {
+        plan.push(Change::RemoveSecret { secret_id: secret.id.clone() });
+    }
+    for config in view.configs().filter(|config| is_own(&config.labels)) {
+        plan.push(Change::RemoveConfig { config_id: config.id.clone() });
+    }
+    forget(plan, view, stack);
+}
+
+/// Removes the networks that only other revisions than the running one have, once nothing is attached to them.
+fn remove_networks(plan: &mut Plan, stack: &Stored<'_, Stack>, revisions: &[&Revision], good: Option<&Revision>) {
+    let outcome = stack.status.ended.get(&stack.spec.wanted).map(|ended| &ended.outcome);
+    let runs_good_revision = matches!(outcome, Some(Outcome::Deployed | Outcome::TakenBack { .. }));
+    let Some(good) = good.filter(|_| runs_good_revision && !stack.spec.is_edited) else { return };
+    let named = revisions.iter().flat_map(|revision| revision.content.networks.keys());
+    for id in named.filter(|id| !good.content.networks.contains_key(id)) {
+        if plan.view().network(id).is_some() {
+            plan.push(Change::RemoveNetwork { network_id: id.clone() });
+        }
+    }
+}
+
+fn remove_revisions(
+    plan: &mut Plan,
+    view: &View,
+    stack: &Stored<'_, Stack>,
+    all: &[&Revision],
+    good: Option<&Revision>,
+) {
+    let old = &all[..all.len().saturating_sub(KEPT_REVISIONS)];
+    let numbers = old.iter().map(|revision| revision.number);
+    let surplus = Vec::from_iter(numbers.filter(|number| good.is_none_or(|good| good.number != *number)));
+    if surplus.is_empty() {
+        return;
+    }
+    let mut status = stack.status.clone();
+    status.ended.retain(|number, _| !surplus.contains(number));
+    plan.push(view.put(stack.with_status(status)));
+    for removal in surplus.iter().filter_map(|number| view.delete::<Revision>(&Revision::key(stack.name, *number))) {
+        plan.push(removal);
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds a stack's services and migrations in a View, and their order.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_model::STACK_LABEL;
+use skep_model::node::NodeState;
+use skep_model::service::Service;
+use skep_model::stack::{Content, Phase, Stack};
+use skep_model::task::Task;
+use skep_store::View;
+
+fn stack_of(service: &Service) -> Option<&str> {
+    service.spec.labels.get(STACK_LABEL).map(String::as_str)
+}
+
+/// Returns the stack's service of this full name.
+pub(crate) fn service_of<'a>(view: &'a View, stack: &str, name: &str) -> Option<&'a Arc<Service>> {
+    let found = view.find_service(name).ok()?;
+    (found.spec.name == name && stack_of(found) == Some(stack)).then_some(found)
+}
+
+/// Whether a deploy of the service's stack is under way. The deploy then decides about a rollback, not the service.
+pub(crate) fn is_rolling_out(view: &View, service: &Service) -> bool {
+    stack_of(service).and_then(|stack| view.get::<Stack>(stack)).is_some_and(|stack| stack.status.rollout.is_some())
+}
+
+/// Whether the service is a job that others wait for. Its task is never replaced, because it may have run.
+pub(crate) fn is_migration(view: &View, service: &Service) -> bool {
+    let Some(stack) = stack_of(service).filter(|_| service.spec.mode.is_job()) else { return false };
+    let name = &service.spec.name;
+    let has_spec = |content: &Content| content.services.get(name).is_some_and(|entry| entry.spec == service.spec);
+    view.revisions(stack).iter().any(|revision| has_spec(&revision.content) && revision.content.is_migration(name))
+}
+
+/// Whether the service is a migration that must not begin, because its deploy has failed, has ended or is not due.
+pub(crate) fn is_barred_migration(view: &View, service: &Service) -> bool {
+    let rollout = stack_of(service).and_then(|stack| view.get::<Stack>(stack)?.status.rollout.as_ref());
+    !rollout.is_some_and(|rollout| rollout.phase == Phase::Applying) && is_migration(view, service)
+}
+
+pub(super) fn has_running_migration(view: &View, stack: &str) -> bool {
+    view.services_of(stack).any(|service| is_migrating(view, service))
+}
+
+pub(super) fn is_migrating(view: &View, service: &Service) -> bool {
+    let may_run = |task: &Arc<Task>| task.is_live() && task.node_id.is_some() && !is_lost(view, task);
+    is_migration(view, service) && view.tasks_of_service(&service.id).any(may_run)
+}
+
+/// Whether the task's node is down or removed.
+pub(super) fn is_lost(view: &View, task: &Task) -> bool {
+    task.node_id.as_ref().is_some_and(|id| view.node(id).is_none_or(|node| node.status.state == NodeState::Down))
+}
+
+/// Returns the names of the services, each after those that it waits for.
+pub(crate) fn in_order(content: &Content) -> Vec<&str> {
+    let mut ordered = Vec::new();
+    let mut left = BTreeSet::from_iter(content.services.keys().map(String::as_str));
+    while !left.is_empty() {
+        let is_free = |name: &&str| content.services[*name].gates.iter().all(|gate| !left.contains(&*gate.service));
+        let mut level = Vec::from_iter(left.iter().copied().filter(is_free));
+        // The loader refuses cycles. This only keeps the loop finite.
+        if level.is_empty() {
+            level.extend(left.iter());
+        }
+        left.retain(|name| level.binary_search(name).is_err());
+        ordered.extend(level);
+    }
+    ordered
+}

@@ -1,0 +1,158 @@
+//! Deploys stacks: brings their services to the wanted revision, or back to the last good one (ADR 0032).
+//!
+//! ```text
+//!   Fetching --> Applying --> Deployed
+//!      |            |
+//!      +------------+--> TakingBack --> TakenBack | NotRestored
+//! ```
+//!
+//! A service's spec is written when it differs from the revision's, and never otherwise. So a new leader repeats
+//! nothing, and no migration runs twice. [`apply`] and [`take_back`] decide the order, [`health`] judges the tasks, and
+//! [`write`] changes a service.
+
+mod apply;
+mod health;
+pub(crate) mod images;
+mod leftovers;
+mod lookup;
+mod progress;
+mod sweep;
+mod take_back;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use skep_model::Timestamp;
+use skep_model::resource::Stored;
+use skep_model::stack::{Ended, Failure, Origin, Outcome, Phase, Revision, Rollout, Stack, StackStatus};
+use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
+use skep_store::View;
+
+pub(crate) use self::health::has_ended_well;
+pub use self::health::is_healthy;
+pub(crate) use self::lookup::{in_order, is_barred_migration, is_migration, is_rolling_out, service_of};
+pub use self::progress::{ServiceProgress, Step, progress};
+use self::images::Readiness;
+pub use self::images::{ImageOrders, kept_images};
+use crate::ctx::IdSource;
+use crate::dirty::Dirty;
+use crate::plan::Plan;
+
+/// The result of one step of a phase.
+enum Next {
+    Wait,
+    Fail(Failure),
+    End(Outcome),
+}
+
+pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
+    let view = plan.view().clone();
+    let may_have_leftovers = dirty.everything || dirty.resources || dirty.world;
+    for stack in view.all::<Stack>() {
+        if stack.spec.is_busy(stack.status) {
+            advance(plan, &view, &stack, ids);
+        } else if may_have_leftovers {
+            leftovers::remove(plan, &view, &stack);
+        }
+    }
+    if dirty.everything && view.is_migrated() {
+        sweep::unused_versions(plan);
+    }
+}
+
+fn advance(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>, ids: &mut dyn IdSource) {
+    let mut status = stack.status.clone();
+    let is_interrupted = stack.spec.is_edited || stack.spec.is_removed;
+    let is_current = status.rollout.as_ref().is_some_and(|rollout| rollout.revision == stack.spec.wanted);
+    match view.revision(stack.name, stack.spec.wanted).filter(|_| !is_interrupted) {
+        None => end_up_to(view, stack, &mut status, stack.spec.wanted, &Outcome::Interrupted, plan.now()),
+        Some(_) if !is_current && lookup::has_running_migration(view, stack.name) => return,
+        Some(wanted) => {
+            if !is_current {
+                end_up_to(view, stack, &mut status, wanted.number - 1, &Outcome::Superseded, plan.now());
+                status.rollout = Some(enter(wanted.number, Phase::Fetching, plan.now()));
+            }
+            // The stack's change comes first in the log, and guards the changes of the services.
+            let place = plan.reserve();
+            step(plan, view, wanted, &mut status, ids);
+            plan.fill(place, view.put(stack.with_status(status)));
+            return;
+        }
+    }
+    plan.push(view.put(stack.with_status(status)));
+}
+
+fn enter(revision: u64, phase: Phase, since: Timestamp) -> Rollout {
+    Rollout { revision, phase, since, begun: Default::default() }
+}
+
+/// Ends the rollout, and gives an outcome to every revision up to `last` that waits for one.
+fn end_up_to(
+    view: &View,
+    stack: &Stored<'_, Stack>,
+    status: &mut StackStatus,
+    last: u64,
+    outcome: &Outcome,
+    at: Timestamp,
+) {
+    status.rollout = None;
+    let deployed = view.revisions(stack.name).into_iter().filter(|revision| revision.origin != Origin::Found);
+    // The wanted number counts even without its revision, or the stack would stay busy.
+    let numbers = deployed.map(|revision| revision.number).chain([stack.spec.wanted]);
+    for number in numbers.filter(|number| *number <= last) {
+        status.ended.entry(number).or_insert_with(|| Ended { at, outcome: outcome.clone() });
+    }
+}
+
+fn step(plan: &mut Plan, view: &View, wanted: &Revision, status: &mut StackStatus, ids: &mut dyn IdSource) {
+    let Some(rollout) = &mut status.rollout else { return };
+    let next = match rollout.phase.clone() {
+        Phase::Fetching => match fetch(plan, view, wanted, rollout.since) {
+            Some(next) => next,
+            None => {
+                *rollout = enter(wanted.number, Phase::Applying, plan.now());
+                apply::step(plan, view, wanted, rollout, ids)
+            }
+        },
+        Phase::Applying => apply::step(plan, view, wanted, rollout, ids),
+        Phase::TakingBack { to, failure } => take_back::step(plan, view, wanted, to, &failure, rollout, ids),
+    };
+    let outcome = match next {
+        Next::Wait => return,
+        Next::End(outcome) => outcome,
+        Next::Fail(failure) => match view.last_good(&wanted.stack) {
+            Some(good) => {
+                *rollout = enter(wanted.number, Phase::TakingBack { to: good.number, failure }, plan.now());
+                return;
+            }
+            None if plan.view().services_of(&wanted.stack).next().is_none() => {
+                Outcome::TakenBack { failure, migrations: Vec::new() }
+            }
+            None => {
+                let stays = "The stack has no good revision to return to, so its services stay for inspection.";
+                Outcome::NotRestored { failure, left: vec![stays.to_owned()] }
+            }
+        },
+    };
+    status.rollout = None;
+    status.ended.insert(wanted.number, Ended { at: plan.now(), outcome });
+}
+
+/// Returns `None` once the nodes have the images.
+fn fetch(plan: &mut Plan, view: &View, wanted: &Revision, since: Timestamp) -> Option<Next> {
+    let fail = |service: String, reason: String| Next::Fail(Failure { service, task: None, reason });
+    match images::readiness(view, wanted) {
+        Readiness::Ready => None,
+        Readiness::Failed { service, reason } => Some(fail(service, reason)),
+        Readiness::Waiting => {
+            let services = wanted.content.services.values();
+            let longest = services.map(|service| health::patience(&service.spec)).max();
+            let patience = longest.unwrap_or(DEFAULT_UPDATE_DEADLINE);
+            if !plan.has_come(since.plus(patience)) {
+                return Some(Next::Wait);
+            }
+            let time = skep_model::time::in_words(patience);
+            Some(fail(String::new(), format!("the nodes did not fetch the images within {time}")))
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Returns the services of a failed deploy to the last good revision: the failed service first, then the others in the
+//! reverse order of the deploy. No job runs for that.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use skep_model::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
+use skep_model::stack::{Condition, Failure, Outcome, Revision, Rollout};
+use skep_model::task::TaskState;
+use skep_store::{Change, View};
+
+use super::Next;
+use super::health::{Health, Watch};
+use super::lookup::{in_order, is_migrating, service_of};
+use super::write::{converge, written};
+use crate::ctx::IdSource;
+use crate::plan::Plan;
+
+/// Time for which a service that the failed revision added is kept, so that a client can read its last lines.
+const LOGS_KEPT: Duration = Duration::from_secs(5);
+
+struct TakeBack<'a> {
+    plan: &'a mut Plan,
+    view: &'a View,
+    failed: &'a Revision,
+    good: &'a Revision,
+    rollout: &'a mut Rollout,
+    ids: &'a mut dyn IdSource,
+    /// Sentences about services that are not as before.
+    left: Vec<String>,
+    is_done: bool,
+}
+
+pub(super) fn step(
+    plan: &mut Plan,
+    view: &View,
+    failed: &Revision,
+    to: u64,
+    failure: &Failure,
+    rollout: &mut Rollout,
+    ids: &mut dyn IdSource,
+) -> Next {
+    let failure = failure.clone();
+    let Some(good) = view.revision(&failed.stack, to) else {
+        return Next::End(Outcome::NotRestored { failure, left: vec![format!("Revision {to} is gone.")] });
+    };
+    let mut work = TakeBack { plan, view, failed, good, rollout, ids, left: Vec::new(), is_done: true };
+    work.restore_all(&failure.service);
+    work.remove_added();
+    if !work.is_done {
+        return Next::Wait;
+    }
+    let migrations = migrations_that_ran(view, failed, good);
+    if work.left.is_empty() {
+        return Next::End(Outcome::TakenBack { failure, migrations });
+    }
+    let stays =
+        migrations.iter().map(|name| format!("The migration {name} has run, and its changes to the data stay."));
+    Next::End(Outcome::NotRestored { failure, left: work.left.into_iter().chain(stays).collect() })
+}
+
+impl<'a> TakeBack<'a> {
+    fn restore_all(&mut self, failed_service: &str) {
+        let content = &self.failed.content;
+        if self.restore(failed_service) {
+            return;
+        }
+        // Services that an unfinished one depends on. They keep their new version until it has its old one.
+        let mut needed = BTreeSet::new();
+        let removed = self.good.content.services.keys().filter(|name| !content.services.contains_key(*name));
+        for name in in_order(content).into_iter().rev().chain(removed.map(String::as_str)) {
+            let must_wait = needed.contains(name) && !self.rollout.begun.contains_key(name);
+            if name != failed_service && (must_wait || self.restore(name)) {
+                let gates = content.services.get(name).into_iter().flat_map(|entry| &entry.gates);
+                needed.extend(gates.map(|gate| gate.service.as_str()));
+            }
+        }
+    }
+
+    /// Takes one service a step back. Returns true while others must wait for it.
+    fn restore(&mut self, name: &str) -> bool {
+        let (stack, now) = (self.failed.stack.as_str(), self.plan.now());
+        let Some(old) = self.good.content.services.get(name) else { return false };
+        let live = service_of(self.view, stack, name);
+        if old.spec.mode.is_job() {
+            if !live.is_some_and(|live| live.spec.mode.is_job()) {
+                self.left.push(format!("The job {name} is not made again, because that would run it."));
+            }
+            return false;
+        }
+        let Some(service) = live.filter(|live| live.spec == old.spec) else {
+            return self.write(live.map(|live| &**live), &old.spec);
+        };
+        // A service that the deploy did not change is as before, whatever its health.
+        let Some(since) = self.rollout.begun.get(name).copied() else { return false };
+        let health = Health::of(self.view, service);
+        let watch = Watch { since, is_migration: false, is_lenient: true };
+        if let Some(failure) = watch.failure(self.view, service, &health, now) {
+            self.left.push(format!("After its rollback, {}.", failure.reason));
+            return false;
+        }
+        if let Some(deadline) = health.deadline(service, since) {
+            self.plan.wake(deadline);
+        }
+        self.is_done &= health.has_lasted(self.plan, service);
+        !health.meets(Condition::Healthy)
+    }
+
+    fn write(&mut self, live: Option<&Service>, old: &ServiceSpec) -> bool {
+        let name = &old.name;
+        if live.is_some_and(|live| self.must_keep(live, old)) {
+            self.left.push(format!(
+                "{name} keeps its new image, which may have upgraded the files in its volumes. If the old image can \
+                 read them, run `skep stack rollback {} {}`.",
+                self.failed.stack, self.good.number
+            ));
+            return false;
+        }
+        let now = self.plan.now();
+        // A rollback keeps the old tasks that still run. A new spec would replace them.
+        let one_step_ahead = live.filter(|live| live.previous_spec.as_deref() == Some(old));
+        let is_rolled_back = one_step_ahead.is_some_and(|live| {
+            let message = format!("rollback of the stack to revision {}", self.good.number);
+            let status =
+                UpdateStatus { state: UpdateState::RollbackStarted, started_at: now, completed_at: None, message };
+            self.plan.push(Change::RollbackService { service_id: live.id.clone(), status, automatic: true })
+        });
+        if !is_rolled_back
+            && let Err(refused) = converge(self.plan, &self.failed.stack, &self.good.content, old, self.ids)
+        {
+            self.left.push(format!("{name} cannot return to its old spec: {refused}."));
+            return false;
+        }
+        self.rollout.begun.entry(name.clone()).or_insert(now);
+        self.is_done = false;
+        true
+    }
+
+    /// Whether another image than the old one may have run on the service's data.
+    fn must_keep(&self, live: &Service, old: &ServiceSpec) -> bool {
+        let data = written(&old.task.container);
+        let mut tasks = self.view.tasks_of_service(&live.id);
+        !self.failed.takes_back_writers
+            && tasks.any(|task| {
+                let container = &task.spec.container;
+                let was_let_start = task.node_id.is_some() && task.desired_state > TaskState::Ready;
+                let is_new = task.spec_version == live.spec_version && container.image != old.task.container.image;
+                is_new
+                    && was_let_start
+                    && task.status.state != TaskState::Rejected
+                    && !written(container).is_disjoint(&data)
+            })
+    }
+
+    /// Removes the services that the good revision lacks, but for the migrations: they show what has run.
+    fn remove_added(&mut self) {
+        for service in self.view.services_of(&self.failed.stack) {
+            if is_migrating(self.view, service) {
+                self.is_done = false;
+            } else if !self.good.content.services.contains_key(&service.spec.name)
+                && !self.failed.content.is_migration(&service.spec.name)
+            {
+                self.is_done = false;
+                if self.plan.has_come(self.rollout.since.plus(LOGS_KEPT)) {
+                    self.plan.push(Change::RemoveService { service_id: service.id.clone() });
+                }
+            }
+        }
+    }
+}
+
+/// Returns the migrations that the failed revision has run, to their end or not.
+fn migrations_that_ran(view: &View, failed: &Revision, good: &Revision) -> Vec<String> {
+    let made_at = view.get::<Revision>(&Revision::key(&failed.stack, failed.number)).map(|stored| stored.meta.version);
+    let has_run = |name: &&String| {
+        let is_changed =
+            good.content.services.get(*name).map(|old| &old.spec) != Some(&failed.content.services[*name].spec);
+        let live = service_of(view, &failed.stack, name);
+        is_changed && failed.content.is_migration(name) && live.is_some_and(|live| Some(live.spec_version) > made_at)
+    };
+    failed.content.services.keys().filter(has_run).cloned().collect()
+}

@@ -1,0 +1,124 @@
+//! Brings one service to a revision's spec, and first removes what is in its way.
+
+use std::collections::BTreeSet;
+
+use skep_model::service::{Protocol, Service, ServiceSpec};
+use skep_model::stack::Content;
+use skep_model::task::{ContainerSpec, MountKind};
+use skep_model::{STACK_LABEL, ServiceId};
+use skep_store::{Change, Refused, View};
+
+use super::lookup::{is_lost, is_migrating, service_of};
+use crate::ctx::IdSource;
+use crate::plan::Plan;
+
+/// Folders of the host that hold no data of an application.
+const SYSTEM_FOLDERS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
+
+/// Plans the next change towards `spec`, which is one of `content`. It may take several decisions.
+///
+/// # Errors
+///
+/// The store refuses the spec, for instance because a secret was removed after the revision was made.
+pub(super) fn converge(
+    plan: &mut Plan,
+    stack: &str,
+    content: &Content,
+    spec: &ServiceSpec,
+    ids: &mut dyn IdSource,
+) -> Result<(), Refused> {
+    let view = plan.view().clone();
+    let live = service_of(&view, stack, &spec.name);
+    if live.is_some_and(|live| is_migrating(&view, live)) {
+        return Ok(());
+    }
+    if let Some(live) =
+        live.filter(|live| std::mem::discriminant(&live.spec.mode) != std::mem::discriminant(&spec.mode))
+    {
+        return plan.try_push(Change::RemoveService { service_id: live.id.clone() });
+    }
+    if !clear_the_way(plan, &view, stack, content, spec, live.is_none()) {
+        return Ok(());
+    }
+    let change = match live {
+        Some(live) => Change::SetServiceSpec { service_id: live.id.clone(), spec: Box::new(spec.clone()) },
+        None => Change::CreateService(Box::new(Service::new(ServiceId::from_bits(ids.next_id()), spec.clone()))),
+    };
+    match plan.try_push(change) {
+        Err(Refused::PortInUse(_)) if release_ports(plan, &view, stack, content, spec) => Ok(()),
+        result => result,
+    }
+}
+
+/// Removes the services that `content` lacks and that have a port or the data of `spec`: a renamed service. Returns
+/// false while a task of a removed service may still write to the data.
+fn clear_the_way(
+    plan: &mut Plan,
+    view: &View,
+    stack: &str,
+    content: &Content,
+    spec: &ServiceSpec,
+    is_new: bool,
+) -> bool {
+    let (ports, data) = (published(spec), if is_new { written(&spec.task.container) } else { BTreeSet::new() });
+    if ports.is_empty() && data.is_empty() {
+        return true;
+    }
+    let mut is_clear = true;
+    for service in view.services_of(stack).filter(|service| !content.services.contains_key(&service.spec.name)) {
+        if !published(&service.spec).is_disjoint(&ports) || !written(&service.spec.task.container).is_disjoint(&data) {
+            is_clear = false;
+            if !is_migrating(view, service) {
+                plan.push(Change::RemoveService { service_id: service.id.clone() });
+            }
+        }
+    }
+    let removed = view.services_with_tasks().filter(|id| view.service(id).is_none());
+    let mut ending = removed.flat_map(|id| view.tasks_of_service(id));
+    is_clear
+        && !ending.any(|task| {
+            let is_of_stack = task.service_labels.get(STACK_LABEL).is_some_and(|name| name == stack);
+            let may_write = task.may_be_running() && !is_lost(view, task);
+            is_of_stack && may_write && !written(&task.spec.container).is_disjoint(&data)
+        })
+}
+
+/// Takes the ports of `spec` from the stack's services that give them up in `content`, so that two services can swap
+/// ports. Returns whether one of them had such a port.
+fn release_ports(plan: &mut Plan, view: &View, stack: &str, content: &Content, spec: &ServiceSpec) -> bool {
+    let wanted = published(spec);
+    let mut is_awaited = false;
+    for service in view.services_of(stack).filter(|service| service.spec.name != spec.name) {
+        let Some(next) = content.services.get(&service.spec.name) else { continue };
+        let given_up = &wanted - &published(&next.spec);
+        let allocated = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        if !published(&service.spec).is_disjoint(&given_up) && !service.spec.mode.is_job() {
+            let mut without = service.spec.clone();
+            for endpoint in without.endpoint.iter_mut() {
+                endpoint.ports.retain(|port| !given_up.contains(&(port.protocol, port.published_port)));
+            }
+            is_awaited |= plan.push(Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(without) });
+        } else if service.endpoint.as_ref().map(|endpoint| &endpoint.spec) != service.spec.endpoint.as_ref() {
+            // The allocator frees the port in the next decision.
+            is_awaited |= allocated.into_iter().any(|port| given_up.contains(&(port.protocol, port.published_port)));
+        }
+    }
+    is_awaited
+}
+
+fn published(spec: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    ports.filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect()
+}
+
+/// Returns the named volumes and the data folders that the container may write to.
+pub(super) fn written(container: &ContainerSpec) -> BTreeSet<&str> {
+    let is_system = |path: &str| {
+        let is_below =
+            |folder: &&str| path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        SYSTEM_FOLDERS.iter().any(is_below)
+    };
+    let writable = container.mounts.iter().filter(|mount| !mount.read_only && !mount.source.is_empty());
+    let data = writable.filter(|mount| mount.kind != MountKind::Tmpfs && !is_system(&mount.source));
+    data.map(|mount| mount.source.as_str()).collect()
+}

@@ -1,0 +1,54 @@
+//! Stacks: services that are deployed together, as numbered revisions (ADR 0032).
+//!
+//! ```text
+//!   Compose files --load, translate--> StackWish --admit--> Revision --the leader's Rollout--> Outcome
+//! ```
+//!
+//! A user's write adds a [`Revision`] and makes it wanted. The leader writes its services in their order, and takes
+//! them back if one fails.
+
+pub mod git;
+pub mod plan;
+mod revision;
+mod rollout;
+pub mod wish;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::revision::{Condition, Content, Gate, Origin, Revision, Source, StackService};
+pub use self::rollout::{Ended, Failure, Outcome, Phase, Rollout};
+
+/// Number of revisions that a stack keeps. The last good one is kept, too.
+pub const KEPT_REVISIONS: usize = 10;
+/// Limit of services in one stack.
+pub const MAX_SERVICES: usize = 500;
+
+/// The spec of a stack. The resource has the stack's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stack {
+    /// Number of the newest revision; 0 if there is none.
+    pub wanted: u64,
+    /// A service of the stack was created, changed or removed by another request since the newest revision was made.
+    /// That ends its rollout, so the leader never overwrites a later decision of a user.
+    pub is_edited: bool,
+    /// The leader removes the services, networks, secrets and configs, and then the stack. Volumes stay.
+    pub is_removed: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackStatus {
+    /// It can be of an older revision than the wanted one, while that revision's migration runs.
+    pub rollout: Option<Rollout>,
+    /// By the number of the revision. A revision with [`Origin::Found`] has none, because it was never rolled out.
+    pub ended: BTreeMap<u64, Ended>,
+}
+
+impl Stack {
+    /// Whether the wanted revision waits for its rollout, or is in it.
+    pub fn is_busy(&self, status: &StackStatus) -> bool {
+        status.rollout.is_some() || (self.wanted > 0 && !status.ended.contains_key(&self.wanted))
+    }
+}

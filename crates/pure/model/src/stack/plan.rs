@@ -1,0 +1,65 @@
+//! The plan of a deploy: what it will do to each service. It shows no value of a variable, secret, label or command.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StackPlan {
+    pub stack: String,
+    /// Number of the revision that the deploy makes; 0 if nothing changes.
+    pub revision: u64,
+    /// Identifies the state that was planned from. A deploy that names it is refused if the stack has changed since.
+    pub basis: String,
+    /// In the order of the deploy.
+    pub services: Vec<ServicePlan>,
+    /// Sentences about networks, secrets and configs.
+    pub others: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServicePlan {
+    pub name: String,
+    pub action: PlannedAction,
+    pub changes: Vec<FieldChange>,
+    /// Fields that were edited since the last revision, and that this deploy overwrites.
+    pub overwritten: Vec<String>,
+    /// Names of the services that it waits for.
+    pub after: Vec<String>,
+    /// Host names of the nodes of its new tasks, one for each task.
+    pub starts: Vec<String>,
+    /// Names of the tasks that stop, such as `shop_web.1`.
+    pub stops: Vec<String>,
+    /// For a while, no task of the service runs.
+    pub has_downtime: bool,
+    /// Reasons why tasks would find no node.
+    pub problems: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PlannedAction {
+    #[default]
+    Keep,
+    Create,
+    Update,
+    /// A job runs.
+    Run,
+    /// The mode changes, which needs a new service.
+    Replace,
+    Remove,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FieldChange {
+    /// In the words of a Compose file, such as `image` or `environment.TOKEN`.
+    pub field: String,
+    /// Empty if the field is new. A value that must not be shown is [`HIDDEN`].
+    pub old: String,
+    /// Empty if the field is removed.
+    pub new: String,
+}
+
+pub const HIDDEN: &str = "(hidden)";

@@ -1,0 +1,85 @@
+//! A stack as its files ask for it, before names are resolved and images pinned. It is neither stored nor sent.
+
+use std::collections::BTreeMap;
+
+use super::revision::{Gate, Source};
+use crate::Labels;
+use crate::network::NetworkSpec;
+use crate::secret::SecretBytes;
+use crate::service::ServiceSpec;
+use crate::task::FileTarget;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StackWish {
+    pub name: String,
+    /// By full name, such as `shop_web`.
+    pub services: BTreeMap<String, ServiceWish>,
+    /// The stack's own networks. Services may name others, which must exist.
+    pub networks: Vec<NetworkSpec>,
+    /// The stack's own secrets by full name, without a version. Services may name others, which must exist.
+    pub secrets: BTreeMap<String, BlobWish>,
+    pub configs: BTreeMap<String, BlobWish>,
+    pub source: Source,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ServiceWish {
+    /// Networks are given by name. It has no secrets, configs or shipped files yet.
+    pub spec: ServiceSpec,
+    pub gates: Vec<Gate>,
+    pub pull: Pull,
+    /// Set if the stack builds the image. The spec then names it `skep.internal/STACK/SERVICE:latest`.
+    pub built: Option<Built>,
+    /// The file chose the order of updates. Otherwise it follows from the mounts, to which the image may add.
+    pub has_own_order: bool,
+    /// Names of secrets, each with its place in the container.
+    pub secrets: Vec<(String, FileTarget)>,
+    pub configs: Vec<(String, FileTarget)>,
+    pub files: Vec<FilesWish>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Built {
+    /// The build has not run. A plan assumes that the image stays as it is; a deploy is refused.
+    Pending,
+    /// Id of the image, as `sha256:…`. It comes from the client, so an operator's must be one of that name.
+    Image(String),
+}
+
+/// Decides when an image's tag is looked up again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pull {
+    /// Only if the file names another image than the last revision's file did.
+    #[default]
+    IfChanged,
+    Always,
+    /// Always, but only among the images that the nodes have.
+    Never,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BlobWish {
+    pub labels: Labels,
+    pub data: SecretBytes,
+    pub templating: Option<String>,
+}
+
+/// A file or folder beside the Compose file that a service mounts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilesWish {
+    /// Full name of the config that keeps it, without a version. Services that mount the same path share it.
+    pub name: String,
+    /// Path in the container.
+    pub target: String,
+    /// A writable mount: the spec has a volume at `target`, into which the changed files are copied.
+    pub is_seed: bool,
+    pub archive: ArchiveWish,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArchiveWish {
+    /// An encoded [`crate::shipped::FileTree`].
+    Bytes(SecretBytes),
+    /// Id of an image that holds such bytes. The daemon makes it from bytes that are too large for a config.
+    Layer(String),
+}
