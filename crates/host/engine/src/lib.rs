@@ -28,6 +28,7 @@ mod logs;
 mod quota;
 mod rootfs;
 mod seccomp;
+mod shipped;
 mod spec;
 mod sys;
 mod throttle;

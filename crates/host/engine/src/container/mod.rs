@@ -35,9 +35,25 @@ pub struct CreateRequest {
 #[serde(default)]
 pub struct TaskExtras {
     pub task_id: String,
+    /// A second name, which the containers of a service's tasks share; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub alias: String,
     /// Secrets and configs, mounted from a tmpfs. Never written to disk.
     #[serde(skip)]
     pub files: Vec<TaskFile>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shipped: Vec<ShippedFiles>,
+}
+
+/// A file or folder that came with a task's stack: a [`skep_model::shipped::Shipped`] with its archive.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ShippedFiles {
+    /// Absolute path in the container.
+    pub target: String,
+    pub is_seed: bool,
+    /// Only in the request. The engine keeps it in a file until the container starts.
+    #[serde(skip)]
+    pub archive: skep_model::secret::SecretBytes,
 }
 
 /// A secret or config as a file in the container.

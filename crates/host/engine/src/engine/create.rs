@@ -8,9 +8,9 @@ use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_os::{locked, try_blocking};
 
-use super::Engine;
 use super::merge::{command, merge};
 use super::validate::{check_conflicts, normalize};
+use super::{Engine, shipped};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
@@ -29,6 +29,7 @@ impl Engine {
         let image = self.inner.images.image_config(&image_id.to_string())?;
         let warning = check_platform(&config.image, &image, &platform)?;
         merge(&mut config, &image.config);
+        task.iter().for_each(|task| shipped::replace_volumes(&mut config, &task.shipped));
         let (path, args) = command(&config)?;
         normalize(&mut config)?;
         if task.is_none() {
@@ -59,7 +60,7 @@ impl Engine {
             config.hostname = default_hostname(&host_config, &id);
         }
         let files = task.as_mut().map(|t| std::mem::take(&mut t.files)).unwrap_or_default();
-        let record = ContainerRecord {
+        let mut record = ContainerRecord {
             created_at: skep_os::clock::now(),
             image_id: image_id.to_string(),
             config,
@@ -72,17 +73,16 @@ impl Engine {
             ..ContainerRecord::new(id.clone(), name.clone(), &dir)
         };
         let saved = {
-            let (dir, record) = (dir.clone(), record.clone());
+            let dir = dir.clone();
             try_blocking(move || {
+                shipped::add_to(&mut record, &dir)?;
                 save(&dir, &record)?;
-                super::durable::keep_synced(&dir, &record).map_err(EngineError::file("failed to sync", &dir))
+                super::durable::keep_synced(&dir, &record).map_err(EngineError::file("failed to sync", &dir))?;
+                Ok::<_, EngineError>(record)
             })
             .await
         };
-        if let Err(error) = saved {
-            self.undo_create(&id, &name, &dir);
-            return Err(error);
-        }
+        let record = saved.inspect_err(|_| self.undo_create(&id, &name, &dir))?;
         self.hold_mounted_images(&record);
         let container = Arc::new(Container::new(dir, record));
         *locked(&container.task_files) = files;

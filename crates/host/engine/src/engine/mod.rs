@@ -1,6 +1,7 @@
 //! The engine's API: a cheap handle for everything about containers, with one file per group of operations.
 
 mod adopt;
+mod alias;
 mod attach;
 mod create;
 mod defaults;
@@ -22,6 +23,7 @@ mod remove;
 mod restart;
 mod run;
 mod security;
+mod shipped;
 mod shutdown;
 mod signal;
 mod socket_mounts;
@@ -181,7 +183,7 @@ impl Engine {
         self.registry().by_id.values().cloned().collect()
     }
 
-    /// Finds a container by full id, name, or beginning of an id, in this order, as moby does.
+    /// Finds a container by full id, name, task's alias, or beginning of an id, in this order.
     fn find(&self, key: &str) -> Result<Arc<Container>> {
         let registry = self.registry();
         let key = key.strip_prefix('/').unwrap_or(key);
@@ -191,6 +193,9 @@ impl Engine {
         let exact = key.parse().ok().and_then(|id: ContainerId| registry.by_id.get(&id));
         let named = || registry.by_name.get(key).and_then(|id| registry.by_id.get(id));
         if let Some(found) = exact.or_else(named) {
+            return Ok(Arc::clone(found));
+        }
+        if let Some(found) = alias::find(registry.by_id.values(), key)? {
             return Ok(Arc::clone(found));
         }
         let mut candidates = registry.by_id.values().filter(|c| c.id.as_str().starts_with(key));

@@ -133,6 +133,7 @@ impl Engine {
         container.update(|r| r.sandbox = Some(sandbox.clone()))?;
         let linked = self.linked(record)?;
         linked.iter().for_each(|linked| sandbox.hosts_file += &linked.hosts_line());
+        self.unpack_shipped(record, &container.dir, &graph.merged).await?;
         let mut mounts = Vec::new();
         for mount in &record.mounts {
             mounts.push(self.mount(record, mount, &graph.merged).await?);

@@ -332,6 +332,7 @@ async fn a_task_never_syncs_its_root_and_can_be_restarted() {
         },
         host_config: skep_model::container::HostConfig { network_mode: "none".into(), ..Default::default() },
         task: Some(TaskExtras {
+            alias: String::new(),
             task_id: "x".into(),
             files: vec![TaskFile {
                 target: "/run/secrets/honey".into(),
@@ -340,6 +341,7 @@ async fn a_task_never_syncs_its_root_and_can_be_restarted() {
                 mode: 0o440,
                 data: skep_model::secret::SecretBytes(b"sweet".to_vec()),
             }],
+            ..TaskExtras::default()
         }),
         ..CreateRequest::default()
     };

@@ -22,12 +22,14 @@ async fn start(host: &Host, user: &str, host_config: HostConfig) -> String {
         },
         host_config: HostConfig { network_mode: "none".into(), ..host_config },
         task: Some(TaskExtras {
+            alias: String::new(),
             task_id: "x".into(),
             files: vec![
                 secret("/run/secrets/honey", 1000, 0o440, "sweet"),
                 secret("/run/secrets/deep/down/wax", 0, 0o444, "yellow"),
                 secret("/etc/app.conf", 0, 0o644, "set"),
             ],
+            ..TaskExtras::default()
         }),
         ..CreateRequest::default()
     };
@@ -122,7 +124,7 @@ async fn a_config_can_be_the_entry_point() {
             ..Default::default()
         },
         host_config: HostConfig { network_mode: "none".into(), ..Default::default() },
-        task: Some(TaskExtras { task_id: "x".into(), files }),
+        task: Some(TaskExtras { task_id: "x".into(), files, ..TaskExtras::default() }),
         ..CreateRequest::default()
     };
     let id = host.engine.create(request).await.unwrap().id.to_string();

@@ -1,0 +1,107 @@
+//! The record of a volume's last seeding. It is kept with the data, so it follows moves, backups and restores.
+//!
+//! A small record is an extended attribute of the volume's folder, which tasks neither see nor change. A large one, or
+//! one on a file system without such attributes, is a hidden file in the volume.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use rustix::fs::XattrFlags;
+use sha2::{Digest as _, Sha256};
+use skep_model::shipped::{Entry, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
+
+use super::folder::{Folder, Found};
+
+const ATTRIBUTE: &str = "trusted.skep.seed";
+/// ext4 has one block for all attributes of a folder, and a volume may move there from any file system.
+const MAX_ATTRIBUTE_BYTES: usize = 2048;
+pub(super) const FILE: &str = ".skep-seed";
+const MAX_FILE_BYTES: usize = MAX_TREE_ENTRIES * (MAX_PATH_BYTES + 32);
+
+/// The first bits of a hash of an entry's kind and content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Fingerprint(u64);
+
+impl Fingerprint {
+    fn of(kind: u8, content: &[u8]) -> Self {
+        let hash = Sha256::new_with_prefix([kind]).chain_update(content).finalize();
+        Self(hash.iter().take(8).fold(0, |bits, byte| bits << 8 | u64::from(*byte)))
+    }
+
+    /// Returns `None` for what no seed can have put there.
+    pub(super) fn of_found(found: Found) -> io::Result<Option<Self>> {
+        Ok(match found {
+            Found::File(file) if file.metadata()?.len() <= MAX_TREE_BYTES as u64 => {
+                Some(Self::of(b'f', &read(file, MAX_TREE_BYTES)?))
+            }
+            Found::Link(target) => Some(Self::of(b'l', &target)),
+            Found::Folder => Some(Self::of(b'd', &[])),
+            Found::File(_) | Found::Special => None,
+        })
+    }
+}
+
+/// An entry as it was seeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Seeded {
+    pub(super) content: Fingerprint,
+    pub(super) mode: u32,
+}
+
+impl Seeded {
+    pub(super) fn of(entry: &Entry) -> Self {
+        let (kind, mode, content) = entry.parts();
+        Self { content: Fingerprint::of(kind, content), mode }
+    }
+}
+
+/// The seeded entries, by path from the volume's folder.
+pub(super) type Record = BTreeMap<String, Seeded>;
+
+fn read(file: impl Read, limit: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(limit as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Returns `None` if the volume was never seeded, or a task has damaged the record.
+pub(super) fn load(volume: &Folder) -> io::Result<Option<Record>> {
+    let mut attribute = [0; MAX_ATTRIBUTE_BYTES];
+    if let Ok(length) = rustix::fs::fgetxattr(&volume.0, ATTRIBUTE, &mut attribute[..]) {
+        return Ok(parse(&attribute[..length]));
+    }
+    match volume.find(FILE)? {
+        Some((Found::File(file), _)) => Ok(parse(&read(file, MAX_FILE_BYTES)?)),
+        Some(_) | None => Ok(None),
+    }
+}
+
+/// Each entry is `FINGERPRINT MODE PATH`, and ends with a zero byte.
+fn parse(bytes: &[u8]) -> Option<Record> {
+    let entry = |text: &str| {
+        let (content, rest) = text.split_once(' ')?;
+        let (mode, path) = rest.split_once(' ')?;
+        let content = Fingerprint(u64::from_str_radix(content, 16).ok()?);
+        let seeded = Seeded { content, mode: u32::from_str_radix(mode, 8).ok()? };
+        // A task can write the file, and its paths decide what is removed.
+        path.split('/').all(|name| !matches!(name, "" | "." | "..")).then(|| (path.to_owned(), seeded))
+    };
+    std::str::from_utf8(bytes).ok()?.split_terminator('\0').map(entry).collect()
+}
+
+/// Returns once the record is on disk.
+pub(super) fn store(volume: &Folder, record: &Record) -> io::Result<()> {
+    let entries = record.iter().map(|(path, Seeded { content, mode })| format!("{:x} {mode:o} {path}\0", content.0));
+    let text = String::from_iter(entries);
+    let is_attribute = text.len() <= MAX_ATTRIBUTE_BYTES
+        && rustix::fs::fsetxattr(&volume.0, ATTRIBUTE, text.as_bytes(), XattrFlags::empty()).is_ok();
+    // An empty seed leaves the volume empty, as programs such as `initdb` need it.
+    if is_attribute || record.is_empty() {
+        volume.remove(FILE)?;
+    } else {
+        volume.put_file(FILE, text.as_bytes(), volume.owner()?, 0o600)?;
+        // It fails if there is no such attribute.
+        let _ = rustix::fs::fremovexattr(&volume.0, ATTRIBUTE);
+    }
+    volume.0.sync_all()
+}

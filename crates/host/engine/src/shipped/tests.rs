@@ -1,0 +1,172 @@
+use std::os::unix::fs::MetadataExt as _;
+
+use tempfile::TempDir;
+
+use super::*;
+
+/// A folder with files of the form `PATH=TEXT`, folders of the form `PATH/`, and links of the form `PATH>TARGET`.
+fn tree(entries: &[&str]) -> FileTree {
+    let mut tree = FileTree::folder(0o750);
+    for text in entries {
+        let (path, entry) = match (text.split_once('='), text.split_once('>')) {
+            (Some((path, data)), _) => (path, Entry::File { mode: 0o640, data: data.into() }),
+            (None, Some((path, target))) => (path, Entry::Link { target: target.into() }),
+            (None, None) => (text.trim_end_matches('/'), Entry::Folder { mode: 0o755 }),
+        };
+        tree.add(path, entry).unwrap();
+    }
+    tree
+}
+
+/// Lists a folder in the form that [`tree`] takes, without the record and the random part of names.
+fn listing(folder: &Path) -> Vec<String> {
+    let mut lines = Vec::new();
+    for entry in fs::read_dir(folder).unwrap().flatten().filter(|entry| entry.file_name() != record::FILE) {
+        let name = entry.file_name().into_string().unwrap();
+        let name = name.split_once(".skep-replaced-").map_or(name.clone(), |(start, _)| format!("{start}.old"));
+        match fs::read_link(entry.path()) {
+            Ok(target) => lines.push(format!("{name}>{}", target.display())),
+            Err(_) if entry.path().is_dir() => {
+                lines.push(format!("{name}/"));
+                lines.extend(listing(&entry.path()).iter().map(|line| format!("{name}/{line}")));
+            }
+            Err(_) => lines.push(format!("{name}={}", fs::read_to_string(entry.path()).unwrap())),
+        }
+    }
+    lines.sort();
+    lines
+}
+
+/// A user other than root, if the test may give files away.
+fn user() -> Owner {
+    let own = Owner { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() };
+    if own.uid == 0 { Owner { uid: 1000, gid: 1000 } } else { own }
+}
+
+fn owner_and_mode(path: &Path) -> (u32, u32) {
+    let metadata = fs::metadata(path).unwrap();
+    (metadata.uid(), metadata.mode() & 0o777)
+}
+
+fn seeded(entries: &[&str]) -> TempDir {
+    let volume = tempfile::tempdir().unwrap();
+    seed_with(&volume, entries);
+    volume
+}
+
+fn seed_with(volume: &TempDir, entries: &[&str]) -> Vec<String> {
+    seed(&tree(entries), volume.path(), user()).unwrap();
+    listing(volume.path())
+}
+
+fn write(volume: &TempDir, path: &str, text: &str) {
+    fs::write(volume.path().join(path), text).unwrap();
+}
+
+#[test]
+fn shipped_files_have_their_modes_and_links_and_belong_to_the_containers_user() {
+    let entries = ["a/", "a/key=1", "link>a/key"];
+    let volume = seeded(&entries);
+    let folder = tempfile::tempdir().unwrap();
+    let unpacked = folder.path().join("0");
+    unpack(&tree(&["left=over"]), &unpacked, user()).unwrap();
+    unpack(&tree(&entries), &unpacked, user()).unwrap();
+    for root in [volume.path(), &unpacked] {
+        assert_eq!(listing(root), entries);
+        assert_eq!(owner_and_mode(root), (user().uid, 0o750));
+        assert_eq!(owner_and_mode(&root.join("a/key")), (user().uid, 0o640));
+    }
+}
+
+#[test]
+fn a_read_only_folder_gets_the_targets_of_the_mounts_inside_it() {
+    let nested = ["a/cache/tmp", "link/b"].map(String::from);
+    assert_eq!(with_folders(tree(&["a/", "link>/"]), &nested), tree(&["a/", "a/cache/", "a/cache/tmp/", "link>/"]));
+}
+
+#[test]
+fn a_seeding_copies_only_what_changed_and_a_rollback_undoes_it() {
+    let first = ["conf=1", "db=empty", "deleted=1"];
+    let volume = seeded(&first);
+    write(&volume, "db", "rows");
+    write(&volume, "log", "lines");
+    fs::remove_file(volume.path().join("deleted")).unwrap();
+    let second = seed_with(&volume, &["conf=2", "db=empty", "deleted=1", "new/", "new/file=1"]);
+    assert_eq!(second, ["conf=2", "db=rows", "log=lines", "new/", "new/file=1"]);
+    assert_eq!(seed_with(&volume, &first), ["conf=1", "db=rows", "log=lines"]);
+}
+
+#[test]
+fn nothing_that_a_task_wrote_is_lost() {
+    let volume = seeded(&["both=1", "dropped=1", "folder/", "gone/"]);
+    for path in ["both", "dropped", "folder/own", "gone/own", "new"] {
+        write(&volume, path, "task");
+    }
+    let found = seed_with(&volume, &["both=2", "folder=file", "new=seed"]);
+    let set_aside = [".both.old=task", ".folder.old/", ".folder.old/own=task", ".new.old=task"];
+    assert_eq!(found[..4], set_aside);
+    assert_eq!(found[4..], ["both=2", "dropped=task", "folder=file", "gone/", "gone/own=task", "new=seed"]);
+}
+
+#[test]
+fn the_first_seeding_leaves_the_files_that_a_volume_has() {
+    let volume = tempfile::tempdir().unwrap();
+    write(&volume, "db", "rows");
+    assert_eq!(seed_with(&volume, &["conf=1", "db=empty"]), ["conf=1", "db=rows"]);
+}
+
+#[test]
+fn a_link_that_a_task_made_is_never_followed() {
+    let outside = tempfile::tempdir().unwrap();
+    write(&outside, "file", "1");
+    let volume = seeded(&["changed/", "changed/file=1", "dropped/", "dropped/file=1", "file=1"]);
+    for name in ["changed", "dropped"] {
+        fs::remove_dir_all(volume.path().join(name)).unwrap();
+        symlink(outside.path(), volume.path().join(name)).unwrap();
+    }
+    fs::remove_file(volume.path().join("file")).unwrap();
+    for name in ["file", ".skep-seeding"] {
+        symlink(outside.path().join("file"), volume.path().join(name)).unwrap();
+    }
+    let found = seed_with(&volume, &["changed/", "changed/file=2", "file=2"]);
+    assert!(found.contains(&"changed/file=2".into()) && found.contains(&"file=2".into()), "{found:?}");
+    assert_eq!(listing(outside.path()), ["file=1"]);
+}
+
+#[test]
+fn an_empty_seed_leaves_the_volume_empty() {
+    assert_eq!(fs::read_dir(seeded(&[]).path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_large_seed_has_its_record_in_a_file_that_cannot_name_a_path_outside() {
+    let mut entries = Vec::from_iter((0..40).map(|number| format!("{number:060}=1")));
+    let seed_all =
+        |volume: &TempDir, entries: &[String]| seed_with(volume, &Vec::from_iter(entries.iter().map(String::as_str)));
+    let volume = seeded(&["small=1"]);
+    seed_all(&volume, &entries);
+    entries[0] = entries[0].replace("=1", "=2");
+    assert_eq!(seed_all(&volume, &entries), entries);
+
+    let outside = tempfile::tempdir_in(volume.path().parent().unwrap()).unwrap();
+    write(&outside, "file", "1");
+    let path = format!("../{}/file", outside.path().file_name().unwrap().display());
+    let record = fs::read_to_string(volume.path().join(record::FILE)).unwrap();
+    write(&volume, record::FILE, &record.replace(&format!("{:060}", 1), &path));
+    seed_all(&volume, &entries);
+    assert_eq!(listing(outside.path()), ["file=1"]);
+}
+
+#[test]
+fn a_single_file_keeps_what_its_task_wrote_until_the_seed_changes() {
+    let volume = tempfile::tempdir().unwrap();
+    let seed_file = |text: &str, mode| {
+        seed(&FileTree::file(mode, text.into()).unwrap(), volume.path(), user()).unwrap();
+        listing(volume.path())
+    };
+    assert_eq!(seed_file("{}", 0o600), ["file={}"]);
+    write(&volume, SINGLE_FILE, "certificates");
+    assert_eq!(seed_file("{}", 0o640), ["file=certificates"]);
+    assert_eq!(owner_and_mode(&volume.path().join(SINGLE_FILE)), (user().uid, 0o640));
+    assert_eq!(seed_file("[]", 0o640), [".file.old=certificates", "file=[]"]);
+}

@@ -1,0 +1,36 @@
+//! Finds the archives of a task's shipped files, in the assigned configs and among this host's images.
+
+use skep_engine::container::ShippedFiles;
+use skep_image::ImageStore;
+use skep_model::secret::SecretBytes;
+use skep_model::shipped::{Archive, MAX_TREE_BYTES, Shipped};
+use skep_model::task::Task;
+
+use super::executor::TaskContext;
+
+/// The error is for the user.
+pub(super) async fn archives(
+    task: &Task,
+    context: &TaskContext,
+    images: &ImageStore,
+) -> Result<Vec<ShippedFiles>, String> {
+    let mut all = Vec::new();
+    for Shipped { archive, target, is_seed } in &task.spec.container.shipped {
+        let archive = match archive {
+            Archive::Config { id, name } => context
+                .configs
+                .get(id)
+                .map(|config| config.data.clone())
+                .ok_or_else(|| format!("config {name} not found")),
+            Archive::Image(id) => {
+                let images = images.clone();
+                let id = id.clone();
+                let read = skep_os::try_blocking(move || images.read_archive(&id, MAX_TREE_BYTES as u64)).await;
+                read.map(SecretBytes).map_err(|error| error.sentence())
+            }
+        };
+        let archive = archive.map_err(|reason| format!("cannot get the shipped files for {target}: {reason}"))?;
+        all.push(ShippedFiles { target: target.clone(), is_seed: *is_seed, archive });
+    }
+    Ok(all)
+}
