@@ -64,6 +64,11 @@ pub struct History {
 }
 
 impl ImageFile {
+    /// The paths of its `VOLUME` instructions.
+    pub(crate) fn volumes(&self) -> Vec<String> {
+        self.config.volumes.iter().flat_map(|volumes| volumes.keys().cloned()).collect()
+    }
+
     pub fn created_at(&self) -> Timestamp {
         Timestamp::parse_rfc3339(&self.created).unwrap_or(Timestamp::ZERO)
     }

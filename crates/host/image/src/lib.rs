@@ -58,6 +58,7 @@ mod commit;
 mod diff;
 mod load;
 mod save;
+mod shipped;
 
 mod registry;
 mod transfer;
@@ -90,7 +91,7 @@ pub use registry::{Proxies, RegistryConfig};
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,
-    ImageSummary, ImageUsage, ImportOptions, Platform, PullOptions, RemoveOptions, RemovedItem, Unpublished,
+    ImageSummary, ImageUsage, ImportOptions, LookedUp, Platform, PullOptions, RemoveOptions, RemovedItem, Unpublished,
 };
 pub use unpack::{Placement, files as unpack_files, set_mode_unless_link};
 pub use xattr::{is_acl, is_image_xattr, xattrs};

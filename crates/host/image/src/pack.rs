@@ -22,8 +22,13 @@ const BLOCK_BYTES: usize = 512;
 pub(super) fn single_file(name: &str, path: &Path) -> Result<impl Read + Send + 'static, ImageError> {
     let file = File::open(path).map_err(ImageError::io("open", path))?;
     let size = file.metadata().map_err(ImageError::io("read", path))?.len();
+    single_member(name, size, file).map_err(ImageError::io("name", path))
+}
+
+/// Returns the tar of one file with this content. It depends on nothing else.
+pub(super) fn single_member<R: Read>(name: &str, size: u64, content: R) -> std::io::Result<impl Read + use<R>> {
     let mut header = tar::Header::new_ustar();
-    header.set_path(name).map_err(ImageError::io("name", path))?;
+    header.set_path(name)?;
     header.set_entry_type(tar::EntryType::Regular);
     header.set_mode(0o755);
     header.set_uid(0);
@@ -33,7 +38,7 @@ pub(super) fn single_file(name: &str, path: &Path) -> Result<impl Read + Send + 
     header.set_cksum();
     let padding = (BLOCK_BYTES - usize::try_from(size % 512).unwrap_or(0)) % BLOCK_BYTES;
     let end = vec![0; padding + 2 * BLOCK_BYTES];
-    Ok(Cursor::new(header.as_bytes().to_vec()).chain(file.take(size)).chain(Cursor::new(end)))
+    Ok(Cursor::new(header.as_bytes().to_vec()).chain(content.take(size)).chain(Cursor::new(end)))
 }
 
 /// Writes an overlay's upper directory as a layer, with whiteouts for deleted files. Sorted, so that the same tree

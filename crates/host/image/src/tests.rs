@@ -137,6 +137,16 @@ async fn an_imported_image_survives_a_restart() {
 }
 
 #[tokio::test]
+async fn an_archive_has_the_same_image_on_every_host_and_is_read_back() {
+    let (one, other) = (Fixture::new().await, Fixture::new().await);
+    let id = one.store.add_archive(b"files".to_vec()).await.unwrap();
+    assert_eq!(one.store.add_archive(b"files".to_vec()).await.unwrap(), id);
+    assert_eq!(other.store.add_archive(b"files".to_vec()).await.unwrap(), id);
+    assert_ne!(other.store.add_archive(b"other".to_vec()).await.unwrap(), id);
+    assert_eq!(one.reopen().await.read_archive(id.as_str(), 100).unwrap(), b"files");
+}
+
+#[tokio::test]
 async fn image_lists_are_filtered() {
     let fixture = Fixture::new().await;
     fixture.import("a/web:1", &[("a", "1")], &["LABEL tier=front"]).await;

@@ -165,6 +165,18 @@ pub struct Unpublished {
     pub platform: Platform,
     pub tagged: Timestamp,
     pub is_built: bool,
+    /// The paths of its `VOLUME` instructions. Hosts of earlier releases send none.
+    #[serde(default)]
+    pub volumes: Vec<String>,
+}
+
+/// The facts about an image that a deploy needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LookedUp {
+    /// The digest or id to pin it to. `None` if each node uses its own image of that name.
+    pub digest: Option<String>,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
 }
 
 impl From<Unpublished> for Distribution {

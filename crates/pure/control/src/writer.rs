@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use skep_model::assignment::TaskReport;
+use skep_model::images::HostImages;
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, View};
@@ -16,6 +17,7 @@ use skep_store::{Batch, Change, Event, View};
 use crate::ctx::Ctx;
 use crate::plan::split;
 use crate::reconcile_queue::ReconcileQueue;
+use crate::stacks::images;
 use crate::tick::tick;
 use crate::volumes;
 
@@ -26,6 +28,7 @@ pub enum Input<T> {
     Opened(Vec<Change>, T),
     Reports(Vec<TaskReport>),
     Volumes(NodeId, Box<HostVolumes>),
+    Images(NodeId, Box<HostImages>),
 }
 
 #[derive(Debug)]
@@ -61,6 +64,7 @@ pub struct Writer<T> {
     inbox: Vec<Input<T>>,
     /// The latest report of each host that is not in the log yet. Before the migration none can be written.
     volumes: BTreeMap<NodeId, Box<HostVolumes>>,
+    images: BTreeMap<NodeId, Box<HostImages>>,
     queue: VecDeque<(Kind, Batch)>,
     in_flight: Option<(Kind, Vec<Change>)>,
     /// Sessions whose changes are in the queue or being written.
@@ -76,6 +80,7 @@ impl<T> Writer<T> {
             reconcile: ReconcileQueue::new(),
             inbox,
             volumes: BTreeMap::new(),
+            images: BTreeMap::new(),
             queue,
             in_flight: None,
             waiting,
@@ -136,6 +141,7 @@ impl<T> Writer<T> {
                 }
                 Input::Reports(more) => reports.extend(more),
                 Input::Volumes(node, volumes) => drop(self.volumes.insert(node, volumes)),
+                Input::Images(node, report) => drop(self.images.insert(node, report)),
             }
         }
         let batch = |changes| Batch::new(ctx.now, changes).in_term(self.term);
@@ -145,6 +151,9 @@ impl<T> Writer<T> {
         if view.is_migrated() {
             let reported = std::mem::take(&mut self.volumes).into_iter();
             let changes = reported.filter_map(|(node, volumes)| volumes::record_report(view, &node, *volumes));
+            let reported = std::mem::take(&mut self.images).into_iter();
+            let changes =
+                changes.chain(reported.filter_map(|(node, report)| images::record_report(view, &node, *report)));
             let batches = split(changes.collect(), ctx.now, self.term).into_iter();
             self.queue.extend(batches.map(|batch| (Kind::Together, batch)));
         }

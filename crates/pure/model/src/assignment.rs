@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::RunOrder;
+use crate::images::ImageOrder;
 use crate::network::Network;
 use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
@@ -50,6 +51,9 @@ pub struct AssignmentSet {
     pub homed: BTreeMap<TaskId, BTreeSet<String>>,
     /// Orders about backups and restores, by the run's name.
     pub runs: BTreeMap<String, RunOrder>,
+    /// Orders about the images of stacks, by the image's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, ImageOrder>,
     /// Services that the proxy routes to. Every node has their networks.
     pub routed: BTreeMap<ServiceId, Arc<RoutedService>>,
     pub proxy_settings: Labels,
@@ -162,6 +166,8 @@ pub struct AssignmentKeys {
     pub volumes: Vec<String>,
     pub homed: Vec<TaskId>,
     pub runs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
@@ -221,6 +227,7 @@ macro_rules! each_table {
         $do!(volumes);
         $do!(homed);
         $do!(runs);
+        $do!(images);
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::cluster::{GossipKey, UnlockKey};
+use skep_model::images::HostImages;
 use skep_model::node::{Availability, NodeDescription, Role};
 use skep_model::sandbox::LocalNetworkSpec;
 use skep_model::volume::{HostVolumes, Marker};
@@ -125,6 +126,8 @@ pub enum Up {
     Resync,
     /// The host's named volumes, whole. Only for a leader that set [`Welcome::takes_volumes`].
     Volumes(Box<HostVolumes>),
+    /// The host's answer to its orders about images, whole. Only for a leader that set [`Welcome::takes_images`].
+    Images(Box<HostImages>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -177,6 +180,9 @@ pub struct Welcome {
     /// True if the leader knows [`Up::Volumes`]. skep 0.1.0 ends a session that sends it.
     #[serde(default)]
     pub takes_volumes: bool,
+    /// True if the leader knows [`Up::Images`].
+    #[serde(default)]
+    pub takes_images: bool,
 }
 
 /// A node's request to attach one of its containers, which is not a task, to a network.

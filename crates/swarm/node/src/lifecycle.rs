@@ -28,6 +28,7 @@ use crate::backups::Backups;
 use crate::config::NodeConfig;
 use crate::disk::DiskKeeper;
 use crate::events::EventLog;
+use crate::images::ImageKeeper;
 use crate::info::{LocalState, SwarmInfo};
 use crate::lifecycle::locked::Locked;
 use crate::manager::{Manager, ManagerConfig, listen, new_raft_id};
@@ -43,7 +44,8 @@ pub(crate) struct Host {
     pub(crate) proxy: Arc<HostProxy>,
     pub(crate) backups: Backups,
     volumes: Volumes,
-    engine: Engine,
+    executor: Arc<EngineExecutor>,
+    pub(crate) engine: Engine,
     sandboxes: NetSandboxes,
 }
 
@@ -96,7 +98,8 @@ impl Inner {
         let sharing = Sharing::new(engine.images().clone(), builder);
         let volumes = Volumes::new(engine.clone(), executor.clone(), sharing.clone());
         let backups = Backups::new(engine.clone(), config.hostname.clone());
-        let host = Host { sharing, proxy, backups, volumes, engine, sandboxes: sandboxes.clone() };
+        let host =
+            Host { sharing, proxy, backups, volumes, executor: executor.clone(), engine, sandboxes: sandboxes.clone() };
         let inner = Self::start_with(config, executor, Some(host)).await?;
         sandboxes.serve(&(inner.clone() as _));
         disk.start(&(inner.clone() as _));
@@ -273,6 +276,7 @@ impl Inner {
             host.sandboxes.keep_attachments(&member);
             host.volumes.keep(&member);
             host.backups.follow(&member);
+            ImageKeeper::start(&member, host.engine.clone(), host.executor.clone());
         }
         member
     }

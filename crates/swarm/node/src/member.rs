@@ -27,7 +27,8 @@ use tokio_util::task::TaskTracker;
 use tonic::transport::server::Router;
 
 use crate::agent_loop::{
-    Assignments, Executor, InForce, REMOVED, SessionLoop, SharedReports, VolumeReport, WorkerLoop, run_plane,
+    Assignments, Executor, ImageReport, InForce, REMOVED, SessionLoop, SharedReports, VolumeReport, WorkerLoop,
+    run_plane,
 };
 use crate::audit::AuditLog;
 use crate::config::NodeConfig;
@@ -59,6 +60,7 @@ pub(crate) struct Member {
     executor: Arc<dyn Executor>,
     assignments: watch::Sender<Option<Assignments>>,
     volume_report: watch::Sender<VolumeReport>,
+    image_report: watch::Sender<ImageReport>,
     job_states: watch::Sender<JobStates>,
     events: Arc<EventLog>,
     gossip: Gossip,
@@ -108,6 +110,7 @@ impl Member {
             .or(manager.is_some().then_some(state.advertise.ip()));
         let in_force = watch::Sender::new(InForce::None);
         let volume_report = watch::Sender::new(VolumeReport::None);
+        let image_report = watch::Sender::new(ImageReport::None);
         let session = SessionLoop {
             node_id: node_id.clone(),
             tls: tls.clone(),
@@ -117,6 +120,7 @@ impl Member {
             executor: executor.clone(),
             reports: reports.clone(),
             volumes: volume_report.subscribe(),
+            images: image_report.subscribe(),
             assignments: assignments.clone(),
             gossip: gossip.clone(),
             in_force: in_force.subscribe(),
@@ -183,6 +187,7 @@ impl Member {
             executor,
             assignments,
             volume_report,
+            image_report,
             job_states: watch::Sender::default(),
             events,
             gossip,
@@ -209,6 +214,10 @@ impl Member {
     /// The session sends each new value to the leader.
     pub(crate) fn volume_report(&self) -> &watch::Sender<VolumeReport> {
         &self.volume_report
+    }
+
+    pub(crate) fn image_report(&self) -> &watch::Sender<ImageReport> {
+        &self.image_report
     }
 
     /// States of this host's backups and restores, which become a part of the volumes' report.

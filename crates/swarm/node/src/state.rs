@@ -113,6 +113,7 @@ impl StateFiles {
         set.secrets.clear();
         set.configs.clear();
         set.runs.clear();
+        set.images.clear();
         for network in set.networks.values_mut() {
             network.keys = None;
         }

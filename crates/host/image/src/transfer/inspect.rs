@@ -1,10 +1,13 @@
 //! Inspection of images in a registry without downloading them, and checks of credentials.
 
+use skep_model::reference::Reference;
+
 use crate::boxed;
-use crate::registry::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Document};
+use crate::registry::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Document, host_platform};
 use crate::registry::session::Session;
+use crate::state::tag_key;
 use crate::store::{parse_config, parse_reference};
-use crate::types::{Distribution, Platform};
+use crate::types::{Distribution, LookedUp, Platform};
 use crate::{ImageError, ImageStore, RegistryAuth, Result};
 
 impl ImageStore {
@@ -33,6 +36,47 @@ impl ImageStore {
         };
         let media_type = if top.media_type.is_empty() { fallback_type.to_owned() } else { top.media_type };
         Ok(Distribution { media_type, digest: Some(top.digest), size: top.bytes.len() as u64, platforms })
+    }
+
+    /// Looks an image up at its registry. The volumes are those for this host's platform, or else for the first.
+    #[boxed]
+    pub async fn look_up(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<LookedUp> {
+        if self.is_builtin(reference) {
+            return Ok(LookedUp { digest: None, volumes: Vec::new() });
+        }
+        let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
+        let (session, top) = Session::find(&self.inner.registries.settings(), reference, auth.as_ref(), by).await?;
+        let digest = Some(top.digest.to_string());
+        if let Ok(image) = self.image(top.digest.as_str()) {
+            return Ok(LookedUp { digest, volumes: image.file.volumes() });
+        }
+        let mut document = Document::parse(&top.bytes)?;
+        if let Document::Index(index) = &document
+            && let Some(chosen) = index.choose(&host_platform()).or(index.manifests.first())
+        {
+            document = Document::parse(&session.manifest(reference, chosen.digest.as_str()).await?.bytes)?;
+        }
+        let Document::Manifest(manifest) = document else {
+            return Err(ImageError::Registry(format!("the manifest list of {} names no image", reference.familiar())));
+        };
+        let volumes = parse_config(&session.small_blob(&manifest.config.digest).await?)?.volumes();
+        Ok(LookedUp { digest, volumes })
+    }
+
+    /// Finds an image that this host has by that very name, and pins it to the digest that it was pulled by.
+    pub fn look_up_here(&self, reference: &Reference) -> Option<LookedUp> {
+        if self.is_builtin(reference) {
+            return Some(LookedUp { digest: None, volumes: Vec::new() });
+        }
+        let state = self.state();
+        let key = match &reference.digest {
+            Some(_) => Reference { tag: None, ..reference.clone() },
+            None => tag_key(reference),
+        };
+        let image = state.image(state.named(&key)?)?;
+        let mut names = state.names_of(&image.id).filter(|name| name.name() == reference.name());
+        let digest = key.digest.or_else(|| names.find_map(|name| name.digest.clone()));
+        Some(LookedUp { digest, volumes: image.file.volumes() })
     }
 
     /// `POST /auth`: checks credentials with the registry that they name. Returns Docker's status text.

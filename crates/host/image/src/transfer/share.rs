@@ -50,6 +50,7 @@ impl ImageStore {
             platform: Platform::of(&image.file),
             tagged: image.kept.last_tagged.unwrap_or_default(),
             is_built: image.kept.built,
+            volumes: image.file.volumes(),
             id: image.id,
         })
     }

@@ -20,6 +20,7 @@ use skep_store::{AddressOwner, Event, Object, View};
 use super::guards::{add_guards, may_change_guards};
 use super::proxy_secrets;
 use crate::routing::Routing;
+use crate::stacks::ImageOrders;
 use crate::volumes::{self, Orders};
 
 /// Assignments of one node. For many nodes of one view use [`Assigner`].
@@ -84,6 +85,7 @@ impl<'a> Assigner<'a> {
             }
         }
         self.orders.add(node_id, &mut set);
+        set.images.clone_from(ImageOrders::of(self.view).of_node(node_id));
         add_guards(self.view, &mut set);
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);
@@ -139,9 +141,11 @@ impl<'a> Assigner<'a> {
                     set.secrets.insert(secret.id.clone(), (**secret).clone());
                 }
             }
-            for reference in &task.spec.container.configs {
-                if let Some(config) = self.view.config(&reference.config_id) {
-                    set.configs.insert(config.id.clone(), (**config).clone());
+            let container = &task.spec.container;
+            let archives = container.shipped.iter().filter_map(|shipped| Some(shipped.config()?.0));
+            for id in container.configs.iter().map(|reference| &reference.config_id).chain(archives) {
+                if let Some(config) = self.view.config(id) {
+                    set.configs.entry(id.clone()).or_insert_with(|| (**config).clone());
                 }
             }
         }

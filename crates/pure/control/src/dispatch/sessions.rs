@@ -7,21 +7,26 @@
 //! `S` identifies a session, so that late input from a replaced session is ignored. `at` is the time since any fixed
 //! moment, on a clock that never jumps; `now` is the time of day.
 
+mod confirm;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
+use skep_model::images::HostImages;
 use skep_model::node::{Node, NodeDescription, NodeState, Role};
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
+pub use self::confirm::Confirmation;
 use super::{
     Affected, Answers, Assigner, Balancers, Gossip, LiveClock, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD,
     Pace, PortProbe, RECONNECT,
 };
 use crate::membership;
+use crate::stacks::images::{ImageOrders, concerns_orders};
 use crate::writer::Input;
 
 /// Longest time between two checks of the nodes.
@@ -35,6 +40,8 @@ pub enum Heard {
     Reports(Vec<TaskReport>),
     /// The node's named volumes, whole. It sends them in each new session, and after every change.
     Volumes(Box<HostVolumes>),
+    /// The node's answer to its orders about images, whole. It is sent like the volumes.
+    Images(Box<HostImages>),
     /// The node's balancers comply with the message of this number.
     Applied(u64),
     /// The node missed a message and needs the whole set.
@@ -85,6 +92,8 @@ pub struct Due<S> {
 struct Session<S> {
     id: S,
     address: Option<IpAddr>,
+    /// The node's description, while the state format has no place for its inventory.
+    unrecorded: Option<Box<NodeDescription>>,
     sent: AssignmentSet,
     sequence: u64,
     /// True if nothing was sent yet, or the node missed a message.
@@ -105,6 +114,8 @@ struct News {
     everywhere: bool,
     /// A node confirmed a message with its balancers.
     applied: bool,
+    /// Any node may have other orders about images.
+    images: bool,
 }
 
 pub struct Sessions<S> {
@@ -144,7 +155,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             balancers: Balancers::default(),
             pace: Pace::default(),
             told_all: false,
-            news: News { affected: Affected::Everybody, everywhere: true, applied: false },
+            news: News { affected: Affected::Everybody, everywhere: true, ..News::default() },
         }
     }
 
@@ -161,6 +172,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn note(&mut self, events: &[Event]) {
         for event in events {
             self.news.affected.note(event);
+            self.news.images |= concerns_orders(event);
             self.news.everywhere |= match &event.object {
                 Object::Cluster(..) => true,
                 Object::Node(Some(old), Some(new)) => old.manager != new.manager || old.spec.role != new.spec.role,
@@ -199,6 +211,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let session = Session {
             id,
             address: opening.address,
+            unrecorded: (!view.is_migrated()).then(|| Box::new(opening.description.clone())),
             sent: AssignmentSet::default(),
             sequence: 0,
             needs_all: true,
@@ -228,6 +241,9 @@ impl<S: Clone + PartialEq> Sessions<S> {
         match message {
             Heard::Heartbeat(said) => {
                 self.answers.owe(node.clone(), said);
+                if let Some(whole) = session.unrecorded.take_if(|_| view.is_migrated()) {
+                    return Some(Input::Changes(membership::ready(view, node, &whole, session.address, now)));
+                }
                 // A node that is marked down and still sends heartbeats was only late.
                 let late = view.node(node).filter(|node| node.status.state != NodeState::Ready)?;
                 let changes = membership::ready(view, node, &late.description, session.address, now);
@@ -239,6 +255,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 (!reports.is_empty()).then_some(Input::Reports(reports))
             }
             Heard::Volumes(volumes) => Some(Input::Volumes(node.clone(), volumes)),
+            Heard::Images(images) => Some(Input::Images(node.clone(), images)),
             Heard::Applied(sequence) => {
                 self.balancers.applied(node, sequence);
                 self.news.applied = true;
@@ -381,7 +398,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// Returns false if [`tell`](Self::tell) has nothing to compute.
     pub fn has_news(&self) -> bool {
         let news = &self.news;
-        news.everywhere || news.applied || news.affected != Affected::Nobody || self.open.values().any(|s| s.needs_all)
+        let is_affected = news.affected != Affected::Nobody;
+        news.everywhere || news.applied || news.images || is_affected || self.open.values().any(|s| s.needs_all)
     }
 
     /// Returns messages for the nodes, in order. Nodes that can wait learn of new endpoints at the rate of [`Pace`].
@@ -394,8 +412,10 @@ impl<S: Clone + PartialEq> Sessions<S> {
         self.news.affected = news.affected.rest();
         self.balancers.retain(|id| self.open.contains_key(id));
         let due = if news.applied { self.balancers.due(view) } else { BTreeSet::new() };
+        let image_orders = ImageOrders::of(view);
         let wants = |id: &NodeId, session: &Session<S>| {
-            news.everywhere || session.needs_all || news.affected.contains(id) || due.contains(id)
+            let is_due = news.everywhere || session.needs_all || news.affected.contains(id) || due.contains(id);
+            is_due || session.sent.images != *image_orders.of_node(id)
         };
         if !self.open.iter().any(|(id, session)| wants(id, session)) {
             return Vec::new();

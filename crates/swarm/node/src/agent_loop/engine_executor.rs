@@ -17,10 +17,11 @@ use skep_engine::container::{
 };
 use skep_engine::volume::{Seals, Volume};
 use skep_engine::{Engine, EngineError};
-use skep_image::RegistryAuth;
+use skep_image::{ImageError, RegistryAuth};
 use skep_model::ErrorKind;
 use skep_model::container::MountPoint;
 use skep_model::generic::GenericResource;
+use skep_model::images::is_bare_id;
 use skep_model::kernel;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
@@ -36,6 +37,7 @@ use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 
 use super::executor::{Executor, LogLine, LogLines, TaskContext};
+use super::shipped;
 use crate::config::NodeConfig;
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
@@ -96,7 +98,7 @@ impl EngineExecutor {
 
     /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
     /// created, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
-    pub(crate) async fn pull_image(&self, request: &PullRequest) -> Result<(), String> {
+    pub(crate) async fn get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
         let images = self.engine.images();
         if images.resolve(&request.image).is_ok() {
             return Ok(());
@@ -106,14 +108,21 @@ impl EngineExecutor {
         if images.resolve(&request.image).is_ok() {
             return Ok(());
         }
+        if let Some(id) = request.image.parse().ok().filter(|_| is_bare_id(&request.image)) {
+            return images.fetch_by_id(&id).await;
+        }
         let auth = match &request.auth {
-            Some(header) => {
-                RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)).map_err(|error| error.to_string())?
-            }
+            Some(header) => RegistryAuth::from_header(&String::from_utf8_lossy(&header.0))?,
             None => None,
         };
-        match images.pull_for_task(&request.image, auth).await {
+        images.pull_for_task(&request.image, auth).await
+    }
+
+    /// Same as [`Self::get_image`], with Docker's text for a task's error.
+    pub(crate) async fn pull_image(&self, request: &PullRequest) -> Result<(), String> {
+        match self.get_image(request).await {
             Ok(()) => Ok(()),
+            Err(ImageError::Invalid(reason)) => Err(reason),
             // The image exists, so Docker's text below would mislead.
             Err(error) if error.is_disk_full() || error.is_wrong_content() => {
                 Err(format!("cannot get image {}: {}", familiar(&request.image), error.sentence()))
@@ -192,7 +201,8 @@ fn addresses(record: &ContainerRecord) -> BTreeMap<NetworkId, Ipv4Addr> {
 fn host_ports(record: &ContainerRecord) -> Vec<PortConfig> {
     let published = record.sandbox.iter().flat_map(|s| &s.published);
     published
-        .filter(|p| p.host_ip.is_ipv4())
+        // A port on all addresses is listed for both IP versions.
+        .filter(|p| p.host_ip.is_ipv4() || !p.host_ip.is_unspecified())
         .map(|p| PortConfig {
             name: String::new(),
             protocol: match p.protocol {
@@ -203,6 +213,7 @@ fn host_ports(record: &ContainerRecord) -> Vec<PortConfig> {
             target_port: p.container_port,
             published_port: p.host_port,
             mode: PublishMode::Host,
+            host_ip: None,
         })
         .collect()
 }
@@ -220,7 +231,10 @@ impl Executor for EngineExecutor {
         let mut engine_labels = kernel::labels_of_missing(missing);
         engine_labels.extend(self.labels.borrow().clone());
         engine_labels.extend(self.disk.labels());
+        let (engine, net) = (self.engine.clone(), self.net.clone());
+        let inventory = skep_os::blocking(move || super::inventory::read(&engine, &net)).await;
         NodeDescription {
+            inventory,
             hostname: self.hostname.get(),
             os: "linux".into(),
             architecture: ARCHITECTURE.into(),
@@ -261,6 +275,10 @@ impl Executor for EngineExecutor {
     }
 
     async fn pull(&self, task: &Task) -> Result<(), String> {
+        for image in task.spec.container.shipped.iter().filter_map(|shipped| shipped.image()) {
+            let pulled = self.pull_image(&PullRequest { image: image.to_owned(), auth: None }).await;
+            pulled.map_err(|reason| format!("cannot get shipped files from another node: {reason}"))?;
+        }
         self.pull_image(&spec::pull(task)).await
     }
 
@@ -281,12 +299,13 @@ impl Executor for EngineExecutor {
             mode: f.mode,
             data: f.data,
         });
+        let shipped = shipped::archives(task, context, self.engine.images()).await?;
         let request = CreateRequest {
             name: Some(plan.name),
             config: plan.config,
             host_config: plan.host_config,
             endpoints: plan.endpoints,
-            task: Some(TaskExtras { task_id: task.id.to_string(), files: files.collect() }),
+            task: Some(TaskExtras { task_id: task.id.to_string(), alias: plan.alias, files: files.collect(), shipped }),
             platform: String::new(),
         };
         self.engine.create(request).await.map(|created| created.id.to_string()).map_err(|error| error.to_string())

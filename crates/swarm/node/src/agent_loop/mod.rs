@@ -9,12 +9,14 @@
 
 mod engine_executor;
 mod executor;
+mod inventory;
 mod log_feed;
 mod peers;
 mod plane;
 mod reached;
 mod reports;
 mod session;
+mod shipped;
 mod sockets;
 mod volume_gate;
 mod worker;
@@ -25,5 +27,5 @@ pub(crate) use executor::Executor;
 pub(crate) use executor::{LogLine, LogLines, TaskContext};
 pub(crate) use plane::run as run_plane;
 pub(crate) use reports::SharedReports;
-pub(crate) use session::{Assignments, InForce, LEADER_HEADER, REMOVED, SessionLoop, VolumeReport};
+pub(crate) use session::{Assignments, ImageReport, InForce, LEADER_HEADER, REMOVED, SessionLoop, VolumeReport};
 pub(crate) use worker::WorkerLoop;

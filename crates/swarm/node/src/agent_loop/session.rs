@@ -15,6 +15,7 @@ use skep_cluster::message::{Down, Facts, Hello, RemoteManager, Trust, Up};
 use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_model::assignment::AssignmentSet;
+use skep_model::images::HostImages;
 use skep_model::node::{NodeDescription, Role};
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, SessionId};
@@ -61,6 +62,9 @@ pub(crate) type InForce = Option<(SessionId, u64)>;
 /// This host's report of its volumes, once they have been read.
 pub(crate) type VolumeReport = Option<Arc<HostVolumes>>;
 
+/// This host's report of the ordered images, once a leader has sent orders.
+pub(crate) type ImageReport = Option<Arc<HostImages>>;
+
 /// State that the session shares with the rest of the member.
 pub(crate) struct SessionLoop {
     pub(crate) node_id: NodeId,
@@ -73,6 +77,7 @@ pub(crate) struct SessionLoop {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) reports: Arc<SharedReports>,
     pub(crate) volumes: watch::Receiver<VolumeReport>,
+    pub(crate) images: watch::Receiver<ImageReport>,
     pub(crate) assignments: watch::Sender<Option<Assignments>>,
     pub(crate) gossip: Gossip,
     /// The assignments that new connections follow.
@@ -256,6 +261,9 @@ impl SessionLoop {
         let mut volumes = self.volumes.clone();
         volumes.mark_changed();
         let mut leader_takes_volumes = false;
+        let mut images = self.images.clone();
+        images.mark_changed();
+        let mut leader_takes_images = false;
         self.reports.send_all_again();
         loop {
             let wakes_at = session.wakes_at(began.elapsed(), |heartbeat| match is_rarely_heard {
@@ -278,6 +286,7 @@ impl SessionLoop {
                             session.set_period(period, now);
                             is_rarely_heard = period > self.timing.heartbeat_period;
                             leader_takes_volumes = welcome.takes_volumes;
+                            leader_takes_images = welcome.takes_images;
                         }
                         Ok(Down::Heartbeat { .. }) if session.answered(now) && !send_heartbeat() => {
                             return Ended::Broken("the stream was closed".into());
@@ -318,6 +327,14 @@ impl SessionLoop {
                     let report = volumes.borrow_and_update().as_deref().cloned();
                     if let Some(report) = report
                         && up.send(pack(&Up::Volumes(Box::new(report)))).await.is_err()
+                    {
+                        return Ended::Broken("the stream was closed".into());
+                    }
+                }
+                Ok(()) = images.changed(), if leader_takes_images => {
+                    let report = images.borrow_and_update().as_deref().cloned();
+                    if let Some(report) = report
+                        && up.send(pack(&Up::Images(Box::new(report)))).await.is_err()
                     {
                         return Ended::Broken("the stream was closed".into());
                     }

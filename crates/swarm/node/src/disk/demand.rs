@@ -11,7 +11,7 @@ use super::DiskKeeper;
 use crate::member::Member;
 use crate::sharing::used_by_services;
 
-/// The tasks that this node should run, and their images.
+/// The tasks that this node should run, their images, and the images that it is ordered to keep.
 #[derive(Default)]
 pub(super) struct Wanted {
     tasks: BTreeSet<String>,
@@ -43,9 +43,11 @@ impl DiskKeeper {
             return Wanted::default();
         };
         let tasks = || assignments.set.tasks.values().filter(|task| task.is_wanted());
+        let ordered = assignments.set.images.keys().map(String::as_str);
+        let images = tasks().flat_map(|task| task.spec.container.images()).chain(ordered);
         Wanted {
             tasks: tasks().map(|task| task.id.to_string()).collect(),
-            images: tasks().flat_map(|task| self.engine.images().resolve(&task.spec.container.image)).collect(),
+            images: images.flat_map(|image| self.engine.images().resolve(image)).collect(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Images as the swarm sees them.
 
 use async_recursion::async_recursion as boxed;
-use skep_image::{Distribution, ImageError, ImageId, RegistryAuth};
+use skep_image::{Distribution, ImageError, ImageId, LookedUp, RegistryAuth};
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 
@@ -24,7 +24,27 @@ impl Node {
         self.inner.host().sharing.resolve(name, auth).await
     }
 
-    /// Returns the images that a prune must keep, because services could get them nowhere else.
+    /// Looks an image up for a deploy. With `only_nodes`, no registry is asked.
+    #[boxed]
+    pub async fn look_up_image(
+        &self,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+        only_nodes: bool,
+    ) -> Result<LookedUp, ImageError> {
+        let sharing = &self.inner.host().sharing;
+        if only_nodes { sharing.look_up_on_nodes(name).await } else { sharing.look_up(name, auth).await }
+    }
+
+    /// Stores an archive of shipped files that is too large for a config as an image of this host, and returns its id.
+    /// Equal archives have equal ids.
+    #[boxed]
+    pub async fn ship_archive(&self, archive: Vec<u8>) -> Result<String, ImageError> {
+        self.inner.host().engine.images().add_archive(archive).await.map(|id| id.to_string())
+    }
+
+    /// Returns the images that a prune must keep: those of kept revisions, and those that services could get nowhere
+    /// else.
     #[boxed]
     pub async fn images_of_services(&self) -> Result<Vec<ImageId>, ImageError> {
         self.inner.host().sharing.images_of_services().await

@@ -3,6 +3,7 @@
 //!
 //! One task owns all sessions and lives as long as the leadership.
 
+mod confirm;
 mod pending;
 mod session;
 mod silence;
@@ -33,6 +34,7 @@ use super::formats::Formats;
 use crate::clock::now;
 use crate::config::Timing;
 use crate::runtimes::computing;
+use confirm::{Confirmations, Lagging};
 use pending::PendingRequests;
 pub(crate) use pending::TunnelEnds;
 pub(super) use pending::{LogSink, Reached};
@@ -91,6 +93,10 @@ enum Command {
         directly: bool,
         reply: oneshot::Sender<Option<Reached>>,
     },
+    Confirm {
+        index: u64,
+        lagging: Lagging,
+    },
     Probed {
         node_id: NodeId,
         /// Time of the request, since the leadership began.
@@ -143,6 +149,11 @@ impl Dispatcher {
         let _ = self.commands.send(Command::Subscribe { tasks, request, sink }).await;
     }
 
+    /// Reports to `lagging` the hosts that have not applied the state at `index`, until there are none.
+    pub(crate) async fn confirm(&self, index: u64, lagging: Lagging) {
+        let _ = self.commands.send(Command::Confirm { index, lagging }).await;
+    }
+
     /// Asks a node for a connection. Returns false if the node has no session.
     pub(crate) async fn reach(&self, node_id: NodeId, ends: TunnelEnds) -> bool {
         let (reply, answer) = oneshot::channel();
@@ -185,6 +196,7 @@ struct State {
     introduce: bool,
     probing: TaskTracker,
     pending: PendingRequests,
+    confirmations: Confirmations,
 }
 
 fn patience(timing: &Timing) -> LivenessTimeouts {
@@ -215,6 +227,7 @@ impl DispatcherTask {
         let mut events = consensus.events();
         let mut state = State {
             nodes: Sessions::new(patience(&timing), timing.heartbeat_period, Duration::ZERO),
+            confirmations: Confirmations::new(consensus.view().index()),
             consensus,
             inbox,
             timing,
@@ -264,6 +277,7 @@ impl DispatcherTask {
             } else {
                 state.dispatch();
             }
+            state.confirmations.answer(&state.nodes, &state.consensus.view());
         }
     }
 }
@@ -280,6 +294,7 @@ fn trust_of(view: &View) -> Option<Trust> {
 
 impl State {
     fn note(&mut self, notice: &Notice) {
+        self.confirmations.note(notice);
         match notice {
             Notice::Applied { events, .. } => {
                 self.introduce |= events.iter().any(|event| matches!(event.object, Object::Cluster(..)));
@@ -306,6 +321,7 @@ impl State {
             Command::Probed { node_id, at, probe } => {
                 self.nodes.probed(&node_id, at, probe, self.began.elapsed());
             }
+            Command::Confirm { index, lagging } => self.confirmations.add(index, lagging),
             Command::Leave { node_id } => self.left(&node_id, LEFT_THE_SWARM).await,
             Command::Restarts { node_id } => {
                 tracing::info!(node.id = %node_id, "the node's daemon restarts");
@@ -351,6 +367,7 @@ impl State {
             heartbeat_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
             managers: managers_of(&view),
             takes_volumes: true,
+            takes_images: true,
         };
         let trust = Trust {
             root_pem: hello.description.tls_trust_root_pem.clone(),
@@ -375,6 +392,7 @@ impl State {
             Up::Applied { sequence } => Heard::Applied(sequence),
             Up::Resync => Heard::Resync,
             Up::Volumes(volumes) => Heard::Volumes(volumes),
+            Up::Images(images) => Heard::Images(images),
             Up::Hello(_) => return,
         };
         let (view, times) = (self.consensus.view(), (self.began.elapsed(), now()));

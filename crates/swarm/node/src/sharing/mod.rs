@@ -5,6 +5,7 @@
 
 mod cache;
 mod fetch;
+mod lookup;
 mod names;
 mod peer;
 mod serve;

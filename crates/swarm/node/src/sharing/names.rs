@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use skep_cluster::message::Question;
 use skep_control::sharing::{Trust, choose_image, trust};
+use skep_control::stacks::{ImageOrders, kept_images};
 use skep_control::volumes::awaits_image;
 use skep_image::{Distribution, Filters, ImageError, ImageId, ProgressSender, PullOptions, RegistryAuth, Unpublished};
 use skep_model::NodeId;
+use skep_model::images::{ImageOrder, pin_of};
 use skep_model::node::NodeState;
 use skep_model::reference::Reference;
 use skep_store::View;
@@ -17,15 +19,15 @@ use super::peer::{ANSWER_DEADLINE, Peer, ask_managers};
 use crate::member::Member;
 
 /// A node's answer to [`Question::Name`].
-struct Claim {
+pub(super) struct Claim {
     trust: Trust,
     /// The node's own, as uname has it.
     architecture: String,
     has_answered: bool,
-    image: Option<Unpublished>,
+    pub(super) image: Option<Unpublished>,
 }
 
-async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
+pub(super) async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
     let question = &Question::Name(name.to_string());
     let claims = view.nodes().filter(|node| node.status.state != NodeState::Down).map(|node| async move {
         let answer = match Peer::all(member, |id| *id == node.id).pop() {
@@ -40,7 +42,7 @@ async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
 
 /// The registry's part in the choice of an image.
 #[derive(Clone, Copy, PartialEq)]
-enum Registry {
+pub(super) enum Registry {
     /// It has answered that it has no such image for this caller, or the swarm does without Docker Hub.
     LacksName,
     /// It may have the image: it was not asked, was not reached, or failed, as under a rate limit.
@@ -79,17 +81,19 @@ fn warn_of_ignored(name: &Reference, claims: &[Claim]) {
     }
 }
 
-/// Returns the ids of the images that a service has now, or would have after a rollback.
+/// Returns the ids of the images that a service has now or would have after a rollback, or that a kept revision names.
+/// A name of the form `NAME@DIGEST` counts for revisions only.
 pub(super) fn in_use(view: &View, images: Vec<(String, Vec<String>)>) -> Vec<String> {
     let specs =
         view.services().flat_map(|service| std::iter::once(&service.spec).chain(service.previous_spec.as_deref()));
-    let names = specs.flat_map(|spec| spec.task.container.image.parse::<Reference>());
-    let used: BTreeSet<_> = names.map(|name| name.digest.clone().unwrap_or_else(|| name.familiar())).collect();
-    images
-        .into_iter()
-        .filter(|(id, tags)| tags.iter().chain([id]).any(|name| used.contains(name)))
-        .map(|(id, _)| id)
-        .collect()
+    let key = |image: &str| match pin_of(image) {
+        Some(digest) => Some(digest.to_owned()),
+        None => image.parse::<Reference>().ok().map(|name| name.digest.clone().unwrap_or_else(|| name.familiar())),
+    };
+    let of_services: BTreeSet<_> = specs.flat_map(|spec| spec.task.container.images()).filter_map(key).collect();
+    let of_revisions: BTreeSet<_> = kept_images(view).into_iter().filter_map(key).collect();
+    let is_used = |name: &String| of_services.contains(name) || of_revisions.contains(pin_of(name).unwrap_or(name));
+    images.into_iter().filter(|(id, names)| names.iter().chain([id]).any(is_used)).map(|(id, _)| id).collect()
 }
 
 /// Same as [`in_use`], on any member. Returns `None` if no manager answers.
@@ -107,23 +111,41 @@ impl Sharing {
         name: &Reference,
         auth: Option<RegistryAuth>,
     ) -> Result<Distribution, ImageError> {
-        // Nobody can push such a name, so the registry cannot have a newer build.
-        let is_own = name.name().starts_with("docker.io/library/")
-            && self.images.unpublished(name).is_some_and(|it| it.is_built);
-        if is_own && let Some(image) = self.pin(name, Registry::Unknown).await {
+        if self.is_own_build(name)
+            && let Some(image) = self.pin(name, Registry::Unknown).await
+        {
             return Ok(image.into());
         }
         match self.images.distribution_inspect(&name.to_string(), auth).await {
-            // A registry that the user named keeps the last word: scripts ask it whether an image has been pushed.
-            Err(error) if name.domain == "docker.io" || matches!(error, ImageError::Registry(_)) => {
-                self.pin(name, Registry::after(&error, self.images.is_without_hub())).await.map(Into::into).ok_or(error)
-            }
+            Err(error) => match self.registry_after(name, &error) {
+                Some(registry) => self.pin(name, registry).await.map(Into::into).ok_or(error),
+                None => Err(error),
+            },
             answer => answer,
         }
     }
 
+    /// Whether this host has built an image with a name that nobody can push. The registry cannot have a newer build.
+    pub(super) fn is_own_build(&self, name: &Reference) -> bool {
+        name.name().starts_with("docker.io/library/")
+            && self.images.unpublished(name).is_some_and(|image| image.is_built)
+    }
+
+    /// Returns `None` if the nodes must not be asked after this error. A registry that the user named keeps the last
+    /// word, because scripts ask it whether an image has been pushed.
+    pub(super) fn registry_after(&self, name: &Reference, error: &ImageError) -> Option<Registry> {
+        let may_ask_nodes = name.domain == "docker.io" || matches!(error, ImageError::Registry(_));
+        may_ask_nodes.then(|| Registry::after(error, self.images.is_without_hub()))
+    }
+
     /// Returns the image to which services with this name are pinned.
     async fn pin(&self, name: &Reference, registry: Registry) -> Option<Unpublished> {
+        let (image, is_pinned) = self.choose_among_nodes(name, registry).await?;
+        is_pinned.then_some(image)
+    }
+
+    /// Returns the image that a name means among the nodes, and whether services are pinned to it.
+    pub(super) async fn choose_among_nodes(&self, name: &Reference, registry: Registry) -> Option<(Unpublished, bool)> {
         let member = self.member()?;
         let claims = claims(&member, &member.manager()?.view(), name).await;
         let Some(image) = choose(name, claims.iter(), registry) else {
@@ -138,10 +160,11 @@ impl Sharing {
                 .flat_map(|claim| &claim.image)
                 .any(|it| it.platform.architecture != image.platform.architecture)
             || !image.is_built && name.digest.is_none() && claims.iter().all(|claim| claim.image.is_some());
-        (!stays_local).then_some(image)
+        Some((image, !stays_local))
     }
 
-    /// Finds an image for a node that could not pull it, and has a task with it or gets the volume of such a task.
+    /// Finds an image for a node that could not pull it, and has a task with it, gets the volume of such a task, or
+    /// is ordered to fetch it.
     pub(super) async fn provide(
         &self,
         member: &Member,
@@ -159,10 +182,13 @@ impl Sharing {
             let mut images = view.services().map(|service| &service.spec.task.container.image);
             images.any(|image| has_name(image) && awaits_image(&view, node_id, image))
         };
-        let auth = match containers.find(|container| has_name(&container.image)) {
-            Some(container) => container.pull_auth.clone(),
-            None if is_awaited() => None,
-            None => return None,
+        let orders = ImageOrders::of(&view);
+        let order = orders.of_node(node_id).iter().find(|(image, _)| has_name(image));
+        let auth = match (containers.find(|container| has_name(&container.image)), order) {
+            (_, Some((_, ImageOrder::Fetch { auth, .. }))) => auth.clone(),
+            (Some(container), _) => container.pull_auth.clone(),
+            (None, _) if is_awaited() => None,
+            (None, _) => return None,
         };
         let architecture = &view.node(node_id)?.description.architecture;
         let claims = claims(member, &view, name).await;
@@ -189,14 +215,15 @@ impl Sharing {
         None
     }
 
-    /// Returns the images of this host that services need and no registry has.
+    /// Returns the images of this host that kept revisions name, or that services need and no registry has.
     pub(crate) async fn images_of_services(&self) -> Result<Vec<ImageId>, ImageError> {
         let Some(member) = self.member() else { return Ok(Vec::new()) };
         let all = self.images.list(&Filters::new(), true)?;
         let is_unpublished = |tag: &String| tag.parse().is_ok_and(|name| self.images.unpublished(&name).is_some());
-        let names = all
-            .iter()
-            .map(|it| (it.id.to_string(), it.repo_tags.iter().filter(|tag| is_unpublished(tag)).cloned().collect()));
+        let names = all.iter().map(|image| {
+            let tags = image.repo_tags.iter().filter(|tag| is_unpublished(tag));
+            (image.id.to_string(), tags.chain(&image.repo_digests).cloned().collect())
+        });
         Ok(used_by_services(&member, names.collect()).await.unwrap_or_else(|| {
             tracing::warn!("no manager answers on port 7946: images that no registry has are not pruned");
             let has_no_registry =
@@ -221,6 +248,7 @@ mod tests {
                 platform: Default::default(),
                 tagged: Default::default(),
                 is_built: true,
+                volumes: Vec::new(),
             };
             let claim = Claim { trust, architecture: String::new(), has_answered: true, image: Some(image) };
             choose(&name.parse().unwrap(), [claim].iter(), Registry::after(&error, false)).is_some()

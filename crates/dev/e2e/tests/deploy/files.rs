@@ -1,0 +1,105 @@
+//! The files and images of a revision reach the nodes, and stay there.
+
+use skep_e2e::shell::Shell;
+use skep_e2e::{LATER, Lab, eventually};
+
+use crate::project::{Project, has, swarm};
+
+const FILES: &str = r#"
+x-task: &task { image: busybox, pull_policy: never, init: true, user: "1000", command: sleep 600 }
+services:
+  site:
+    <<: *task
+    volumes: ["./hello.sh:/bin/hello:ro", "./site:/site:ro"]
+    deploy: { mode: global }
+  app:
+    <<: *task
+    volumes: ["./data:/data", "./state.json:/state.json"]
+"#;
+
+/// Runs a script in the container of a service on one host, once there is one.
+fn on_host(lab: &Lab, host: usize, service: &str, script: &str) -> String {
+    let mut container = String::new();
+    eventually(LATER, "the host runs a task", || {
+        container = lab.docker(host, &format!("ps -q -f label=com.docker.swarm.service.name={service}")).ok();
+        !container.is_empty()
+    });
+    lab.docker_words(host, &["exec", container.trim(), "sh", "-c", script]).ok()
+}
+
+#[test]
+fn mounted_files_reach_a_node_that_joins_later_and_what_a_task_wrote_stays() {
+    let Some(shell) = Shell::of(Lab::hosts(2)) else { return };
+    shell.lab.give_busybox();
+    let project = Project::new(&shell, "shop", FILES);
+    project.write("hello.sh", "#!/bin/sh\necho hello one\n");
+    project.write("site/key", "private");
+    // Too large for a config.
+    project.write("site/large", &"x".repeat(1_500_000));
+    project.write("data/conf", "conf one");
+    project.write("data/db", "empty");
+    project.write("state.json", "{}");
+    project.exits(
+        0,
+        "chmod 700 hello.sh; chmod 600 site/key; ln -s key site/link; docker swarm init --advertise-addr $NODE1",
+    );
+    project.deploy(0);
+
+    project.exits(0, "docker -H $HOST2 swarm join --token $(docker swarm join-token -q worker) $NODE1");
+    let script = "hello; cat /site/link; stat -c ' %a' /site/key; wc -c < /site/large; touch /site/new 2>&1 || true";
+    has(&on_host(&shell.lab, 2, "shop_site", script), &["hello one", "private 600", "1500000", "Read-only"]);
+    project.inside("app", "printf rows > /data/db; printf own > /data/log; printf saved > /state.json");
+
+    let (site, app) = (project.tasks("site"), project.tasks("app"));
+    project.edit("data/conf", "one", "two");
+    project.deploy(0);
+    assert!(project.tasks("site") == site && project.tasks("app").is_disjoint(&app));
+    let data = || project.inside("app", "cat /data/conf /data/db /data/log /state.json; echo; ls -A /data | wc -l");
+    assert_eq!(data().trim(), "conf tworowsownsaved\n3");
+    project.exits(0, "skep stack rollback shop");
+    assert_eq!(data().trim(), "conf onerowsownsaved\n3");
+
+    project.exits(0, "skep stack rm shop");
+    project.deploy(0);
+    assert_eq!(data().trim(), "conf tworowsownsaved\n3");
+}
+
+const BUILT: &str = r#"
+services:
+  web:
+    build: .
+    init: true
+    command: sleep 600
+    deploy: { placement: { constraints: [node.role == manager] } }
+"#;
+
+#[test]
+fn a_built_image_is_on_two_nodes_and_a_rollback_finds_it_after_a_prune() {
+    let Some(shell) = swarm(1, 2) else { return };
+    let lab = &shell.lab;
+    let project = Project::new(&shell, "shop", BUILT);
+    project.write("Dockerfile", "FROM busybox\nCOPY version /\n");
+    project.write("version", "one");
+    project.deploy(0);
+    let first = project.sh("docker image inspect -f '{{.Id}}' skep.internal/shop/web").ok();
+    let has_first = |host: &usize| lab.docker(*host, &format!("image inspect {first}")).code == 0;
+    let copies = Vec::from_iter((2..=3).filter(has_first));
+    assert_eq!(copies.len(), 1, "one worker has the second copy");
+    let tasks = project.tasks("web");
+    project.deploy(0);
+    assert_eq!(project.tasks("web"), tasks);
+
+    // After two more revisions, the service's own earlier spec no longer names the image.
+    for version in ["two", "three"] {
+        project.write("version", version);
+        project.deploy(0);
+    }
+    project.exits(0, "for host in $HOST1 $HOST2 $HOST3; do docker -H $host system prune -af; done");
+    assert!(has_first(&1) && has_first(&copies[0]));
+    lab.docker(copies[0], "swarm leave").ok();
+    let other = if copies == [2] { 3 } else { 2 };
+    eventually(LATER, "the other worker has a copy", || has_first(&other));
+
+    project.exits(0, "skep stack rollback shop 1");
+    assert_eq!(project.inside("web", "cat /version"), "one");
+}

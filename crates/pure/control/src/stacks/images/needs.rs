@@ -1,0 +1,117 @@
+//! Finds the nodes that must fetch an image for a revision: those that run a changed service, or are likely to.
+//!
+//! A wrong guess costs time only, because a task's node pulls what it lacks. The guess must hold still, though, or long
+//! pulls would be given up. So it ignores tasks that are newer than the revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_model::NodeId;
+use skep_model::disk::is_nearly_full;
+use skep_model::images::pin_of;
+use skep_model::node::{Availability, Node};
+use skep_model::secret::SecretBytes;
+use skep_model::service::{Mode, ServiceSpec, UpdateOrder};
+use skep_model::stack::Revision;
+use skep_model::task::{MountKind, Task, TaskState};
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::may_have_homes;
+use skep_store::View;
+
+use super::holdings::{Holdings, is_up};
+use crate::fit::fits_statically;
+use crate::stacks::lookup::service_of;
+
+/// An image of a changed service.
+pub(super) struct Need<'a> {
+    pub(super) service: &'a str,
+    pub(super) image: &'a str,
+    pub(super) auth: Option<&'a SecretBytes>,
+    /// The service's likely nodes that are not known to have the image.
+    pub(super) lacking: Vec<&'a Node>,
+}
+
+pub(super) fn needs<'a>(view: &'a View, revision: &'a Revision, holdings: &Holdings<'a>) -> Vec<Need<'a>> {
+    let mut guess = Guess::new(view, revision);
+    let mut needs = Vec::new();
+    for (name, service) in &revision.content.services {
+        let spec = &service.spec;
+        let live = service_of(view, &revision.stack, name);
+        if live.is_some_and(|live| live.spec.task == spec.task && live.spec.mode == spec.mode) {
+            continue;
+        }
+        let tasks = live.into_iter().flat_map(|live| view.tasks_of_service(&live.id));
+        let tasks = Vec::from_iter(tasks.map(|task| &**task).filter(|task| task.is_live()));
+        let likely = guess.nodes(spec, &tasks);
+        let container = &spec.task.container;
+        for image in container.images() {
+            // Only a report tells whether a pinned image needs a second copy.
+            let tasks_suffice = pin_of(image).is_none() || holdings.holders(image).next().is_some();
+            let runs_it = |task: &&&Task| {
+                task.status.state == TaskState::Running && task.spec.container.images().any(|own| own == image)
+            };
+            let running = tasks.iter().filter(|_| tasks_suffice).filter(runs_it);
+            let running = BTreeSet::from_iter(running.filter_map(|task| task.node_id.as_ref()));
+            let lacking = likely.iter().filter(|node| !running.contains(&node.id) && !holdings.has(node, image));
+            let auth = container.pull_auth.as_ref().filter(|_| image == container.image);
+            needs.push(Need { service: name, image, auth, lacking: lacking.copied().collect() });
+        }
+    }
+    needs
+}
+
+/// A rough copy of the scheduler's choice: the nodes that fit and have the fewest tasks.
+struct Guess<'a> {
+    view: &'a View,
+    /// The nodes that take new tasks.
+    open: Vec<&'a Node>,
+    /// Number of tasks on each of them, with those that were guessed so far.
+    loads: BTreeMap<&'a NodeId, usize>,
+}
+
+impl<'a> Guess<'a> {
+    fn new(view: &'a View, revision: &Revision) -> Self {
+        let stored = view.get::<Revision>(&Revision::key(&revision.stack, revision.number));
+        let made_at = stored.map(|stored| stored.meta.created_at).unwrap_or_default();
+        let load = |node: &Node| {
+            view.tasks_of_node(&node.id).filter(|task| task.is_live() && task.meta.created_at <= made_at).count()
+        };
+        let nodes = view.nodes().map(|node| &**node);
+        let open = Vec::from_iter(nodes.filter(|node| is_up(node) && node.spec.availability == Availability::Active));
+        let loads = open.iter().map(|node| (&node.id, load(node))).collect();
+        Self { view, open, loads }
+    }
+
+    /// Returns the likely nodes of a spec. `tasks` are the live tasks that its service has now.
+    fn nodes(&mut self, spec: &ServiceSpec, tasks: &[&Task]) -> Vec<&'a Node> {
+        let fits = fits_statically(&spec.task);
+        let fitting = self.open.iter().copied().filter(|node| fits(node));
+        let homes = self.homes(spec);
+        if !homes.is_empty() {
+            return fitting.filter(|node| homes.contains(&node.id)).collect();
+        }
+        let present = BTreeSet::from_iter(tasks.iter().filter_map(|task| task.node_id.as_ref()));
+        let (mut likely, mut others): (Vec<_>, Vec<_>) = fitting.partition(|node| present.contains(&node.id));
+        others.retain(|node| !is_nearly_full(node));
+        others.sort_by_key(|node| self.loads.get(&node.id));
+        let starts_first =
+            !likely.is_empty() && spec.update.iter().any(|update| update.order == UpdateOrder::StartFirst);
+        let count = match spec.mode {
+            Mode::Global | Mode::GlobalJob => u64::MAX,
+            // A service without replicas has one node, so that its image is checked and kept.
+            Mode::Replicated { replicas } => replicas.max(1).saturating_add(starts_first.into()),
+            Mode::ReplicatedJob { max_concurrent, total_completions } => max_concurrent.min(total_completions).max(1),
+        };
+        others.truncate(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(likely.len()));
+        others.iter().for_each(|node| *self.loads.entry(&node.id).or_default() += 1);
+        likely.extend(others);
+        likely
+    }
+
+    /// The nodes that a service is bound to, because they are the homes of its volumes.
+    fn homes(&self, spec: &ServiceSpec) -> BTreeSet<&'a NodeId> {
+        let container = &spec.task.container;
+        let mounts = container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume);
+        let homes = mounts.filter_map(|mount| self.view.get::<Volume>(&mount.source)?.status.home.node());
+        if may_have_homes(spec, container) { homes.collect() } else { BTreeSet::new() }
+    }
+}
