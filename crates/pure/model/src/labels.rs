@@ -170,6 +170,18 @@ pub const ALL: &[Label] = &[
          node, and uses that node's copy, as with Docker",
     ),
     by_user(
+        "skep.volume.replicas",
+        Object::Service,
+        "`apart` (default), `together`",
+        "With `together`, a volume that all replicas use has a home, so they run on one node and share its files",
+    ),
+    by_user(
+        "skep.volume.folders",
+        Object::Service,
+        "absolute paths, separated by commas",
+        "Folders of the host whose mounts follow [a home](compose.md#folders-of-the-host), so tasks stay with the data",
+    ),
+    by_user(
         "skep.backup",
         Object::Service,
         "a schedule in UTC, such as `30 2 * * *`, `@daily` or `@every 6h`; or `off`. Default: the target's",
@@ -253,6 +265,12 @@ pub const ALL: &[Label] = &[
     by_user("skep.volume.max-pause", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.volume.standby", Object::Volume, "as on a service", AS_ON_A_SERVICE),
     by_user("skep.volume.standby.promote", Object::Volume, "as on a service", AS_ON_A_SERVICE),
+    by_skep(
+        "skep.volume.folder",
+        Object::Volume,
+        "a path",
+        "The volume is empty, and stands for this folder of its home. It never moves",
+    ),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
     by_skep(
         "skep.confined",

@@ -83,7 +83,8 @@ fn is_hosts_own_folder(options: &BTreeMap<String, String>, device: &str) -> bool
     flags.split(',').any(|flag| matches!(flag, "bind" | "rbind")) && is_system_path(device)
 }
 
-fn is_system_path(path: &str) -> bool {
+/// Whether a path belongs to the host itself, and holds no data of a service.
+pub fn is_system_path(path: &str) -> bool {
     let path = clean(path);
     let is_socket = path.ends_with(".sock") || path.ends_with(".socket");
     let is_below =

@@ -15,7 +15,7 @@ use super::adopt::filled_copies;
 use super::backups::is_being_restored;
 use super::record::{Record, is_lost, node_name, report, reports};
 use super::uses::{Group, Uses, volumes_of};
-use crate::fit::{fits_statically, last_node};
+use crate::fit::{fits_service, fits_statically, last_node};
 
 /// The nodes that a task's volumes allow.
 pub(crate) enum Place {
@@ -119,7 +119,7 @@ fn ambiguity(view: &View, uses: &Uses, volume: &Stored<'_, Volume>) -> Option<St
 fn conflict(view: &View, group: &Group<'_>, name: &str) -> Option<String> {
     let fits = group.fits();
     let has_a_node = |service: &&Service| {
-        let fits = fits_statically(&service.spec.task);
+        let fits = fits_service(&service.spec);
         view.nodes().any(|node| fits(node))
     };
     if view.nodes().any(|node| fits(node)) || !group.services().iter().all(has_a_node) {
@@ -152,7 +152,7 @@ pub(crate) fn stays_for_its_move(view: &View, task: &Task) -> bool {
 /// Whether an update leaves a task alone for now, because the new template can start only after the data has moved.
 pub(crate) fn holds_update(view: &View, service: &Service, task: &Task) -> bool {
     let node = task.node_id.as_ref().and_then(|node| view.node(node));
-    stays_for_its_move(view, task) && node.is_some_and(|node| !fits_statically(&service.spec.task)(node))
+    stays_for_its_move(view, task) && node.is_some_and(|node| !fits_service(&service.spec)(node))
 }
 
 /// Whether a task's node is the home of one of its volumes, so that no other node can replace it.
@@ -210,8 +210,10 @@ fn unfit_home(view: &View, task: &Task, home: &NodeId, name: &str) -> Option<Str
         (None, Some(failure)) if failure.retry_at.is_some() => format!("its move failed: {}", failure.reason),
         (None, _) => {
             let uses = Uses::of(view);
-            let conflict = conflict(view, &uses.group(view, name), name);
-            conflict.unwrap_or_else(|| "no other node can take it".to_owned())
+            let group = uses.group(view, name);
+            let mut volumes = group.names.iter().filter_map(|name| view.get::<Volume>(name));
+            let tie = volumes.find_map(|volume| Record::of(&volume).tie_to_host());
+            tie.or_else(|| conflict(view, &group, name)).unwrap_or_else(|| "no other node can take it".to_owned())
         }
     };
     Some(format!("the volume {name} is on {home}, which {state}; {outlook}"))

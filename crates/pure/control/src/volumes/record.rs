@@ -21,6 +21,15 @@ pub(super) struct Record {
 pub(super) struct Records(BTreeMap<String, Record>);
 
 impl Record {
+    /// The reason why it cannot be copied to another node, if it stands for a folder of its host.
+    pub(super) fn tie_to_host(&self) -> Option<String> {
+        let (name, folder) = (&self.name, self.spec.labels.get(skep_model::volume::mounts::FOLDER_LABEL)?);
+        Some(format!(
+            "the folder {folder} stays on its host: copy it yourself, constrain its services to the new node, and run \
+             `skep volume forget {name}`"
+        ))
+    }
+
     pub(super) fn of(stored: &Stored<'_, Volume>) -> Self {
         Self { name: stored.name.to_owned(), spec: stored.spec.clone(), status: stored.status.clone() }
     }

@@ -41,6 +41,13 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
             // A stack that is removed and deployed again keeps its standby.
             None if group.uses.is_empty() => volumes.iter_mut().for_each(|volume| leave_group(records, volume)),
             None => volumes.iter_mut().for_each(|volume| volume.retire_standby(now)),
+            // A promotion would start the tasks on an empty folder.
+            Some(_) if volumes.iter().any(|volume| volume.tie_to_host().is_some()) => {
+                for volume in &mut volumes {
+                    volume.retire_standby(now);
+                    volume.status.lacks_standby = Some("its services also use a folder of the host".to_owned());
+                }
+            }
             Some(wish) if volumes.iter().all(|volume| volume.is_at_hand(&view)) => {
                 provide(plan, &group, &wish, &mut volumes, &mut destinations);
             }

@@ -2,6 +2,7 @@
 
 mod backups;
 mod disks;
+mod folders;
 mod homes;
 mod moves;
 mod restores;

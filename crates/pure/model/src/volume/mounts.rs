@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sha2::{Digest as _, Sha256};
+
 use crate::error::{Invalid, invalid};
+use crate::path::clean;
 use crate::service::{Mode, Service, ServiceSpec};
 use crate::task::{ContainerSpec, Mount, MountKind, Task};
 use crate::template::{SlotContext, expand};
@@ -11,6 +14,13 @@ use crate::{Labels, STACK_LABEL};
 
 /// Label of a service or a volume. With the value `node`, every host keeps its own copy, as with Docker.
 pub const SCOPE_LABEL: &str = "skep.volume.scope";
+/// Label of a service. With the value `together`, a volume that all replicas use has a home, so they run on one node.
+pub const REPLICAS_LABEL: &str = "skep.volume.replicas";
+/// Label of a service: folders of the host, separated by commas, whose mounts follow a home. An empty *marker volume*
+/// stands for each. It has the home, and never moves, because the folder would stay behind.
+pub const FOLDERS_LABEL: &str = "skep.volume.folders";
+/// Label of a marker volume: the folder that it stands for.
+pub const FOLDER_LABEL: &str = "skep.volume.folder";
 
 /// A mount that follows its volume's home.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +39,15 @@ impl HomedMount {
     }
 }
 
-/// Checks [`SCOPE_LABEL`] on a service and on its volumes.
+/// Checks the labels that decide which of a service's mounts follow a home.
 pub fn check_scope(spec: &ServiceSpec) -> Result<(), Invalid> {
+    if let Some(value) = spec.labels.get(REPLICAS_LABEL).filter(|value| !matches!(value.as_str(), "together" | "apart"))
+    {
+        return invalid(format!("label {REPLICAS_LABEL}={value}: must be together or apart"));
+    }
+    if let Some(folder) = labelled_folders(spec).find(|folder| *folder == "/" || clean(folder) != *folder) {
+        return invalid(format!("label {FOLDERS_LABEL}: {folder:?} must be an absolute path such as /srv/data"));
+    }
     let of_volumes = spec.task.container.mounts.iter().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
     let mut values = of_volumes.chain([&spec.labels]).filter_map(|labels| labels.get(SCOPE_LABEL));
     match values.find(|value| !matches!(value.as_str(), "node" | "swarm")) {
@@ -58,8 +75,60 @@ fn local_mounts<'a>(spec: &ServiceSpec, container: &'a ContainerSpec) -> impl It
         });
         mount.kind == MountKind::Volume && !mount.source.is_empty() && !is_homeless
     };
-    let applies = !is_node_scoped(&spec.labels) && !matches!(spec.mode, Mode::Global | Mode::GlobalJob);
+    let applies = follows_homes(spec);
     container.mounts.iter().filter(move |_| applies).filter(is_local)
+}
+
+/// Whether any mount of the service can follow a home.
+pub fn follows_homes(spec: &ServiceSpec) -> bool {
+    !is_node_scoped(&spec.labels) && !matches!(spec.mode, Mode::Global | Mode::GlobalJob)
+}
+
+fn labelled_folders(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.labels.get(FOLDERS_LABEL).into_iter().flat_map(|folders| folders.split(','))
+}
+
+/// The path of the host that a mount shows: the source of a bind mount, or the device of a volume with `o=bind`.
+pub fn host_path(mount: &Mount) -> Option<&str> {
+    if mount.kind == MountKind::Bind {
+        return Some(&mount.source);
+    }
+    let (driver, options) = mount.volume.as_ref()?.driver.as_ref()?;
+    let is_bind = options.get("o")?.split(',').any(|flag| matches!(flag, "bind" | "rbind"));
+    options.get("device").filter(|_| is_bind && matches!(driver.as_str(), "" | "local")).map(String::as_str)
+}
+
+/// Whether `path` is `folder` or below it. Both are clean.
+pub fn is_within(path: &str, folder: &str) -> bool {
+    path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The marker volumes of the folders in [`FOLDERS_LABEL`] that the container mounts. Services of one stack share them.
+fn folder_markers(spec: &ServiceSpec, container: &ContainerSpec) -> Vec<HomedMount> {
+    let stack = spec.labels.get(STACK_LABEL);
+    let marker = |folder: &str| {
+        let is_inside = |mount: &&Mount| host_path(mount).is_some_and(|path| is_within(&clean(path), folder));
+        let is_written = container.mounts.iter().filter(is_inside).map(|mount| !mount.read_only).max()?;
+        // A backup of the marker would pass for one of the folder.
+        let labels = [(FOLDER_LABEL, folder), ("skep.backup", "off")];
+        let labels = labels.into_iter().chain(stack.map(|stack| (STACK_LABEL, stack.as_str())));
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Some(HomedMount { name: marker_name(stack.unwrap_or(&spec.name), folder), is_written, labels })
+    };
+    labelled_folders(spec).filter(|_| follows_homes(spec)).filter_map(marker).collect()
+}
+
+/// The name of a folder's marker volume, such as `shop_host-srv-data-1f0c99a2`.
+pub fn marker_name(stack: &str, folder: &str) -> String {
+    const SHOWN_CHARACTERS: usize = 100;
+    let letters = folder.chars().take(SHOWN_CHARACTERS);
+    let shown: String = letters.map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
+    format!("{stack}_host{shown}-{}", hex::encode(&Sha256::digest(folder)[..4]))
+}
+
+/// Whether the service has several replicas, and each host keeps its own copy of a volume that they all use.
+fn has_slots_apart(spec: &ServiceSpec) -> bool {
+    has_several_slots(spec.mode) && spec.labels.get(REPLICAS_LABEL).is_none_or(|value| value != "together")
 }
 
 fn has_several_slots(mode: Mode) -> bool {
@@ -72,13 +141,14 @@ fn has_several_slots(mode: Mode) -> bool {
 
 /// Whether a task with this template may have a mount that follows a home. Much cheaper than [`of_task`].
 pub fn may_have_homes(spec: &ServiceSpec, container: &ContainerSpec) -> bool {
-    local_mounts(spec, container).any(|mount| !has_several_slots(spec.mode) || mount.source.contains("{{"))
+    spec.labels.contains_key(FOLDERS_LABEL)
+        || local_mounts(spec, container).any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
 }
 
 /// Whether the service's template writes to a volume that can have a home.
 pub fn has_mount_with_home(spec: &ServiceSpec) -> bool {
     let mut written = local_mounts(spec, &spec.task.container).filter(|mount| !mount.read_only);
-    written.any(|mount| !has_several_slots(spec.mode) || mount.source.contains("{{"))
+    written.any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
 }
 
 /// The mounts of a task that follow a home.
@@ -92,25 +162,26 @@ pub fn of_slot(service: &Service, slot: u64) -> Vec<HomedMount> {
 }
 
 /// A name that depends on the node or on the task's id has no home. Nor has one that several replicas use: each host
-/// keeps its own copy, as with Docker.
+/// keeps its own copy, as with Docker, unless [`REPLICAS_LABEL`] keeps them together.
 fn homed(service: &Service, container: &ContainerSpec, service_labels: &Labels, slot: u64) -> Vec<HomedMount> {
     let (service_id, service_name) = (&service.id, service.spec.name.as_str());
     let fill = |text: &str, slot| expand(text, &SlotContext { service_id, service_name, service_labels, slot }).ok();
     let homed = local_mounts(&service.spec, container).filter_map(|mount| {
         let name = fill(&mount.source, slot)?;
-        if has_several_slots(service.spec.mode) && fill(&mount.source, slot.wrapping_add(1))? == name {
+        if has_slots_apart(&service.spec) && fill(&mount.source, slot.wrapping_add(1))? == name {
             return None;
         }
         let labels = mount.volume.iter().flat_map(|volume| &volume.labels);
         let labels = labels.filter_map(|(key, value)| Some((key.clone(), fill(value, slot)?)));
         Some(HomedMount { name, is_written: !mount.read_only, labels: labels.collect() })
     });
+    let homed = homed.chain(folder_markers(&service.spec, container));
     homed.filter(|mount| crate::names::is_volume_name(&mount.name)).collect()
 }
 
 /// Names of the volumes that several replicas write to, each on its own host's copy.
 pub fn written_by_several(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let mounts = local_mounts(spec, &spec.task.container).filter(|_| has_several_slots(spec.mode));
+    let mounts = local_mounts(spec, &spec.task.container).filter(|_| has_slots_apart(spec));
     mounts.filter(|mount| !mount.read_only && !mount.source.contains("{{")).map(|mount| mount.source.as_str())
 }
 
@@ -167,6 +238,25 @@ mod tests {
             assert_eq!(check_scope(&service.spec), Ok(()));
             assert_eq!(names(&service), [""; 0]);
         }
+    }
+
+    #[test]
+    fn replicas_that_stay_together_share_a_home() {
+        let mut service = service(3, "data");
+        service.spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
+        assert_eq!(names(&service), ["data"]);
+        assert_eq!(written_by_several(&service.spec).count(), 0);
+    }
+
+    #[test]
+    fn a_labelled_folder_has_a_marker_volume_only_if_the_service_mounts_it() {
+        let mut service = service(2, "/srv/data/db");
+        service.spec.task.container.mounts[0].kind = MountKind::Bind;
+        service.spec.labels.insert(FOLDERS_LABEL.to_owned(), "/srv/data,/srv/dat,/other".to_owned());
+        assert_eq!(names(&service), [marker_name("db", "/srv/data")]);
+        assert_ne!(marker_name("db", "/srv/data"), marker_name("db", "/srv-data"));
+        service.spec.labels.insert(FOLDERS_LABEL.to_owned(), "srv".to_owned());
+        assert!(check_scope(&service.spec).unwrap_err().0.contains("must be an absolute path"));
     }
 
     #[test]

@@ -32,6 +32,9 @@ pub(in crate::volumes) fn choose(
     if leaving.is_empty() {
         return Verdict::Stay;
     }
+    if let Some(reason) = leaving.iter().find_map(|volume| volume.tie_to_host()) {
+        return Verdict::Impossible(reason);
+    }
     if let Some(verdict) = leaving.iter().find_map(|volume| source_problem(view, volume)) {
         return verdict;
     }
@@ -63,10 +66,12 @@ pub(in crate::volumes) fn choose(
     }
 }
 
-/// The home with the most data, among those that can keep the group. Volumes that no service uses stay where they are.
+/// The home with the most data, among those that can keep the group; one with a folder of the host comes first. Volumes
+/// that no service uses stay where they are.
 pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record]) -> Option<&'a NodeId> {
     let can_keep = can_keep(group);
-    let homes = volumes.iter().filter_map(|volume| Some((volume.bytes(view), volume.status.home.node()?)));
+    let weight = |volume: &Record| (volume.tie_to_host().is_some(), volume.bytes(view));
+    let homes = volumes.iter().filter_map(|volume| Some((weight(volume), volume.status.home.node()?)));
     let fitting = homes.filter(|(_, home)| group.uses.is_empty() || view.node(home).is_some_and(|node| can_keep(node)));
     fitting.max().map(|(_, home)| home)
 }
