@@ -35,7 +35,7 @@ pub struct Build {
     pub args: BTreeMap<String, String>,
     pub target: String,
     pub labels: Labels,
-    /// Contents for `RUN --mount=type=secret`, by id. They are never in a bundle, so only [`crate::collect`] gives them.
+    /// Contents for `RUN --mount=type=secret`, by id. Only [`crate::collect`] gives them: no bundle has them.
     pub secrets: BTreeMap<String, SecretBytes>,
     /// Such as `linux/arm64`. Empty for that of the node that builds.
     pub platform: String,

@@ -1,7 +1,7 @@
 //! Keeps tasks with their data, as they are on Compose's one host.
 //!
-//! A named volume has a home anyway, and its services run there. Labels extend that to the replicas of one service and to
-//! folders of the host: see [`skep_model::volume::mounts`].
+//! A named volume has a home anyway, and its services run there. Labels extend that to the replicas of one service and
+//! to folders of the host: see [`skep_model::volume::mounts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

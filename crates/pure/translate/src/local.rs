@@ -18,10 +18,10 @@ use skep_model::stack::wish::{ArchiveWish, FilesWish};
 use skep_model::task::{Mount, VolumeOptions};
 
 use crate::input::{Input, Result, Service};
+use crate::names;
 use crate::source::{Kept, Place};
 use crate::template::escape;
-use crate::values::{given, scalar, string};
-use crate::{mounts, names};
+use crate::values::{creates_source, given, scalar, string};
 
 /// Limit of the mounted files of all services together, in bytes. A folder counts for each service that mounts it.
 pub(crate) const MAX_MOUNTED_BYTES: usize = 256 << 20;
@@ -267,7 +267,7 @@ fn find(input: &Input<'_>, item: &Node, source: &Node, path: &str) -> Result<Opt
                 "the file {shown} does not exist, and Docker would mount an empty folder: create it, or remove the mount"
             )
         }
-        Err(FileError::Missing) if mounts::creates_source(item) => return Ok(None),
+        Err(FileError::Missing) if creates_source(item) => return Ok(None),
         Err(FileError::Missing) => format!("{shown} does not exist: create it, or set `bind.create_host_path`"),
         Err(error) => format!("cannot read {shown}: {error}"),
     };

@@ -10,7 +10,7 @@ use skep_model::task::{BindOptions, Mount, MountKind, TmpfsOptions, VolumeOption
 use crate::input::{Input, Result, Service};
 use crate::local::{self, LocalFiles};
 use crate::template::{escape, has_action};
-use crate::values::{given, int, scalar, string, string_map};
+use crate::values::{creates_source, given, int, scalar, string, string_map};
 
 pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut Service<'_>) -> Result<()> {
     for item in service.node.list("volumes") {
@@ -43,11 +43,6 @@ pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut
 fn tmpfs(options: &Node) -> TmpfsOptions {
     let mode = options.get("mode").and_then(Node::as_mode).unwrap_or(0);
     TmpfsOptions { size_bytes: int(options, "size"), mode, options: Vec::new() }
-}
-
-/// Whether a missing source is made, as it is for the short form.
-pub(crate) fn creates_source(item: &Node) -> bool {
-    item.get("bind").is_some_and(|bind| bind.get("create_host_path").and_then(Node::as_bool) != Some(false))
 }
 
 fn bind(input: &Input<'_>, item: &Node, base: Mount) -> Result<Mount> {

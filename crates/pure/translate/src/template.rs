@@ -1,7 +1,7 @@
 //! Protects `{{` from the swarm's templates, which nodes fill in in variables, host names and mounts.
 //!
-//! Compose passes `{{ user }}` on as it is. A stack file means `{{.Task.Slot}}` as a template. Only an action that reads
-//! a field of the service, the node or the task is taken for one.
+//! Compose passes `{{ user }}` on as it is. A stack file means `{{.Task.Slot}}` as a template. Only an action that
+//! reads a field of the service, the node or the task is taken for one.
 
 use std::cell::Cell;
 

@@ -60,3 +60,8 @@ pub(crate) fn ulimits(node: &Node) -> Vec<Ulimit> {
     };
     node.map("ulimits").map(limit).collect()
 }
+
+/// Whether the missing source of a bind mount is made, as it is for the short form.
+pub(crate) fn creates_source(item: &Node) -> bool {
+    item.get("bind").is_some_and(|bind| bind.get("create_host_path").and_then(Node::as_bool) != Some(false))
+}

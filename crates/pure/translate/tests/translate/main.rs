@@ -3,7 +3,7 @@
 
 mod builds;
 mod bundles;
-mod corpus;
+mod door;
 mod keys;
 mod networks;
 mod services;

@@ -78,3 +78,10 @@ fn the_networks_are_those_of_the_stock_cli() {
         );
     }
 }
+
+#[test]
+fn the_door_admits_a_stack_with_every_kind_of_object() {
+    let compose = STACK.replace("theirs: { external: true }", "theirs: { file: stack.yaml }");
+    let compose = compose.replace("- kept:/kept:nocopy", "- ./stack.yaml:/seed");
+    assert_eq!(door::plan(of_files(&folder(&compose, &[("stack.yaml", "text")])).wish), Ok(()));
+}
