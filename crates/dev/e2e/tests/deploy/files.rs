@@ -1,9 +1,9 @@
 //! The files and images of a revision reach the nodes, and stay there.
 
 use skep_e2e::shell::Shell;
-use skep_e2e::{LATER, Lab, eventually};
+use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
 
-use crate::project::{Project, has, swarm};
+use crate::project::{DEPLOY, Project, has, swarm};
 
 const FILES: &str = r#"
 x-task: &task { image: busybox, pull_policy: never, init: true, user: "1000", command: sleep 600 }
@@ -102,4 +102,38 @@ fn a_built_image_is_on_two_nodes_and_a_rollback_finds_it_after_a_prune() {
 
     project.exits(0, "skep stack rollback shop 1");
     assert_eq!(project.inside("web", "cat /version"), "one");
+}
+
+const PRIVATE: &str = r#"
+services:
+  web:
+    image: node1:5000/web
+    init: true
+    command: sleep 600
+    deploy: { placement: { constraints: [node.role == worker] } }
+"#;
+
+#[test]
+fn a_registrys_image_is_fetched_before_any_service_changes_and_outlasts_a_prune() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "1", "--", "--insecure-registry", "node1:5000"]);
+    let Some(mut shell) = Shell::of(lab) else { return };
+    let logins = shell.folder.path().join("logins").display().to_string();
+    shell.export("DOCKER_CONFIG", &logins);
+    let registry = Registry::start_private(&shell.lab);
+    shell.lab.docker_with_input(1, &["import", "--change", "VOLUME /data", "-", "node1:5000/web"], &busybox_tar()).ok();
+    let project = Project::new(&shell, "shop", PRIVATE);
+    project.exits(0, "docker login -u bee -p honey node1:5000; docker push node1:5000/web; docker rmi node1:5000/web");
+    let deploy = format!("{DEPLOY} --with-registry-auth");
+
+    // The layer is the only large blob.
+    let layer = project.sh(&format!("find {} -name data -size +50k", registry.storage().display())).ok();
+    project.exits(0, &format!("mv {layer} {layer}.away"));
+    has(&project.exits(3, &deploy), &["shop_web cannot get its image on node2"]);
+    assert_eq!(project.sh("docker service ls -q").ok(), "");
+    project.exits(0, &format!("mv {layer}.away {layer}; {deploy}"));
+    has(&project.exits(0, "docker -H $HOST2 volume ls"), &["shop_"]);
+
+    project.exits(0, "docker service rm shop_web");
+    shell.soon("echo containers=$(docker -H $HOST2 ps -aq | wc -l)", "containers=0");
+    has(&project.exits(0, "docker -H $HOST2 image prune -af; docker -H $HOST2 images --digests"), &["node1:5000/web"]);
 }
