@@ -8,6 +8,7 @@ use skep_agent::task::{ContainerFacts, Effect, Exit, Observation, Started, TaskE
 use skep_agent::worker::{Effects, Now, Worker};
 use skep_model::assignment::TaskReport;
 use skep_model::cluster::Cluster;
+use skep_model::images::{HostImages, ImageOrder, ImageState};
 use skep_model::network::{Network, NetworkSpec};
 use skep_model::node::{Availability, NodeDescription, Role};
 use skep_model::service::{Mode, NetworkAttachmentConfig, Service, ServiceSpec};
@@ -199,6 +200,14 @@ impl World {
                 disk.obey(&set);
                 volume_reports.extend(record_report(&view, id, disk.report.clone()));
             }
+            let images = HostImages::of(&set.images, |image| match (&set.images[image], self.missing.contains(image)) {
+                (_, false) => Some(ImageState::Present),
+                (ImageOrder::Fetch { attempt, .. }, true) => {
+                    Some(ImageState::failed(*attempt, &format!("No such image: {image}")))
+                }
+                (ImageOrder::Watch, true) => None,
+            });
+            volume_reports.extend(crate::stacks::images::record_report(&view, id, images));
             let mut effects = Effects::new();
             host.worker.answered(now.since_boot);
             host.worker.assign(&set, now, &mut effects);
@@ -416,5 +425,5 @@ pub(crate) fn overlay(id: &str, name: &str, subnet: &str) -> Change {
 
 pub(crate) fn join(spec: &mut ServiceSpec, network: &str) {
     let (aliases, driver_options) = (vec!["db".into()], BTreeMap::new());
-    spec.task.networks.push(NetworkAttachmentConfig { target: network.into(), aliases, driver_options });
+    spec.task.networks.push(NetworkAttachmentConfig { target: network.into(), aliases, driver_options, address: None });
 }

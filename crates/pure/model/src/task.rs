@@ -244,6 +244,19 @@ pub struct ContainerSpec {
     pub privileges: Option<Privileges>,
     /// `X-Registry-Auth` of the request that made the spec. Nodes use it to pull the image; it is never shown.
     pub pull_auth: Option<crate::secret::SecretBytes>,
+    /// Settings of Compose files that Docker's services lack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub extras: Option<Box<crate::extras::Extras>>,
+    /// Files and folders that came with the stack.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shipped: Vec<crate::shipped::Shipped>,
+}
+
+impl ContainerSpec {
+    /// The images that a node needs for the container: its own, then those with its shipped files.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.image.as_str()).chain(self.shipped.iter().filter_map(crate::shipped::Shipped::image))
+    }
 }
 
 /// Privileges that differ from those of other containers.

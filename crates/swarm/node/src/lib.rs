@@ -34,6 +34,7 @@ mod state;
 mod backups;
 mod disk;
 mod disk_report;
+mod images;
 mod sandboxes;
 mod sharing;
 mod volumes;
@@ -49,7 +50,7 @@ pub use config::{
     DEFAULT_DATA_PATH_PORT, DEFAULT_LISTEN_PORT, InitRequest, JoinRequest, NodeConfig, RestoreRequest, Timing,
 };
 pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, SwarmEvent};
-pub use facade::{LogStream, Managers, Node, RemoteContainer, node_error, registry_auth};
+pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, node_error, registry_auth};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
 pub use runtimes::Runtimes;
