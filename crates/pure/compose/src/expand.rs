@@ -1,12 +1,12 @@
 //! Turns short spellings into long ones, so that the next file merges into one form.
 
-use crate::path;
 use crate::problem::Problem;
-use crate::reader::Reader;
+use crate::reader::{Reader, Size};
 use crate::schema::check::wrong_kind;
 use crate::schema::{Form, Pairs, STRING, Shape};
 use crate::syntax::{port, volume};
 use crate::tree::{Node, Value};
+use crate::{limits, path};
 
 /// Expands `node` and everything in it. The node need not have passed the check of the schema.
 pub(crate) fn expand(reader: &mut Reader, shape: &Shape, node: &mut Node) -> Result<(), Problem> {
@@ -46,6 +46,7 @@ pub(crate) fn expand_form(reader: &mut Reader, form: Form, node: &mut Node) -> R
                 let name = item.as_str().ok_or_else(|| wrong_kind(STRING, item, "a name"))?;
                 let mut value = item.derive(Value::Null);
                 if form == Form::DependsOn {
+                    reader.spend(limits::VALUES_PER_MAPPING, 0, &item.at)?;
                     value.set_default("condition", "service_started".into());
                     value.set_default("required", Value::Bool(true));
                 }
@@ -68,6 +69,9 @@ pub(crate) fn expand_form(reader: &mut Reader, form: Form, node: &mut Node) -> R
         }
         // A later file replaces these whole, so they are expanded last, or stay short. Ports are expanded as a list.
         Form::Command | Form::HealthTest | Form::External | Form::Ulimit | Form::Port => return Ok(()),
+    }
+    if !node.is_list() {
+        reader.spend(Size::of(&long).values, 0, &node.at)?;
     }
     *node = long;
     Ok(())
@@ -131,7 +135,7 @@ fn expand_volume(reader: &mut Reader, node: &Node) -> Result<Node, Problem> {
 
 fn expand_ports(reader: &mut Reader, list: &mut Node) -> Result<(), Problem> {
     /// Values in the long form of a port.
-    const VALUES: usize = 6;
+    const VALUES: usize = limits::VALUES_PER_MAPPING + 5;
     let mut expanded = Vec::new();
     for item in list.take_items() {
         if item.is_map() {

@@ -12,6 +12,9 @@ pub const NESTING: usize = 64;
 /// Number of values in a project, with every copy that an alias, `extends`, `env_file` or a range of ports makes.
 pub const VALUES: usize = 500_000;
 
+/// Number of values that a mapping counts as, since even the smallest takes that much memory.
+pub const VALUES_PER_MAPPING: usize = 10;
+
 /// Size of all text in a project: the files, every copy of a value, and the values of variables.
 pub const TEXT_BYTES: usize = 64 << 20;
 

@@ -54,6 +54,10 @@ impl Resets {
 
 /// Merges `over` into `base`. Neither need have passed the check of the schema.
 pub(crate) fn merge(reader: &mut Reader, shape: &Shape, base: &mut Node, mut over: Node) -> Result<(), Problem> {
+    // A later file may have a single text where the first must have a list.
+    if matches!(shape, Shape::Either(Form::Names | Form::DependsOn, ..) | Shape::Pairs(_)) && over.as_str().is_some() {
+        expand_form(reader, Form::OneItem, &mut over)?;
+    }
     match shape {
         _ if replaces(shape, base, &over) => {
             *base = over;

@@ -2,12 +2,12 @@
 
 use crate::convert::convert;
 use crate::model::CONTENT_OF_VARIABLE;
-use crate::path;
 use crate::problem::Problem;
 use crate::reader::Reader;
 use crate::schema::PROJECT;
 use crate::tree::{Node, Value};
 use crate::variables::Variables;
+use crate::{limits, path};
 
 /// Turns a model into the tree of a project that still has all its services.
 pub(crate) fn normalize(
@@ -22,11 +22,13 @@ pub(crate) fn normalize(
     for section in ["networks", "volumes", "secrets", "configs"] {
         for (key, resource) in root.map_mut(section) {
             let default = if resource.flag("external") { key.clone() } else { format!("{name}_{key}") };
-            reader.spend(1, default.len(), resource.key_position())?;
+            reader.spend(limits::VALUES_PER_MAPPING, default.len(), resource.key_position())?;
             resource.set_default("name", Value::Text(default));
         }
     }
     for (_, service) in root.map_mut("services") {
+        let implied = service.list("links").len() + service.list("volumes_from").len();
+        reader.spend((1 + implied) * limits::VALUES_PER_MAPPING, 0, service.key_position())?;
         add_implied_dependencies(service);
         add_defaults(reader, service)?;
     }

@@ -3,7 +3,6 @@
 use std::fmt::Write;
 
 use crate::tree::{Node, Tag, Value};
-use crate::yaml::scalar;
 
 /// Returns what `docker compose config --format json` prints, apart from the order of keys.
 pub(crate) fn json(root: &Node) -> String {
@@ -200,12 +199,12 @@ fn write_yaml(text: &mut String, node: &Node, depth: usize) {
 
 /// Writes a text without quotes only if parsers of YAML 1.1 and 1.2 both read it as that text.
 fn write_yaml_text(text: &mut String, value: &str) {
+    const KEYWORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
     let is_safe = |character: char| character.is_ascii_alphanumeric() || "_-./=+@:$ ".contains(character);
     let is_plain = value.starts_with(|first: char| first.is_ascii_alphabetic() || "/_$".contains(first))
         && value.chars().all(is_safe)
         && !value.ends_with([':', ' '])
         && !value.contains(": ")
-        && !["y", "n", "yes", "no", "on", "off"].iter().any(|word| value.eq_ignore_ascii_case(word))
-        && matches!(scalar::resolve(value), Ok((Value::Text(_), _)));
+        && !KEYWORDS.iter().any(|word| value.eq_ignore_ascii_case(word));
     if is_plain { text.push_str(value) } else { write_quoted(text, value) }
 }

@@ -45,7 +45,8 @@ pub(crate) struct Size {
 
 impl Size {
     pub(crate) fn of(node: &Node) -> Size {
-        let mut size = Size { values: 1, bytes: node.as_str().map_or(0, str::len), depth: 0 };
+        let values = if node.is_map() { limits::VALUES_PER_MAPPING } else { 1 };
+        let mut size = Size { values, bytes: node.as_str().map_or(0, str::len), depth: 0 };
         for (key, child) in node.items().iter().map(|item| ("", item)).chain(node.entries()) {
             let inner = Size::of(child);
             size.values += inner.values;
@@ -150,7 +151,8 @@ impl<'a> Reader<'a> {
         let decoded = encoding::decode(&bytes);
         let mut text = Text { name: name.into(), content: decoded.text };
         let invalid_at = decoded.first_invalid.map(|offset| text.position(offset));
-        if role == Role::Compose && text.content.contains('\r') {
+        // An env file keeps its CRLF, which is a part of a value of several lines for Compose.
+        if text.content.contains('\r') && (role == Role::Compose || !text.content.contains('\n')) {
             text.content = text.content.replace("\r\n", "\n").replace('\r', "\n");
         }
         if !self.sources.iter().any(|source| source.path == path && source.role == role) {

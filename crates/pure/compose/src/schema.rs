@@ -106,7 +106,7 @@ pub(crate) enum Pairs {
 /// Short spellings. `expand.rs` turns each into its long one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// One item for a list.
+    /// A single item for a list.
     OneItem,
     /// A text for a mapping with this one key.
     OneKey(&'static str),
@@ -120,7 +120,7 @@ pub(crate) enum Form {
     Device,
     Gpus,
     External,
-    /// One number for the soft and the hard limit. It stays short.
+    /// A single number for the soft and the hard limit. It stays short.
     Ulimit,
 }
 

@@ -76,7 +76,9 @@ impl<'t> Substituted<'t> {
         let (operator, argument) = match operation.split_at_checked(1 + usize::from(empty_is_unset)) {
             _ if name.is_empty() => return Err(Fault::Syntax),
             _ if operation.is_empty() => (None, ""),
-            Some((operator, argument)) if operator.ends_with(['-', '+', '?']) => (operator.chars().last(), argument),
+            Some((operator, argument)) if operator.ends_with(['-', '+', '?']) => {
+                (operator.chars().next_back(), argument)
+            }
             _ => return Err(Fault::Syntax),
         };
         let value = lookup(name).filter(|value| !(empty_is_unset && value.is_empty()));

@@ -10,7 +10,7 @@ use crate::reader::{Reader, Size, Text};
 use crate::tree::{Map, Node, Tag, Value};
 
 mod leniency;
-pub(crate) mod scalar;
+mod scalar;
 
 /// Returns the documents of a file.
 pub(crate) fn parse(reader: &mut Reader, text: &Text) -> Result<Vec<Node>, Problem> {
@@ -72,8 +72,17 @@ impl<'a> Builder<'a, '_> {
 
     fn syntax_error(&self, error: &ScanError) -> Problem {
         let at = self.position(error.marker());
+        // Such a space hides a key, which may show only in the next line.
+        let mut near = self.text.content.lines().skip((at.line as usize).saturating_sub(2)).take(2);
         let advice = match error.kind() {
             ErrorKind::RecursionLimitExceeded => return too_deep(&at),
+            _ if near.any(|line| line.contains('\u{a0}')) => {
+                ": replace the no-break space (U+00A0) near here by a space"
+            }
+            ErrorKind::UnexpectedCharacter { character: '`', .. } => ": quote the value, or remove the ``` of Markdown",
+            ErrorKind::UnexpectedCharacter { .. } | ErrorKind::PlainScalarStartsWithDashFlowIndicator => {
+                ": quote the value"
+            }
             ErrorKind::TabNotAllowed
             | ErrorKind::TabInBlockIndentation
             | ErrorKind::TabInIndentation
@@ -91,7 +100,8 @@ impl<'a> Builder<'a, '_> {
         if depth > limits::NESTING {
             return Err(too_deep(&at));
         }
-        self.reader.spend(1, 0, &at)?;
+        let is_mapping = matches!(event, Event::MappingStart { .. });
+        self.reader.spend(if is_mapping { limits::VALUES_PER_MAPPING } else { 1 }, 0, &at)?;
         let mut node = match &event {
             Event::Alias { anchor_id, .. } => return self.alias(*anchor_id, &at, depth),
             Event::UnresolvedAlias { name, .. } => {

@@ -43,7 +43,7 @@ pub(crate) fn check(shape: &Shape, node: &Node, subject: &str) -> Result<(), Pro
                 match pairs {
                     _ if key.is_empty() => return Err(Problem::at(value.key_position(), "a key must not be empty")),
                     Pairs::Hosts if value.is_list() => check_list(&STRING_ONLY, false, value, &subject)?,
-                    Pairs::Hosts => check(&STRING_ONLY, value, &subject)?,
+                    Pairs::Hosts | Pairs::Contexts => check(&STRING_ONLY, value, &subject)?,
                     _ => check(&PAIR_VALUE, value, &subject)?,
                 }
             }

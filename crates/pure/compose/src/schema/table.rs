@@ -32,6 +32,7 @@ const UNSIGNED: Type = Type::Int(0, i64::MAX);
 
 const TEXT: Shape = Scalar(Type::Text, STRING);
 const TEXT_OR_NUMBER: Shape = Scalar(Type::Text, STRING | NUMBER);
+const TEXT_OR_INTEGER: Shape = Scalar(Type::Text, STRING | INTEGER);
 const TEXT_OR_FLAG: Shape = Scalar(Type::Text, STRING | BOOLEAN);
 const FLAG: Shape = Scalar(Type::Bool, BOOLEAN | STRING);
 const PLAIN_FLAG: Shape = Scalar(Type::Bool, BOOLEAN);
@@ -109,12 +110,12 @@ pub(crate) static SERVICE: Shape = object(&[
     kept("entrypoint", COMMAND),
     key("env_file", Either(Form::OneItem, &TEXT, &List(&ENV_FILE, Duplicates::ByPath))),
     key("environment", VARIABLES),
-    key("expose", List(&TEXT_OR_NUMBER, Duplicates::ByText)),
+    key("expose", List(&TEXT_OR_INTEGER, Duplicates::ByText)),
     key("extends", Either(Form::OneKey("service"), &TEXT, &EXTENDS)),
     key("external_links", UNIQUE_TEXTS),
     key("extra_hosts", HOSTS),
     key("gpus", Either(Form::Gpus, &choice(&["all"]), &List(&GPU, Kept))),
-    key("group_add", List(&TEXT_OR_NUMBER, Duplicates::Refused)),
+    key("group_add", List(&TEXT_OR_INTEGER, Duplicates::Refused)),
     key("healthcheck", HEALTHCHECK),
     key("hostname", TEXT),
     key("image", TEXT),
@@ -138,7 +139,7 @@ pub(crate) static SERVICE: Shape = object(&[
     key("pid", OrNull(&TEXT)),
     key("pids_limit", ROUNDED),
     key("platform", TEXT),
-    key("ports", List(&Either(Form::Port, &TEXT_OR_NUMBER, &PORT), Duplicates::ByPort)),
+    key("ports", List(&Either(Form::Port, &TEXT_OR_INTEGER, &PORT), Duplicates::ByPort)),
     key("post_start", List(&HOOK, Kept)),
     key("pre_start", List(&PRE_START, Kept)),
     key("pre_stop", List(&HOOK, Kept)),
@@ -342,7 +343,7 @@ const PORT: Shape = object(&[
     key("mode", TEXT),
     key("host_ip", TEXT),
     required("target", NATURAL),
-    key("published", Scalar(Type::Text, STRING | INTEGER)),
+    key("published", TEXT_OR_INTEGER),
     key("protocol", TEXT),
     key("app_protocol", TEXT),
 ]);

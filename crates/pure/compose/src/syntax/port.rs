@@ -37,7 +37,8 @@ pub(crate) fn parse(text: &str) -> Result<Ports<'_>, &'static str> {
     if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
         return Err("the protocol must be tcp, udp or sctp");
     }
-    let targets = range(target).ok_or("the container's port must be a number up to 65535, or a range")?;
+    let targets = range(target).filter(|targets| *targets.start() > 0);
+    let targets = targets.ok_or("the container's port must be a number from 1 to 65535, or a range")?;
     let published = match published {
         "" => None,
         _ => Some(range(published).ok_or("the published port must be a number up to 65535, or a range")?),

@@ -12,6 +12,9 @@ use crate::reader::{Reader, Text};
 const DASH: &str = "\u{fdd0}";
 const NOTHING: &str = "\u{fdd1}";
 
+/// Patches of one file. Each costs a pass of the parser, and the next such place is an error.
+const MOST_PATCHES: usize = 100;
+
 /// Returns a parser that is as close to Compose's, which descends from libyaml, as its options allow.
 pub(super) fn parser(content: &str) -> Parser<'_, StrInput<'_>> {
     let options = granit_parser::options! {
@@ -32,7 +35,8 @@ pub(super) fn patch(reader: &mut Reader, text: &Text) -> Result<Option<String>, 
     }
     let mut content = text.content.clone();
     // Only the parser knows whether such a pair is in a comment or a text, so it is asked again after each patch.
-    while let Some(error) = parser(&content).find_map(Result::err) {
+    for _ in 0..MOST_PATCHES {
+        let Some(error) = parser(&content).find_map(Result::err) else { break };
         let offset = content.char_indices().nth(error.marker().index()).map_or(content.len(), |(offset, _)| offset);
         let (offset, replacement) = match (error.kind(), escaped_apostrophe(&content[offset..])) {
             (ErrorKind::PlainScalarStartsWithDashFlowIndicator, _) if content[offset..].starts_with('-') => {

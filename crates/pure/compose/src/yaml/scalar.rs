@@ -6,7 +6,7 @@ use crate::units;
 
 type Resolved = Result<(Value, Tag), &'static str>;
 
-pub(crate) fn resolve(text: &str) -> Resolved {
+pub(super) fn resolve(text: &str) -> Resolved {
     let (value, printed) = match text {
         "" | "~" | "null" | "Null" | "NULL" => return Ok((Value::Null, Tag::None)),
         "true" | "True" | "TRUE" => (Value::Bool(true), "true".to_owned()),

@@ -35,7 +35,18 @@ fn aliases_and_ranges_of_ports_expand_only_so_far() {
     let laughs = lines(30, |index| format!("x-{0}: &a{0} [*a{index}, *a{index}, *a{index}]", index + 1));
     assert_has(&refusal(&format!("x-0: &a0 lol\n{laughs}")), "more than 500000 values");
     assert_has(&refusal(&format!("x-0: &a0 {}\n{laughs}", "l".repeat(100_000))), "more than 64 MiB of text");
-    assert_has(&refusal("    ports: [1-65535, 1-65535/udp]"), "more than 500000 values");
+    assert_has(&refusal("    ports: [1-65535]"), "more than 500000 values");
+}
+
+#[test]
+fn short_spellings_count_as_their_long_ones() {
+    let mounts = lines(25_000, |index| format!("    - /m{index}"));
+    assert_has(&refusal(&format!("    volumes:\n{mounts}")), "more than 500000 values");
+}
+
+#[test]
+fn a_file_is_not_parsed_again_for_each_of_many_lone_dashes() {
+    assert_has(&refusal(&format!("x-a: [{}]", "-,".repeat(4000))), "quote the value");
 }
 
 #[test]

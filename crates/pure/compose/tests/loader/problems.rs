@@ -18,6 +18,8 @@ fn a_problem_is_placed_in_the_file_that_has_the_fault() {
         ("    labels: {é: a, b: @}", "compose.yaml:4:23: invalid YAML"),
         ("    user: u\n\thostname: h", "indent with spaces"),
         ("    user:\n\n    tty: true", "compose.yaml:4:5: user must be a string, but it is empty"),
+        ("    user:\u{a0}u\n    tty: true", "no-break space"),
+        ("```yaml\nservices: {}", "remove the ``` of Markdown"),
         ("    env_file: e", "compose.yaml:4:15: cannot read the env file \"e\": no such file"),
         ("    env_file: e\n--- e\nA=\"1\n2\"\n\nB=\"", "e:4:1: unterminated quoted value"),
         ("    volumes: ['data:/d']", "compose.yaml:4:15: service \"a\" refers to undefined volume \"data\""),

@@ -77,13 +77,15 @@ fn documents_are_merged_and_may_be_indented_too_little() {
 fn files_give_the_same_project_however_they_were_saved() {
     const COMPOSE: &str = "services:\n  a:\n    image: $I\n    user: |\n      é\n      😀\n";
     let load_saved = |save: &dyn Fn(&str) -> Vec<u8>| {
-        let files = MemoryFiles::new().with_file("/p/compose.yaml", save(COMPOSE)).with_file("/p/.env", save("I=ä\n"));
+        let files = MemoryFiles::new()
+            .with_file("/p/compose.yaml", save(COMPOSE))
+            .with_file("/p/.env", save("# images\nI=ä\n"));
         skep_compose::load(&files, &Options::in_folder("/p")).map(|project| project.root)
     };
     let plain = load_saved(&|text| text.into()).unwrap();
     assert_eq!(plain.find(&["services", "a", "image"]).unwrap().as_str(), Some("ä"));
     for mark in ["", "\u{feff}"] {
-        for line_end in ["\n", "\r\n"] {
+        for line_end in ["\n", "\r\n", "\r"] {
             let text = |text: &str| format!("{mark}{}", text.replace('\n', line_end));
             assert_eq!(load_saved(&|plain| text(plain).into()).unwrap(), plain);
             for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
