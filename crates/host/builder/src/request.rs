@@ -27,6 +27,8 @@ pub(crate) struct Request {
     pub(crate) entitlements: Vec<String>,
     /// Logins by registry, from a client without a session.
     pub(crate) logins: BTreeMap<String, RegistryAuth>,
+    /// Secrets by id, from a client without a session.
+    pub(crate) secrets: BTreeMap<String, Vec<u8>>,
     pub(crate) cache_imports: Vec<Location>,
     /// True for a client of the classic builder. Its `--cache-from` names local images, and turns all other caches off.
     pub(crate) is_classic: bool,

@@ -39,8 +39,9 @@ async fn build(
     request: Request,
 ) -> Result<Response> {
     let logins = header_text(&request, "x-registry-config");
-    let lines =
-        caller.builder().build(ClassicRequest { query, logins, context: body_stream(request.into_body()) }).await?;
+    let secrets = header_text(&request, "x-skep-build-secrets");
+    let context = body_stream(request.into_body());
+    let lines = caller.builder().build(ClassicRequest { query, logins, secrets, context }).await?;
     Ok(streamed("application/json", lines.map(|value| line(&value)), state.stop()))
 }
 

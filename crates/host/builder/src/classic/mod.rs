@@ -1,6 +1,10 @@
 //! Serves `POST /build`, whose request has the context as a tar and whose response has the progress as lines of JSON.
 //! With `version=2` (Docker 20.10, some SDKs) the context may come from a session, and the lines carry BuildKit's
 //! progress.
+//!
+//! `skep deploy` needs BuildKit's features without a session. With `parts=1`, each top-level folder of the tar is a
+//! directory of the client: `context`, the one that `dockerfilekey` names, and those that `contexts` names as
+//! `local:FOLDER`. Secrets come in a header.
 
 mod lines;
 mod query;
@@ -21,16 +25,19 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::lines::Lines;
-use self::query::{Query, UPLOAD};
+use self::query::{PARTS, Query, UPLOAD};
 use crate::error::{Result, invalid};
 use crate::job::{Host, Job};
 use crate::progress::Progress;
+use crate::request::Request;
 use crate::session::ARRIVAL_DEADLINE;
 
 pub struct ClassicRequest {
     pub query: BTreeMap<String, Vec<String>>,
     /// The header `X-Registry-Config`.
     pub logins: String,
+    /// The header `X-Skep-Build-Secrets`.
+    pub secrets: String,
     pub context: ByteStream,
 }
 
@@ -79,11 +86,13 @@ impl Builds {
             return self.pass_context(query.text("buildid"), request.context).await.map(|()| stream::empty().boxed());
         }
         let workspaces = TaskTracker::new();
-        let job = Job::new(host.clone(), query.request(&request.logins)?, progress, workspaces.clone());
+        let wanted = Request { secrets: query::secrets(&request.secrets)?, ..query.request(&request.logins)? };
+        let job = Job::new(host.clone(), wanted, progress, workspaces.clone());
         let outputs = query.outputs()?;
         outputs.check()?;
         outputs.authorize(host.tenant.as_ref())?;
         let definition = match query.text("remote") {
+            _ if query.flag(PARTS) => job.read_parts(request.context).boxed().await,
             UPLOAD => job.read_upload(self.await_context(query.text("buildid")).await?).boxed().await,
             "" => job.read_upload(request.context).boxed().await,
             _ => job.read_definition().boxed().await,
@@ -95,7 +104,7 @@ impl Builds {
         locked(&self.running).retain(|(_, token)| !token.is_cancelled());
         locked(&self.running).push((query.text("buildid").to_owned(), cancel.clone()));
         let cancels = cancel.clone().drop_guard();
-        let mut lines = Lines::new(job.request.is_classic, query.flag("q"));
+        let mut lines = Lines::new(query.is_classic(), query.flag("q"));
         let build = async move { outputs.write(&job, job.build(&definition).await?).await }.boxed();
         let mut build = tokio::spawn(cancel.run_until_cancelled_owned(build));
         tokio::spawn(async move {

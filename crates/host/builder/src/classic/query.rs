@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use skep_image::RegistryAuth;
@@ -16,8 +17,19 @@ use crate::wire::proto::Location;
 
 /// Value of `remote` for a context that comes in a second request, and the prefix of that request's `buildid`.
 pub(super) const UPLOAD: &str = "upload-request";
-const SAME_NAME: [&str; 9] =
-    ["target", "platform", "memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
+pub(super) const PARTS: &str = "parts";
+const SAME_NAME: [&str; 10] = [
+    "dockerfilekey",
+    "target",
+    "platform",
+    "memory",
+    "memswap",
+    "cpushares",
+    "cpuperiod",
+    "cpuquota",
+    "cpusetcpus",
+    "cpusetmems",
+];
 const RENAMED: [(&str, &str); 5] = [
     ("dockerfile", "filename"),
     ("networkmode", "force-network-mode"),
@@ -31,6 +43,19 @@ const RENAMED: [(&str, &str); 5] = [
 struct Output {
     r#type: String,
     attrs: Option<BTreeMap<String, String>>,
+}
+
+/// Decodes the header with the secrets: a JSON object in URL-safe Base64, whose values are in Base64.
+pub(super) fn secrets(header: &str) -> Result<BTreeMap<String, Vec<u8>>> {
+    if header.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let decode = || {
+        let encoded: BTreeMap<String, String> = serde_json::from_slice(&BASE64_URL_SAFE.decode(header).ok()?).ok()?;
+        encoded.into_iter().map(|(id, value)| Some((id, BASE64_STANDARD.decode(value).ok()?))).collect::<Option<_>>()
+    };
+    // A decoder's own error could repeat a part of a secret.
+    decode().ok_or_else(|| invalid("invalid header X-Skep-Build-Secrets: use a JSON object in URL-safe Base64"))
 }
 
 pub(super) struct Query(pub(super) BTreeMap<String, Vec<String>>);
@@ -55,7 +80,7 @@ impl Query {
         }
     }
 
-    fn is_classic(&self) -> bool {
+    pub(super) fn is_classic(&self) -> bool {
         self.text("version") != "2"
     }
 
@@ -71,7 +96,7 @@ impl Query {
         let mut attributes: BTreeMap<_, _> =
             names.map(|(from, to)| (to.to_owned(), self.text(from).to_owned())).collect();
         attributes.retain(|name, value| !(name == CONTEXT && ["client-session", UPLOAD].contains(&value.as_str())));
-        for (name, prefix) in [("buildargs", "build-arg"), ("labels", "label")] {
+        for (name, prefix) in [("buildargs", "build-arg"), ("labels", "label"), ("contexts", "context")] {
             let values = self.json::<BTreeMap<String, Option<String>>>(name)?.into_iter();
             attributes.extend(values.filter_map(|(key, value)| Some((format!("{prefix}:{key}"), value?))));
         }
@@ -88,7 +113,7 @@ impl Query {
             entitlements: (self.text("networkmode") == "host").then(|| "network.host".to_owned()).into_iter().collect(),
             logins: RegistryAuth::by_domain(logins),
             cache_imports: imports.iter().map(|name| Location::with("registry", "ref", name)).collect(),
-            is_classic: self.is_classic(),
+            is_classic: self.is_classic() && !self.flag(PARTS),
             ..Request::default()
         })
     }

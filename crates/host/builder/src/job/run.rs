@@ -167,7 +167,7 @@ impl Job {
     pub(super) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
         match self.session().await? {
             Some(session) => session.secret(id).await,
-            None => Ok(None),
+            None => Ok(self.request.secrets.get(id).cloned()),
         }
     }
 

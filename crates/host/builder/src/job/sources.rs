@@ -122,6 +122,24 @@ impl Job {
         Ok(definition)
     }
 
+    /// Takes each top-level folder in the body of a request as the client's directory of that name, and reads the
+    /// Dockerfile.
+    pub(crate) async fn read_parts(self: &Arc<Self>, archive: ByteStream) -> Result<super::Definition> {
+        let whole = Arc::new(self.unpack_stream(archive).await?);
+        for entry in fs::read_dir(&whole.root)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            // This refuses a link, too, which could lead out of the archive.
+            if !entry.file_type()?.is_dir() {
+                return Err(invalid(format!("the part {name} of the archive is not a folder")));
+            }
+            let _ = self.cell(&Source::Local(name)).set(Content::Files(Arc::new(Disk::at(&entry.path()))));
+        }
+        // The job keeps the workspace of the parts under a source that no Dockerfile can name.
+        let _ = self.cell(&Source::Archive(String::new())).set(Content::Files(whole));
+        self.read_definition().await
+    }
+
     /// Returns the session that serves a directory of the client. That is the build's own, unless `docker buildx bake`
     /// has opened another for a directory that several targets use.
     async fn session_of(&self, name: &str) -> Result<Session> {
