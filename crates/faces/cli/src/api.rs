@@ -7,8 +7,8 @@ use anyhow::Context;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, Full};
-use hyper::Request;
 use hyper::upgrade::Upgraded;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -22,6 +22,12 @@ use crate::context::Daemon;
 const TIMEOUT: Duration = Duration::from_secs(45);
 /// Time limit for a response that may need the backup target. The daemon's own limits end sooner, and name the cause.
 const TARGET_TIMEOUT: Duration = Duration::from_mins(15);
+/// Time limit for a response that may need a build on the daemon.
+const LONG_TIMEOUT: Duration = Duration::from_mins(120);
+/// Time for which failed requests are repeated. It covers an election, and a restart of the daemon.
+pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+/// Header with the logins of registries.
+pub(crate) const LOGINS: &str = "x-registry-config";
 
 #[derive(Clone)]
 pub(crate) struct Api(pub(crate) Client);
@@ -29,6 +35,20 @@ pub(crate) struct Api(pub(crate) Client);
 impl Api {
     pub(crate) fn of(daemon: &Daemon) -> anyhow::Result<Self> {
         daemon.client().map(Self)
+    }
+
+    /// Makes all requests over SSH share one connection, so that the user signs in once. Keep the returned folder,
+    /// which has the connection's socket.
+    pub(crate) fn share_ssh_connection(&mut self) -> io::Result<Option<tempfile::TempDir>> {
+        if !self.0.host.starts_with("ssh://") {
+            return Ok(None);
+        }
+        // The path of a socket has at most 108 bytes, for which TMPDIR may be too long.
+        let folder = tempfile::tempdir_in("/tmp").or_else(|_| tempfile::tempdir())?;
+        let options = ["ControlMaster=auto", "ControlPersist=5", "ServerAliveInterval=5"];
+        self.0.ssh_options = options.map(str::to_owned).into();
+        self.0.ssh_options.push(format!("ControlPath={}/ssh", folder.path().display()));
+        Ok(Some(folder))
     }
 
     /// The dashboard's port may be shared, so `Host` must be the real one.
@@ -40,12 +60,12 @@ impl Api {
         Request::builder().method(method).uri(path).header("host", self.host())
     }
 
-    fn request(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Request<Body>> {
+    fn request(&self, method: &str, path: &str, body: Bytes) -> anyhow::Result<Request<Body>> {
         let head = self.head(method, path).header("content-type", "application/json");
         Ok(head.body(Full::from(body).map_err(|never| match never {}).boxed_unsync())?)
     }
 
-    async fn call(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Bytes> {
+    pub(crate) async fn call(&self, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Bytes> {
         self.call_within(TIMEOUT, method, path, body).await
     }
 
@@ -60,8 +80,25 @@ impl Api {
     }
 
     async fn call_within(&self, limit: Duration, method: &str, path: &str, body: Vec<u8>) -> anyhow::Result<Bytes> {
-        let exchange = async { Ok(self.0.send(self.request(method, path, body)?).await?.collect().await?.to_bytes()) };
+        self.exchange(limit, self.request(method, path, body.into())?).await
+    }
+
+    async fn exchange(&self, limit: Duration, request: Request<Body>) -> anyhow::Result<Bytes> {
+        let exchange = async { Ok(self.0.send(request).await?.collect().await?.to_bytes()) };
         tokio::time::timeout(limit, exchange).await.context("the daemon did not answer")?
+    }
+
+    /// Sends a request for which the daemon may have to ask registries, clone a repository or wait for tasks.
+    pub(crate) async fn call_with_logins(
+        &self,
+        method: &str,
+        path: &str,
+        logins: &str,
+        body: Bytes,
+    ) -> anyhow::Result<Bytes> {
+        let mut request = self.request(method, path, body)?;
+        request.headers_mut().insert(LOGINS, logins.parse()?);
+        self.exchange(LONG_TIMEOUT, request).await
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
@@ -87,13 +124,17 @@ impl Api {
     }
 
     pub(crate) async fn lines(&self, path: &str) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
-        let response = self.0.send(self.request("GET", path, Vec::new())?).await?;
+        self.lines_of(self.request("GET", path, Bytes::new())?).await
+    }
+
+    pub(crate) async fn lines_of(&self, request: Request<Body>) -> anyhow::Result<Lines<impl AsyncBufRead + use<>>> {
+        let response = self.0.send(request).await?;
         Ok(tokio_util::io::StreamReader::new(TryStreamExt::map_err(response.into_data_stream(), io::Error::other))
             .lines())
     }
 
     pub(crate) async fn upgrade(&self, path: &str, body: &impl Serialize) -> anyhow::Result<TokioIo<Upgraded>> {
-        let mut request = self.request("POST", path, encode(body)?)?;
+        let mut request = self.request("POST", path, encode(body)?.into())?;
         request.headers_mut().insert("connection", "Upgrade".parse()?);
         request.headers_mut().insert("upgrade", "tcp".parse()?);
         Ok(TokioIo::new(hyper::upgrade::on(self.0.send(request).await?).await?))
@@ -106,6 +147,25 @@ pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyh
     // A blocked read of stdin must not keep the program running.
     runtime.shutdown_background();
     done
+}
+
+/// Whether the same request may succeed later.
+pub(crate) fn is_temporary(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(skep_client::Error::Refused { status, .. }) => status.is_server_error(),
+        Some(skep_client::Error::Connect { .. } | skep_client::Error::NoAnswer(_)) => true,
+        Some(skep_client::Error::Request { .. } | skep_client::Error::UnknownRequest(_)) => false,
+        // The others are time-outs and connections that broke in the body.
+        None => !error.is::<serde_json::Error>(),
+    }
+}
+
+/// Returns the status with which the daemon refused a request.
+pub(crate) fn refusal(error: &anyhow::Error) -> Option<StatusCode> {
+    match error.downcast_ref()? {
+        skep_client::Error::Refused { status, .. } => Some(*status),
+        _ => None,
+    }
 }
 
 fn encode(body: &impl Serialize) -> serde_json::Result<Vec<u8>> {
@@ -121,6 +181,13 @@ pub(crate) fn snapshots_path(volumes: &[String], stack: Option<&str>) -> String 
     let volumes = volumes.iter().map(|name| format!("volume={}", escaped(name)));
     let query = Vec::from_iter(volumes.chain(stack.map(|name| format!("stack={}", escaped(name)))));
     format!("/skep/snapshots?{}", query.join("&"))
+}
+
+/// Returns a query with its `?`. Parameters with an empty value are left out.
+pub(crate) fn query(parameters: &[(&str, &str)]) -> String {
+    let given = parameters.iter().filter(|(_, value)| !value.is_empty());
+    let pairs = Vec::from_iter(given.map(|(name, value)| format!("{name}={}", escaped(value))));
+    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
 }
 
 /// Escapes any text as one segment of a path.

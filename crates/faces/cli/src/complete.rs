@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use serde::de::DeserializeOwned;
 use skep_api::backup::SnapshotList;
 use skep_api::node::Node;
-use skep_model::overview::{Overview, VolumeRow, each};
+use skep_model::overview::{BlobRow, Overview, RevisionRow, StackDetail, StackRow, VolumeRow, each};
 use skep_model::text::plain;
 
-use crate::api::{Api, block_on, snapshots_path};
+use crate::api::{Api, block_on, escaped, snapshots_path};
 use crate::context::Daemon;
 
 /// The command line that is being completed.
@@ -52,6 +53,56 @@ pub(crate) fn nodes() -> ArgValueCandidates {
 
 pub(crate) fn volumes() -> ArgValueCandidates {
     names("/skep/volumes", |volume: VolumeRow| volume.name)
+}
+
+pub(crate) fn deployed_stacks() -> ArgValueCandidates {
+    names("/skep/stacks", |stack: StackRow| stack.name)
+}
+
+/// Path of the stack that the line names.
+async fn stack_on_line(api: &Api) -> anyhow::Result<String> {
+    let stacks: Vec<StackRow> = api.get("/skep/stacks").await?;
+    let line = Line::current();
+    let mut words = line.0.split_whitespace().skip_while(|word| *word != "stack").skip(2);
+    let name = words.find(|word| stacks.iter().any(|stack| stack.name == *word));
+    Ok(format!("/skep/stacks/{}", escaped(name.context("no stack is named")?)))
+}
+
+pub(crate) fn revisions() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let history: Vec<RevisionRow> = api.get(&(stack_on_line(&api).await? + "/history")).await?;
+            Ok(history.iter().rev().map(|revision| revision.number.to_string()).collect())
+        })
+    })
+}
+
+pub(crate) fn services_of_stack() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let detail: StackDetail = api.get(&stack_on_line(&api).await?).await?;
+            Ok(detail.services.iter().map(|member| plain(&member.short_name)).collect())
+        })
+    })
+}
+
+/// The profiles of the project in the working directory, or in the file of `-f`.
+pub(crate) fn profiles() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        let file = Line::current().flag(&["-f", "--file"]).filter(|file| file != "-");
+        let profiles = crate::disk::profiles(file).unwrap_or_default();
+        profiles.iter().map(|profile| plain(profile).into()).collect()
+    })
+}
+
+/// The secrets, or the configs if the line is about them.
+pub(crate) fn blobs() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        ask(async |api| {
+            let path = if Line::current().0.contains(" config set ") { "/skep/configs" } else { "/skep/secrets" };
+            Ok(api.get::<Vec<BlobRow>>(path).await?.iter().map(|blob| plain(&blob.name)).collect())
+        })
+    })
 }
 
 /// The stacks that have volumes.

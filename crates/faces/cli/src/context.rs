@@ -29,7 +29,7 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn docker_directory() -> PathBuf {
+pub(crate) fn docker_directory() -> PathBuf {
     variable("DOCKER_CONFIG").map_or_else(|| std::env::home_dir().unwrap_or_default().join(".docker"), PathBuf::from)
 }
 
@@ -65,7 +65,7 @@ struct Endpoint {
 }
 
 /// Returns `None` for a missing file. Like docker, it warns of one that cannot be used, and goes on without it.
-fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
         text => text.map_err(anyhow::Error::from),

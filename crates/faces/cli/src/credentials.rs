@@ -68,7 +68,7 @@ pub(crate) fn read_recovery_key(file: &Path) -> anyhow::Result<RecoveryKey> {
 }
 
 /// An empty file is an error, because an empty member of a request keeps the earlier value.
-fn read_secret(file: &Path) -> anyhow::Result<String> {
+pub(crate) fn read_secret(file: &Path) -> anyhow::Result<String> {
     let read = File::open(file).and_then(|opened| io::read_to_string(opened.take(MAX_FILE_BYTES + 1)));
     let text = read.with_context(|| format!("cannot read {}", file.display()))?;
     ensure!(text.len() as u64 <= MAX_FILE_BYTES, "{} is not a key: it has more than 64 KiB", file.display());

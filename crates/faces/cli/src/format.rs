@@ -8,6 +8,8 @@ use serde_json::Value;
 use skep_model::template::{Scope, expand};
 use skep_model::text::plain;
 
+use crate::output::{Line, to_stdout};
+
 #[derive(Args, Clone, Debug)]
 pub struct Format {
     /// Output format: table, json, a Go template, or 'table TEMPLATE'
@@ -25,6 +27,17 @@ pub struct List {
 }
 
 impl Format {
+    pub(crate) fn for_people() -> Self {
+        Self { format: "table".to_owned() }
+    }
+
+    pub(crate) fn report_lines(&self, result: &impl Serialize, lines: &[Line]) -> anyhow::Result<()> {
+        self.report(result, || {
+            to_stdout(lines);
+            Ok(())
+        })
+    }
+
     /// Prints a result that has a layout of its own. A template gets each item of a list.
     pub fn report(&self, result: &impl Serialize, for_people: impl FnOnce() -> io::Result<()>) -> anyhow::Result<()> {
         match (&*self.format, serde_json::to_value(result)?) {
@@ -47,7 +60,7 @@ impl List {
         !self.quiet && self.format.format == "table"
     }
 
-    fn print_values(&self, columns: &[&str], rows: Vec<Value>) -> anyhow::Result<()> {
+    pub(crate) fn print_values(&self, columns: &[&str], rows: Vec<Value>) -> anyhow::Result<()> {
         let fields = Vec::from_iter(columns.iter().map(|name| format!("{{{{.{name}}}}}")));
         print(&match &*self.format.format {
             _ if self.quiet => render(&fields[0], rows)?,
@@ -59,7 +72,7 @@ impl List {
 }
 
 /// A reader such as `head` may go away.
-fn print(text: &str) -> anyhow::Result<()> {
+pub(crate) fn print(text: &str) -> anyhow::Result<()> {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),

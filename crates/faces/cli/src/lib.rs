@@ -10,15 +10,20 @@ mod alerts;
 mod api;
 mod backup;
 mod backup_target;
+mod blob;
 mod complete;
 mod consent;
 mod context;
 mod credentials;
+mod disk;
 mod format;
+mod logins;
 mod network;
+mod output;
 mod proxy;
 mod service;
 mod settings;
+mod stack;
 mod swarm;
 mod time;
 mod top;
@@ -49,6 +54,17 @@ pub struct Group<T: Subcommand> {
 
 #[derive(Subcommand)]
 pub enum Command {
+    /// Deploy a Compose project on the swarm, whole or not at all
+    #[command(long_about = stack::DEPLOY_ABOUT, after_help = stack::DEPLOY_EXAMPLES)]
+    Deploy(Box<stack::Deploy>),
+    /// Plan, list, inspect, roll back and remove stacks
+    ///
+    /// A stack is a deployed Compose project. Each deploy that changes it makes a revision.
+    Stack(Box<Group<stack::StackCommand>>),
+    /// Commands for secrets that `docker secret` lacks
+    Secret(Group<blob::BlobCommand>),
+    /// Commands for configs that `docker config` lacks
+    Config(Group<blob::BlobCommand>),
     /// Watch and steer the swarm in the terminal; press ? for the keys
     Top(Daemon),
     /// Print the dashboard's URL, or why it is off
@@ -100,6 +116,10 @@ impl Command {
 
     async fn perform(self) -> anyhow::Result<ExitCode> {
         match self {
+            Self::Deploy(command) => return command.run().await,
+            Self::Stack(group) => return stack::run(&group.daemon, group.command).await,
+            Self::Secret(group) => return blob::run(&group.daemon, "secret", group.command).await,
+            Self::Config(group) => return blob::run(&group.daemon, "config", group.command).await,
             Self::Top(daemon) => top::run(&daemon).await?,
             Self::Dashboard(daemon) => println!("{}", settings::dashboard_url(&Api::of(&daemon)?).await?),
             Self::Account(it) => accounts::account(&Api::of(&it.daemon)?, it.command).await?,

@@ -17,7 +17,8 @@ pub(crate) use lab::LabCommand;
     name = "skep",
     version,
     about = "Docker Swarm in one binary, with its own container engine, for the stock docker CLI",
-    after_help = "Start with `skep lab up` for a swarm on this machine, or `skep daemon` for one host; then use `docker`.",
+    after_help = "Start with `skep lab up` for a swarm on this machine, or `skep daemon` for one host; then use `docker`, \
+                  or `skep deploy` in a folder with a Compose file.",
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {
@@ -140,6 +141,35 @@ mod tests {
     fn the_definition_of_the_command_line_is_valid() {
         use clap::CommandFactory;
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn a_deploy_is_refused_if_it_would_ignore_a_flag() {
+        let is_valid = |line: &str| Cli::try_parse_from(["skep"].into_iter().chain(line.split(' '))).is_ok();
+        for line in [
+            "deploy",
+            "stack deploy -f a.yaml -f b.yaml --profile debug --monitor 0s -d -H ssh://manager",
+            "deploy --git https://git.example.invalid/shop#main -p shop --watch --interval 5m --env-file prod.env",
+            "deploy --unwatch -p shop",
+            "stack plan --build --pull --format json",
+            "stack rollback shop 3 --dry-run",
+            "stack logs shop web db -f",
+        ] {
+            assert!(is_valid(line), "{line}");
+        }
+        for line in [
+            "deploy --git https://git.example.invalid/shop",
+            "deploy --git https://git.example.invalid/shop -p shop -f a.yaml",
+            "deploy --git https://git.example.invalid/shop -p shop --interval 5m",
+            "deploy --git https://git.example.invalid/shop -p shop --watch --unwatch",
+            "deploy --watch",
+            "deploy --monitor 5",
+            "deploy --quiet --progress tty",
+            "stack plan --build --no-build",
+            "stack rollback shop 0",
+        ] {
+            assert!(!is_valid(line), "{line}");
+        }
     }
 
     #[test]

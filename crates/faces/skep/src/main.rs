@@ -38,7 +38,18 @@ fn main() -> ExitCode {
         _ => {}
     }
     clap_complete::CompleteEnv::with_factory(Cli::command).var(COMPLETE).complete();
-    let cli = Cli::parse_from(arguments(std::env::args_os()));
+    let arguments = arguments(std::env::args_os());
+    let cli = match Cli::try_parse_from(&arguments) {
+        Ok(cli) => cli,
+        // clap exits with 2, by which `skep stack plan` reports changes.
+        Err(error)
+            if error.use_stderr() && arguments.get(1).is_some_and(|word| word == "deploy" || word == "stack") =>
+        {
+            let _ = error.print();
+            return ExitCode::FAILURE;
+        }
+        Err(error) => error.exit(),
+    };
     run(cli.command).unwrap_or_else(|error| {
         format!("skep: {error:#}").lines().for_each(|line| eprintln!("{}", skep_model::text::plain(line)));
         ExitCode::FAILURE

@@ -1,6 +1,7 @@
 //! `skep top`. `state` turns keys and news into effects, `pages` and `screen` turn the state into lines, and `requests`
 //! talks to the daemon. This file joins them to the terminal.
 
+mod details;
 mod pages;
 mod requests;
 mod screen;

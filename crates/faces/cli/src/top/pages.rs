@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{Overview, SnapshotRow, VolumeRow, each};
+use skep_model::overview::{BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
 use skep_model::usage::Usage;
 
+use crate::time;
 use crate::volume::words::{self, Listed, ListedSnapshot};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -19,6 +20,8 @@ pub(super) enum Kind {
     Volume,
     /// Its name is that of its volume.
     Snapshot,
+    Secret,
+    Config,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -89,11 +92,18 @@ pub(super) enum Page {
     Preview(Action, Target, String),
     Logs(Target),
     Explain(Target),
+    Events,
+    /// The secrets and the configs, without their values.
+    Secrets,
+    /// The newest deploy of a stack, as it goes on.
+    Rollout(Target),
+    History(Target),
+    Inspect(Target),
     Help,
 }
 
 /// The pages of `:`. The first nine have the keys 1 to 9.
-pub(super) const JUMPS: [Page; 10] = [
+pub(super) const JUMPS: [Page; 12] = [
     Page::Services(None),
     Page::Tasks(None),
     Page::Nodes,
@@ -104,6 +114,8 @@ pub(super) const JUMPS: [Page; 10] = [
     Page::Join,
     Page::Volumes,
     Page::Snapshots(None),
+    Page::Events,
+    Page::Secrets,
 ];
 
 #[derive(Clone, Default)]
@@ -135,6 +147,9 @@ impl Page {
             | Self::Snapshots(Some(of))
             | Self::Logs(of)
             | Self::Explain(of)
+            | Self::Rollout(of)
+            | Self::History(of)
+            | Self::Inspect(of)
             | Self::Volume(of)
             | Self::Preview(_, of, _) => {
                 format!("{name}({})", of.name)
@@ -143,15 +158,22 @@ impl Page {
         }
     }
 
+    /// Whether new rows come at the end, and the page follows them.
+    pub(super) fn is_log(&self) -> bool {
+        matches!(self, Self::Logs(_) | Self::Events)
+    }
+
     /// A page of text has none.
     pub(super) fn columns(&self) -> &'static [&'static str] {
         match self {
-            Self::Services(_) => &["NAME", "MODE", "REPLICAS", "CPU %", "MEM", "IMAGE", "PORTS"],
+            Self::Services(_) => &["NAME", "MODE", "REPLICAS", "STATE", "CPU %", "MEM", "IMAGE", "PORTS"],
             Self::Tasks(_) => &["NAME", "NODE", "STATE", "CPU %", "MEM", "NET I/O PER S", "BLOCK I/O PER S", "ERROR"],
             Self::Nodes => {
                 &["HOSTNAME", "STATUS", "AVAILABILITY", "ROLE", "TASKS", "CPU %", "MEM %", "DISK %", "RESERVED CPU/MEM"]
             }
-            Self::Stacks => &["NAME", "SERVICES"],
+            Self::Stacks => &["NAME", "STATE", "REVISION", "SERVICES", "TASKS", "DEPLOYED", "BY", "REASON"],
+            Self::Secrets => &["NAME", "KIND", "VERSION", "UPDATED", "USED BY"],
+            Self::History(_) => &["REVISION", "STATE", "CREATED", "BY", "DESCRIPTION", "REASON"],
             Self::Containers => &["NAME", "NODE", "STATUS", "IMAGE"],
             Self::Images => &["IMAGE", "NODE", "SIZE", "ID"],
             Self::Alerts => &["ALERT", "MESSAGE"],
@@ -160,6 +182,7 @@ impl Page {
             }
             Self::Snapshots(_) => &["VOLUME", "ID", "TIME", "AGE", "CONSISTENCY", "SIZE", "HOST"],
             Self::Join | Self::Volume(_) | Self::Preview(..) | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
+            Self::Events | Self::Rollout(_) | Self::Inspect(_) => &[],
         }
     }
 
@@ -211,9 +234,9 @@ fn services(swarm: &Overview, stack: Option<&Target>) -> Vec<Row> {
     let rows = chosen.map(|(id, it)| {
         let usage = sums.remove(id.as_str()).unwrap_or(Usage::from_array(UNKNOWN));
         let replicas = format!("{}/{}", it.running, it.desired);
-        let cells =
-            [&*it.name, &it.mode, &replicas, &percent(usage.cpu, 1.0), &bytes(usage.memory), &it.image, &it.ports];
-        Row { usage, is_unwell: it.failing, ..Row::new(Kind::Service, id, &cells) }
+        let (cpu, memory) = (percent(usage.cpu, 1.0), bytes(usage.memory));
+        let cells = [&*it.name, &it.mode, &replicas, &it.health.state, &cpu, &memory, &it.image, &it.ports];
+        Row { usage, is_unwell: it.failing || it.health.tone >= Tone::Warning, ..Row::new(Kind::Service, id, &cells) }
     });
     rows.collect()
 }
@@ -281,12 +304,33 @@ pub(super) fn snapshot(snapshot: &SnapshotRow) -> Row {
 }
 
 fn stacks(swarm: &Overview) -> Vec<Row> {
-    let mut stacks = BTreeMap::<&str, Vec<bool>>::new();
-    each(&swarm.services).for_each(|(_, it)| stacks.entry(&it.stack).or_default().push(it.failing));
-    stacks.remove("");
-    let row = |(name, failing): (&str, Vec<bool>)| Row {
-        is_unwell: failing.contains(&true),
-        ..Row::new(Kind::Stack, name, &[name, &failing.len().to_string()])
-    };
-    stacks.into_iter().map(row).collect()
+    let rows = each(&swarm.stacks).map(|(name, stack)| {
+        let revision = if stack.revision == 0 { "-".to_owned() } else { stack.revision.to_string() };
+        let cells = [
+            name.as_str(),
+            &stack.health.state,
+            &revision,
+            &stack.services.to_string(),
+            &format!("{}/{}", stack.running, stack.desired),
+            &time::relative(&stack.deployed_at),
+            &stack.author,
+            &stack.health.summary,
+        ];
+        Row { is_unwell: stack.health.tone >= Tone::Warning, ..Row::new(Kind::Stack, name, &cells) }
+    });
+    rows.collect()
+}
+
+pub(super) fn revision(revision: &RevisionRow) -> Row {
+    let number = revision.number.to_string();
+    let state = format!("{}{}", revision.outcome.state, if revision.current { " (current)" } else { "" });
+    let created = time::relative(&revision.created_at);
+    let cells = [&*number, &state, &created, &revision.author, &revision.description, &revision.outcome.summary];
+    Row { is_unwell: revision.outcome.tone >= Tone::Warning, ..Row::new(Kind::None, &number, &cells) }
+}
+
+pub(super) fn blob(kind: Kind, blob: &BlobRow) -> Row {
+    let word = if kind == Kind::Secret { "secret" } else { "config" };
+    let updated = time::relative(&blob.updated_at);
+    Row::new(kind, &blob.id, &[&blob.name, word, &blob.version.to_string(), &updated, &blob.services.join(", ")])
 }

@@ -17,6 +17,7 @@ use tokio::io::{AsyncBufRead, Lines};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
+use super::details;
 use super::pages::{Action, Kind, Page, Row, Target, bytes, snapshot};
 use super::state::News;
 use crate::api::{Api, escaped};
@@ -61,6 +62,11 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
         Page::Preview(action, of, input) => {
             preview(&api, action, &of, input.trim()).await.or_else(|error| Ok(vec![format!("{error:#}")]))
         }
+        Page::Inspect(of) => details::inspect(&api, &of).await,
+        Page::Events => details::events(&api, &news).await.map(|()| Vec::new()),
+        Page::Secrets => details::blobs(&api, &news).await.map(|()| Vec::new()),
+        Page::Rollout(of) => details::rollout(&api, &of, &news).await.map(|()| Vec::new()),
+        Page::History(of) => details::history(&api, &of, &news).await.map(|()| Vec::new()),
         Page::Join => join_commands(&api).await,
         Page::Logs(of) => logs(&api, &of, &news).await.map(|()| Vec::new()),
         Page::Snapshots(of) => snapshots(&api, of, &news).await.map(|()| Vec::new()),

@@ -96,17 +96,20 @@ fn remark(State { swarm, place, notice, .. }: &State) -> &str {
         let progress = volume.moving.as_ref().map(|moving| &moving.progress).or(of_job);
         Some(progress.or(problem(volume)).unwrap_or(&volume.summary))
     };
-    of_volume().or_else(of_service).or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
+    let of_stack =
+        || Some(&swarm.stacks.get(id).filter(|_| place.selected.kind == Kind::Stack)?.as_ref()?.health.summary);
+    of_stack().or_else(of_volume).or_else(of_service).or_else(of_node).filter(|_| notice.is_empty()).unwrap_or(notice)
 }
 
 fn last_line(state: &State) -> String {
     let keys = match state.place.selected.kind {
         Kind::None => "Esc back",
-        Kind::Stack => "Enter services  l logs",
-        Kind::Service => "Enter tasks  l logs  e explain  S scale  R restart",
-        Kind::Task => "l logs  s shell  f forward",
-        Kind::Container => "s shell  f forward",
-        Kind::Node => "Enter tasks  D drain  A activate  P promote",
+        Kind::Stack => "Enter services  r rollout  h history  l logs  i inspect",
+        Kind::Secret | Kind::Config => "i inspect",
+        Kind::Service => "Enter tasks  l logs  e explain  i inspect  S scale  R restart",
+        Kind::Task => "l logs  s shell  f forward  i inspect",
+        Kind::Container => "s shell  f forward  i inspect",
+        Kind::Node => "Enter tasks  D drain  A activate  P promote  i inspect",
         Kind::Volume => "Enter details  M move  B back up  s snapshots  P promote  C cancel",
         Kind::Snapshot => "R restore in place  N restore under a new name  Esc back",
     };
@@ -137,7 +140,7 @@ fn last_line(state: &State) -> String {
 #[cfg(test)]
 mod tests {
     use crossterm::event::KeyCode;
-    use skep_model::overview::{NodeRow, SnapshotRow, VolumeRow};
+    use skep_model::overview::{Health, NodeRow, SnapshotRow, StackRow, Tone, VolumeRow};
 
     use super::super::pages::{Page, snapshot};
     use super::super::state::{Effect, News};
@@ -190,6 +193,20 @@ mod tests {
         let act = press(&mut state, "jRy");
         assert!(matches!(act, Some(Effect::Act(Action::Restore, of, _)) if of.id == "older" && of.name == "data"));
         assert_eq!(state.place.page, Page::Volumes);
+    }
+
+    #[test]
+    fn a_stack_that_was_rolled_back_is_marked_and_leads_to_its_rollout() {
+        let mut state = State::new(String::new());
+        let health = Health { state: "rolled back".into(), tone: Tone::Warning, summary: "web exited".into() };
+        state.swarm.stacks.insert("shop".into(), Some(StackRow { health, ..StackRow::default() }));
+        press(&mut state, "4");
+        let lines = render(&mut state, 80, 24);
+        assert!(state.rows()[0].is_unwell && lines[3].content().contains("rolled back"));
+        assert_eq!(lines[22].content().trim(), "web exited");
+        assert!(matches!(press(&mut state, "r"), Some(Effect::Load(Page::Rollout(of))) if of.id == "shop"));
+        state.press(KeyCode::Esc);
+        assert!(matches!(press(&mut state, "i"), Some(Effect::Load(Page::Inspect(of))) if of.id == "shop"));
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(super) enum News {
     Disconnected,
     /// More rows for the page.
     Rows(Vec<Row>),
+    /// All rows of the page, in place of the earlier ones.
+    AllRows(Vec<Row>),
     Notice(String),
 }
 
@@ -57,7 +59,7 @@ pub(super) struct Place {
 
 impl Place {
     fn new(page: Page) -> Self {
-        let position = if matches!(page, Page::Logs(_)) { usize::MAX } else { 0 };
+        let position = if page.is_log() { usize::MAX } else { 0 };
         Self { page, filter: String::new(), position, selected: Target::default() }
     }
 }
@@ -101,6 +103,7 @@ impl State {
             News::Difference(difference) => self.swarm.apply(*difference),
             News::Disconnected => self.is_connected = false,
             News::Notice(text) => self.notice = text,
+            News::AllRows(rows) => self.loaded = rows.into(),
             News::Rows(rows) => {
                 self.loaded.extend(rows);
                 self.loaded.drain(..self.loaded.len().saturating_sub(MAX_LOADED_ROWS));
@@ -111,7 +114,7 @@ impl State {
 
     /// A log stands still while the user has scrolled up.
     pub(super) fn takes_rows(&self) -> bool {
-        !matches!(self.place.page, Page::Logs(_)) || self.place.position == usize::MAX
+        !self.place.page.is_log() || self.place.position == usize::MAX
     }
 
     /// The page's rows, filtered and sorted. The lines of a log have their time as their name.
@@ -188,6 +191,10 @@ impl State {
             (Kind::Stack, '\n') => return self.open(Page::Services(Some(target))),
             (Kind::Service | Kind::Node, '\n') => return self.open(Page::Tasks(Some(target))),
             (Kind::Stack | Kind::Service | Kind::Task, '\n' | 'l') => return self.open(Page::Logs(target)),
+            (Kind::Stack, 'r') => return self.open(Page::Rollout(target)),
+            (Kind::Stack, 'h') => return self.open(Page::History(target)),
+            (Kind::None | Kind::Snapshot, 'i') => return None,
+            (_, 'i') | (Kind::Secret | Kind::Config, '\n') => return self.open(Page::Inspect(target)),
             (Kind::Service, 'e') => return self.open(Page::Explain(target)),
             (Kind::Volume, '\n') => return self.open(Page::Volume(target)),
             (Kind::Volume, 's') => return self.open(Page::Snapshots(Some(target))),

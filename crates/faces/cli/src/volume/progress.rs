@@ -4,17 +4,14 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use crossterm::cursor::MoveToPreviousLine;
-use crossterm::terminal::{self, Clear, ClearType};
 use serde::de::DeserializeOwned;
 use skep_model::text::plain;
 
-use crate::api::Api;
+use crate::api::{Api, PATIENCE, is_temporary};
+use crate::output::{replace, screen_size};
 
 const SHORTEST_PERIOD: Duration = Duration::from_millis(10);
 const LONGEST_PERIOD: Duration = Duration::from_millis(200);
-/// Time for which failed requests are repeated. It covers an election, and a restart of the daemon.
-const PATIENCE: Duration = Duration::from_mins(1);
 const BAR_WIDTH: u64 = 20;
 /// Without a terminal, a phase has a line for each of this many parts.
 const LINES_PER_PHASE: u64 = 10;
@@ -51,16 +48,6 @@ impl<'a> Poller<'a> {
 /// The period grows with the time that has passed, so that waiting adds at most a hundredth to the work's time.
 fn period(elapsed: Duration) -> Duration {
     (elapsed / 100).clamp(SHORTEST_PERIOD, LONGEST_PERIOD)
-}
-
-fn is_temporary(error: &anyhow::Error) -> bool {
-    match error.downcast_ref() {
-        Some(skep_client::Error::Refused { status, .. }) => status.is_server_error(),
-        Some(skep_client::Error::Connect { .. } | skep_client::Error::NoAnswer(_)) => true,
-        Some(skep_client::Error::Request { .. } | skep_client::Error::UnknownRequest(_)) => false,
-        // The others are time-outs and connections that broke in the body.
-        None => !error.is::<serde_json::Error>(),
-    }
 }
 
 /// The state of one piece of work.
@@ -107,9 +94,8 @@ impl Display {
         match self {
             Self::Quiet => {}
             Self::Bars(shown) => {
-                let size = terminal::size().ok().filter(|(columns, rows)| *columns > 1 && *rows > 1);
-                let (columns, rows) = size.unwrap_or((80, 24));
-                replace(shown, bars(steps, columns.into(), rows.into()));
+                let (columns, rows) = screen_size();
+                replace(shown, bars(steps, columns, rows));
             }
             Self::Lines(printed) => new_lines(printed, steps).iter().for_each(|line| eprintln!("{line}")),
         }
@@ -128,16 +114,6 @@ impl Drop for Display {
 fn bars(steps: &[Step], columns: usize, rows: usize) -> Vec<String> {
     let line = |step: &Step| format!("{} {}", step.bar(), plain(&step.text)).chars().take(columns - 1).collect();
     steps.iter().take(rows - 1).map(line).collect()
-}
-
-fn replace(shown: &mut Vec<String>, lines: Vec<String>) {
-    if *shown == lines {
-        return;
-    }
-    let up = MoveToPreviousLine(1).to_string().repeat(shown.len());
-    let text = String::from_iter(lines.iter().map(|line| format!("{line}{}\n", Clear(ClearType::UntilNewLine))));
-    eprint!("{up}{text}{}", Clear(ClearType::FromCursorDown));
-    *shown = lines;
 }
 
 fn new_lines(printed: &mut BTreeSet<(String, u64)>, steps: &[Step]) -> Vec<String> {

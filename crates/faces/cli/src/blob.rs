@@ -1,0 +1,65 @@
+//! `skep secret …` and `skep config …`: new versions of secrets and configs under one name.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Subcommand, ValueHint};
+use skep_api::stack::SetReply;
+use skep_compose::Files;
+
+use crate::api::{Api, decode, escaped};
+use crate::complete;
+use crate::context::Daemon;
+use crate::disk::Disk;
+use crate::output::Line;
+use crate::stack::{WaitFlags, Watcher, warn};
+
+/// Limit of the file that is read. The daemon's limits are lower, and it names them.
+const MAX_BYTES: u64 = 4 << 20;
+
+#[derive(Subcommand)]
+pub enum BlobCommand {
+    /// Set a new value, and replace the tasks that use the old one
+    ///
+    /// The name is created if it does not exist. Each stack that uses it gets a revision, so a failure or a rollback
+    /// brings the old value back. The command waits for these revisions, and has the exit codes of `skep deploy`.
+    #[command(after_help = "Examples:
+  skep secret set shop_db_password ./password.txt
+  openssl rand -hex 32 | skep secret set shop_session_key -
+  skep config set shop_nginx ./nginx.conf")]
+    Set {
+        /// Name, with the stack's in front if it belongs to one
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::blobs())]
+        name: String,
+        /// File with the value, or - for standard input
+        #[arg(value_hint = ValueHint::FilePath)]
+        file: String,
+        #[command(flatten)]
+        wait: WaitFlags,
+    },
+}
+
+/// `kind` is `secret` or `config`.
+pub(crate) async fn run(daemon: &Daemon, kind: &str, command: BlobCommand) -> anyhow::Result<ExitCode> {
+    let BlobCommand::Set { name, file, wait } = command;
+    let value = Disk::default().read(&file, MAX_BYTES).with_context(|| format!("cannot read {file}"))?;
+    let mut api = Api::of(daemon)?;
+    let _connection = api.share_ssh_connection()?;
+    let reply: SetReply = decode(&api.call("POST", &format!("/skep/{kind}s/{}/set", escaped(&name)), value).await?)?;
+    warn(&reply.warnings);
+    let mut watcher = Watcher::new(&api, wait)?;
+    watcher.print(&[Line::text(&match (reply.changed, reply.services.join(", ").as_str()) {
+        (false, _) => format!("The {kind} {name} has this value already."),
+        (true, "") => format!("The {kind} {name} has a new value. No service uses it."),
+        (true, services) => format!("The {kind} {name} has a new value, for {services}."),
+    })]);
+    let mut worst = 0;
+    for (stack, revision) in &reply.revisions {
+        worst = worst.max(Box::pin(watcher.watch(stack, *revision)).await);
+        if watcher.was_interrupted() {
+            break;
+        }
+    }
+    Ok(worst.into())
+}

@@ -1,0 +1,106 @@
+//! The logins of `docker login`: those in `config.json`, and those of its credential helpers.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE;
+use serde_json::{Value, json};
+use skep_model::reference::Reference;
+
+use crate::context::{docker_directory, read_json};
+use crate::output::{Line, to_stderr};
+
+const HUB: &str = "docker.io";
+
+/// Returns the header with the logins of the registries that `is_wanted` accepts. It is empty if there are none.
+fn header(is_wanted: &dyn Fn(&str) -> bool) -> String {
+    let config: Value = read_json(&docker_directory().join("config.json")).unwrap_or_default();
+    let logins = select(&config, is_wanted, &ask_helper);
+    if logins.is_empty() { String::new() } else { BASE64_URL_SAFE.encode(json!(logins).to_string()) }
+}
+
+/// Returns the header with the logins for these images.
+pub(crate) fn for_images(images: &[&str]) -> String {
+    let references = Vec::from_iter(images.iter().filter_map(|image| image.parse::<Reference>().ok()));
+    header(&|domain| references.iter().any(|reference| reference.domain == domain))
+}
+
+/// Returns the header with the logins of Docker Hub and of the registries that a text names.
+pub(crate) fn named_in(text: &str) -> String {
+    header(&|domain| domain == HUB || text.contains(domain))
+}
+
+/// Returns the header with all logins, for files that only the daemon reads.
+pub(crate) fn all() -> String {
+    header(&|_| true)
+}
+
+fn domain_of(address: &str) -> &str {
+    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+    match rest.split('/').next().unwrap_or(rest) {
+        "index.docker.io" | "registry-1.docker.io" => HUB,
+        domain => domain,
+    }
+}
+
+fn select(
+    config: &Value,
+    is_wanted: &dyn Fn(&str) -> bool,
+    ask: &dyn Fn(&str, &str) -> Option<Value>,
+) -> BTreeMap<String, Value> {
+    let addresses = ["auths", "credHelpers"].into_iter().filter_map(|key| config[key].as_object()).flatten();
+    let mut logins = BTreeMap::new();
+    for (address, _) in addresses {
+        let domain = domain_of(address);
+        if logins.contains_key(domain) || !is_wanted(domain) {
+            continue;
+        }
+        let helper = config["credHelpers"][address].as_str().or(config["credsStore"].as_str());
+        let login = match helper.filter(|helper| !helper.is_empty()) {
+            Some(helper) => ask(helper, address).map(|answer| match answer["Username"] == "<token>" {
+                true => json!({ "identitytoken": answer["Secret"] }),
+                false => json!({ "username": answer["Username"], "password": answer["Secret"] }),
+            }),
+            None => Some(config["auths"][address].clone()).filter(Value::is_object),
+        };
+        logins.extend(login.map(|login| (domain.to_owned(), login)));
+    }
+    logins
+}
+
+fn ask_helper(helper: &str, address: &str) -> Option<Value> {
+    let program = format!("docker-credential-{helper}");
+    let run = || {
+        let mut child = Command::new(&program).arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        if let Some(mut input) = child.stdin.take() {
+            input.write_all(address.as_bytes())?;
+        }
+        child.wait_with_output()
+    };
+    let warn = |error: &std::io::Error| {
+        to_stderr(&Line::warning(&format!("no login for {address} is sent, because {program} failed: {error}")));
+    };
+    // A helper that has no login for the address prints a sentence instead of JSON.
+    serde_json::from_slice(&run().inspect_err(warn).ok()?.stdout).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_logins_of_wanted_registries_are_read() {
+        let config = json!({
+            "auths": { "https://index.docker.io/v1/": { "auth": "aHVi" }, "other.example": { "auth": "bm8=" } },
+            "credHelpers": { "cloud.example": "cloud", "unused.example": "unused" },
+        });
+        let ask = |helper: &str, address: &str| {
+            assert_eq!((helper, address), ("cloud", "cloud.example"));
+            Some(json!({ "Username": "<token>", "Secret": "s" }))
+        };
+        let logins = select(&config, &|domain| [HUB, "cloud.example"].contains(&domain), &ask);
+        assert_eq!(json!(logins), json!({ "cloud.example": { "identitytoken": "s" }, HUB: { "auth": "aHVi" } }));
+    }
+}

@@ -1,0 +1,238 @@
+//! `skep deploy` and `skep stack …`.
+//!
+//! ```text
+//!   deploy (read the project) -> build -> change (plan, request) -> watch (progress, end)
+//! ```
+
+mod build;
+mod change;
+mod context;
+mod deploy;
+mod display;
+mod flags;
+mod lists;
+mod logs;
+mod seen;
+mod watch;
+pub(crate) mod words;
+
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand, value_parser};
+use skep_api::stack::StackDiff;
+use skep_model::overview::{StackDetail, Tone};
+use skep_model::stack::plan::PlannedAction;
+
+pub(crate) use self::change::warn;
+use self::change::{Change, explain_old_daemon};
+use self::deploy::{ConfigFlags, DeployFlags, PlanFlags};
+pub(crate) use self::deploy::{DEPLOY_ABOUT, DEPLOY_EXAMPLES, Deploy};
+pub(crate) use self::flags::WaitFlags;
+pub(crate) use self::seen::progress_lines;
+pub(crate) use self::watch::Watcher;
+use crate::api::{Api, escaped, query};
+use crate::complete;
+use crate::context::Daemon;
+use crate::format::{Format, List};
+use crate::output::{Line, to_stdout};
+
+#[derive(Subcommand)]
+pub enum StackCommand {
+    /// Deploy a Compose project on the swarm, whole or not at all; the same as `skep deploy`
+    #[command(long_about = DEPLOY_ABOUT, after_help = DEPLOY_EXAMPLES)]
+    Deploy(Box<DeployFlags>),
+    /// Print the project with its files merged and its variables put in, as `docker compose config` does
+    ///
+    /// It needs no daemon. The output has the values of variables, passwords included.
+    Config(ConfigFlags),
+    /// Show what a deploy would do, and change nothing
+    ///
+    /// The plan names the fields that change, the tasks that start and stop, downtime, and tasks that would find no
+    /// node. It shows no value of a variable or secret. The exit code is 0 if nothing would change, 2 if something
+    /// would, and 1 if the deploy would be refused.
+    #[command(after_help = "Examples:
+  skep stack plan
+  skep deploy --basis \"$(skep stack plan --format '{{.Basis}}')\"")]
+    Plan(Box<PlanFlags>),
+    /// List the stacks, also those of `docker stack deploy`
+    #[command(visible_alias = "list")]
+    Ls(List),
+    /// List a stack's tasks
+    Ps {
+        #[command(flatten)]
+        stack: StackName,
+        /// Also list the tasks that have ended and were replaced
+        #[arg(short, long)]
+        all: bool,
+        #[command(flatten)]
+        list: List,
+    },
+    /// Print the output of a stack's tasks, from all nodes
+    ///
+    /// Without --follow, it prints at most the newest 1,000 lines of the stack, or of each service that is named.
+    #[command(after_help = "Examples:
+  skep stack logs shop migrate
+  skep stack logs shop --follow --tail 10")]
+    Logs(logs::LogFlags),
+    /// Show a stack's state, services, addresses and volumes
+    Inspect {
+        #[command(flatten)]
+        stack: StackName,
+        #[command(flatten)]
+        format: Format,
+    },
+    /// List a stack's revisions, oldest first
+    ///
+    /// The newest ten are kept, and the last that succeeded, which is marked as current.
+    History {
+        #[command(flatten)]
+        stack: StackName,
+        #[command(flatten)]
+        list: List,
+    },
+    /// Show the differences between two revisions
+    Diff {
+        #[command(flatten)]
+        stack: StackName,
+        /// The earlier revision [default: the one before the newest]
+        #[arg(value_parser = value_parser!(u64).range(1..), add = complete::revisions())]
+        from: Option<u64>,
+        /// The later revision [default: the newest]
+        #[arg(value_parser = value_parser!(u64).range(1..), add = complete::revisions())]
+        to: Option<u64>,
+        #[command(flatten)]
+        format: Format,
+    },
+    /// Deploy an earlier revision again, with its images, secrets and files
+    ///
+    /// It makes a new revision, and needs no Compose file. No migration runs, and the data in volumes stays as it is.
+    /// The exit codes are those of `skep deploy`, or with --dry-run those of `skep stack plan`.
+    #[command(after_help = "Examples:
+  skep stack rollback shop      to the good revision before the current one
+  skep stack rollback shop 4    to a revision from `skep stack history shop`")]
+    Rollback {
+        #[command(flatten)]
+        stack: StackName,
+        /// Number of the revision
+        #[arg(value_parser = value_parser!(u64).range(1..), add = complete::revisions())]
+        revision: Option<u64>,
+        /// Print the plan, and change nothing
+        #[arg(long, conflicts_with_all = ["detach", "quiet", "progress", "basis"])]
+        dry_run: bool,
+        /// After a failure, also take back services whose other version has run on a volume
+        #[arg(long, conflicts_with = "dry_run")]
+        rollback_writers: bool,
+        /// Refuse the rollback if the stack has changed since the plan that printed this basis
+        #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+        basis: Option<String>,
+        #[command(flatten)]
+        wait: WaitFlags,
+    },
+    /// Remove stacks with their services, networks, secrets, configs and history; volumes stay
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(value_name = "STACK", required = true, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(add = complete::deployed_stacks())]
+        stacks: Vec<String>,
+        /// Do not wait until they are gone
+        #[arg(short, long)]
+        detach: bool,
+    },
+}
+
+#[derive(Args)]
+pub struct StackName {
+    /// Name of the stack
+    #[arg(id = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(add = complete::deployed_stacks())]
+    name: String,
+}
+
+impl StackName {
+    fn path(&self) -> String {
+        path(&self.name)
+    }
+}
+
+pub(crate) fn path(stack: &str) -> String {
+    format!("/skep/stacks/{}", escaped(stack))
+}
+
+pub(crate) async fn run(daemon: &Daemon, command: StackCommand) -> anyhow::Result<ExitCode> {
+    if let StackCommand::Config(flags) = &command {
+        return deploy::config(flags).map(|()| ExitCode::SUCCESS);
+    }
+    let mut api = Api::of(daemon)?;
+    let _connection = api.share_ssh_connection()?;
+    Box::pin(perform(&api, command)).await.map(ExitCode::from).map_err(explain_old_daemon)
+}
+
+async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
+    let number = |revision: Option<u64>| revision.map(|number| number.to_string()).unwrap_or_default();
+    match command {
+        StackCommand::Config(flags) => deploy::config(&flags)?,
+        StackCommand::Deploy(flags) => return deploy::deploy(api, &flags).await,
+        StackCommand::Plan(flags) => return deploy::plan(api, &flags).await,
+        StackCommand::Ls(list) => lists::stacks(api, &list).await?,
+        StackCommand::Ps { stack, all, list } => lists::tasks(api, &stack, all, &list).await?,
+        StackCommand::History { stack, list } => lists::history(api, &stack, &list).await?,
+        StackCommand::Logs(flags) => logs::run(api, &flags).await?,
+        StackCommand::Inspect { stack, format } => {
+            let detail: StackDetail = api.get(&stack.path()).await?;
+            format.report_lines(&detail, &words::detail(&detail))?;
+        }
+        StackCommand::Diff { stack, from, to, format } => {
+            let range = query(&[("from", &number(from)), ("to", &number(to))]);
+            let diff: StackDiff = api.get(&format!("{}/diff{range}", stack.path())).await?;
+            format.report_lines(&diff, &diff_lines(&stack.name, &diff))?;
+        }
+        StackCommand::Rollback { stack, revision, dry_run, rollback_writers, basis, wait } => {
+            // The default is fixed first, so that a repeated request cannot mean another revision.
+            let revision = match revision {
+                None => Some(api.get::<StackDetail>(&stack.path()).await?.rollback_to).filter(|number| *number > 0),
+                given => given,
+            };
+            if let Some(revision) = revision.filter(|_| !wait.quiet) {
+                to_stdout(&[Line::text(&format!("A rollback returns {} to revision {revision}.", stack.name))]);
+            }
+            let mut parameters = vec![("to", number(revision))];
+            parameters.extend(rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
+            let change =
+                Change { stack: stack.name, routes: ["rollback/plan", "rollback"], parameters, ..Change::default() };
+            return match dry_run {
+                true => change.show_plan(api, &Format::for_people()).await,
+                false => Box::pin(change.carry_out(api, basis.as_deref(), wait)).await,
+            };
+        }
+        StackCommand::Rm { stacks, detach } => remove(api, &stacks, detach).await?,
+    }
+    Ok(0)
+}
+
+fn diff_lines(stack: &str, diff: &StackDiff) -> Vec<Line> {
+    let StackDiff { from, to, services } = diff;
+    if services.iter().all(|service| service.action == PlannedAction::Keep) {
+        return vec![Line::text(&format!("The services of {stack} are the same in the revisions {from} and {to}."))];
+    }
+    let title = match from {
+        0 => format!("Revision {to} of {stack}:"),
+        _ => format!("From revision {from} to revision {to} of {stack}:"),
+    };
+    [vec![Line::new(Tone::Idle, &title, "")], words::services(services)].concat()
+}
+
+/// Prints each name that was removed. As with docker, a failure does not stop the others.
+async fn remove(api: &Api, stacks: &[String], detach: bool) -> anyhow::Result<()> {
+    let mut errors = Vec::new();
+    for stack in stacks {
+        let path = path(stack) + if detach { "" } else { "?wait=1" };
+        match api.call_with_logins("DELETE", &path, "", Bytes::new()).await {
+            Ok(_) => to_stdout(&[Line::text(stack)]),
+            Err(error) => errors.push(format!("{:#}", explain_old_daemon(error))),
+        }
+    }
+    anyhow::ensure!(errors.is_empty(), errors.join("\n"));
+    Ok(())
+}

@@ -1,0 +1,407 @@
+//! Builds a project's images on the daemon, several at a time. The nodes fetch them from there, without a registry.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
+use bytes::Bytes;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use serde_json::{Value, json};
+use skep_model::overview::Tone;
+use skep_model::reference::Reference;
+use skep_translate::{Build, Context};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::context::{self, Part};
+use super::display::{Display, FRAME, Form, Row};
+use super::words::short_digests;
+use crate::api::{Api, LOGINS, query};
+use crate::logins;
+use crate::output::{Line, count, to_stderr};
+
+/// Number of builds at a time. sshd allows ten sessions on a connection.
+const PARALLEL_BUILDS: usize = 6;
+/// Number of last lines that are shown of a failed build.
+const KEPT_LINES: usize = 30;
+/// Time after which a log gets the title of a step that prints nothing.
+const QUICK_STEP_SECONDS: f64 = 1.0;
+/// Limit of the secrets of one build, which travel in a header.
+const MAX_SECRET_BYTES: usize = 128 << 10;
+/// The folder of the archive that has the Dockerfile.
+const DOCKERFILE: &str = "dockerfile";
+const CHUNK_BYTES: usize = 256 << 10;
+
+enum News {
+    Line(String),
+    /// The image's id, and warnings.
+    Ended(anyhow::Result<(String, Vec<String>)>),
+}
+
+/// Builds that differ only in the names of their result. They run once, so their services get one image.
+struct Job {
+    builds: Vec<Build>,
+    row: Row,
+    last_lines: VecDeque<String>,
+    /// The title of the present step and its time, until the log has it.
+    title: Option<(String, f64)>,
+}
+
+impl Job {
+    /// Takes a line of the build in, and returns the lines for a log. A step that is quick and silent has none.
+    fn learn(&mut self, line: String, now: f64) -> Vec<String> {
+        if line == " ---> Using cache" {
+            self.title = None;
+            return Vec::new();
+        }
+        line.trim().clone_into(&mut self.row.text);
+        self.last_lines.push_back(line.clone());
+        self.last_lines.drain(..self.last_lines.len().saturating_sub(KEPT_LINES));
+        if line.starts_with("Step ") && line.contains(" : ") {
+            self.title = Some((line, now));
+            return Vec::new();
+        }
+        self.overdue_title(f64::INFINITY).into_iter().chain([format!("{} | {line}", self.row.name)]).collect()
+    }
+
+    fn overdue_title(&mut self, now: f64) -> Option<String> {
+        let (title, _) = self.title.take_if(|(_, since)| now - *since >= QUICK_STEP_SECONDS)?;
+        Some(format!("{} | {title}", self.row.name))
+    }
+}
+
+fn jobs(builds: &[Build]) -> Vec<Job> {
+    let recipe = |build: &Build| Build {
+        service: String::new(),
+        image: String::new(),
+        tags: Vec::new(),
+        at: Default::default(),
+        ..build.clone()
+    };
+    let mut jobs: Vec<Job> = Vec::new();
+    for build in builds {
+        match jobs.iter_mut().find(|job| recipe(&job.builds[0]) == recipe(build)) {
+            Some(job) => {
+                job.row.name += &format!(", {}", build.service);
+                job.builds.push(build.clone());
+            }
+            None => jobs.push(Job {
+                builds: vec![build.clone()],
+                row: Row { name: build.service.clone(), tone: Tone::Idle, text: "waiting".to_owned() },
+                last_lines: VecDeque::new(),
+                title: None,
+            }),
+        }
+    }
+    jobs
+}
+
+/// Returns the next job that can start. A job waits for the earlier ones whose images are its contexts.
+fn next_job(jobs: &[Job]) -> Option<usize> {
+    let is_ready = |index: &usize| {
+        let unfinished = jobs[..*index].iter().filter(|job| job.row.tone != Tone::Good).flat_map(|job| &job.builds);
+        let mut needed = unfinished.map(|build| Context::Remote(format!("docker-image://{}", build.image)));
+        let contexts = &jobs[*index].builds[0].additional_contexts;
+        jobs[*index].row.tone == Tone::Idle && !needed.any(|image| contexts.values().any(|context| *context == image))
+    };
+    let running = jobs.iter().filter(|job| job.row.tone == Tone::Busy).count();
+    (0..jobs.len()).find(is_ready).filter(|_| running < PARALLEL_BUILDS)
+}
+
+/// Returns the ids of the images by service. The first failure cancels the other builds.
+pub(super) async fn build_all(
+    api: &Api,
+    builds: &[Build],
+    pull: bool,
+    form: Form,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut images = BTreeMap::new();
+    let mut jobs = jobs(builds);
+    let mut display = Display::new(form);
+    let mut warnings = Vec::new();
+    let mut running = Vec::new();
+    let (sender, mut news) = mpsc::channel(256);
+    let mut frames = tokio::time::interval(FRAME);
+    let footer = format!("Building {}", count(jobs.len(), "image"));
+    let rows = |jobs: &[Job]| Vec::from_iter(jobs.iter().map(|job| job.row.clone()));
+    while images.len() < builds.len() {
+        while let Some(index) = next_job(&jobs) {
+            let job = &mut jobs[index];
+            (job.row.tone, job.row.text) = (Tone::Busy, "sending the context".to_owned());
+            let (api, builds, sender) = (api.clone(), job.builds.clone(), sender.clone());
+            running.push(AbortOnDropHandle::new(tokio::spawn(async move {
+                let result = run(&api, &builds, pull, index, &sender).await;
+                let _ = sender.send((index, News::Ended(result))).await;
+            })));
+        }
+        let (index, next) = tokio::select! {
+            Some(next) = news.recv() => next,
+            _ = frames.tick() => {
+                let titles = jobs.iter_mut().filter_map(|job| job.overdue_title(display.seconds()));
+                titles.for_each(|title| display.log(&title));
+                display.draw(&rows(&jobs), &footer);
+                continue;
+            }
+        };
+        let job = &mut jobs[index];
+        match next {
+            News::Line(line) => job.learn(line, display.seconds()).iter().for_each(|line| display.log(line)),
+            News::Ended(Ok((id, more_warnings))) => {
+                (job.row.tone, job.row.text) = (Tone::Good, format!("built {}", short_digests(&id)));
+                job.title = None;
+                display.log(&format!("{}: {}", job.row.name, job.row.text));
+                images.extend(job.builds.iter().map(|build| (build.service.clone(), id.clone())));
+                warnings.extend(more_warnings);
+            }
+            News::Ended(Err(error)) => {
+                (job.row.tone, job.row.text) = (Tone::Bad, "failed".to_owned());
+                job.overdue_title(f64::INFINITY).iter().for_each(|title| display.log(title));
+                display.draw(&rows(&jobs), "");
+                let job = &jobs[index];
+                if form != Form::Plain {
+                    to_stderr(&Vec::from_iter(job.last_lines.iter().map(|line| Line::text(&format!("  | {line}")))));
+                }
+                return Err(error.context(format!("{}: cannot build {}", job.builds[0].at, job.row.name)));
+            }
+        }
+    }
+    display.draw(&rows(&jobs), "");
+    super::change::warn(&warnings);
+    Ok(images)
+}
+
+/// Runs one build, and gives its result the names of all `builds`.
+async fn run(
+    api: &Api,
+    builds: &[Build],
+    pull: bool,
+    index: usize,
+    news: &mpsc::Sender<(usize, News)>,
+) -> anyhow::Result<(String, Vec<String>)> {
+    let upload = Upload::of(&builds[0])?;
+    let head = api.head("POST", &upload.path(builds, pull)).header("content-type", "application/x-tar");
+    let head = head.header(LOGINS, logins::named_in(&upload.names_of_images(&builds[0])));
+    let head = head.header("x-skep-build-secrets", secrets_header(&builds[0])?);
+    let (sender, mut chunks) = mpsc::channel(4);
+    let packer = tokio::task::spawn_blocking(move || {
+        let packed = context::pack(&upload.parts, &mut BufWriter::with_capacity(CHUNK_BYTES, Pipe(sender.clone())));
+        // An archive without some of its files must not look complete.
+        packed.inspect_err(|_| drop(sender.blocking_send(Err(io::ErrorKind::Interrupted.into()))))
+    });
+    let body = StreamBody::new(futures_util::stream::poll_fn(move |context| chunks.poll_recv(context)));
+    let mut lines = match api.lines_of(head.body(body.boxed_unsync())?).await {
+        Ok(lines) => lines,
+        Err(error) if crate::api::refusal(&error).is_some() => return Err(error),
+        Err(error) => {
+            let own = packer.await?.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
+            return Err(own.map_or(error, Into::into));
+        }
+    };
+    let mut output = Output::default();
+    while let Some(line) = lines.next_line().await.context("the connection to the daemon was lost")? {
+        for text in output.learn(&serde_json::from_str(&line)?) {
+            let _ = news.send((index, News::Line(text))).await;
+        }
+        if let Some(error) = output.error.take() {
+            bail!(error);
+        }
+    }
+    let id = output.id.context("the daemon ended the build without an image")?;
+    let mut warnings = Vec::new();
+    // No task depends on these names, and an operator may not give them.
+    for tag in builds.iter().flat_map(|build| &build.tags) {
+        if let Err(error) = add_tag(api, &builds[0].image, tag).await {
+            warnings.push(format!("the image of {} did not get the name {tag}: {error:#}", builds[0].service));
+        }
+    }
+    Ok((id, warnings))
+}
+
+async fn add_tag(api: &Api, image: &str, tag: &str) -> anyhow::Result<()> {
+    let name: Reference = tag.parse()?;
+    let parameters = query(&[("repo", &name.name()), ("tag", name.tag_or_latest().unwrap_or_default())]);
+    api.post(&format!("/images/{image}/tag{parameters}"), &()).await.map(drop)
+}
+
+fn secrets_header(build: &Build) -> anyhow::Result<String> {
+    let bytes: usize = build.secrets.values().map(|secret| secret.0.len()).sum();
+    anyhow::ensure!(bytes <= MAX_SECRET_BYTES, "the secrets of the build have more than 128 KiB");
+    let secrets = build.secrets.iter().map(|(id, secret)| (id.clone(), BASE64_STANDARD.encode(&secret.0).into()));
+    Ok(BASE64_URL_SAFE.encode(Value::Object(secrets.collect()).to_string()))
+}
+
+/// The files of a build that are on this machine, and the places of its sources as the daemon names them.
+struct Upload {
+    parts: Vec<(String, Part)>,
+    dockerfile: String,
+    remote: String,
+    contexts: BTreeMap<String, String>,
+}
+
+impl Upload {
+    fn of(build: &Build) -> anyhow::Result<Self> {
+        let mut upload = Self {
+            parts: Vec::new(),
+            dockerfile: build.dockerfile.clone(),
+            remote: String::new(),
+            contexts: BTreeMap::new(),
+        };
+        let mut content = build.dockerfile.is_empty().then(|| build.dockerfile_inline.clone().into_bytes());
+        match &build.context {
+            Context::Remote(url) => upload.remote.clone_from(url),
+            Context::Folder(folder) => {
+                let file = Some(build.dockerfile.as_str()).filter(|file| !file.is_empty());
+                upload.parts.push(("context".to_owned(), Part::folder(folder, file)?));
+                content = file.map(read_dockerfile).transpose()?.or(content);
+            }
+        }
+        if let Some(content) = content {
+            let name = build.dockerfile.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("Dockerfile");
+            name.clone_into(&mut upload.dockerfile);
+            upload.parts.push((DOCKERFILE.to_owned(), Part::File { name: name.to_owned(), content }));
+        }
+        for (number, (name, context)) in build.additional_contexts.iter().enumerate() {
+            let location = match context {
+                Context::Remote(url) => url.clone(),
+                Context::Folder(folder) => {
+                    upload.parts.push((format!("more{number}"), Part::folder(folder, None)?));
+                    format!("local:more{number}")
+                }
+            };
+            upload.contexts.insert(name.clone(), location);
+        }
+        Ok(upload)
+    }
+
+    fn path(&self, builds: &[Build], pull: bool) -> String {
+        let build = &builds[0];
+        let flag = |is_set: bool| if is_set { "1" } else { "" }.to_owned();
+        let has_dockerfile = self.parts.iter().any(|(name, _)| name == DOCKERFILE);
+        let mut parameters = vec![
+            ("parts", flag(true)),
+            ("dockerfilekey", if has_dockerfile { DOCKERFILE } else { "" }.to_owned()),
+            ("dockerfile", self.dockerfile.clone()),
+            ("remote", self.remote.clone()),
+            ("contexts", json!(self.contexts).to_string()),
+            ("buildargs", json!(build.args).to_string()),
+            ("labels", json!(build.labels).to_string()),
+            ("ulimits", json!(build.ulimits).to_string()),
+            ("cachefrom", json!(build.cache_from).to_string()),
+            ("target", build.target.clone()),
+            ("platform", build.platform.clone()),
+            ("networkmode", build.network.clone()),
+            ("shmsize", if build.shm_size > 0 { build.shm_size.to_string() } else { String::new() }),
+            ("nocache", flag(build.no_cache)),
+            ("pull", flag(build.pull || pull)),
+        ];
+        parameters.extend(builds.iter().map(|build| ("t", build.image.clone())));
+        parameters.extend(build.extra_hosts.iter().map(|host| ("extrahosts", host.clone())));
+        format!("/build{}", query(&Vec::from_iter(parameters.iter().map(|(name, value)| (*name, value.as_str())))))
+    }
+
+    /// Returns all texts in which the build can name a registry.
+    fn names_of_images(&self, build: &Build) -> String {
+        let mut text = json!([build.args, build.cache_from, self.contexts]).to_string();
+        for (_, part) in &self.parts {
+            if let Part::File { content, .. } = part {
+                text += &skep_build::text::decode(content);
+            }
+        }
+        text
+    }
+}
+
+/// Like docker, it accepts the default name in lower case.
+fn read_dockerfile(path: &str) -> io::Result<Vec<u8>> {
+    let lower = path.strip_suffix("/Dockerfile").map(|folder| format!("{folder}/dockerfile"));
+    let lower = lower.filter(|lower| !Path::new(path).exists() && Path::new(lower).exists());
+    context::read_text(Path::new(lower.as_deref().unwrap_or(path)))
+}
+
+/// Passes the archive to the request's body.
+struct Pipe(mpsc::Sender<io::Result<Frame<Bytes>>>);
+
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let frame = Frame::data(Bytes::copy_from_slice(bytes));
+        self.0.blocking_send(Ok(frame)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The messages of a build, of which one can have several lines or a part of one.
+#[derive(Default)]
+struct Output {
+    unfinished: String,
+    id: Option<String>,
+    error: Option<String>,
+}
+
+impl Output {
+    /// Takes a message in, and returns the lines that it completes.
+    fn learn(&mut self, message: &Value) -> Vec<String> {
+        self.id = message["aux"]["ID"].as_str().map(str::to_owned).or(self.id.take());
+        self.error = message["error"].as_str().map(str::to_owned);
+        let text = message["stream"].as_str().unwrap_or_default();
+        // The daemon's closing lines name an image that users never type.
+        if self.id.is_some() {
+            return Vec::new();
+        }
+        self.unfinished += text;
+        let is_over = self.error.is_some() || self.unfinished.len() > CHUNK_BYTES;
+        let end = if is_over { self.unfinished.len() } else { self.unfinished.rfind(['\n', '\r']).unwrap_or(0) };
+        let finished = String::from_iter(self.unfinished.drain(..end));
+        let lines = finished.split(['\n', '\r']).map(skep_model::text::plain);
+        lines.filter(|line| !line.trim().is_empty()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build(service: &str, folder: &str) -> Build {
+        let context = Context::Folder(folder.into());
+        Build { service: service.into(), image: format!("image-{service}"), context, ..Build::default() }
+    }
+
+    #[test]
+    fn equal_builds_run_once_and_a_build_waits_for_its_base() {
+        let base = Context::Remote("docker-image://image-migrate".into());
+        let tools = Build { additional_contexts: [("base".to_owned(), base)].into(), ..build("tools", "/tools") };
+        let mut jobs = jobs(&[build("web", "/app"), build("migrate", "/app"), tools, build("db", "/db")]);
+        assert_eq!(Vec::from_iter(jobs.iter().map(|job| job.row.name.as_str())), ["web, migrate", "tools", "db"]);
+        jobs[0].row.tone = Tone::Busy;
+        assert_eq!(next_job(&jobs), Some(2));
+        jobs[0].row.tone = Tone::Good;
+        assert_eq!(next_job(&jobs), Some(1));
+    }
+
+    #[test]
+    fn a_log_gets_the_steps_that_print_or_take_time() {
+        let job = &mut jobs(&[build("web", "/app")])[0];
+        for line in ["Step 1/4 : FROM a", "Step 2/4 : RUN b", " ---> Using cache", "Step 3/4 : RUN c"] {
+            assert!(job.learn(line.into(), 0.0).is_empty() && job.overdue_title(0.5).is_none());
+        }
+        assert_eq!(job.learn("text".into(), 0.5), ["web | Step 3/4 : RUN c", "web | text"]);
+        job.learn("Step 4/4 : RUN d".into(), 1.0);
+        assert_eq!(job.overdue_title(2.0).unwrap(), "web | Step 4/4 : RUN d");
+    }
+
+    #[test]
+    fn the_output_comes_in_whole_lines_and_a_failure_ends_the_last() {
+        let mut output = Output::default();
+        assert!(output.learn(&json!({ "stream": "Step 1/2" })).is_empty());
+        assert_eq!(output.learn(&json!({ "stream": " : RUN x\n\u{1b}[91mno such" })), ["Step 1/2 : RUN x"]);
+        assert_eq!(output.learn(&json!({ "error": "code 1" })), ["no such"]);
+        assert_eq!(output.error.as_deref(), Some("code 1"));
+    }
+}

@@ -1,0 +1,219 @@
+//! A change of a stack, whether from files, from git or by a rollback: its plan, its request, and the wait for its end.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use skep_api::stack::{DeployReply, Webhook};
+use skep_model::overview::Tone;
+use skep_model::stack::plan::StackPlan;
+use tokio::time::sleep;
+
+use super::flags::WaitFlags;
+use super::watch::{RETRY_PERIOD, UNKNOWN, Watcher};
+use super::{path, words};
+use crate::api::{Api, PATIENCE, decode, is_temporary, query, refusal};
+use crate::format::Format;
+use crate::output::{Line, to_stderr, to_stdout};
+use crate::settings::dashboard_url;
+
+/// Exit code of a plan that has changes.
+const HAS_CHANGES: u8 = 2;
+
+#[derive(Default)]
+pub(super) struct Change {
+    pub(super) stack: String,
+    /// Paths of the plan and of the change itself, below the stack's.
+    pub(super) routes: [&'static str; 2],
+    pub(super) parameters: Vec<(&'static str, String)>,
+    /// Header with the logins of registries.
+    pub(super) logins: String,
+    pub(super) body: Bytes,
+}
+
+/// The reason why a request has no reply.
+enum Miss {
+    /// Nothing has changed.
+    Refused(anyhow::Error),
+    /// The swarm may have accepted the change.
+    Unknown(anyhow::Error),
+}
+
+impl Change {
+    async fn post(&self, api: &Api, route: &str, basis: &str) -> anyhow::Result<Bytes> {
+        let mut parameters = Vec::from_iter(self.parameters.iter().map(|(name, value)| (*name, value.as_str())));
+        parameters.push(("basis", basis));
+        let path = format!("{}/{route}{}", path(&self.stack), query(&parameters));
+        api.call_with_logins("POST", &path, &self.logins, self.body.clone()).await
+    }
+
+    async fn plan(&self, api: &Api) -> anyhow::Result<StackPlan> {
+        decode(&self.post(api, self.routes[0], "").await?)
+    }
+
+    /// Prints the plan, and returns the exit code.
+    pub(super) async fn show_plan(&self, api: &Api, format: &Format) -> anyhow::Result<u8> {
+        let plan = self.plan(api).await?;
+        warn(&plan.warnings);
+        let mut lines = vec![Line::text(&format!("Nothing would change in {}.", self.stack))];
+        if plan.revision > 0 {
+            lines = words::plan(&plan);
+            let advice = format!(
+                "Nothing was changed. To carry out this plan only if the stack stays as it is: --basis {}",
+                plan.basis
+            );
+            lines.extend([Line::default(), Line::text(&advice)]);
+        }
+        format.report_lines(&plan, &lines)?;
+        Ok(if plan.revision > 0 { HAS_CHANGES } else { 0 })
+    }
+
+    /// Prints the plan, makes the change from the plan's state or from `basis`, and returns the exit code.
+    pub(super) async fn carry_out(&self, api: &Api, basis: Option<&str>, flags: WaitFlags) -> anyhow::Result<u8> {
+        let plan = self.plan(api).await?;
+        warn(&plan.warnings);
+        if plan.revision > 0 && !flags.quiet {
+            to_stdout(&[vec![Line::default()], words::plan(&plan), vec![Line::default()]].concat());
+        }
+        let mut watcher = Watcher::new(api, flags)?;
+        let answer = tokio::select! {
+            biased;
+            _ = watcher.interrupts.recv() => Err(Miss::Unknown(anyhow::anyhow!("interrupted"))),
+            answer = Box::pin(self.submit(api, basis.unwrap_or(&plan.basis))) => answer,
+        };
+        let reply = match answer {
+            Ok(reply) => reply,
+            Err(Miss::Refused(error)) => return Err(error),
+            Err(Miss::Unknown(error)) => {
+                let cause = format!("The swarm's answer did not arrive: {error:#}.");
+                let advice = format!("`skep stack history {}` shows whether it has accepted the change.", self.stack);
+                to_stderr(&[Line::new(Tone::Warning, &cause, ""), Line::text(&advice)]);
+                return Ok(UNKNOWN);
+            }
+        };
+        warn(&Vec::from_iter(reply.warnings.iter().filter(|warning| !plan.warnings.contains(warning)).cloned()));
+        if !reply.commit.is_empty() {
+            watcher.print(&[Line::text(&format!("The files are those of the commit {:.12}.", reply.commit))]);
+        }
+        if let Some(webhook) = &reply.webhook {
+            to_stdout(&webhook_lines(dashboard_url(api).await, webhook));
+        }
+        Ok(match &reply.end {
+            Some(end) => watcher.finish(end),
+            None => watcher.watch(&self.stack, reply.revision).await,
+        })
+    }
+
+    /// Sends the change until the swarm answers. The basis makes a repetition safe: it is refused if an earlier attempt
+    /// was accepted.
+    async fn submit(&self, api: &Api, basis: &str) -> Result<DeployReply, Miss> {
+        let deadline = Instant::now() + PATIENCE;
+        let mut may_be_accepted = false;
+        loop {
+            let error = match self.post(api, self.routes[1], basis).await {
+                Ok(reply) => return decode(&reply).map_err(Miss::Unknown),
+                Err(error) => error,
+            };
+            let status = refusal(&error);
+            if status == Some(StatusCode::CONFLICT) && may_be_accepted {
+                return self.rejoin(api).await.map_err(Miss::Unknown);
+            }
+            // Other errors of the daemon, such as that of a registry, come before the write.
+            let is_lost = is_temporary(&error) && status.is_none_or(|status| matches!(status.as_u16(), 502..=504));
+            may_be_accepted |= is_lost && !matches!(error.downcast_ref(), Some(skep_client::Error::Connect { .. }));
+            if !is_lost || Instant::now() >= deadline {
+                return Err(if may_be_accepted { Miss::Unknown(error) } else { Miss::Refused(error) });
+            }
+            sleep(RETRY_PERIOD).await;
+        }
+    }
+
+    /// Finds the revision of an attempt whose answer was lost: the stack has moved on, and is as this change asks.
+    async fn rejoin(&self, api: &Api) -> anyhow::Result<DeployReply> {
+        let plan = self.plan(api).await?;
+        anyhow::ensure!(plan.revision == 0, "the connection was lost, and the stack has changed since");
+        decode(&self.post(api, self.routes[1], &plan.basis).await?)
+    }
+}
+
+pub(super) fn explain_old_daemon(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(skep_client::Error::UnknownRequest(host)) => anyhow::anyhow!(
+            "the daemon at {host} has no stacks: it is dockerd or an older skep. Upgrade it, or choose another with \
+             --host or --context"
+        ),
+        _ => error,
+    }
+}
+
+pub(crate) fn warn(warnings: &[String]) {
+    to_stderr(&Vec::from_iter(warnings.iter().flat_map(|warning| Line::warning(warning))));
+}
+
+/// These lines are printed with `--quiet`, too, because the secret is never shown again.
+fn webhook_lines(dashboard: anyhow::Result<String>, webhook: &Webhook) -> Vec<Line> {
+    let origin = dashboard.as_deref().map_or("https://DASHBOARD", |url| url.trim_end_matches('/'));
+    let mut lines = vec![
+        Line::text("The stack follows the branch. For a deploy at each push, give the repository this webhook:"),
+        Line::text(&format!("  URL      {origin}{}", webhook.path)),
+        Line::text(&format!("  Secret   {}", webhook.secret)),
+        Line::text("The secret is not shown again."),
+    ];
+    lines
+        .extend(dashboard.err().map(|error| Line::text(&format!("The webhook needs the dashboard's port: {error:#}"))));
+    lines.push(Line::default());
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::UnixListener;
+
+    use super::*;
+
+    /// The daemon closes the connection without an answer.
+    const LOST: (u16, &str) = (0, "");
+    const CHANGED_SINCE: (u16, &str) = (409, r#"{"message":"the stack has changed"}"#);
+
+    /// Submits a change to a daemon that gives these answers in turn. Returns the result, and the paths that it asked.
+    async fn submit(answers: Vec<(u16, &'static str)>) -> (Result<DeployReply, Miss>, Vec<String>) {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("socket");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let asked = Arc::new(Mutex::new(Vec::new()));
+        let paths = asked.clone();
+        tokio::spawn(async move {
+            for (status, body) in answers {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                let first = lines.next_line().await.unwrap().unwrap();
+                paths.lock().unwrap().push(first.split(' ').nth(1).unwrap().replace("/skep/stacks/shop/", ""));
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+                if status != LOST.0 {
+                    let response = format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                    lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+                }
+            }
+        });
+        let api = Api(skep_client::Client::new(format!("unix://{}", socket.display())));
+        let change = Change { stack: "shop".into(), routes: ["plan", "deploy"], ..Change::default() };
+        let result = Box::pin(change.submit(&api, "old")).await;
+        (result, asked.lock().unwrap().clone())
+    }
+
+    #[tokio::test]
+    async fn a_deploy_whose_answer_was_lost_is_found_again_and_never_called_refused() {
+        let unchanged = (200, r#"{"Revision":0,"Basis":"new"}"#);
+        let (result, asked) = submit(vec![LOST, CHANGED_SINCE, unchanged, (200, r#"{"Revision":7}"#)]).await;
+        assert!(matches!(result, Ok(DeployReply { revision: 7, .. })));
+        assert_eq!(asked, ["deploy?basis=old", "deploy?basis=old", "plan", "deploy?basis=new"]);
+
+        // It may have failed and been taken back meanwhile, so it must not be deployed again.
+        let (result, asked) = submit(vec![LOST, CHANGED_SINCE, (200, r#"{"Revision":8}"#)]).await;
+        assert!(matches!(result, Err(Miss::Unknown(_))) && asked.len() == 3);
+
+        assert!(matches!(submit(vec![CHANGED_SINCE]).await.0, Err(Miss::Refused(_))));
+    }
+}

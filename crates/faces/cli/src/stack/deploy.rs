@@ -1,0 +1,204 @@
+//! `skep deploy`, `skep stack plan` and `skep stack config`: the commands that read a project.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Args, ValueEnum};
+use skep_api::stack::{GitRequest, RevisionFiles};
+use skep_compose::{Files, limits};
+use skep_model::stack::wish::StackWish;
+use skep_translate::Request;
+
+use super::change::{Change, warn};
+use super::display::Form;
+use super::flags::{FollowFlags, InputFlags, ProjectFlags, WaitFlags};
+use super::{build, path};
+use crate::api::{Api, refusal};
+use crate::context::Daemon;
+use crate::credentials::read_secret;
+use crate::disk::Disk;
+use crate::format::{self, Format};
+use crate::logins;
+use crate::output::{Line, to_stderr, to_stdout};
+
+pub(crate) const DEPLOY_ABOUT: &str = "\
+Deploy a Compose project on the swarm, whole or not at all
+
+It reads the files as `docker compose up` does, builds the images on the daemon, prints the plan, and waits until all \
+tasks are new and healthy. If a service fails, the swarm takes the whole stack back. The swarm's leader does the work: \
+Ctrl-C only stops watching.";
+
+pub(crate) const DEPLOY_EXAMPLES: &str = "\
+Examples:
+  skep deploy                                            the project in this folder
+  skep deploy -H ssh://root@manager                      on another machine, builds included
+  skep deploy -f compose.yaml -f prod.yaml -p shop       merged files, as the stack shop
+  skep deploy -p shop --git https://git.example.com/shop.git#main --watch
+
+Exit codes:
+  0  deployed, or unchanged and healthy
+  1  refused; nothing has changed
+  3  failed, and the stack is as before
+  4  failed, and the stack is not as before; or unchanged, but not healthy
+  5  not known: a newer deploy or an edit came between, contact was lost, or Ctrl-C";
+
+#[derive(Args)]
+pub struct Deploy {
+    #[command(flatten)]
+    flags: DeployFlags,
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+#[derive(Args)]
+pub struct DeployFlags {
+    /// After a failure, also take back services whose new version has run on a volume
+    #[arg(long)]
+    rollback_writers: bool,
+    /// Refuse the deploy if the stack has changed since the plan that printed this basis
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    basis: Option<String>,
+    #[command(flatten)]
+    input: InputFlags,
+    #[command(flatten)]
+    follow: FollowFlags,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+#[derive(Args)]
+pub struct PlanFlags {
+    /// Build the images first, so that the plan knows whether they change
+    #[arg(long, conflicts_with_all = ["no_build", "git"])]
+    build: bool,
+    #[command(flatten)]
+    format: Format,
+    #[command(flatten)]
+    input: InputFlags,
+}
+
+#[derive(Args)]
+pub struct ConfigFlags {
+    /// Output format
+    #[arg(long, default_value = "yaml")]
+    format: Syntax,
+    #[command(flatten)]
+    project: ProjectFlags,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Syntax {
+    Yaml,
+    Json,
+}
+
+impl Deploy {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        super::run(&self.daemon, super::StackCommand::Deploy(Box::new(self.flags))).await
+    }
+}
+
+pub(super) async fn deploy(api: &Api, flags: &DeployFlags) -> anyhow::Result<u8> {
+    if let Some(stack) = flags.input.project.name.as_ref().filter(|_| flags.follow.unwatch) {
+        api.call("DELETE", &format!("{}/git", path(stack)), Vec::new()).await?;
+        if !flags.wait.quiet {
+            to_stdout(&[Line::text(&format!("{stack} follows no branch any more."))]);
+        }
+        if flags.input.git.is_none() {
+            return Ok(0);
+        }
+    }
+    let mut change = Box::pin(read(api, &flags.input, &flags.follow, true, Form::of(flags.wait))).await?;
+    change.parameters.extend(flags.rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
+    Box::pin(change.carry_out(api, flags.basis.as_deref(), flags.wait)).await
+}
+
+pub(super) async fn plan(api: &Api, flags: &PlanFlags) -> anyhow::Result<u8> {
+    let change = Box::pin(read(api, &flags.input, &FollowFlags::default(), flags.build, Form::automatic())).await?;
+    change.show_plan(api, &flags.format).await
+}
+
+pub(super) fn config(flags: &ConfigFlags) -> anyhow::Result<()> {
+    let project = skep_compose::load(&Disk::default(), &flags.project.options()?)?;
+    warn(&Vec::from_iter(project.warnings.iter().map(ToString::to_string)));
+    let text = match flags.format {
+        Syntax::Yaml => project.to_yaml(),
+        Syntax::Json => project.to_json(),
+    };
+    format::print(&if text.ends_with('\n') { text } else { text + "\n" })
+}
+
+/// Reads the project, and builds its images if `builds` is set.
+async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool, form: Form) -> anyhow::Result<Change> {
+    let mut parameters = Vec::from_iter(input.monitor.clone().map(|period| ("monitor", period)));
+    parameters.extend(input.pull.then(|| ("pull", "1".to_owned())));
+    if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
+        return Ok(Change {
+            stack: stack.clone(),
+            routes: ["git/plan", "git"],
+            parameters,
+            logins: if input.with_registry_auth { logins::all() } else { String::new() },
+            body: serde_json::to_vec(&git_request(url, input, follow)?)?.into(),
+        });
+    }
+    let mut request = Request { options: input.project.options()?, no_build: input.no_build, confinement: None };
+    let disk = Disk::default();
+    let (mut bundle, mut translation) = skep_translate::collect(&disk, &request)?;
+    let mut remarks = Vec::new();
+    if request.options.profiles.is_empty() && disk.variable("COMPOSE_PROFILES").is_none() {
+        request.options.profiles = remembered_profiles(api, &translation.wish).await?;
+        if !request.options.profiles.is_empty() {
+            let profiles = request.options.profiles.join(", ");
+            remarks
+                .push(format!("The profiles of the last deploy stay on: {profiles}. `--profile ''` turns them off."));
+            (bundle, translation) = skep_translate::collect(&disk, &request)?;
+        }
+    }
+    if form != Form::Quiet {
+        remarks.insert(0, format!("Read {}.", translation.files.join(", ")));
+        to_stderr(&Vec::from_iter(remarks.iter().map(|remark| Line::text(remark))));
+    }
+    if builds {
+        bundle.images.extend(build::build_all(api, &translation.builds, input.pull, form).await?);
+    }
+    let services = translation.wish.services.values();
+    let images = Vec::from_iter(services.map(|service| service.spec.task.container.image.as_str()));
+    Ok(Change {
+        routes: ["plan", "deploy"],
+        parameters,
+        logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },
+        body: serde_json::to_vec(&bundle)?.into(),
+        stack: translation.wish.name.clone(),
+    })
+}
+
+/// Returns the profiles of the stack's newest revision, if the project has profiles and chooses none. A deploy without
+/// them would remove their services.
+async fn remembered_profiles(api: &Api, wish: &StackWish) -> anyhow::Result<Vec<String>> {
+    if !wish.source.profiles.is_empty() || !wish.source.files.values().any(|text| text.contains("profiles")) {
+        return Ok(Vec::new());
+    }
+    match api.get::<RevisionFiles>(&format!("{}/files", path(&wish.name))).await {
+        Ok(last) => Ok(last.profiles.into_iter().filter(|profile| !profile.is_empty()).collect()),
+        // The stack is new, or the plan will be refused for the same reason.
+        Err(error) if refusal(&error).is_some_and(|status| status.is_client_error()) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn git_request(url: &str, input: &InputFlags, follow: &FollowFlags) -> anyhow::Result<GitRequest> {
+    let mut env_file = String::new();
+    for file in &input.project.env_files {
+        let bytes = Disk::default().read(file, limits::FILE_BYTES).with_context(|| format!("cannot read {file}"))?;
+        env_file += &skep_build::text::decode(&bytes);
+        env_file.push('\n');
+    }
+    Ok(GitRequest {
+        url: url.to_owned(),
+        watch: follow.watch,
+        interval_seconds: follow.interval.unwrap_or(0),
+        credentials: input.git_credentials_file.as_deref().map(read_secret).transpose()?.unwrap_or_default(),
+        env_file,
+        profiles: input.project.profiles.clone(),
+    })
+}

@@ -1,0 +1,113 @@
+//! The flags that `skep deploy` shares with the commands of `skep stack`.
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum, ValueHint};
+use skep_compose::Options;
+use skep_model::time::parse_go_duration;
+
+use crate::{complete, disk};
+
+const PROJECT: &str = "Project";
+const GIT: &str = "From git";
+
+/// The flags of `docker compose` that choose the project.
+#[derive(Args)]
+pub(super) struct ProjectFlags {
+    /// Compose file, or - for standard input; repeat it to merge files [default: compose.yaml and its override]
+    #[arg(short = 'f', long = "file", value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = PROJECT)]
+    files: Vec<String>,
+    /// Name of the stack [default: the file's `name`, else the name of its folder]
+    #[arg(short = 'p', long = "project-name", value_name = "NAME", help_heading = PROJECT)]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::deployed_stacks())]
+    pub(super) name: Option<String>,
+    /// Enable the services of a profile; may be repeated, and '' is none [default: those of the last deploy]
+    #[arg(long = "profile", value_name = "PROFILE", add = complete::profiles(), help_heading = PROJECT)]
+    pub(super) profiles: Vec<String>,
+    /// File with the values of variables; may be repeated [default: .env]
+    #[arg(long = "env-file", value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = PROJECT)]
+    pub(super) env_files: Vec<String>,
+    /// Folder at which relative paths begin [default: that of the first file]
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, help_heading = PROJECT)]
+    project_directory: Option<String>,
+}
+
+impl ProjectFlags {
+    pub(super) fn options(&self) -> anyhow::Result<Options> {
+        Ok(Options {
+            working_directory: disk::working_directory()?,
+            files: self.files.clone(),
+            name: self.name.clone(),
+            profiles: self.profiles.clone(),
+            env_files: self.env_files.clone(),
+            project_directory: self.project_directory.clone(),
+        })
+    }
+}
+
+/// The flags that decide a revision's content. A plan with the same flags describes the deploy.
+#[derive(Args)]
+pub(super) struct InputFlags {
+    /// Look up the tags of all images again, also of base images in builds
+    #[arg(long)]
+    pub(super) pull: bool,
+    /// Build nothing: a service with `build` runs its `image`, or else its last build
+    #[arg(long)]
+    pub(super) no_build: bool,
+    /// Time that new tasks must last before the deploy succeeds; 0s skips it [default: update_config.monitor, or 5s]
+    #[arg(long, value_name = "DURATION", value_parser = go_duration)]
+    pub(super) monitor: Option<String>,
+    /// Send the logins of `docker login` for the stack's images, so that every node can pull them
+    #[arg(long)]
+    pub(super) with_registry_auth: bool,
+    #[command(flatten)]
+    pub(super) project: ProjectFlags,
+    /// Let the manager read the project from a repository; PATH is a Compose file or its folder
+    #[arg(long, value_name = "URL[#BRANCH[:PATH]]", requires = "name", help_heading = GIT)]
+    #[arg(conflicts_with_all = ["files", "project_directory", "no_build"])]
+    pub(super) git: Option<String>,
+    /// File with USER:PASSWORD or a token for HTTPS, or with a private key and the host's known_hosts lines for SSH
+    #[arg(long, value_name = "FILE", requires = "git", help_heading = GIT)]
+    pub(super) git_credentials_file: Option<PathBuf>,
+}
+
+#[derive(Args, Default)]
+pub(super) struct FollowFlags {
+    /// Deploy every new commit of the branch from now on, in your role; prints the webhook and its secret once
+    #[arg(long, requires = "git", help_heading = GIT)]
+    pub(super) watch: bool,
+    /// Time between two looks at the branch [default: 1m]
+    #[arg(long, value_name = "DURATION", requires = "watch", value_parser = crate::time::seconds, help_heading = GIT)]
+    pub(super) interval: Option<u64>,
+    /// Stop following the branch; without --git nothing is deployed
+    #[arg(long, requires = "name", conflicts_with = "watch", help_heading = GIT)]
+    pub(super) unwatch: bool,
+}
+
+/// The flags of commands that make a revision and wait for it.
+#[derive(Args, Clone, Copy)]
+pub struct WaitFlags {
+    /// Return when the swarm has accepted the revision; the exit code does not tell how it ends
+    #[arg(short, long, help_heading = "Output")]
+    pub(crate) detach: bool,
+    /// Print only warnings and failures
+    #[arg(short, long, help_heading = "Output")]
+    pub(crate) quiet: bool,
+    /// Form of the progress
+    #[arg(long, value_name = "FORM", default_value = "auto", conflicts_with = "quiet", help_heading = "Output")]
+    pub(super) progress: Progress,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub(super) enum Progress {
+    Auto,
+    Tty,
+    Plain,
+}
+
+/// Checks the text and keeps it, because the daemon reads the same syntax.
+fn go_duration(text: &str) -> Result<String, String> {
+    let is_valid = parse_go_duration(text).is_some_and(|nanoseconds| nanoseconds >= 0);
+    if is_valid { Ok(text.to_owned()) } else { Err("use a duration such as 0s, 500ms, 10s or 1m30s".to_owned()) }
+}

@@ -1,0 +1,100 @@
+//! `skep stack logs`: the merged output of a stack's tasks.
+
+use std::io::{self, Write};
+
+use anyhow::Context;
+use clap::Args;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use skep_model::overview::{LogLine, StackDetail, Tone};
+
+use super::StackName;
+use crate::api::{Api, query};
+use crate::complete;
+use crate::output::{self, Line};
+
+#[derive(Args)]
+pub struct LogFlags {
+    #[command(flatten)]
+    stack: StackName,
+    /// Services, named as in the Compose file [default: all]
+    #[arg(value_name = "SERVICE", add = complete::services_of_stack())]
+    services: Vec<String>,
+    /// Go on printing new lines
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of last lines of each task [default: all]
+    #[arg(short = 'n', long, value_name = "LINES")]
+    tail: Option<u64>,
+    /// Earliest time, such as 10m or 2026-01-02T13:23:37Z
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Print only the lines that have this text, in any case
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Print the time of each line
+    #[arg(short, long)]
+    timestamps: bool,
+}
+
+pub(super) async fn run(api: &Api, flags: &LogFlags) -> anyhow::Result<()> {
+    let detail: StackDetail = api.get(&flags.stack.path()).await?;
+    let mut sources = Vec::new();
+    for name in &flags.services {
+        let found = detail.services.iter().find(|member| [&member.short_name, &member.service.name].contains(&name));
+        let member = found.with_context(|| {
+            let names = Vec::from_iter(detail.services.iter().map(|member| member.short_name.as_str()));
+            format!("the stack {} has no service {name}: it has {}", detail.stack.name, names.join(", "))
+        })?;
+        sources.push(("service", member.service.name.as_str()));
+    }
+    sources.sort_unstable();
+    sources.dedup();
+    sources.extend(sources.is_empty().then_some(("stack", detail.stack.name.as_str())));
+    let tail = flags.tail.map(|lines| lines.to_string()).unwrap_or_default();
+    let common = [
+        ("follow", if flags.follow { "1" } else { "" }),
+        ("tail", &tail),
+        ("since", flags.since.as_deref().unwrap_or_default()),
+        ("search", flags.search.as_deref().unwrap_or_default()),
+    ];
+    let paths = Vec::from_iter(
+        sources.iter().map(|source| format!("/skep/logs{}", query(&[&[*source], &common[..]].concat()))),
+    );
+    let opened = try_join_all(paths.iter().map(|path| api.lines(path))).await?;
+    let mut merged = stream::select_all(opened.into_iter().map(|lines| {
+        let next = |mut lines: tokio::io::Lines<_>| async move { Some((lines.next_line().await.transpose()?, lines)) };
+        Box::pin(stream::unfold(lines, next))
+    }));
+    let mut printer = Printer { timestamps: flags.timestamps, has_colour: output::has_colour(&io::stdout()), width: 0 };
+    let mut held: Vec<LogLine> = Vec::new();
+    while let Some(line) = merged.next().await {
+        let line: LogLine = serde_json::from_str(&line.context("the connection to the daemon was lost")?)?;
+        if !flags.follow {
+            printer.width = printer.width.max(line.source.len());
+            held.push(line);
+        } else if printer.print(&line).is_err() {
+            break;
+        }
+    }
+    held.sort_by(|a, b| a.time.cmp(&b.time));
+    // A reader such as `head` may go away.
+    let _ = held.iter().try_for_each(|line| printer.print(line));
+    Ok(())
+}
+
+struct Printer {
+    timestamps: bool,
+    has_colour: bool,
+    /// Length of the longest source so far.
+    width: usize,
+}
+
+impl Printer {
+    fn print(&mut self, line: &LogLine) -> io::Result<()> {
+        self.width = self.width.max(line.source.len());
+        let time = if self.timestamps { format!("{} ", line.time) } else { String::new() };
+        let head = format!("{time}{:1$} |", line.source, self.width);
+        writeln!(io::stdout(), "{}", Line::new(Tone::Busy, &head, &format!(" {}", line.text)).render(self.has_colour))
+    }
+}

@@ -1,0 +1,160 @@
+//! Decides what a watcher shows of a rollout's messages. Times are seconds since the watching began.
+
+use std::collections::BTreeMap;
+
+use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow};
+
+use super::display::Row;
+use super::words;
+use crate::output::Line;
+
+/// Time for which a service must stand still before the reason is shown. A usual start passes five reasons in a second.
+const STALL_SECONDS: f64 = 5.0;
+/// Time after which a log gets the reason again.
+const REMINDER_SECONDS: f64 = 30.0;
+/// Time after which a log gets a phase that usually takes no time.
+const BRIEF_SECONDS: f64 = 1.0;
+
+struct Service {
+    progress: ProgressRow,
+    /// Time at which it last advanced.
+    since: f64,
+    /// Time at which it is due in the log again; infinite if only an advance makes it so.
+    due: f64,
+}
+
+#[derive(Default)]
+pub(super) struct Seen {
+    pub(super) summary: String,
+    logged_summary: String,
+    /// Earliest time at which the log gets the summary.
+    summary_due: f64,
+    /// The services that this deploy was seen to work on.
+    services: Vec<Service>,
+    pub(super) failure: Option<FailureReport>,
+    pub(super) end: Option<DeployEnd>,
+}
+
+impl Seen {
+    pub(super) fn learn(&mut self, progress: DeployProgress, now: f64) {
+        // A new connection may come too late for the lines of a task that has been removed.
+        if let Some(report) = progress.failure
+            && (!report.lines.is_empty() || self.failure.as_ref().is_none_or(|earlier| earlier.lines.is_empty()))
+        {
+            self.failure = Some(report);
+        }
+        let mut known = BTreeMap::from_iter(self.services.drain(..).map(|old| (old.progress.name.clone(), old)));
+        for progress in progress.services {
+            match known.remove(&progress.name) {
+                None if progress.step == "done" => {}
+                Some(old) if state(&old.progress) == state(&progress) => {
+                    self.services.push(Service { progress, ..old })
+                }
+                _ => self.services.push(Service { progress, since: now, due: now }),
+            }
+        }
+        // Most revisions pass these phases in a moment.
+        let is_brief = matches!(progress.phase.as_str(), "waiting" | "fetching" | "routing");
+        if self.summary != progress.summary {
+            self.summary_due = now + if is_brief { BRIEF_SECONDS } else { 0.0 };
+        }
+        self.summary = progress.summary;
+        self.end = progress.end;
+    }
+
+    pub(super) fn rows(&self, now: f64) -> Vec<Row> {
+        let row = |Service { progress, since, .. }: &Service| Row {
+            name: progress.name.clone(),
+            tone: progress.tone,
+            text: text(progress, now - since >= STALL_SECONDS),
+        };
+        self.services.iter().map(row).collect()
+    }
+
+    /// Returns the lines that a log has not had yet.
+    pub(super) fn new_lines(&mut self, now: f64) -> Vec<String> {
+        let mut lines = Vec::new();
+        if self.end.is_none() && self.summary != self.logged_summary && self.summary_due <= now {
+            self.logged_summary.clone_from(&self.summary);
+            lines.push(self.summary.clone());
+        }
+        for service in self.services.iter_mut().filter(|service| service.due <= now) {
+            let progress = &service.progress;
+            let is_stalled = now - service.since >= STALL_SECONDS;
+            // The plan has shown the order.
+            if progress.step != "waiting" {
+                lines.push(format!("{}: {}", progress.name, text(progress, is_stalled)));
+            }
+            service.due = match progress.step.as_str() {
+                "starting" => now + if is_stalled { REMINDER_SECONDS } else { STALL_SECONDS },
+                _ => f64::INFINITY,
+            };
+        }
+        lines
+    }
+}
+
+/// Describes a service without the reason for its state, which has times that change with every message.
+fn state(service: &ProgressRow) -> String {
+    let ready = format!("{} of {} ready", service.ready, service.wanted);
+    match service.step.as_str() {
+        "waiting" | "done" if !service.detail.is_empty() => service.detail.clone(),
+        "starting" => format!("starting, {ready}"),
+        "monitored" => format!("{ready}, in the monitor period"),
+        step => step.to_owned(),
+    }
+}
+
+fn text(service: &ProgressRow, with_reason: bool) -> String {
+    match with_reason && service.step == "starting" && !service.detail.is_empty() {
+        true => format!("{}: {}", state(service), service.detail),
+        false => state(service),
+    }
+}
+
+/// Describes one message in full.
+pub(crate) fn progress_lines(progress: &DeployProgress) -> Vec<Line> {
+    let mut lines = vec![Line::text(&progress.summary), Line::default()];
+    lines.extend(progress.services.iter().map(|row| Line::text(&format!("  {}: {}", row.name, text(row, true)))));
+    lines.extend(progress.failure.iter().flat_map(words::failure));
+    lines.extend(progress.end.iter().flat_map(|end| &end.notes).map(|note| Line::text(note)));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(step: &str, detail: &str) -> DeployProgress {
+        let database = ProgressRow { name: "db".into(), step: "done".into(), ..ProgressRow::default() };
+        let web = ProgressRow { name: "web".into(), step: step.into(), detail: detail.into(), ..database.clone() };
+        DeployProgress { summary: "Deploying.".into(), services: vec![database, web], ..DeployProgress::default() }
+    }
+
+    #[test]
+    fn a_log_gets_each_advance_once_and_the_reason_only_after_a_stall() {
+        let mut seen = Seen::default();
+        let mut lines = |step, detail, now| {
+            seen.learn(message(step, detail), now);
+            seen.new_lines(now)
+        };
+        assert_eq!(lines("starting", "assigned", 0.0), ["Deploying.", "web: starting, 0 of 0 ready"]);
+        assert!(lines("starting", "not healthy for 1 s", 1.0).is_empty());
+        assert_eq!(lines("starting", "not healthy", 5.0), ["web: starting, 0 of 0 ready: not healthy"]);
+        assert!(lines("starting", "not healthy for 9 s", 9.0).is_empty());
+        assert_eq!(lines("done", "", 10.0), ["web: done"]);
+        assert!(lines("done", "", 99.0).is_empty());
+    }
+
+    #[test]
+    fn the_lines_of_a_failed_task_outlast_a_new_connection() {
+        let failed = |lines| {
+            let failure = Some(FailureReport { lines, ..FailureReport::default() });
+            DeployProgress { failure, ..message("failed", "") }
+        };
+        let mut seen = Seen::default();
+        seen.learn(failed(vec!["no such table".into()]), 0.0);
+        seen.learn(failed(Vec::new()), 1.0);
+        assert_eq!(seen.failure.unwrap().lines, ["no such table"]);
+    }
+}
