@@ -22,6 +22,8 @@ const SIGN_IN: &str = r#"for jar in open ended; do
     done
     get -f -b ended -H "X-Skep-CSRF: $(cat ended.csrf)" -X POST https://localhost:8443/skep/session/end"#;
 
+const DEPLOY: &str = "echo 'services: {app: {image: skep/whoami}}' | skep deploy -f - -p shop --monitor 0s";
+
 const FINGERPRINT: &str =
     "openssl s_client -connect $TO:443 -servername web.test </dev/null 2>/dev/null | openssl x509 -fingerprint -noout";
 
@@ -88,6 +90,11 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
     let leader = lab.await_leader(1);
     for node in (1..=3).filter(|node| *node != leader).chain([leader, 4]) {
         assert!(!is_migrated(lab, 1), "migrated before node{node} was upgraded");
+        if node == 4 {
+            let refusal = shell.sh(DEPLOY).fails("node4");
+            assert!(refusal.contains("upgrade"), "{refusal}");
+            assert_eq!(shell.sh("docker service ls --format {{.Name}}").ok(), "web");
+        }
         hosts.upgrade(lab, node);
         for manager in 1..=3 {
             check_everything(&shell, manager, &fingerprint);

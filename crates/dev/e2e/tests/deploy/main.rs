@@ -1,0 +1,10 @@
+//! `skep deploy`: Compose files on a swarm. Docker has none of this. Read first: `project`.
+
+mod clients;
+mod failures;
+mod files;
+mod git;
+mod project;
+mod releases;
+mod settings;
+mod storage;
