@@ -80,17 +80,22 @@ test("an uploaded folder is planned, rolled out, and drawn", async () => {
   assert.equal(sh("docker exec blog_db.1 od -An -tx1 /run/secrets/key"), "00 01");
 });
 
-test("a failed edit shows its output, and no list shows the stack as well", async () => {
+test("a rollout is followed live, its failure shows the output, and no list shows the stack as well", async () => {
   await follow("Edit");
   await sees(".env", ".files");
-  await write(BLOG.replace("exit 0", "exit 7"));
+  // The constraint holds the rollout until the test has seen it.
+  await write(BLOG.replace('exit 0"', 'exit 7"\n    deploy: { placement: { constraints: [node.labels.go == 1] } }'));
   await press("Review plan");
-  await deploy("rolled back");
+  await deploy("deploying");
+  await sees(/blog_migrate.*0 of 1/, ".steps li");
+  await look("rollout");
+  sh("docker node update --label-add go=1 node1");
+  await sees("rolled back", ".rollout h2 + .badge");
   await sees(`step 1 ${MARKUP}`, ".output");
   await look("rolled-back");
   for (const [title, row] of Object.entries({ Stacks: "tr", Overview: "section" })) {
     await open(title);
-    await sees("rolled back", `${row}:has(a:text-is("blog")) .badge:not(.good)`);
+    await sees("blog_migrate", `${row}:has(a:text-is("blog")):has(.badge:is(.warning, .bad))`);
   }
 });
 

@@ -90,7 +90,7 @@ test("every page has its objects from all nodes", async () => {
     Tasks: "shop_db.1node2running",
     Nodes: "node1leader",
     Events: "Service large was created.",
-    Domains: /shop.testlocalin \d+ days/,
+    Domains: /shop.test ↗localin \d+ days/,
     Networks: /shop_default.*shop_db/,
     Secrets: "shop_key1shopshop_db",
     Configs: "site",

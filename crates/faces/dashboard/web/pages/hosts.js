@@ -25,6 +25,15 @@ import { Terminal } from "../parts/terminal.js";
 export const Containers = ({ path }) =>
   path[1] ? html`<${Container} key=${path[1]} path=${path} />` : html`<${ContainerList} />`;
 
+/**
+ * Docker reports the result of a health check only in the status text.
+ * @param {Json} container
+ */
+function stateOf({ State, Status }) {
+  if (Status.includes("(unhealthy)")) return "failed";
+  return Status.includes("(health: starting)") ? "starting" : State;
+}
+
 function ContainerList() {
   /** @param {Json} it */
   const href = (it) => url`#/containers/${it.node.id}/${it.Id}`;
@@ -36,7 +45,7 @@ function ContainerList() {
       [
         ["Name", (it) => it.Names[0].slice(1), (it) => link(href(it), it.Names[0].slice(1))],
         NODE_COLUMN,
-        ["Status", (it) => it.Status, (it) => badge(it.Status, it.State)],
+        ["Status", (it) => it.Status, (it) => badge(it.Status, stateOf(it))],
         ["Image", (it) => it.Image.split("@")[0]],
       ],
       (it) => isAdmin() && it.State === "running" && html`<a class="button" href="${href(it)}/terminal">Terminal</a>`,

@@ -17,6 +17,7 @@ import {
   loading,
   meta,
   missing,
+  prose,
   stackLink,
   tabs,
   trail,
@@ -108,7 +109,7 @@ function Service({ service, view }) {
     ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
     ${heading(Name, healthBadge(service.Health), mayChange(Stack) && ACTIONS.map((draw) => draw(service)))}
     ${meta(replicas(service), service.Image, service.Ports, link(url`#/overview/${id}`, "Show on the nodes"))}
-    ${sentences.length > 0 && html`<p class="note ${Tone === "good" ? "idle" : Tone}">${sentences.join("\n")}</p>`}
+    ${sentences.length > 0 && html`<p class="note ${Tone === "good" ? "idle" : Tone}">${prose(sentences.join("\n"))}</p>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}

@@ -26,8 +26,18 @@ export const meta = (...parts) =>
 export const commas = (items) => items.map((item, at) => [at > 0 && ", ", item]);
 /** @param {string} time */
 export const ago = (time) => time && html`<time datetime=${time} title=${date(time)}>${age(time)} ago</time>`;
+/**
+ * Sets a message of the daemon: commands between backticks, and a file's line with its caret, get a fixed width.
+ * @param {string} text
+ */
+export function prose(text) {
+  const [, words, excerpt] = text.match(/^(.*?)(?:\n( \d+ \| .*))?$/s) ?? [];
+  const parts = words.split(/`([^`]+)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+  return [parts, excerpt && html`<code class="excerpt">${excerpt}</code>`];
+}
+
 /** @param {string} [error] */
-export const failure = (error) => error && html`<p class="note bad" role="alert">${error}</p>`;
+export const failure = (error) => error && html`<p class="note bad" role="alert">${prose(error)}</p>`;
 /** @param {string} [error] */
 export const loading = (error) => failure(error) || html`<p class="dim" aria-busy="true">Loading…</p>`;
 /** @param {string} what */

@@ -72,7 +72,7 @@ export function Logs({ of, hours: firstHours = 0 }) {
   const isAtEnd = () => box.current.scrollHeight - box.current.scrollTop - box.current.clientHeight < 30;
   const total = `${lines.length === MAX_LINES ? "The last " : ""}${count(lines.length, "line")}`;
   return html`
-    <div class="row">
+    <div class="row tools">
       <input type="search" aria-label="Search logs" placeholder="Search logs" onInput=${toValue(setSearch)} />
       <select aria-label="Time range" value=${hours} onChange=${toValue((value) => setHours(Number(value)))}>
         ${Object.entries(RANGES).map(([title, value]) => html`<option value=${value}>${title}</option>`)}

@@ -9,6 +9,7 @@ import { base64, bytes } from "../lib/format.js";
  * @property {number} base the revision that supplies the files in `hidden`; 0 for none
  * @property {Map<string, DraftFile>} files by path
  * @property {string[]} hidden paths of files that the daemon keeps and never shows
+ * @property {string[]} stored paths of the base's Compose files; the daemon would add one that is left out
  * @property {string} open path of the file in the editor
  * @property {string} profiles
  * @property {string} composeFiles
@@ -39,6 +40,7 @@ export function newDraft(name, source) {
     base: source?.Revision ?? 0,
     files: new Map(texts.map(([path, Text]) => [path, { Text }])),
     hidden: source?.Hidden ?? [],
+    stored: Object.keys(source?.Files ?? {}),
     open: firstToOpen(texts.map(([path]) => path)),
     profiles: source?.Profiles.join(", ") ?? "",
     composeFiles: "",

@@ -108,11 +108,11 @@ function fileList(draft, edit, problems) {
         ${icon("File")}<span>${path}</span>
         ${problems.some((problem) => problem.Error && problem.File === path) && html`<span class="dot bad" role="img" aria-label="has an error" />`}
       </button>
-      ${draft.files.size > 1 && html`<button type="button" class="plain" aria-label="Leave out ${path}" onClick=${() => drop(path)}>${icon("X")}</button>`}
+      ${draft.files.size > 1 && !draft.stored.includes(path) && html`<button type="button" class="plain" aria-label="Leave out ${path}" onClick=${() => drop(path)}>${icon("X")}</button>`}
     </li>`;
   /** @param {string} path */
   const hiddenItem = (path) => {
-    const body = "The swarm keeps this file and never shows it. You can write a new one, which replaces all of it.";
+    const body = `The swarm keeps ${path} and never shows it. Replace opens an empty file in its place. If it is a folder, add a file with a path inside it instead.`;
     const replace = () => ask({ title: path, body, verb: "Replace", run: async () => create(path) ?? "" });
     return html`
       <li key=${path}>

@@ -3,7 +3,7 @@
 import { post } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
-import { copyable, tonedBadge } from "../parts/basics.js";
+import { copyable, prose, tonedBadge } from "../parts/basics.js";
 import { ask } from "../parts/dialog.js";
 import { showRollout } from "./rollout.js";
 
@@ -85,7 +85,7 @@ export function confirmPlan({ stack, verb, plan, deploy, title = `${verb} ${stac
   }
   const body = html`
     <p class="dim">${plan.Revision ? `This makes revision ${plan.Revision}.` : "Nothing would change."}</p>
-    ${plan.Warnings.map((warning) => html`<p class="note">${warning}</p>`)}
+    ${plan.Warnings.map((warning) => html`<p class="note">${prose(warning)}</p>`)}
     ${servicePlans(plan.Services)}
     ${plan.Others.length > 0 && html`<div class="stack tight">${plan.Others.map((text) => html`<p>${text}</p>`)}</div>`}`;
   ask(plan.Revision || hasOtherEffect ? { title, body, verb, run } : { title, body });

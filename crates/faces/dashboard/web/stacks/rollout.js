@@ -2,7 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { messageOf, stream } from "../lib/api.js";
 import { html, redraw, url } from "../lib/html.js";
-import { button, failure, progressBar, tonedBadge } from "../parts/basics.js";
+import { button, failure, progressBar, prose, tonedBadge } from "../parts/basics.js";
 
 const RETRY_MS = 1000;
 /** Time for which a stack that the user has just deployed may be missing from the overview. */
@@ -35,9 +35,11 @@ function dismissRollout(stack) {
  * Returns nothing unless a deploy is under way, has failed, or has just been watched.
  * @param {StackRow} stack
  */
-export function rollout({ Name, Revision, Deploying, DeployFailure }) {
+export function rollout({ Name, Revision, Deploying, DeployFailure, Health }) {
   if (Deploying) shown.set(Name, Revision);
-  const isShown = Revision > 0 && (DeployFailure || shown.get(Name) === Revision);
+  // The news of a good deploy must not stand above a stack that has failed since.
+  const isWatched = shown.get(Name) === Revision && (Deploying || Health.Tone !== "bad");
+  const isShown = Revision > 0 && (DeployFailure || isWatched);
   return isShown && html`<${Rollout} key="${Name}@${Revision}" stack=${Name} revision=${Revision} />`;
 }
 
@@ -70,7 +72,7 @@ const step = ({ Name, Step, Tone, Ready, Wanted, Detail }) => html`
 /** @type {(report: FailureReport, summary: string) => Content} */
 const failureReport = ({ Reason, Findings, Task, Lines, LinesError }, summary) => html`
   ${!summary.includes(Reason) && html`<p>${Reason}</p>`}
-  ${Findings.map(({ Says, Advice }) => html`<p>${Says} <span class="dim">${Advice}</span></p>`)}
+  ${Findings.map(({ Says, Advice }) => html`<p>${Says} <span class="dim">${prose(Advice ?? "")}</span></p>`)}
   ${
     Lines.length > 0 &&
     html`<figure class="output"><figcaption><small>Last lines of ${Task}</small></figcaption><pre>${Lines.join("\n")}</pre></figure>`
