@@ -91,6 +91,19 @@ fn chains_of_include_and_extends_have_a_limit_and_no_cycle() {
 }
 
 #[test]
+fn the_deepest_project_that_is_allowed_fits_the_default_stack_of_a_thread() {
+    let includes = lines(limits::CHAIN, |index| format!("include: [i{index}.yaml]\n--- i{index}.yaml"));
+    let extends = lines(limits::CHAIN, |index| {
+        format!("services: {{a: {{extends: {{file: e{index}.yaml, service: a}}}}}}\n--- e{index}.yaml")
+    });
+    let template = format!("'{}{}'", "${U:-".repeat(limits::NESTING), "}".repeat(limits::NESTING));
+    let depth = limits::NESTING - 3;
+    let text = format!("{includes}{extends}    x-a: {}{template}{}", "{a: ".repeat(depth), "}".repeat(depth));
+    let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(move || load(&text).services().count());
+    assert_eq!(thread.unwrap().join().unwrap(), 1);
+}
+
+#[test]
 fn files_that_include_each_other_twice_end() {
     let files = lines(30, |index| format!("include: [{index}.yaml, ./{index}.yaml]\n--- {index}.yaml"));
     assert_has(&refusal(&format!("{files}services: {{}}")), "reads files more than 1000 times");

@@ -1,8 +1,9 @@
 //! Interpolation and env files.
 
 use serde_json::json;
-use skep_compose::MemoryFiles;
+use skep_compose::{MemoryFiles, Options};
 
+use crate::case::SERVICE_A;
 use crate::memory::{assert_has, json, load, refusal, service, try_load, warnings};
 
 /// Returns the result of a template, in which `E` is empty and `S` is set.
@@ -94,6 +95,13 @@ fn values_of_variables_and_env_files_are_marked_private() {
     let content = project.root.find(&["secrets", "s", "content"]).unwrap();
     assert_eq!((content.as_str(), content.is_private), (Some("s"), true));
     assert_eq!(json(&project)["secrets"]["s"], json!({"name": "p_s", "environment": "S"}));
+}
+
+#[test]
+fn an_env_file_that_is_not_utf_8_is_read_with_a_warning() {
+    let files = MemoryFiles::new().with_file("/p/compose.yaml", SERVICE_A).with_file("/p/.env", b"A=1\nB=caf\xe9");
+    let project = skep_compose::load(&files, &Options::in_folder("/p")).unwrap();
+    assert_has(&warnings(&project), ".env:2:6: the file is not valid UTF-8");
 }
 
 #[test]
