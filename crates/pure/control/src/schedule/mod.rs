@@ -25,6 +25,7 @@ use full_disk::Home;
 use spread::Candidates;
 
 use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement};
+use crate::stacks::is_rolling_out;
 
 /// Waiting tasks of one template, each with its position among all waiting tasks.
 #[derive(Default)]
@@ -64,6 +65,11 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
     let nodes = NodeLoads::new(view, services.keys().copied());
     let nearly_full = (0..nodes.loads().len()).filter(|node| nodes.loads()[*node].is_nearly_full).collect();
     let mut placer = Placer { nodes, nearly_full, outcomes: vec![None; waiting.len()], new_homes: BTreeMap::new() };
+    // A deploy's new services go by name. Their ids are random, so a plan could not foresee an order by id.
+    let deployed_name =
+        |id| view.service(id).filter(|service| is_rolling_out(view, service)).map(|found| &found.spec.name);
+    let mut services = Vec::from_iter(services);
+    services.sort_by_cached_key(|(id, _)| deployed_name(id));
     for (service, templates) in services {
         let mut placement = placer.nodes.placement(service);
         for (spec_version, Template { fixed, free }) in templates {

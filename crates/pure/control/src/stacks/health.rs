@@ -20,6 +20,8 @@ use crate::plan::Plan;
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
 /// answers, and count on being restarted.
 const ATTEMPTS_WITHOUT_RISK: usize = 3;
+/// Time after its grace period for which a deploy waits for a replaced task to end.
+const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit of a task's error in a failure's reason, in characters.
 const QUOTED_ERROR: usize = 500;
 
@@ -129,10 +131,16 @@ impl Health {
         }
     }
 
-    /// Whether all tasks are healthy, and this leader has seen them last the monitor period.
+    /// Whether all tasks are healthy, this leader has seen them last the monitor period, and the old ones have ended.
     pub(super) fn has_lasted(&self, plan: &mut Plan, service: &Service) -> bool {
         let monitored_until = plan.at_the_latest(self.all_run_since).plus(monitor(&service.spec));
-        self.meets(Condition::Healthy) && !self.has_silent_node && plan.has_come(monitored_until)
+        let view = plan.view();
+        let replaced = view.tasks_of_service(&service.id).filter(|task| !task.is_wanted() && task.node_id.is_some());
+        let stopping = replaced.filter(|task| !task.status.state.is_terminal() && !is_lost(view, task));
+        let given_up_at =
+            stopping.map(|task| task.meta.updated_at.plus(task.stop_grace_period()).plus(KILL_TIMEOUT)).max();
+        let awaited = monitored_until.max(given_up_at.unwrap_or(Timestamp::ZERO));
+        self.meets(Condition::Healthy) && !self.has_silent_node && plan.has_come(awaited)
     }
 
     pub(super) fn meets(&self, condition: Condition) -> bool {

@@ -229,6 +229,23 @@ fn a_new_leader_monitors_the_tasks_for_a_whole_period() {
 }
 
 #[test]
+fn a_deploy_ends_only_when_the_replaced_tasks_have_stopped() {
+    let mut world = world();
+    world.deploy(content([service("app", "ok", &[])]));
+    let old = world.running_ids("app").remove(0);
+    world.apply(admitted(world.view(), content([service("app", "ok:2", &[])]), false));
+    while world.view().task(&old).unwrap().is_wanted() {
+        world.work();
+        world.lead();
+    }
+    world.now = world.now.plus(Duration::from_secs(8));
+    while world.lead() {}
+    assert_eq!(world.outcome(2), None);
+    world.settle();
+    assert_eq!(world.outcome(2), Some(Outcome::Deployed));
+}
+
+#[test]
 fn a_newer_deploy_waits_for_a_running_migration_and_then_supersedes_its_deploy() {
     let mut world = world();
     world.begin(shop("slow", "api", "web"));
@@ -370,4 +387,16 @@ fn the_plan_names_the_tasks_nodes_and_downtime_of_the_deploy_and_no_value() {
     let mut nodes = Vec::from_iter(webs.iter().map(|task| task.node_id.as_ref().unwrap().to_string()));
     nodes.sort();
     assert_eq!(plan.services[3].starts, nodes);
+}
+
+#[test]
+fn services_that_are_created_together_get_the_nodes_of_the_plan() {
+    let mut world = world();
+    let content = content(["a", "b", "c", "d", "e", "f"].map(|name| service(name, "ok", &[])));
+    let plan = world.plan(content.clone());
+    world.deploy(content);
+    for planned in plan.services {
+        let node = world.all_tasks(&planned.name)[0].node_id.clone().unwrap();
+        assert_eq!(planned.starts, [node.to_string()], "{}", planned.name);
+    }
 }
