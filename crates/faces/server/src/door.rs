@@ -5,7 +5,9 @@ use std::convert::Infallible;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use skep_access::{CallerSession, Intent, Reply};
+use skep_deployer::Author;
 use skep_model::access::Role;
+use skep_model::stack::git::GitIdentity;
 use skep_node::{Node, NodeError};
 
 use crate::auth::Caller;
@@ -63,6 +65,27 @@ impl Door {
             ends: session.ends,
         });
         skep_access::Caller { role: caller.role.clone(), session }
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        let label = self.caller.as_ref().map_or(GitIdentity::Owner.name(), |caller| &caller.name).to_owned();
+        Author { label, caller: self.caller() }
+    }
+
+    /// Returns the identity by which the caller's role can be looked up after the request.
+    pub(crate) fn identity(&self) -> Result<GitIdentity> {
+        let Some(caller) = &self.caller else { return Ok(GitIdentity::Owner) };
+        caller.identity(&self.node.view()?).ok_or_else(|| {
+            self.refusal("the swarm cannot look up the role of a single sign-on later; use an account or a token")
+        })
+    }
+
+    /// Fails if the caller's access has ended or changed since the request began.
+    pub(crate) fn check_again(&self) -> Result<()> {
+        match self.caller.as_ref().is_none_or(|caller| caller.is_current(&self.node)) {
+            true => Ok(()),
+            false => Err(self.refusal("its access has changed during the request")),
+        }
     }
 
     pub(crate) fn is_admin(&self) -> bool {

@@ -52,6 +52,10 @@ pub(crate) async fn admit(
             is_for_door = true;
             check_owner(&Operator { stacks, view: &state.node().view()? }, route, &request)
         }
+        (Role::Operator(stacks), Need::Stack) => match object(route, &request)? {
+            stack if stacks.contains(&stack) => Ok(()),
+            stack => Err(ApiError::forbidden(format!("the stack {stack:?} is not one of the role"))),
+        },
         (Role::Operator(stacks), Need::Container) => {
             check_container(state, &Operator { stacks, view: &state.node().view()? }, route, &mut request).await
         }
@@ -112,7 +116,7 @@ fn describe(state: &ServerState, request: &Request) -> String {
     format!("{} {path}{}", request.method(), String::from_iter(details))
 }
 
-/// Returns the container, exec or volume in the request's path.
+/// Returns the stack, container, exec or volume in the request's path.
 fn object(route: &Route, request: &Request) -> Result<String> {
     route.object(request.uri().path())?.ok_or_else(|| ApiError::forbidden("it needs the role admin"))
 }

@@ -14,6 +14,7 @@
 mod app;
 mod auth;
 mod convert;
+mod deploys;
 mod door;
 mod error;
 mod extract;

@@ -1,6 +1,7 @@
 //! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
 
 mod resources;
+mod stacks;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -173,6 +174,7 @@ impl Page {
         self.gauge("swarm_manager_networks_total", &[], view.networks().count());
         self.gauge("swarm_manager_secrets_total", &[], view.secrets().count());
         self.gauge("swarm_manager_configs_total", &[], view.configs().count());
+        self.stacks(&view);
         self.volumes(&view);
     }
 }

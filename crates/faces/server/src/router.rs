@@ -27,6 +27,9 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::services::routes,
         routes::tasks::routes,
         routes::secrets::routes,
+        routes::blob_values::routes,
+        routes::stacks::routes,
+        routes::search::routes,
         routes::monitoring::routes,
         routes::log_search::routes,
         routes::tunnels::routes,
@@ -120,8 +123,9 @@ mod tests {
     }
 
     #[test]
-    fn only_signing_in_needs_no_credential() {
-        for route in ROUTES.iter().filter(|route| route.need == Need::Nothing) {
+    fn only_signing_in_and_the_webhook_need_no_credential() {
+        let open = ROUTES.iter().filter(|route| route.need == Need::Nothing);
+        for route in open.filter(|route| route.path != "/skep/stacks/{name}/webhook") {
             assert!(route.path.starts_with("/skep/sign-in"), "{}", route.path);
             assert!(route.max_body_bytes <= Some(crate::route::FORM_BYTES) && route.max_body_bytes.is_some());
         }

@@ -25,7 +25,7 @@ use crate::app::{App, Entrance};
 use crate::listen::{Connection, Listener};
 use crate::state::ServerState;
 use crate::web::Web;
-use crate::{boxed, metrics, monitor};
+use crate::{boxed, deploys, metrics, monitor};
 
 /// Time that running requests have to end when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +45,7 @@ impl Server {
         let app = App::new(state.clone());
         state.node().serve_dashboard(Box::new(Web::new(&app)));
         monitor::start(&state);
+        deploys::start(&state);
         let mut loops = tokio::task::JoinSet::new();
         for listener in listeners {
             let (app, max_connections) = match listener {

@@ -35,19 +35,24 @@ impl FromRequestParts<ServerState> for ImageCaller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, state: &ServerState) -> Result<Self, Infallible> {
-        let operator = parts.extensions.get::<Caller>().and_then(|Caller { name, role, .. }| {
-            let stacks = match role {
-                Role::Admin => return None,
-                Role::Operator(stacks) => stacks.clone(),
-                Role::ReadOnly => BTreeSet::new(),
-            };
-            Some(Operator { identity: format!("{name} ({role})"), stacks, node: state.node().clone() })
-        });
-        Ok(Self { state: state.clone(), operator })
+        let caller = parts.extensions.get::<Caller>();
+        let (name, role) = caller.map_or(("", &Role::Admin), |caller| (caller.name.as_str(), &caller.role));
+        Ok(Self::new(state, name, role))
     }
 }
 
 impl ImageCaller {
+    pub(crate) fn new(state: &ServerState, name: &str, role: &Role) -> Self {
+        let stacks = match role {
+            Role::Admin => None,
+            Role::Operator(stacks) => Some(stacks.clone()),
+            Role::ReadOnly => Some(BTreeSet::new()),
+        };
+        let identity = format!("{name} ({role})");
+        let operator = stacks.map(|stacks| Operator { identity, stacks, node: state.node().clone() });
+        Self { state: state.clone(), operator }
+    }
+
     pub(crate) fn builder(&self) -> Builder {
         match &self.operator {
             Some(operator) => self.state.builder().for_tenant(&operator.identity, Box::new(operator.clone())),

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, RwLock};
 
 use skep_builder::Builder;
+use skep_deployer::Deployer;
 use skep_engine::Engine;
 use skep_engine::volume::VolumeStore;
 use skep_image::ImageStore;
@@ -61,6 +62,7 @@ struct Inner {
     /// Execs that operators made, oldest first.
     exec_owners: Mutex<VecDeque<(String, Caller)>>,
     observer: Observer,
+    deployer: Arc<Deployer>,
     /// Ends all streams and hijacked connections.
     stop: CancellationToken,
     /// Work that outlives its connection: hijacked streams, and changes whose client has disconnected.
@@ -71,6 +73,7 @@ impl ServerState {
     pub fn new(node: Node, builder: Builder, about: About) -> Self {
         let engine = node.engine().clone();
         let observer = Observer::new(node.clone(), about.data_root.clone());
+        let deployer = Arc::new(Deployer::new(node.clone(), &about.data_root));
         Self {
             inner: Arc::new(Inner {
                 node,
@@ -80,6 +83,7 @@ impl ServerState {
                 execs: Mutex::default(),
                 exec_owners: Mutex::default(),
                 observer,
+                deployer,
                 stop: CancellationToken::new(),
                 work: TaskTracker::new(),
             }),
@@ -108,6 +112,10 @@ impl ServerState {
 
     pub(crate) fn observer(&self) -> &Observer {
         &self.inner.observer
+    }
+
+    pub(crate) fn deployer(&self) -> &Arc<Deployer> {
+        &self.inner.deployer
     }
 
     pub(crate) fn images(&self) -> &ImageStore {

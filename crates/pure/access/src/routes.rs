@@ -11,6 +11,8 @@ pub enum Need {
     /// An admin, or an operator of any stack.
     AnyStack,
     Service,
+    /// A stack, which need not exist yet.
+    Stack,
     Secret,
     Config,
     Network,

@@ -78,4 +78,10 @@ pub struct AuditLine {
     /// Index in the swarm's log, the same on every manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
+    /// The line in a sentence that begins with the caller.
+    #[serde(default)]
+    pub sentence: String,
+    /// True for the line of a request whose changes have lines of their own, so that a list can omit it.
+    #[serde(default)]
+    pub repeats: bool,
 }

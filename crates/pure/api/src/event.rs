@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
+use skep_model::overview::Tone;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,6 +29,12 @@ pub struct Message {
     /// events with scope `swarm`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cursor: String,
+    /// skep's own: the event in a sentence. Only with `/events?sentences=1`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub sentence: String,
+    /// skep's own: the colour of the sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tone: Option<Tone>,
     pub time: i64,
     #[serde(rename = "timeNano")]
     pub time_nano: i64,
@@ -64,6 +71,8 @@ impl Message {
             actor: Actor { id: id.to_owned(), attributes },
             scope: scope.to_owned(),
             cursor: String::new(),
+            sentence: String::new(),
+            tone: None,
             time: time.0.div_euclid(1_000_000_000),
             time_nano: time.0,
         }
@@ -104,6 +113,7 @@ impl Message {
             && named("node", "node")
             && named("secret", "secret")
             && named("config", "config")
+            && named("stack", "stack")
             && named("daemon", "daemon")
             && image
             && filters.labels("label", &self.actor.attributes)

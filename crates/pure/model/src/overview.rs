@@ -1,6 +1,7 @@
 //! The messages of `GET /skep/watch` and `GET /skep/logs`, which the dashboard and `skep top` show.
 
 mod backups;
+mod stacks;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -8,6 +9,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::backups::{BackupRow, FailedBackup, JobRow, RunRow, SnapshotRow, TargetRow};
+pub use self::stacks::{
+    BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, ProgressRow, RevisionRow,
+    RouteRow, SearchHit, StackDetail, StackMember, StackRow, StackVolume, Tone,
+};
 pub use self::volumes::{
     CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, StandbyRow, VolumeRow, VolumeUser,
 };
@@ -25,6 +30,8 @@ pub struct Overview {
     pub index: u64,
     pub nodes: Rows<NodeRow>,
     pub services: Rows<ServiceRow>,
+    /// By name.
+    pub stacks: Rows<StackRow>,
     /// Tasks that have not ended.
     pub tasks: Rows<TaskRow>,
     /// By the id of a node or task.
@@ -51,6 +58,7 @@ pub struct NodeRow {
     pub disk: u64,
     pub reserved_cpus: f64,
     pub reserved_memory: i64,
+    pub labels: BTreeMap<String, String>,
     /// A sentence; empty if the node is well.
     pub problem: String,
 }
@@ -65,6 +73,7 @@ pub struct ServiceRow {
     pub running: u64,
     pub desired: u64,
     pub ports: String,
+    pub health: Health,
     /// The first finding of `skep service explain`, while tasks are missing or failing.
     pub finding: Option<Finding>,
     /// The problem will not go away by waiting.
@@ -83,6 +92,10 @@ pub struct TaskRow {
     pub node: String,
     /// Docker's state, or `stopping`.
     pub state: String,
+    /// Time at which it reached the state, in RFC 3339.
+    pub since: String,
+    /// True if an update or rollback of its service has yet to replace it.
+    pub outdated: bool,
     pub error: String,
 }
 
@@ -111,6 +124,7 @@ impl Overview {
             index: self.index,
             nodes: rows(&self.nodes, &old.nodes),
             services: rows(&self.services, &old.services),
+            stacks: rows(&self.stacks, &old.stacks),
             tasks: rows(&self.tasks, &old.tasks),
             usage: rows(&self.usage, &old.usage),
             alerts: rows(&self.alerts, &old.alerts),
@@ -127,6 +141,7 @@ impl Overview {
         self.index = difference.index;
         rows(&mut self.nodes, difference.nodes);
         rows(&mut self.services, difference.services);
+        rows(&mut self.stacks, difference.stacks);
         rows(&mut self.tasks, difference.tasks);
         rows(&mut self.usage, difference.usage);
         rows(&mut self.alerts, difference.alerts);

@@ -41,6 +41,14 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |it| &it.says);
         add("task-failing", &service.name, format!("Service {} is failing. {reason}", service.name));
     }
+    for (name, stack) in each(&overview.stacks) {
+        if !stack.deploy_failure.is_empty() {
+            add("deploy-failed", name, format!("The deploy of stack {name} failed. {}", stack.deploy_failure));
+        }
+        if let Some(git) = stack.git.as_ref().filter(|git| !git.error.is_empty()) {
+            add("git-failing", name, format!("Stack {name} is behind its branch. {}", git.error));
+        }
+    }
     for (name, volume) in each(&overview.volumes) {
         if let Some(task) = volume.waiting.first() {
             add("volume-waiting", name, format!("Task {task} waits for its data: {}.", volume.obstacle));

@@ -1,5 +1,5 @@
-//! Decides what operators see of a swarm: its overview, its volumes and backups, a day of usage, and alerts. Must not
-//! know how samples are taken or how alerts are sent.
+//! Decides what operators see of a swarm: its overview, its stacks, volumes and backups, a day of usage, and alerts.
+//! Must not know how samples are taken or how alerts are sent.
 //!
 //! Read first: [`overview`], then [`sampling`] and [`Metrics`], then [`alerts`] and [`notices`].
 
@@ -7,6 +7,8 @@
 
 pub mod alerts;
 pub mod backups;
+pub mod blobs;
+mod health;
 mod history;
 mod metrics;
 pub mod notices;
@@ -14,6 +16,9 @@ pub mod overview;
 mod rows;
 pub mod runs;
 pub mod sampling;
+pub mod search;
+pub mod sentences;
+pub mod stacks;
 pub mod volumes;
 
 pub use history::{Chart, History};

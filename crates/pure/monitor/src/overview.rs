@@ -1,18 +1,20 @@
 //! Summarizes the swarm's state in rows.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
-use skep_model::overview::{NodeRow, Overview, ServiceRow, TaskRow};
-use skep_model::service::{Mode, Service, UpdateState};
+use skep_model::overview::{Health, NodeRow, Overview, ServiceRow, TaskRow};
+use skep_model::service::{Mode, PortConfig, Service, UpdateState};
+use skep_model::stack::Stack;
 use skep_model::task::{Resources, Task, TaskSpec, TaskState, TaskStatus};
 use skep_model::volume::{Volume, mounts};
 use skep_model::{NodeId, STACK_LABEL, Timestamp};
 use skep_store::View;
 
+use crate::health::{self, Deploy};
 use crate::metrics::Metrics;
 
 /// A service whose tasks failed twice within this time counts as failing, even while they run.
@@ -24,10 +26,13 @@ pub fn of(view: &View, leader: Option<&NodeId>, metrics: &Metrics, now: Timestam
     let is_lost = |task: &Task| !task.is_wanted() && node_of(view, task).is_none_or(is_down);
     let tasks = view.tasks().filter(|task| !task.status.state.is_terminal() && !is_lost(task));
     let usage = view.nodes().filter(|node| !is_down(node)).flat_map(|node| metrics.current(&node.id));
+    let services = service_rows(view, now);
+    let stacks = crate::stacks::rows_of(view, &services);
     Overview {
         index: view.index(),
         nodes: view.nodes().map(|it| (it.id.to_string(), Some(node_row(view, it, leader, metrics)))).collect(),
-        services: view.services().map(|it| (it.id.to_string(), Some(service_row(view, it, now)))).collect(),
+        services: services.into_iter().map(|(service, row)| (service.id.to_string(), Some(row))).collect(),
+        stacks: stacks.into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
         tasks: tasks.map(|it| (it.id.to_string(), Some(task_row(view, it)))).collect(),
         usage: usage.map(|(id, usage)| (id.clone(), Some(usage))).collect(),
         volumes: crate::volumes::rows(view, now).into_iter().map(|row| (row.name.clone(), Some(row))).collect(),
@@ -48,7 +53,7 @@ fn node_of<'a>(view: &'a View, task: &Task) -> Option<&'a Node> {
 }
 
 /// Without its digest.
-fn image(spec: &TaskSpec) -> String {
+pub(crate) fn image(spec: &TaskSpec) -> String {
     spec.container.image.split('@').next().unwrap_or_default().to_owned()
 }
 
@@ -71,6 +76,7 @@ fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics
         disk: metrics.disk_size(&node.id),
         reserved_cpus: reserved.iter().map(|it| it.nano_cpus).fold(0, i64::saturating_add) as f64 / 1e9,
         reserved_memory: reserved.iter().map(|it| it.memory_bytes).fold(0, i64::saturating_add),
+        labels: node.spec.labels.clone(),
         problem: node_problem(node),
     }
 }
@@ -86,25 +92,48 @@ fn node_problem(node: &Node) -> String {
     }
 }
 
-fn service_row(view: &View, service: &Service, now: Timestamp) -> ServiceRow {
+pub(crate) fn service_rows(view: &View, now: Timestamp) -> Vec<(&Service, ServiceRow)> {
+    let deploys = BTreeMap::from_iter(view.all::<Stack>().map(|stack| (stack.name, Deploy::of(view, &stack, now))));
+    let rows = view.services().map(|service| {
+        let deploy = deploys.get(stack_of(service));
+        (&**service, service_row(view, service, deploy, now))
+    });
+    rows.collect()
+}
+
+/// Empty if the service belongs to no stack.
+pub(crate) fn stack_of(service: &Service) -> &str {
+    service.spec.labels.get(STACK_LABEL).map_or("", String::as_str)
+}
+
+/// Returns the published ports as `docker service ls` has them, but with the address of a port that has one.
+pub(crate) fn ports(service: &Service) -> Vec<String> {
+    let describe = |port: &PortConfig| {
+        format!("{}:{}->{}/{}", port.host_text(), port.published_port, port.target_port, word(port.protocol))
+    };
+    service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(describe).collect()
+}
+
+pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy>, now: Timestamp) -> ServiceRow {
     let (spec, counts) = (&service.spec, task_counts(view, service));
-    let failing = is_failing(view, service, &counts, &BTreeSet::new(), now);
+    let is_absorbed = deploy.is_some_and(|deploy| deploy.has_absorbed(service));
+    let failing = !is_absorbed && is_failing(view, service, &counts, &BTreeSet::new(), now);
     let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
     let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
-    let ports = service.endpoint.iter().flat_map(|it| &it.ports);
-    let ports = ports.map(|it| format!("*:{}->{}/{}", it.published_port, it.target_port, word(it.protocol)));
-    ServiceRow {
+    let row = ServiceRow {
         name: spec.name.clone(),
-        stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        stack: stack_of(service).to_owned(),
         image: image(&spec.task),
         mode: mode_word(spec.mode).to_owned(),
         running: counts.running,
         desired: counts.desired,
-        ports: Vec::from_iter(ports).join(", "),
+        ports: ports(service).join(", "),
+        health: Health::default(),
         finding: is_incomplete.then(|| first_finding(view, service, now)).flatten(),
         failing,
         lacks_data,
-    }
+    };
+    ServiceRow { health: health::of_service(view, service, &row, deploy), ..row }
 }
 
 /// A task that keeps crashing has no finding while it runs, so its last failure stands in.
@@ -160,10 +189,12 @@ fn awaits_move(view: &View, service: &Service, task: &Task) -> bool {
     homed.iter().filter_map(|mount| view.get::<Volume>(&mount.name)).any(|volume| volume.status.moving.is_some())
 }
 
-/// `web.1`, or `web.node2` in a global service.
+/// `web.1`, or `web.node2` in a global service and in the first slot of a job.
 pub fn task_name(view: &View, task: &Task) -> String {
     match node_of(view, task) {
-        Some(node) if task.slot.is_none() => format!("{}.{}", task.service_name, node.description.hostname),
+        Some(node) if matches!(task.slot, None | Some(0)) => {
+            format!("{}.{}", task.service_name, node.description.hostname)
+        }
         _ => task.slot_name(),
     }
 }
@@ -176,6 +207,8 @@ fn task_row(view: &View, task: &Task) -> TaskRow {
         image: image(&task.spec),
         node: task.node_id.as_ref().map(NodeId::to_string).unwrap_or_default(),
         state: if task.is_wanted() { status.state.as_str() } else { "stopping" }.to_owned(),
+        since: status.at.to_string(),
+        outdated: view.service(&task.service_id).is_some_and(|service| health::is_outdated(service, task)),
         error: status.error.clone(),
     }
 }

@@ -1,4 +1,6 @@
-//! Docker's swarm events, derived from those of the store.
+//! Docker's swarm events and those of stacks, derived from the store's.
+
+mod stacks;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -7,13 +9,13 @@ use std::sync::{Mutex, PoisonError};
 
 use skep_cluster::{NodeError, Result};
 use skep_model::Timestamp;
-use skep_store::{Action, ObjectKind};
+use skep_store::{Action, Object, ObjectKind};
 use tokio::sync::{broadcast, watch};
 
 /// Number of kept events: a client can be this far behind when it resumes or reads.
 const KEPT: usize = 4096;
 
-/// Docker's event types with scope `swarm`.
+/// Docker's event types with scope `swarm`, and skep's own for stacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventKind {
     Service,
@@ -21,6 +23,7 @@ pub enum EventKind {
     Network,
     Secret,
     Config,
+    Stack,
 }
 
 impl EventKind {
@@ -31,6 +34,7 @@ impl EventKind {
             Self::Network => "network",
             Self::Secret => "secret",
             Self::Config => "config",
+            Self::Stack => "stack",
         }
     }
 }
@@ -40,6 +44,16 @@ pub enum EventAction {
     Create,
     Update,
     Remove,
+}
+
+impl From<Action> for EventAction {
+    fn from(action: Action) -> Self {
+        match action {
+            Action::Create => Self::Create,
+            Action::Update => Self::Update,
+            Action::Remove => Self::Remove,
+        }
+    }
 }
 
 impl EventAction {
@@ -92,8 +106,13 @@ pub struct SwarmEvent {
 }
 
 impl SwarmEvent {
-    /// Returns `None` for events that Docker does not report.
+    /// Returns `None` for events that are not reported.
     fn from_store(event: &skep_store::Event, cursor: EventCursor) -> Option<Self> {
+        if let Object::Resource(old, new) = &event.object {
+            let (action, attributes) = stacks::describe(old.as_deref(), new.as_deref())?;
+            let kind = EventKind::Stack;
+            return Some(Self { kind, action: action.into(), id: event.name(), attributes, at: event.at, cursor });
+        }
         if !event.is_public() {
             return None;
         }
@@ -105,11 +124,7 @@ impl SwarmEvent {
             ObjectKind::Config => EventKind::Config,
             ObjectKind::Cluster | ObjectKind::Task | ObjectKind::Resource => return None,
         };
-        let action = match event.action() {
-            Action::Create => EventAction::Create,
-            Action::Update => EventAction::Update,
-            Action::Remove => EventAction::Remove,
-        };
+        let action = event.action().into();
         Some(Self { kind, action, id: event.id(), attributes: event.attributes(), at: event.at, cursor })
     }
 }

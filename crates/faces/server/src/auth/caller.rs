@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use skep_model::Timestamp;
-use skep_model::access::Role;
+use skep_model::access::{Account, Role};
+use skep_model::stack::git::GitIdentity;
 use skep_node::Node;
 use skep_os::clock::now;
+use skep_store::View;
 
 use super::session::{COOKIE, Session};
 use super::token;
@@ -73,13 +75,28 @@ impl Caller {
         Ok(Self { name, role, session, ends, credential })
     }
 
+    /// Returns the caller's account or token; `None` after single sign-on.
+    pub(crate) fn identity(&self, view: &View) -> Option<GitIdentity> {
+        if let Credential::Token(text) = &self.credential {
+            let (name, token) = token::find(view, text, now())?;
+            return Some(GitIdentity::Token { name: name.to_owned(), created_at: token.created_at });
+        }
+        let name = self.session.as_ref().filter(|session| session.oidc_role.is_none())?.user.clone();
+        Some(GitIdentity::Account { created_at: view.get::<Account>(&name)?.spec.created_at, name })
+    }
+
+    /// Whether the credential is still valid, with the same role.
+    pub(crate) fn is_current(&self, node: &Node) -> bool {
+        Self::identify(node, self.credential.clone()).is_ok_and(|present| present == *self)
+    }
+
     /// Completes when the credential has ended or its role has changed.
     pub(crate) async fn lapse(self, node: Node) {
         const PAUSE: Duration = Duration::from_millis(200);
         /// In case the clock jumps, or the host is no longer a manager.
         const MAX_REST: Duration = Duration::from_secs(60);
         let mut changes = node.changes();
-        while Self::identify(&node, self.credential.clone()).is_ok_and(|present| present == self) {
+        while self.is_current(&node) {
             let rest = self.ends.map_or(MAX_REST, |ends| ends.since(now()).min(MAX_REST));
             let _ = tokio::time::timeout(rest, changes.changed()).await;
             tokio::time::sleep(PAUSE).await;

@@ -9,6 +9,7 @@ use skep_access::Intent;
 use skep_api::account::{self as api, AccountUpdate, CreatedToken, NewAccount, NewToken};
 use skep_model::access::{Account, Token};
 use skep_model::resource::{ResourceKey, Stored};
+use skep_monitor::sentences;
 
 use crate::auth::{password, token};
 use crate::door::Door;
@@ -103,11 +104,26 @@ async fn remove_token(door: Door, Path(name): Path<String>) -> Result<StatusCode
 
 /// The last lines of this manager's log.
 async fn audit(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<api::AuditLine>>> {
+    let view = state.node().view().unwrap_or_default();
     let count = query.number("tail")?.unwrap_or(1000).min(10_000);
     let lines = skep_os::blocking(move || state.node().audit().tail(count)).await;
     let decode = |line| {
         let decoded = serde_json::from_value(line);
         decoded.inspect_err(|error| tracing::warn!(%error, "skipping a damaged line of audit.log")).ok()
     };
-    Ok(Json(lines.into_iter().filter_map(decode).collect()))
+    let mut lines: Vec<api::AuditLine> = lines.into_iter().filter_map(decode).collect();
+    let repeats = sentences::repeats(&Vec::from_iter(lines.iter().map(|line| sentences::Line {
+        at: &line.at,
+        who: &line.who,
+        what: &line.what,
+        name: &line.name,
+    })));
+    for (line, repeats) in lines.iter_mut().zip(repeats) {
+        // A node that is created in the same batch has no name in its line.
+        let node = line.id.parse().ok().and_then(|id| view.node(&id)).filter(|_| line.name.is_empty());
+        let name = node.map_or(&line.name, |node| &node.description.hostname);
+        line.sentence = sentences::audit(&line.who, &line.what, &line.id, name);
+        line.repeats = repeats;
+    }
+    Ok(Json(lines))
 }

@@ -125,9 +125,15 @@ async fn events(
         None => events,
         Some(until) => end_after(events, until.since(now())).boxed(),
     };
+    let has_sentences = query.flag("sentences");
     let body = stream::iter(past).chain(events).filter_map(move |mut message| {
         if version >= TRIMMED {
             (message.status, message.id, message.from) = Default::default();
+        }
+        if has_sentences {
+            let Message { kind, action, actor, .. } = &message;
+            let (sentence, tone) = skep_monitor::sentences::event(kind, action, &actor.id, &actor.attributes);
+            (message.sentence, message.tone) = (sentence, Some(tone));
         }
         let separator: &[u8] = if content_type == JSON_SEQUENCE { b"\x1e" } else { b"" };
         let shown = message.passes(&filters) && until.is_none_or(|until| message.time_nano <= until.0);

@@ -15,6 +15,8 @@ use skep_model::secret::SecretBytes;
 use skep_model::service as model;
 use skep_model::service::ResolutionMode;
 use skep_monitor::overview::{TaskCounts, mode_word, task_counts};
+use skep_monitor::stacks::{explain_absent, explain_deploy};
+use skep_os::clock::now;
 use skep_store::View;
 
 use super::swarm::object_version;
@@ -180,7 +182,13 @@ async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
 }
 
 async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<Json<Explanation>> {
-    Ok(Json(state.node().service_explain(&door.caller(), &id)?))
+    let view = state.node().view()?;
+    let mut explanation = match state.node().service_explain(&door.caller(), &id) {
+        Ok(explanation) => explanation,
+        Err(error) => return explain_absent(&view, &id, now()).map(Json).ok_or_else(|| error.into()),
+    };
+    explain_deploy(&view, &mut explanation, now());
+    Ok(Json(explanation))
 }
 
 async fn remove(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {

@@ -1,0 +1,158 @@
+//! Stacks that follow a branch of a repository that the test makes and serves.
+
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::process::Command;
+
+use crate::project::{DEPLOY, Project, has, swarm};
+
+const COMPOSE: &str = "
+services:
+  web:
+    image: busybox
+    command: [sh, -c, 'echo version 1; exec sleep 1d']
+    stop_grace_period: 0s
+    restart: always
+";
+
+/// Commits everything, and returns the commit's hash.
+fn commit(project: &Project<'_>, subject: &str) -> String {
+    let git = "git -c user.name=Test -c user.email=test@example.com";
+    let script =
+        format!("git init -q -b main; git add -A; {git} commit -q --allow-empty -m '{subject}'; git rev-parse HEAD");
+    project.sh(&script).ok().trim().to_owned()
+}
+
+/// Serves the shell's folder by git's own protocol, and returns the project's URL.
+fn serve(project: &Project<'_>) -> String {
+    let listener = TcpListener::bind((project.shell.lab.machine_address(), 0)).expect("a free port");
+    let url = format!("git://{}/{}", listener.local_addr().expect("an address"), project.name);
+    let folder = format!("--base-path={}", project.shell.folder.path().display());
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let input = OwnedFd::from(stream.try_clone().expect("a second descriptor"));
+            let mut server = Command::new("git");
+            server.args(["daemon", "--inetd", "--export-all", &folder]).stdin(input).stdout(OwnedFd::from(stream));
+            server.status().expect("git runs");
+        }
+    });
+    url
+}
+
+/// A script that asks the first host's API as its owner.
+fn api(path: &str) -> String {
+    format!("curl -sS -m 20 --unix-socket ${{HOST1#unix://}} 'http://skep{path}'")
+}
+
+/// Waits until the leader has tried this commit, and returns the stack's row.
+fn tried(project: &Project<'_>, commit: &str) -> String {
+    project.shell.soon(&api("/skep/stacks"), commit);
+    project.sh(&api("/skep/stacks")).ok()
+}
+
+#[test]
+fn a_push_deploys_a_broken_commit_is_tried_once_and_a_rollback_holds() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = Project::new(&shell, "shop", COMPOSE);
+    let end_of = |revision: u32| project.sh(&api(&format!("/skep/stacks/shop/progress?revision={revision}"))).ok();
+    commit(&project, "First");
+    let url = serve(&project);
+    project.exits(0, &format!("{DEPLOY} -p shop --git {url}#main --watch --interval 1s"));
+
+    project.edit("compose.yaml", "version 1", "version 2");
+    tried(&project, &commit(&project, "Second"));
+    has(&end_of(2), &[r#""ExitCode":0"#]);
+    has(&tried(&project, &commit(&project, "No change")), &[r#""Revision":2"#]);
+
+    project.edit("compose.yaml", "version 2; exec sleep 1d", "no such table; exit 7");
+    tried(&project, &commit(&project, "Broken"));
+    has(&end_of(3), &[r#""ExitCode":3"#, r#""Lines":["no such table"]"#]);
+    has(&project.sh(&api("/metrics")).ok(), &[r#"skep_stack_deploy_failed{stack="shop"} 1"#]);
+
+    // An error that comes and goes shows that the leader has looked again.
+    let look_again = |revision: u32| {
+        project.sh("git branch -m main away").ok();
+        shell.soon(&api("/skep/stacks"), "no branch or tag main");
+        project.sh("git branch -m away main").ok();
+        shell.soon(&api("/skep/stacks"), r#""Error":"""#);
+        has(&project.sh(&api("/skep/stacks")).ok(), &[&format!(r#""Revision":{revision}"#)]);
+    };
+    look_again(3);
+    project.exits(0, "skep stack rollback shop 1");
+    look_again(4);
+
+    project.edit("compose.yaml", "no such table; exit 7", "version 3; exec sleep 1d");
+    has(&tried(&project, &commit(&project, "Mended")), &[r#""Revision":5"#]);
+    has(&project.exits(0, "skep stack history shop"), &["Second", "Broken", "Mended"]);
+    let events = project.sh(&api("/events?since=0&until=0s&sentences=1")).ok();
+    has(&events, &["Stack shop runs revision 2.", "Stack shop has rolled revision 3 back: shop_web failed"]);
+}
+
+#[test]
+fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
+    let Some(mut shell) = swarm(2, 0) else { return };
+    shell.sh("echo correct-horse | skep account create ada --role admin --password-stdin").ok();
+    let token = shell.sh("skep token create ci --role operator:shop").ok();
+    shell.export("TOKEN", token.trim());
+    shell.export("TO", &shell.lab.address(2));
+    shell.export("CURL_CA_BUNDLE", &shell.folder.path().join("ca.pem").to_string_lossy());
+    shell.soon("skep proxy ca >ca.pem; get https://$NODE2", "<title>skep");
+    let compose = COMPOSE.replace("image: busybox", "build: .\n    environment: [KEY]");
+    let project = Project::new(&shell, "shop", &compose);
+    project.write("Dockerfile", "FROM busybox\nCOPY . /app\n");
+    project.write(".dockerignore", "*\n!page\n");
+    project.write("page", "first page");
+    commit(&project, "First");
+
+    // The second manager is a follower.
+    let as_operator = |path: &str, body: &str| {
+        project
+            .sh(&format!("get -H \"Authorization: Bearer $TOKEN\" {body} 'https://'$NODE2'/skep/stacks/{path}'"))
+            .ok()
+    };
+    let follow = |stack: &str, url: &str| {
+        let request = format!(r#"{{"URL":"{url}","Watch":true,"IntervalSeconds":3600,"EnvFile":"KEY=hunter2"}}"#);
+        as_operator(&format!("{stack}/git?monitor=0s"), &format!("-d '{request}'"))
+    };
+    let url = serve(&project);
+    has(&follow("bank", &url), &["is not one of the role"]);
+    has(&follow("shop", &project.path("").to_string_lossy()), &["needs the role admin"]);
+    let reply = follow("shop", &url);
+    let (_, secret) = reply.split_once(r#""Secret":""#).expect(&reply);
+    has(&as_operator("shop/progress", ""), &[r#""ExitCode":0"#]);
+    assert_eq!(project.inside("web", "echo $KEY $(ls -A /app) $(cat /app/page)").trim(), "hunter2 page first page");
+
+    let call = |key: &str| {
+        let signature = format!("$(printf push | openssl dgst -sha256 -hmac {key:.64} -r | cut -c-64)");
+        let arguments = format!("-w '%{{http_code}}' -d push -H \"X-Hub-Signature-256: sha256={signature}\"");
+        project.sh(&format!("get {arguments} https://$NODE2/skep/stacks/shop/webhook")).ok()
+    };
+    has(&call("wrong"), &["401"]);
+    let push = |text: &str| {
+        project.write("compose.yaml", text);
+        let commit = commit(&project, "Next");
+        has(&call(secret), &["202"]);
+        tried(&project, &commit)
+    };
+    for (lines, reason) in [
+        ("    privileged: true\n", "privileged"),
+        ("    volumes: ['data:/data']\nvolumes: { data: { name: bank_data } }\n", "bank_data"),
+        ("    env_file: ../../x\n", "outside"),
+    ] {
+        has(&push(&format!("{compose}{lines}")), &[r#""Revision":1"#, "was not deployed", reason]);
+    }
+    project.write("page", "second page");
+    has(&push(&compose), &[r#""Revision":2"#, r#""Error":"""#]);
+    has(&as_operator("shop/progress", ""), &[r#""ExitCode":0"#]);
+
+    let paths = ["/skep/stacks/shop", "/skep/stacks/shop/history", "/skep/stacks/shop/diff", "/skep/stacks/shop/files"];
+    for path in paths.into_iter().chain(["/skep/audit", "/events?since=0&until=0s&sentences=1"]) {
+        let answer = project.sh(&api(path)).ok();
+        assert!(
+            answer.contains("web") && !answer.contains("hunter2") && !answer.contains(&secret[..64]),
+            "{path}: {answer}"
+        );
+    }
+    shell.sh("skep token rm ci").ok();
+    shell.soon(&format!("{} -X POST; {}", api("/skep/stacks/shop/git/check"), api("/skep/stacks")), "no longer valid");
+}

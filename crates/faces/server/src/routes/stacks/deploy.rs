@@ -1,0 +1,222 @@
+//! Checks, plans and deploys Compose files that a client sends, and rolls stacks back.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use base64::prelude::{BASE64_URL_SAFE, Engine};
+use serde_json::json;
+use skep_access::StackRollback;
+use skep_api::stack::{CheckReply, DeployReply, FileProblem};
+use skep_compose::Problem;
+use skep_deployer::{Purpose, Ready};
+use skep_image::RegistryAuth;
+use skep_model::secret::SecretBytes;
+use skep_model::stack::git::{DeployOptions, GitSource};
+use skep_model::stack::plan::StackPlan;
+use skep_model::time::duration_within;
+use skep_monitor::stacks::progress::unchanged;
+use skep_node::Accepted;
+use skep_os::clock::now;
+use skep_translate::{Bundle, MAX_BUNDLE_JSON_BYTES};
+
+use crate::door::Door;
+use crate::error::{ApiError, Result};
+use crate::extract::{Params, Path, RawJson, header};
+use crate::route::manual::Manual;
+use crate::route::{FORM_BYTES, Need, Route, doc, post};
+use crate::state::ServerState;
+
+const MAX_MONITOR: Duration = Duration::from_hours(24);
+const BASE: &str = "A revision's number. The files and variables that the bundle lacks come from it.";
+const TO: &str = "A revision's number; by default the stack's `RollbackTo`.";
+const WRITERS: &str = "With `1`, a failure also takes back a service whose new image has run on its volumes.";
+pub(super) const BASIS: &str = "The `Basis` of a plan. The request is refused with 409 if the stack has changed since.";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        post("/skep/stacks/{name}/check", Need::Stack, check).unaudited().body(MAX_BUNDLE_JSON_BYTES).manual(
+            doc("Loads Compose files, and returns their problems with lines and columns.")
+                .query("base", BASE)
+                .takes::<Bundle>()
+                .returns::<CheckReply>(),
+        ),
+        post("/skep/stacks/{name}/plan", Need::Stack, plan).unaudited().body(MAX_BUNDLE_JSON_BYTES).manual(
+            with_options(doc("Returns what a deploy of Compose files would do."))
+                .query("base", BASE)
+                .takes::<Bundle>()
+                .returns::<StackPlan>(),
+        ),
+        post("/skep/stacks/{name}/deploy", Need::Stack, deploy).body(MAX_BUNDLE_JSON_BYTES).manual(
+            with_options(doc("Makes a revision from Compose files, which the leader then deploys."))
+                .query("base", BASE)
+                .query("basis", BASIS)
+                .takes::<Bundle>()
+                .returns::<DeployReply>(),
+        ),
+        post("/skep/stacks/{name}/rollback/plan", Need::Stack, plan_rollback)
+            .unaudited()
+            .body(FORM_BYTES)
+            .manual(doc("Returns what a rollback would do.").query("to", TO).returns::<StackPlan>()),
+        post("/skep/stacks/{name}/rollback", Need::Stack, roll_back).body(FORM_BYTES).manual(
+            doc("Makes a revision with the content of an earlier one.")
+                .query("to", TO)
+                .query("rollback-writers", WRITERS)
+                .query("basis", BASIS)
+                .returns::<DeployReply>(),
+        ),
+    ]
+}
+
+/// Documents the parameters that [`options`] reads.
+pub(super) fn with_options(manual: Manual) -> Manual {
+    manual
+        .query("pull", "With `1`, the tag of every image is looked up again.")
+        .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
+        .query("rollback-writers", WRITERS)
+        .header("X-Registry-Config", "Logins of registries, as in `POST /build`.")
+}
+
+pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptions> {
+    let invalid = |text| ApiError::invalid(format!("invalid monitor period {text:?}: use 0s to 24h"));
+    let monitor = Some(query.text("monitor")).filter(|text| !text.is_empty());
+    let monitor = monitor.map(|text| duration_within(text, Duration::ZERO..=MAX_MONITOR).ok_or_else(|| invalid(text)));
+    let logins = RegistryAuth::by_domain(header(headers, "x-registry-config")).into_iter();
+    let logins = logins.filter(|(_, login)| !login.is_empty()).map(|(registry, login)| {
+        let RegistryAuth { username, password, identitytoken, registrytoken, .. } = login;
+        let login = json!({
+            "username": username,
+            "password": password,
+            "serveraddress": registry,
+            "identitytoken": identitytoken,
+            "registrytoken": registrytoken,
+        });
+        (registry, SecretBytes(BASE64_URL_SAFE.encode(login.to_string()).into()))
+    });
+    Ok(DeployOptions {
+        pull: query.flag("pull"),
+        monitor: monitor.transpose()?,
+        takes_back_writers: query.flag("rollback-writers"),
+        registry_logins: logins.collect(),
+    })
+}
+
+/// The path names the stack, whatever the bundle or its files say: the role was checked for that name.
+async fn bundle(name: String, RawJson(body): RawJson) -> Result<Bundle> {
+    let decoded = skep_os::blocking(move || serde_json::from_slice::<Bundle>(&body)).await;
+    // The decoder's text could quote a value.
+    let mut bundle = decoded.map_err(|error| {
+        ApiError::invalid(format!("the body is no valid bundle: see line {}, column {}", error.line(), error.column()))
+    })?;
+    bundle.name = name;
+    Ok(bundle)
+}
+
+async fn check(
+    State(state): State<ServerState>,
+    Path(name): Path<String>,
+    query: Params,
+    body: RawJson,
+) -> Result<Json<CheckReply>> {
+    let describe = |problem: Problem, error: bool| {
+        let at = problem.at.unwrap_or_default();
+        FileProblem { error, file: at.file.to_string(), line: at.line, column: at.column, message: problem.message }
+    };
+    let (bundle, options) = (bundle(name, body).await?, DeployOptions::default());
+    Ok(Json(match state.deployer().load(bundle, query.number("base")?, &options).await? {
+        Ok(translation) => CheckReply {
+            valid: true,
+            problems: translation.warnings.into_iter().map(|warning| describe(warning, false)).collect(),
+            services: translation.wish.services.into_keys().collect(),
+        },
+        Err(error) => CheckReply { valid: false, problems: vec![describe(error, true)], services: Vec::new() },
+    }))
+}
+
+async fn prepare(
+    state: &ServerState,
+    door: &Door,
+    bundle: Bundle,
+    (query, headers): (&Params, &HeaderMap),
+    purpose: Purpose,
+) -> Result<Ready> {
+    let follows = state.node().view()?.get::<GitSource>(&bundle.name).is_some();
+    let (base, options) = (query.number("base")?, options(query, headers)?);
+    let mut ready = state.deployer().prepare(state, &door.author(), bundle, base, &options, purpose).await?;
+    ready
+        .warnings
+        .extend(follows.then(|| "the stack follows a branch, whose next commit replaces this deploy".to_owned()));
+    Ok(ready)
+}
+
+async fn plan(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+    body: RawJson,
+) -> Result<Json<StackPlan>> {
+    let ready = prepare(&state, &door, bundle(name, body).await?, (&query, &headers), Purpose::Plan).await?;
+    plan_of(&state, &door, ready).await.map(Json)
+}
+
+async fn deploy(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+    body: RawJson,
+) -> Result<Json<DeployReply>> {
+    let ready = prepare(&state, &door, bundle(name, body).await?, (&query, &headers), Purpose::Deploy).await?;
+    submit(&state, &door, ready, &query).await.map(Json)
+}
+
+pub(super) async fn plan_of(state: &ServerState, door: &Door, ready: Ready) -> Result<StackPlan> {
+    let plan = state.node().stack_plan(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
+    Ok(StackPlan { warnings: [ready.warnings, plan.warnings].concat(), ..plan })
+}
+
+pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<DeployReply> {
+    query.text("basis").clone_into(&mut ready.deployment.basis);
+    let accepted = state.node().stack_deploy(&door.caller(), ready.deployment).await;
+    let reply = reply(state, accepted.map_err(|error| door.error(error))?)?;
+    Ok(DeployReply { warnings: [ready.warnings, reply.warnings].concat(), commit: ready.commit, ..reply })
+}
+
+fn reply(state: &ServerState, Accepted { revision, warnings }: Accepted) -> Result<DeployReply> {
+    let end = if revision.is_new { None } else { unchanged(&state.node().view()?, &revision.stack, now()) };
+    Ok(DeployReply { revision: revision.number, changed: revision.is_new, end, warnings, ..DeployReply::default() })
+}
+
+fn rollback(door: &Door, stack: String, query: &Params) -> Result<StackRollback> {
+    Ok(StackRollback {
+        stack,
+        to: query.number("to")?,
+        author: door.author().name().to_owned(),
+        basis: query.text("basis").to_owned(),
+        takes_back_writers: query.flag("rollback-writers"),
+    })
+}
+
+async fn plan_rollback(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+) -> Result<Json<StackPlan>> {
+    let plan = state.node().stack_plan_rollback(&door.caller(), rollback(&door, name, &query)?).await;
+    plan.map(Json).map_err(|error| door.error(error))
+}
+
+async fn roll_back(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+) -> Result<Json<DeployReply>> {
+    let accepted = state.node().stack_roll_back(&door.caller(), rollback(&door, name, &query)?).await;
+    reply(&state, accepted.map_err(|error| door.error(error))?).map(Json)
+}

@@ -1,0 +1,198 @@
+//! Deploys from git, the following of a branch, and its webhook.
+
+use std::time::Duration;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use futures_util::StreamExt;
+use skep_access::Intent;
+use skep_access::git::check_interval;
+use skep_api::stack::{DeployReply, GitRequest, Webhook};
+use skep_deployer::{Purpose, Ready, ask_to_look};
+use skep_model::secret::SecretBytes;
+use skep_model::stack::git::{DEFAULT_INTERVAL, GitAddress, GitIdentity, GitSource, GitWish};
+use skep_model::stack::plan::StackPlan;
+use skep_node::node_error;
+
+use super::deploy::{BASIS, options, plan_of, submit, with_options};
+use crate::auth::token;
+use crate::door::Door;
+use crate::error::{ApiError, Result};
+use crate::extract::{OwnJson, Params, Path, header};
+use crate::route::{FORM_BYTES, Need, Route, delete, doc, post};
+use crate::state::ServerState;
+
+const MAX_REQUEST_BYTES: usize = 256 << 10;
+/// The limit of GitHub's payloads. The body is hashed as it arrives, and never held in memory.
+const MAX_WEBHOOK_BYTES: usize = 25 << 20;
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        post("/skep/stacks/{name}/git/plan", Need::Stack, plan).body(MAX_REQUEST_BYTES).manual(
+            with_options(doc("Returns what a deploy from git would do.")).takes::<GitRequest>().returns::<StackPlan>(),
+        ),
+        post("/skep/stacks/{name}/git", Need::Stack, deploy).body(MAX_REQUEST_BYTES).manual(
+            with_options(doc("Fetches a branch, builds its images and makes a revision. With `Watch`, it follows it."))
+                .query("basis", BASIS)
+                .takes::<GitRequest>()
+                .returns::<DeployReply>(),
+        ),
+        delete("/skep/stacks/{name}/git", Need::Stack, unfollow)
+            .manual(doc("Makes a stack stop following its branch. Its services stay.").status(204)),
+        post("/skep/stacks/{name}/git/check", Need::Stack, look_now)
+            .body(FORM_BYTES)
+            .manual(doc("Makes the leader look at a stack's branch now.").status(202)),
+        post("/skep/stacks/{name}/webhook", Need::Nothing, webhook).body(MAX_WEBHOOK_BYTES).manual(
+            doc("Makes the leader look at a stack's branch now, if one of the headers proves the webhook's secret.")
+                .header("X-Hub-Signature-256", "`sha256=` and the body's HMAC-SHA256 in hex, as GitHub sends it.")
+                .header("X-Gitea-Signature", "The body's HMAC-SHA256 in hex.")
+                .header("X-Gitlab-Token", "The secret itself.")
+                .takes_bytes()
+                .status(202),
+        ),
+    ]
+}
+
+/// A checked request. `following` is set if the stack is to follow the branch.
+struct Asked {
+    wish: GitWish,
+    following: Option<(Duration, GitIdentity)>,
+}
+
+fn asked(door: &Door, request: GitRequest, query: &Params, headers: &HeaderMap) -> Result<Asked> {
+    let interval = match request.interval_seconds {
+        0 => DEFAULT_INTERVAL,
+        _ if !request.watch => return Err(ApiError::invalid("an interval has an effect only with --watch")),
+        seconds => Duration::from_secs(seconds),
+    };
+    check_interval(interval).map_err(node_error)?;
+    let wish = GitWish {
+        address: GitAddress::parse(&request.url)?,
+        credentials: SecretBytes(request.credentials.into()),
+        env_file: SecretBytes(request.env_file.into()),
+        profiles: request.profiles,
+        options: options(query, headers)?,
+    };
+    let following = if request.watch { Some((interval, door.identity()?)) } else { None };
+    Ok(Asked { wish, following })
+}
+
+async fn prepare(state: &ServerState, door: &Door, name: &str, wish: &GitWish, purpose: Purpose) -> Result<Ready> {
+    let author = door.author();
+    let prepared =
+        state.stop().run_until_cancelled(state.deployer().prepare_from_git(state, &author, name, wish, purpose));
+    let stopped = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the daemon is stopping");
+    prepared.await.ok_or_else(stopped)?.map_err(|error| door.error(error))
+}
+
+async fn plan(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+    OwnJson(request): OwnJson<GitRequest>,
+) -> Result<Json<StackPlan>> {
+    let Asked { wish, .. } = asked(&door, request, &query, &headers)?;
+    let ready = prepare(&state, &door, &name, &wish, Purpose::Plan).await?;
+    plan_of(&state, &door, ready).await.map(Json)
+}
+
+async fn deploy(
+    State(state): State<ServerState>,
+    door: Door,
+    Path(name): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+    OwnJson(request): OwnJson<GitRequest>,
+) -> Result<Json<DeployReply>> {
+    let Asked { wish, following } = asked(&door, request, &query, &headers)?;
+    let ready = prepare(&state, &door, &name, &wish, Purpose::Deploy).await?;
+    door.check_again()?;
+    let mut reply = submit(&state, &door, ready, &query).await?;
+    let known_secret = state.node().view()?.get::<GitSource>(&name).map(|source| source.spec.webhook_secret.clone());
+    let Some((interval, identity)) = following else {
+        let warning = "the stack follows a branch, whose next commit replaces this deploy";
+        reply.warnings.extend(known_secret.map(|_| warning.to_owned()));
+        return Ok(Json(reply));
+    };
+    let webhook_secret = known_secret.unwrap_or_else(|| {
+        let webhook = Webhook { path: format!("/skep/stacks/{name}/webhook"), secret: token::random() };
+        SecretBytes(reply.webhook.insert(webhook).secret.clone().into())
+    });
+    let source = Box::new(GitSource { wish, interval, identity, webhook_secret });
+    door.write(Intent::Follow { stack: name, source, commit: reply.commit.clone() }).await.map_err(|error| {
+        let text = format!("revision {} is wanted, but the stack does not follow the branch: {error}", reply.revision);
+        ApiError::new(error.status, text)
+    })?;
+    Ok(Json(reply))
+}
+
+async fn unfollow(door: Door, Path(stack): Path<String>) -> Result<StatusCode> {
+    door.write(Intent::Unfollow { stack }).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+async fn look_now(State(state): State<ServerState>, Path(name): Path<String>) -> Result<StatusCode> {
+    match ask_to_look(state.node(), &name).await? {
+        true => Ok(StatusCode::ACCEPTED),
+        false => Err(ApiError::invalid(format!("the stack {name} follows no branch"))),
+    }
+}
+
+/// The body decides nothing: the leader asks the repository. So a repeated or stolen request causes only a look.
+async fn webhook(State(state): State<ServerState>, Path(name): Path<String>, request: Request) -> Result<StatusCode> {
+    let secret = state.node().view()?.get::<GitSource>(&name).map(|source| source.spec.webhook_secret.0.clone());
+    // A stack that follows no branch gets the same answer, so that strangers learn no names.
+    let secret = secret.unwrap_or_else(|| token::random().into());
+    let (head, body) = request.into_parts();
+    if tokio::time::timeout(WEBHOOK_TIMEOUT, proves(&secret, &head.headers, body)).await != Ok(true) {
+        return Err(ApiError::unauthorized("the webhook's signature or token is wrong"));
+    }
+    ask_to_look(state.node(), &name).await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+async fn proves(secret: &[u8], headers: &HeaderMap, body: Body) -> bool {
+    let of_github = header(headers, "x-hub-signature-256").strip_prefix("sha256=");
+    let signature = of_github.unwrap_or_else(|| header(headers, "x-gitea-signature"));
+    if signature.is_empty() {
+        return verify_slices_are_equal(header(headers, "x-gitlab-token").as_bytes(), secret).is_ok();
+    }
+    let mut signer = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
+    let mut chunks = body.into_data_stream();
+    while let Some(chunk) = chunks.next().await {
+        let Ok(chunk) = chunk else { return false };
+        signer.update(&chunk);
+    }
+    hex::decode(signature).is_ok_and(|signature| verify_slices_are_equal(&signature, signer.sign().as_ref()).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_webhook_needs_the_signature_of_its_body_or_the_secret() {
+        // RFC 4231, test case 2.
+        let (secret, body) = ("Jefe", "what do ya want for nothing?");
+        let signature = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
+        let prefixed = format!("sha256={signature}");
+        for (name, value, body, is_accepted) in [
+            ("x-hub-signature-256", prefixed.as_str(), body, true),
+            ("x-gitea-signature", signature, body, true),
+            ("x-gitlab-token", secret, "", true),
+            ("x-hub-signature-256", &prefixed, "another body", false),
+            ("x-gitea-signature", &signature[..62], body, false),
+            ("x-gitlab-token", "Jef", body, false),
+            ("x-other", "", body, false),
+        ] {
+            let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
+            assert_eq!(proves(secret.as_bytes(), &headers, body.into()).await, is_accepted, "{name}: {value}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The rules of deploys from git: who may read which repository, and in whose role a followed branch is deployed.
+
+use std::net::IpAddr;
+
+use skep_model::Timestamp;
+use skep_model::access::{Account, Role, Token};
+use skep_model::resource::{Owner, Resource, ResourceKey};
+use skep_model::stack::Stack;
+use skep_model::stack::git::{GitIdentity, GitSource, GitStatus, GitWish, INTERVALS, Transport};
+use skep_store::{LookupError, View};
+
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::request::Request;
+
+/// Limit of a wish's credentials, variables, profiles and registry logins together, in bytes.
+const MAX_WISH_BYTES: usize = 128 << 10;
+
+pub fn may_deploy(role: &Role, stack: &str) -> bool {
+    match role {
+        Role::Admin => true,
+        Role::Operator(stacks) => stacks.contains(stack),
+        Role::ReadOnly => false,
+    }
+}
+
+/// Returns the present role of an identity. The error says why it has none.
+pub fn role_of(view: &View, identity: &GitIdentity, now: Timestamp) -> std::result::Result<Role, String> {
+    let (noun, role) = match identity {
+        GitIdentity::Owner => return Ok(Role::Admin),
+        GitIdentity::Account { name, created_at } => {
+            let account = view.get::<Account>(name).map(|stored| stored.spec);
+            ("account", account.filter(|account| account.created_at == *created_at).map(|account| &account.role))
+        }
+        GitIdentity::Token { name, created_at } => {
+            let is_valid =
+                |token: &&Token| token.created_at == *created_at && token.expires_at.is_none_or(|end| now < end);
+            ("token", view.get::<Token>(name).map(|stored| stored.spec).filter(is_valid).map(|token| &token.role))
+        }
+    };
+    let name = identity.name();
+    role.cloned().ok_or_else(|| format!("the {noun} {name}, which set it up, is no longer valid: set it up again"))
+}
+
+/// Checks a deploy from git before the repository is read.
+pub fn check_wish(role: &Role, stack: &str, wish: &GitWish) -> Result<()> {
+    if !may_deploy(role, stack) {
+        return Err(Denied::Forbidden(format!("the stack {stack:?} is not one of the role {role}")));
+    }
+    let (transport, _) = wish.address.server().map_err(|invalid| Denied::BadRequest(invalid.0))?;
+    if transport == Transport::Local && *role != Role::Admin {
+        return Err(Denied::Forbidden("a repository on the manager's disk needs the role admin".into()));
+    }
+    if matches!(transport, Transport::Local | Transport::Git) && !wish.credentials.0.is_empty() {
+        return Err(Denied::BadRequest("credentials need a git URL with https:// or ssh://".into()));
+    }
+    let secrets = wish.options.registry_logins.values().chain([&wish.credentials, &wish.env_file]);
+    let sizes = secrets.map(|secret| secret.0.len()).chain(wish.profiles.iter().map(String::len));
+    if sizes.sum::<usize>() > MAX_WISH_BYTES {
+        let limit = MAX_WISH_BYTES >> 10;
+        return Err(Denied::BadRequest(format!(
+            "the credentials and variables of a deploy from git exceed {limit} KiB"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks the time between two looks at a branch.
+pub fn check_interval(interval: std::time::Duration) -> Result<()> {
+    match INTERVALS.contains(&interval) {
+        true => Ok(()),
+        false => Err(Denied::BadRequest("invalid interval: use 1s to 24h".into())),
+    }
+}
+
+/// Whether the role may make a manager connect to a git server at this address. git runs in the host's own network,
+/// where loopback and link-local addresses lead to services that trust the host.
+pub fn may_connect(role: &Role, address: IpAddr) -> bool {
+    let is_near = match address.to_canonical() {
+        IpAddr::V4(address) => address.is_loopback() || address.is_link_local() || address.octets()[0] == 0,
+        IpAddr::V6(address) => address.is_loopback() || address.is_unicast_link_local() || address.is_unspecified(),
+    };
+    *role == Role::Admin || !is_near
+}
+
+/// `commit` has just been deployed.
+pub(crate) fn follow(request: &Request<'_>, stack: &str, source: &GitSource, commit: &str) -> Result<Admitted> {
+    let view = request.view;
+    check_wish(&request.caller.role, stack, &source.wish)?;
+    check_interval(source.interval)?;
+    if role_of(view, &source.identity, request.facts.now).as_ref() != Ok(&request.caller.role) {
+        return Err(Denied::Forbidden("a stack can follow a branch only in the caller's own role".into()));
+    }
+    if view.get::<Stack>(stack).is_none_or(|stored| stored.spec.is_removed) {
+        return Err(LookupError::NotFound { kind: "stack", reference: stack.to_owned() }.into());
+    }
+    let status = GitStatus { commit: commit.to_owned(), ..GitStatus::default() };
+    let owner = Owner::Resource(ResourceKey::of::<Stack>(stack));
+    let resource = Resource::with_status(stack, source.clone(), status).owned_by(Some(owner));
+    Ok(request.admit_as("stack.follow", stack, vec![view.put(resource)]))
+}
+
+pub(crate) fn unfollow(request: &Request<'_>, stack: &str) -> Result<Admitted> {
+    if !may_deploy(&request.caller.role, stack) {
+        return Err(Denied::Forbidden(format!("the stack {stack:?} is not one of the role")));
+    }
+    let removal = request.view.delete::<GitSource>(stack);
+    let removal = removal.ok_or_else(|| Denied::BadRequest(format!("the stack {stack} follows no branch")))?;
+    Ok(request.admit_as("stack.unfollow", stack, vec![removal]))
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::stack::git::GitAddress;
+    use skep_store::{Batch, Change, Store};
+
+    use super::*;
+
+    #[test]
+    fn an_operator_reads_no_repository_of_the_manager_itself() {
+        let operator: Role = "operator:shop".parse().unwrap();
+        let wish = |url| GitWish { address: GitAddress::parse(url).unwrap(), ..GitWish::default() };
+        assert!(check_wish(&operator, "shop", &wish("https://example.com/a")).is_ok());
+        assert!(check_wish(&operator, "blog", &wish("https://example.com/a")).is_err());
+        assert!(check_wish(&operator, "shop", &wish("file:///srv/a")).is_err());
+        assert!(check_wish(&Role::Admin, "shop", &wish("/srv/a")).is_ok());
+        for near in ["127.0.0.2", "::1", "::ffff:127.0.0.1", "0.0.0.0", "169.254.1.1", "fe80::1"] {
+            let near = near.parse().unwrap();
+            assert!(!may_connect(&operator, near) && may_connect(&Role::Admin, near), "{near}");
+        }
+        assert!(may_connect(&operator, "192.0.2.1".parse().unwrap()));
+    }
+
+    #[test]
+    fn an_identity_ends_with_its_token_and_does_not_pass_to_a_namesake() {
+        let second = Timestamp::from_secs;
+        let token =
+            Token { role: Role::Admin, digest: String::new(), created_at: second(5), expires_at: Some(second(9)) };
+        let mut store = Store::new();
+        let put = store.read().put(Resource::new("ci", token));
+        store.apply(1, 1, &Batch::new(Timestamp::ZERO, vec![Change::Migrate, put])).unwrap();
+        let role = |name: &str, created_at, now| {
+            role_of(
+                store.read(),
+                &GitIdentity::Token { name: name.into(), created_at: second(created_at) },
+                second(now),
+            )
+            .ok()
+        };
+        assert_eq!(
+            [role("ci", 5, 8), role("ci", 5, 9), role("ci", 4, 8), role("x", 5, 8)],
+            [Some(Role::Admin), None, None, None]
+        );
+    }
+}

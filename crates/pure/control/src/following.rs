@@ -1,0 +1,170 @@
+//! Decides when the leader looks at the branches that stacks follow, and which commits it tries (ADR 0034).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::stack::git::{GitSource, GitStatus};
+use skep_model::stack::{Origin, Stack};
+use skep_store::View;
+
+/// Least time between two looks at one branch, however often its webhook is called.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// Limit of a stored reason, in characters.
+const MAX_REASON: usize = 600;
+
+/// Returns the time of the next look at each followed branch. `looked` has the ends of this leader's last looks, so a
+/// new leader looks at once. A stack that is being removed is left out.
+pub fn schedule<'a>(view: &'a View, looked: &BTreeMap<String, Timestamp>, now: Timestamp) -> Vec<(&'a str, Timestamp)> {
+    let times = view.all::<GitSource>().filter(|source| followed(view, source.name).is_some()).map(|source| {
+        let pause = if source.status.is_asked { MIN_PAUSE } else { source.spec.interval };
+        // A clock that was set back must not stop the looks.
+        let last = looked.get(source.name).filter(|last| **last <= now);
+        (source.name, last.map_or(now, |last| last.plus(pause)))
+    });
+    times.collect()
+}
+
+/// Returns the source of a stack that follows a branch, and is not being removed.
+pub fn followed<'a>(view: &'a View, stack: &str) -> Option<&'a GitSource> {
+    view.get::<Stack>(stack).filter(|stack| !stack.spec.is_removed)?;
+    view.get::<GitSource>(stack).map(|source| source.spec)
+}
+
+/// The result of a look at a branch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Look {
+    /// The branch is at the commit that was last tried.
+    Unchanged,
+    /// The commit made a revision, or changed nothing.
+    Accepted { commit: String },
+    /// The commit is at fault, and is not tried again.
+    Refused { commit: String, reason: String },
+    /// The fault is not the commit's, so the next look tries again.
+    Failed { reason: String },
+}
+
+/// Returns the result of a look that finds the branch at `head`, or `None` if that commit must be tried.
+///
+/// Only a new commit causes a deploy. So a rollback, or a deploy by hand, holds until the next commit.
+pub fn settle(view: &View, stack: &str, head: &str) -> Option<Look> {
+    if view.get::<GitSource>(stack)?.status.commit == head {
+        return Some(Look::Unchanged);
+    }
+    let status = view.get::<Stack>(stack)?.status;
+    let revisions = view.revisions(stack);
+    let mut from_git = revisions.iter().rev().filter_map(|revision| match &revision.origin {
+        Origin::Git { commit, .. } => Some((revision.number, commit)),
+        _ => None,
+    });
+    let newest = from_git.clone().next()?.0;
+    let (number, commit) = from_git.find(|(_, commit)| *commit == head)?;
+    if number == newest {
+        // A leader may have ended between this revision and the status.
+        return Some(Look::Accepted { commit: commit.clone() });
+    }
+    status.ended.get(&number)?.outcome.failure()?;
+    Some(Look::Refused { commit: commit.clone(), reason: format!("it has failed as revision {number}") })
+}
+
+/// Returns the status after a look. It equals `old` unless there is news, so that polling writes nothing.
+pub fn status_after(old: &GitStatus, look: &Look) -> GitStatus {
+    let cut = |reason: &str| format!("{reason:.MAX_REASON$}");
+    let without_digits = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
+    let read = GitStatus { error: String::new(), ..old.clone() };
+    match look {
+        Look::Unchanged => read,
+        Look::Accepted { commit } => GitStatus { commit: commit.clone(), refusal: String::new(), ..read },
+        Look::Refused { commit, reason } => GitStatus { commit: commit.clone(), refusal: cut(reason), ..read },
+        // An error of git may name the time that it waited.
+        Look::Failed { reason } if without_digits(&cut(reason)) == without_digits(&old.error) => old.clone(),
+        Look::Failed { reason } => GitStatus { error: cut(reason), ..old.clone() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::resource::Resource;
+    use skep_model::stack::git::{GitIdentity, GitWish};
+    use skep_model::stack::{Ended, Failure, Outcome, Revision, StackStatus};
+    use skep_store::{Batch, Change, Store};
+
+    use super::*;
+
+    /// Each revision is a commit, or `-` for a rollback. A commit in upper case has failed.
+    fn store(revisions: &[&str], status: GitStatus) -> Store {
+        let mut resources = Vec::new();
+        let mut ended = BTreeMap::new();
+        for (number, commit) in (1..).zip(revisions) {
+            let origin = match *commit {
+                "-" => Origin::Rollback { to: 1 },
+                commit => Origin::Git { commit: commit.to_owned(), subject: String::new() },
+            };
+            let failure = Failure { service: String::new(), task: None, reason: String::new() };
+            let outcome = match commit.starts_with(char::is_uppercase) {
+                true => Outcome::TakenBack { failure, migrations: Vec::new() },
+                false => Outcome::Deployed,
+            };
+            ended.insert(number, Ended { at: Timestamp::ZERO, outcome });
+            let revision = Revision {
+                stack: "shop".into(),
+                number,
+                origin,
+                author: String::new(),
+                content: Default::default(),
+                source: Default::default(),
+                takes_back_writers: false,
+            };
+            resources.push(Resource::new(&Revision::key("shop", number), revision));
+        }
+        let stack = Stack { wanted: revisions.len() as u64, is_edited: false, is_removed: false };
+        resources.push(Resource::with_status("shop", stack, StackStatus { rollout: None, ended }));
+        let source = GitSource {
+            wish: GitWish::default(),
+            interval: Duration::from_secs(60),
+            identity: GitIdentity::Owner,
+            webhook_secret: Default::default(),
+        };
+        resources.push(Resource::with_status("shop", source, status));
+        let mut store = Store::new();
+        let puts = resources.into_iter().map(|resource| store.read().put(resource));
+        let changes = Vec::from_iter([Change::Migrate].into_iter().chain(puts));
+        store.apply(1, 1, &Batch::new(Timestamp::ZERO, changes)).unwrap();
+        store
+    }
+
+    #[test]
+    fn only_a_new_commit_is_tried_and_a_failed_one_never_again() {
+        let look = |revisions: &[&str], tried: &str, head: &str| {
+            let store = store(revisions, GitStatus { commit: tried.into(), ..GitStatus::default() });
+            settle(store.read(), "shop", head)
+        };
+        assert_eq!(look(&["a"], "a", "b"), None);
+        assert_eq!(look(&["a", "b", "-"], "b", "b"), Some(Look::Unchanged), "the rollback holds");
+        assert_eq!(look(&["a", "b", "-"], "b", "c"), None);
+        assert_eq!(look(&["a", "B"], "a", "B"), Some(Look::Accepted { commit: "B".into() }), "the status was lost");
+        assert!(matches!(look(&["a", "B", "c"], "c", "B"), Some(Look::Refused { .. })));
+        assert_eq!(look(&["a", "B", "c"], "c", "a"), None, "the branch was reset to a good commit");
+    }
+
+    #[test]
+    fn a_branch_is_looked_at_after_its_interval_or_soon_after_a_webhook() {
+        let next = |is_asked: bool, looked: Option<i64>| {
+            let store = store(&["a"], GitStatus { is_asked, ..GitStatus::default() });
+            let looked = BTreeMap::from_iter(looked.map(|second| ("shop".to_owned(), Timestamp::from_secs(second))));
+            schedule(store.read(), &looked, Timestamp::from_secs(100))[0].1
+        };
+        let times = [next(false, None), next(false, Some(90)), next(true, Some(100)), next(false, Some(999))];
+        assert_eq!(times, [100, 150, 101, 100].map(Timestamp::from_secs));
+    }
+
+    #[test]
+    fn a_repeated_error_is_no_news_and_a_refusal_lasts_until_the_next_commit() {
+        let failed = |reason: &str| Look::Failed { reason: reason.into() };
+        let refused = status_after(&GitStatus::default(), &Look::Refused { commit: "a".into(), reason: "x".into() });
+        let unread = status_after(&refused, &failed("no answer after 12 ms"));
+        assert_eq!(status_after(&unread, &failed("no answer after 7 ms")), unread);
+        assert_eq!(status_after(&unread, &Look::Unchanged), refused);
+        assert_eq!(status_after(&refused, &Look::Accepted { commit: "b".into() }).problem(), "");
+    }
+}

@@ -1,0 +1,174 @@
+//! Decides the state that lists show for a service. It is good only if the service runs as it was last asked to.
+
+use std::collections::BTreeMap;
+
+use skep_control::stacks::Step;
+use skep_model::Timestamp;
+use skep_model::overview::{Health, ServiceRow, Tone};
+use skep_model::resource::Stored;
+use skep_model::service::{Mode, Service, UpdateState};
+use skep_model::stack::{Failure, Outcome, Phase, Stack};
+use skep_model::task::Task;
+use skep_store::View;
+
+use crate::overview::task_counts;
+
+const SUPERSEDED: (&str, Tone, &str) = ("superseded", Tone::Idle, "was superseded by a newer one before its end");
+
+pub(crate) fn health(state: &str, tone: Tone, summary: impl Into<String>) -> Health {
+    Health { state: state.to_owned(), tone, summary: summary.into() }
+}
+
+/// Ends a text with exactly one full stop.
+pub(crate) fn stopped(text: &str) -> String {
+    format!("{}.", text.trim_end().trim_end_matches('.'))
+}
+
+/// The state of a stack's newest revision, which bears on the states of its services.
+pub(crate) struct Deploy {
+    pub(crate) revision: u64,
+    pub(crate) is_removed: bool,
+    /// The steps of a rollout that is under way, by the service's name.
+    pub(crate) steps: BTreeMap<String, Step>,
+    /// The service that failed, and the state of the revision.
+    pub(crate) failed: Option<(String, Health)>,
+}
+
+impl Deploy {
+    pub(crate) fn of(view: &View, stack: &Stored<'_, Stack>, now: Timestamp) -> Self {
+        let steps = match stack.spec.is_busy(stack.status) {
+            true => skep_control::stacks::progress(view, stack.name, now),
+            false => Vec::new(),
+        };
+        Self {
+            revision: stack.status.rollout.as_ref().map_or(stack.spec.wanted, |rollout| rollout.revision),
+            is_removed: stack.spec.is_removed,
+            steps: steps.into_iter().map(|service| (service.name, service.step)).collect(),
+            failed: standing_failure(stack)
+                .map(|failure| (failure.service.clone(), of_revision(stack, stack.spec.wanted))),
+        }
+    }
+
+    /// Whether the service is a job whose failure the stack was taken back for. The job stays, to show what has run.
+    pub(crate) fn has_absorbed(&self, service: &Service) -> bool {
+        let is_its = |(name, state): &(String, Health)| *name == service.spec.name && state.tone == Tone::Warning;
+        service.spec.mode.is_job() && self.failed.as_ref().is_some_and(is_its)
+    }
+
+    /// Returns `None` if the rollout leaves the service alone, or is done with it.
+    pub(crate) fn of_pending(&self, service: &str) -> Option<Health> {
+        let revision = self.revision;
+        Some(match self.steps.get(service)? {
+            Step::Done => return None,
+            Step::Waiting(others) if !others.is_empty() => {
+                health("waiting", Tone::Busy, format!("Revision {revision} waits for {}.", others.join(", ")))
+            }
+            Step::Removing => health("removing", Tone::Busy, "It is no longer part of the stack."),
+            Step::Failed => health("failing", Tone::Bad, format!("It fails in revision {revision}.")),
+            _ if self.failed.is_some() => {
+                health("rolling back", Tone::Warning, format!("Revision {revision} is being rolled back."))
+            }
+            _ => health("deploying", Tone::Busy, format!("Revision {revision} is being deployed.")),
+        })
+    }
+}
+
+/// Returns the failure of a revision, also while it is being taken back.
+pub(crate) fn failure_of<'a>(stack: &Stored<'a, Stack>, number: u64) -> Option<&'a Failure> {
+    match stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number).map(|rollout| &rollout.phase) {
+        Some(Phase::TakingBack { failure, .. }) => Some(failure),
+        _ => stack.status.ended.get(&number)?.outcome.failure(),
+    }
+}
+
+/// Returns the failure of the newest revision. A later change by hand settles it, since a user has taken over.
+pub(crate) fn standing_failure<'a>(stack: &Stored<'a, Stack>) -> Option<&'a Failure> {
+    failure_of(stack, stack.spec.wanted).filter(|_| !stack.spec.is_edited && !stack.spec.is_removed)
+}
+
+/// Returns the state of a revision that was wanted at some time, with the reason of its failure.
+pub(crate) fn of_revision(stack: &Stored<'_, Stack>, number: u64) -> Health {
+    let (state, tone, predicate) = fate(stack, number);
+    let reason = failure_of(stack, number).map(|failure| format!(": {}", failure.reason)).unwrap_or_default();
+    health(state, tone, stopped(&format!("Revision {number} {predicate}{reason}")))
+}
+
+/// Returns the same state for the watcher of a deploy, who gets the failure in a report of its own.
+pub(crate) fn of_watched_revision(stack: &Stored<'_, Stack>, number: u64) -> Health {
+    let (state, tone, predicate) = fate(stack, number);
+    health(state, tone, format!("Revision {number} of {} {predicate}.", stack.name))
+}
+
+/// Returns a revision's state, its tone, and the rest of a sentence about it.
+fn fate(stack: &Stored<'_, Stack>, number: u64) -> (&'static str, Tone, &'static str) {
+    let rollout = stack.status.rollout.as_ref();
+    let phase = rollout.filter(|rollout| rollout.revision == number).map(|rollout| &rollout.phase);
+    match (stack.status.ended.get(&number).map(|ended| &ended.outcome), phase) {
+        (Some(Outcome::Deployed), _) => ("deployed", Tone::Good, "was deployed"),
+        (Some(Outcome::TakenBack { .. }), _) => ("rolled back", Tone::Warning, "failed and was rolled back"),
+        (Some(Outcome::NotRestored { .. }), _) => ("failed", Tone::Bad, "failed, and the stack is not as before"),
+        (Some(Outcome::Interrupted), _) => {
+            ("interrupted", Tone::Warning, "was interrupted: another request changed or removed the stack's services")
+        }
+        (Some(Outcome::Superseded), _) => SUPERSEDED,
+        (None, Some(Phase::Fetching)) => ("deploying", Tone::Busy, "waits for the nodes to fetch its images"),
+        (None, Some(Phase::TakingBack { .. })) => ("rolling back", Tone::Warning, "failed and is being rolled back"),
+        (None, None) if number != stack.spec.wanted => SUPERSEDED,
+        (None, None) if rollout.is_some() => ("waiting", Tone::Busy, "waits for the deploy before it to end"),
+        (None, None | Some(Phase::Applying)) => ("deploying", Tone::Busy, "is being deployed"),
+    }
+}
+
+/// Whether an update or rollback has yet to replace the task.
+pub(crate) fn is_outdated(service: &Service, task: &Task) -> bool {
+    let state = service.update_status.as_ref().map(|update| update.state);
+    let is_over = matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted));
+    !is_over && *task.spec != service.spec.task
+}
+
+/// `row` has everything but the state.
+pub(crate) fn of_service(view: &View, service: &Service, row: &ServiceRow, deploy: Option<&Deploy>) -> Health {
+    if deploy.is_some_and(|deploy| deploy.is_removed) {
+        return health("removing", Tone::Busy, "Its stack is being removed.");
+    }
+    let finding = row.finding.as_ref().map(|finding| finding.says.clone());
+    let update = service.update_status.as_ref();
+    let message = || stopped(update.map_or("", |update| &update.message));
+    let updated = || {
+        let live = view.tasks_of_service(&service.id).filter(|task| task.is_live());
+        let outdated = live.filter(|task| is_outdated(service, task)).count() as u64;
+        format!("{} of {} tasks are replaced.", row.desired.saturating_sub(outdated), row.desired)
+    };
+    let is_taken_back = deploy.is_some_and(|deploy| deploy.failed.is_some() && !deploy.steps.is_empty());
+    let failure = deploy.and_then(|deploy| deploy.failed.as_ref()).filter(|(name, _)| *name == row.name);
+    let at_work = match update.map(|update| update.state) {
+        Some(UpdateState::Paused) => Some(health("paused", Tone::Bad, format!("Its update is paused: {}", message()))),
+        Some(UpdateState::RollbackPaused) => {
+            Some(health("paused", Tone::Bad, format!("Its rollback is paused: {}", message())))
+        }
+        Some(UpdateState::RollbackStarted) => Some(health("rolling back", Tone::Warning, updated())),
+        Some(UpdateState::Updating) if is_taken_back => Some(health("rolling back", Tone::Warning, updated())),
+        _ if row.failing => {
+            Some(health("failing", Tone::Bad, finding.as_deref().unwrap_or("Its tasks have failed repeatedly.")))
+        }
+        Some(UpdateState::Updating) => Some(health("updating", Tone::Busy, updated())),
+        _ => deploy.and_then(|deploy| deploy.of_pending(&row.name)),
+    };
+    if let Some(state) = at_work.or_else(|| failure.map(|(_, state)| state.clone())) {
+        return state;
+    }
+    let has_completed = match service.spec.mode {
+        Mode::ReplicatedJob { total_completions, .. } => task_counts(view, service).completed >= total_completions,
+        _ => row.desired == 0,
+    };
+    match service.spec.mode.is_job() {
+        true if has_completed => health("completed", Tone::Good, ""),
+        true => health("running", Tone::Busy, "The job has not completed yet."),
+        false if row.running < row.desired => health("starting", Tone::Busy, finding.unwrap_or_default()),
+        false if update.is_some_and(|update| update.state == UpdateState::RollbackCompleted) => {
+            health("rolled back", Tone::Warning, "Its last update was rolled back.")
+        }
+        false if row.desired == 0 => health("stopped", Tone::Idle, "No task is wanted."),
+        false => health("running", Tone::Good, ""),
+    }
+}

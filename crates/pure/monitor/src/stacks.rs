@@ -1,0 +1,126 @@
+//! Describes stacks: their rows in lists, their parts, their history, and the progress of a deploy. Stacks that only
+//! `docker stack deploy` has deployed are included, without revisions.
+
+mod detail;
+mod explain;
+mod history;
+pub mod progress;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use skep_model::Timestamp;
+use skep_model::overview::{GitRow, Health, ServiceRow, StackRow, Tone};
+use skep_model::resource::Stored;
+use skep_model::service::Service;
+use skep_model::stack::git::GitSource;
+use skep_model::stack::{Content, Gate, Revision, Stack};
+use skep_store::View;
+
+pub use self::detail::detail;
+pub use self::explain::{explain_absent, explain_deploy};
+pub use self::history::{diff, history};
+use crate::health::{self, health};
+use crate::overview::service_rows;
+
+/// A service with its row.
+type Member<'a> = (&'a Service, ServiceRow);
+
+/// Returns all stacks, ordered by name.
+pub fn rows(view: &View, now: Timestamp) -> Vec<StackRow> {
+    rows_of(view, &service_rows(view, now))
+}
+
+pub(crate) fn rows_of(view: &View, services: &[Member<'_>]) -> Vec<StackRow> {
+    let mut members = BTreeMap::from_iter(view.all::<Stack>().map(|stack| (stack.name, Vec::new())));
+    for member in services.iter().filter(|(_, row)| !row.stack.is_empty()) {
+        members.entry(&member.1.stack).or_default().push(member);
+    }
+    members.iter().map(|(name, members)| row(view, name, members)).collect()
+}
+
+/// Whether the stack has revisions or services.
+pub fn exists(view: &View, stack: &str) -> bool {
+    view.get::<Stack>(stack).is_some() || view.services_of(stack).next().is_some()
+}
+
+fn revision<'a>(view: &'a View, stack: &str, number: u64) -> Option<Stored<'a, Revision>> {
+    view.get::<Revision>(&Revision::key(stack, number))
+}
+
+/// Unlike [`View::find_service`], this takes no prefix of an id for a name.
+fn service_named<'a>(view: &'a View, name: &str) -> Option<&'a Service> {
+    view.find_service(name).ok().map(|service| &**service).filter(|service| service.spec.name == name)
+}
+
+/// Returns for each service the length of the longest chain of services that it waits for.
+fn depths(content: &Content) -> BTreeMap<&str, u32> {
+    let mut depths = BTreeMap::new();
+    let mut pending = Vec::from_iter(&content.services);
+    for depth in 0.. {
+        let waits =
+            |gate: &Gate| content.services.contains_key(&gate.service) && !depths.contains_key(gate.service.as_str());
+        let ready = Vec::from_iter(pending.extract_if(.., |(_, service)| !service.gates.iter().any(waits)));
+        if ready.is_empty() {
+            break;
+        }
+        depths.extend(ready.into_iter().map(|(name, _)| (name.as_str(), depth)));
+    }
+    depths
+}
+
+fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
+    let stack = view.get::<Stack>(name);
+    let newest = stack.as_ref().and_then(|stack| revision(view, name, stack.spec.wanted));
+    let last_change = || members.iter().map(|(service, _)| service.meta.updated_at).max();
+    let lasting = || members.iter().filter(|(service, _)| !service.spec.mode.is_job()).map(|(_, row)| row);
+    let failed = stack.as_ref().filter(|stack| health::standing_failure(stack).is_some());
+    let git = view.get::<GitSource>(name).map(|source| git_row(&source));
+    StackRow {
+        name: name.to_owned(),
+        health: state(stack.as_ref(), members, git.as_ref()),
+        revision: stack.as_ref().map_or(0, |stack| stack.spec.wanted),
+        services: members.len() as u64,
+        running: lasting().map(|row| row.running).sum(),
+        desired: lasting().map(|row| row.desired).fold(0, u64::saturating_add),
+        deployed_at: crate::rows::time(newest.as_ref().map(|revision| revision.meta.created_at).or_else(last_change)),
+        author: newest.map(|revision| revision.spec.author.clone()).unwrap_or_default(),
+        deploying: stack.as_ref().is_some_and(|stack| stack.spec.is_busy(stack.status)),
+        edited: stack.as_ref().is_some_and(|stack| stack.spec.is_edited),
+        deploy_failure: failed.map(|stack| health::of_revision(stack, stack.spec.wanted).summary).unwrap_or_default(),
+        git,
+    }
+}
+
+fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
+    let address = &source.spec.wish.address;
+    GitRow {
+        url: address.url.clone(),
+        branch: address.branch.clone(),
+        path: address.path.clone(),
+        interval_seconds: source.spec.interval.as_secs(),
+        author: source.spec.identity.name().to_owned(),
+        commit: source.status.commit.clone(),
+        error: source.status.problem(),
+    }
+}
+
+/// A deploy that is under way decides. Otherwise the worst of the last deploy, the branch and the services does.
+fn state(stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option<&GitRow>) -> Health {
+    let last_deploy = match stack {
+        Some(stack) if stack.spec.is_removed => return health("removing", Tone::Busy, "It is being removed."),
+        Some(stack) if stack.spec.is_busy(stack.status) => return health::of_revision(stack, stack.spec.wanted),
+        Some(stack) => health::standing_failure(stack).map(|_| health::of_revision(stack, stack.spec.wanted)),
+        None => None,
+    };
+    let branch = git.filter(|git| !git.error.is_empty()).map(|git| health("behind", Tone::Warning, &git.error));
+    let worst = members.iter().max_by_key(|(service, row)| (row.health.tone, !service.spec.mode.is_job()));
+    let of_services = match worst {
+        None => health("empty", Tone::Idle, "It has no services."),
+        Some((_, row)) if row.health.summary.is_empty() || row.health.tone == Tone::Idle => row.health.clone(),
+        Some((_, row)) => Health { summary: format!("{}: {}", row.name, row.health.summary), ..row.health.clone() },
+    };
+    // Of equally bad states, the last one wins.
+    [Some(of_services), branch, last_deploy].into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default()
+}

@@ -1,0 +1,165 @@
+//! Describes the parts of one stack, and how they connect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_control::routing::Routing;
+use skep_model::Timestamp;
+use skep_model::overview::{
+    GateRow, MountRow, RouteRow, ServiceRow, StackDetail, StackMember, StackVolume, Tone, VolumeRow,
+};
+use skep_model::service::{Service, ServiceSpec};
+use skep_model::stack::{Condition, Content, Gate, Stack};
+use skep_model::task::{Mount, MountKind};
+use skep_routes::config::{Config, Router, Traffic};
+use skep_store::View;
+
+use super::{depths, exists, revision, row};
+use crate::health::{Deploy, health, stopped};
+use crate::overview::{image, mode_word, ports, service_row};
+use crate::rows::hostname;
+
+/// Leaves `rollback_to` and `may_deploy` to the caller. Returns `None` if there is no such stack.
+pub fn detail(view: &View, name: &str, now: Timestamp) -> Option<StackDetail> {
+    if !exists(view, name) {
+        return None;
+    }
+    let stack = view.get::<Stack>(name);
+    let deploy = stack.as_ref().map(|stack| Deploy::of(view, stack, now));
+    let live = view.services_of(name).map(|service| (&**service, service_row(view, service, deploy.as_ref(), now)));
+    let live = Vec::from_iter(live);
+    let nothing = Content::default();
+    let newest = stack.as_ref().and_then(|stack| revision(view, name, stack.spec.wanted));
+    let content = newest.map_or(&nothing, |revision| &revision.spec.content);
+    let routing = Routing::of(view);
+    let parts = Parts { view, stack: name, content, depths: depths(content), routes: routing.config(view) };
+
+    let mut services = Vec::from_iter(live.iter().map(|(service, row)| parts.running(service, row.clone())));
+    let present = BTreeSet::from_iter(live.iter().map(|(_, row)| &row.name));
+    for (service_name, service) in content.services.iter().filter(|(name, _)| !present.contains(name)) {
+        let Some(health) = deploy.as_ref().and_then(|deploy| deploy.of_pending(service_name)) else { continue };
+        let (image, mode) = (image(&service.spec.task), mode_word(service.spec.mode).to_owned());
+        let name = service_name.clone();
+        let row = ServiceRow { name, stack: parts.stack.to_owned(), image, mode, health, ..ServiceRow::default() };
+        services.push(parts.declared(&service.spec, row));
+    }
+    services.sort_by(|left, right| (left.depth, &left.short_name).cmp(&(right.depth, &right.short_name)));
+    let volumes = crate::volumes::rows(view, now).into_iter().filter_map(|row| volume(row, &services)).collect();
+    let stack = row(view, name, &Vec::from_iter(&live));
+    Some(StackDetail { stack, services, volumes, ..StackDetail::default() })
+}
+
+struct Parts<'a> {
+    view: &'a View,
+    stack: &'a str,
+    /// The content of the newest revision.
+    content: &'a Content,
+    depths: BTreeMap<&'a str, u32>,
+    routes: &'a Config,
+}
+
+impl Parts<'_> {
+    fn running(&self, service: &Service, row: ServiceRow) -> StackMember {
+        let tasks = self.view.tasks_of_service(&service.id).filter(|task| task.is_live());
+        let nodes = BTreeSet::from_iter(tasks.filter_map(|task| Some(hostname(self.view, task.node_id.as_ref()?))));
+        StackMember {
+            id: service.id.to_string(),
+            routes: self.routes(&service.spec.name),
+            ports: ports(service),
+            nodes: Vec::from_iter(nodes),
+            ..self.declared(&service.spec, row)
+        }
+    }
+
+    /// Describes the parts that need only the spec.
+    fn declared(&self, spec: &ServiceSpec, row: ServiceRow) -> StackMember {
+        let (view, container) = (self.view, &spec.task.container);
+        let short_name = spec.name.strip_prefix(self.stack).and_then(|rest| rest.strip_prefix('_'));
+        let gates = self.content.services.get(&spec.name).into_iter().flat_map(|service| &service.gates);
+        let networks = spec.networks().iter().map(|attachment| {
+            view.find_network(&attachment.target).map_or(&attachment.target, |network| &network.spec.name).clone()
+        });
+        let shipped = container.shipped.iter().filter(|files| !files.is_seed).map(|files| MountRow {
+            kind: "files".to_owned(),
+            source: String::new(),
+            target: files.target.clone(),
+            read_only: true,
+        });
+        StackMember {
+            short_name: short_name.unwrap_or(&spec.name).to_owned(),
+            service: row,
+            depth: self.depths.get(spec.name.as_str()).copied().unwrap_or_default(),
+            gates: gates.map(gate).collect(),
+            networks: networks.collect(),
+            mounts: container.mounts.iter().map(mount).chain(shipped).collect(),
+            secrets: container.secrets.iter().map(|used| used.secret_name.clone()).collect(),
+            configs: container.configs.iter().map(|used| used.config_name.clone()).collect(),
+            ..StackMember::default()
+        }
+    }
+
+    /// A rule that is served on several entry points has one row, with the HTTPS address if there is one.
+    fn routes(&self, service: &str) -> Vec<RouteRow> {
+        let mut routers = Vec::from_iter(self.routes.routers.iter().filter(|router| router.owner == service));
+        routers.sort_by_key(|router| (&router.rule_text, router.traffic != Traffic::Https));
+        routers.dedup_by_key(|router| router.rule_text.clone());
+        let problem = self.routes.problems.iter().find(|problem| problem.owner == service);
+        let problem = problem.map_or("The proxy does not serve it.".to_owned(), |problem| stopped(&problem.text));
+        let describe = |router: &Router| RouteRow {
+            rule: router.rule_text.clone(),
+            url: self.url(router).unwrap_or_default(),
+            problem: if router.service.is_some() { String::new() } else { problem.clone() },
+        };
+        routers.into_iter().map(describe).collect()
+    }
+
+    fn url(&self, router: &Router) -> Option<String> {
+        let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
+        let host =
+            router.rule.hosts().find(|host| host.starts_with(char::is_alphanumeric) && host.chars().all(is_in_name))?;
+        let port = self.routes.settings.entry_points.get(&router.entry_point)?.address.port();
+        match (router.traffic, port) {
+            (Traffic::Https, 443) => Some(format!("https://{host}")),
+            (Traffic::Https, _) => Some(format!("https://{host}:{port}")),
+            (Traffic::Http, 80) => Some(format!("http://{host}")),
+            (Traffic::Http, _) => Some(format!("http://{host}:{port}")),
+            (Traffic::Tcp | Traffic::Tls, _) => None,
+        }
+    }
+}
+
+fn gate(gate: &Gate) -> GateRow {
+    let condition = match gate.condition {
+        Condition::Started => "started",
+        Condition::Healthy => "healthy",
+        Condition::Completed => "completed",
+    };
+    GateRow { service: gate.service.clone(), condition: condition.to_owned() }
+}
+
+fn mount(mount: &Mount) -> MountRow {
+    let kind = match mount.kind {
+        MountKind::Bind => "bind",
+        MountKind::Volume => "volume",
+        MountKind::Tmpfs => "tmpfs",
+    };
+    MountRow {
+        kind: kind.to_owned(),
+        source: mount.source.clone(),
+        target: mount.target.clone(),
+        read_only: mount.read_only,
+    }
+}
+
+/// Returns `None` if no service of the stack uses the volume.
+fn volume(row: VolumeRow, members: &[StackMember]) -> Option<StackVolume> {
+    let users = members.iter().filter(|member| row.users.iter().any(|user| user.service_id == member.id));
+    let services = Vec::from_iter(users.map(|member| member.service.name.clone()));
+    let tone = match row.state.as_str() {
+        _ if row.failing => Tone::Bad,
+        "ready" | "every-host" => Tone::Good,
+        "moving" | "preparing" => Tone::Busy,
+        _ => Tone::Idle,
+    };
+    let health = health(&row.state, tone, row.summary);
+    (!services.is_empty()).then_some(StackVolume { name: row.name, health, home: row.home, bytes: row.bytes, services })
+}

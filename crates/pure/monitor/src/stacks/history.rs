@@ -1,0 +1,74 @@
+//! Describes the revisions of a stack, and their differences.
+
+use std::collections::BTreeSet;
+
+use skep_model::overview::{RevisionRow, Tone};
+use skep_model::stack::plan::{PlannedAction, ServicePlan};
+use skep_model::stack::{Content, Origin, Stack};
+use skep_store::View;
+
+use super::revision;
+use crate::health::{health, of_revision};
+use crate::rows::time;
+
+/// Returns the kept revisions, the oldest first.
+pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
+    let Some(stack) = view.get::<Stack>(name) else { return Vec::new() };
+    let current = view.last_good(name).map(|revision| revision.number);
+    let nothing = Content::default();
+    let mut before = &nothing;
+    let mut rows = Vec::new();
+    for kept in view.revisions(name) {
+        let (origin, description, commit) = match &kept.origin {
+            Origin::Files => ("files", "deploy from files".to_owned(), ""),
+            Origin::Git { commit, subject } => ("git", subject.clone(), commit.as_str()),
+            Origin::Rollback { to } => ("rollback", format!("rollback to revision {to}"), ""),
+            Origin::Rotation { name } => ("rotation", format!("new value of {name}"), ""),
+            Origin::Found => ("found", "the services as they were found".to_owned(), ""),
+        };
+        let outcome = match kept.origin {
+            Origin::Found => health("found", Tone::Idle, "It records services that were made or changed by hand."),
+            _ => of_revision(&stack, kept.number),
+        };
+        rows.push(RevisionRow {
+            number: kept.number,
+            created_at: time(revision(view, name, kept.number).map(|stored| stored.meta.created_at)),
+            ended_at: time(stack.status.ended.get(&kept.number).map(|ended| ended.at)),
+            author: kept.author.clone(),
+            origin: origin.to_owned(),
+            description,
+            commit: commit.to_owned(),
+            outcome,
+            current: current == Some(kept.number),
+            changed: changed(before, &kept.content),
+            has_files: !kept.source.files.is_empty(),
+        });
+        before = &kept.content;
+    }
+    rows
+}
+
+fn changed(old: &Content, new: &Content) -> Vec<String> {
+    let names = BTreeSet::from_iter(old.services.keys().chain(new.services.keys()));
+    let differs = |name: &&String| {
+        old.services.get(*name).map(|service| &service.spec) != new.services.get(*name).map(|service| &service.spec)
+    };
+    names.into_iter().filter(differs).cloned().collect()
+}
+
+/// Returns the numbers that were compared and the services that differ. `to` is the newest revision by default, and
+/// `from` the one before `to`. The error is the number of a revision that is not kept.
+pub fn diff(view: &View, name: &str, from: Option<u64>, to: Option<u64>) -> Result<(u64, u64, Vec<ServicePlan>), u64> {
+    let numbers = Vec::from_iter(view.revisions(name).into_iter().map(|kept| kept.number));
+    let to = to.or(numbers.last().copied()).unwrap_or(1);
+    let new = &revision(view, name, to).ok_or(to)?.spec.content;
+    let from = from.or_else(|| numbers.iter().copied().rfind(|number| *number < to));
+    let nothing = Content::default();
+    let old = match from {
+        Some(from) => &revision(view, name, from).ok_or(from)?.spec.content,
+        None => &nothing,
+    };
+    let mut services = skep_control::preview::compare(view, old, new);
+    services.retain(|service| service.action != PlannedAction::Keep);
+    Ok((from.unwrap_or_default(), to, services))
+}

@@ -1,0 +1,216 @@
+//! Describes the deploy of one revision, and decides the exit code of `skep deploy`. All of it follows from the View,
+//! so a client may ask any manager at any time.
+
+use std::time::Duration;
+
+use skep_control::stacks::{ServiceProgress, Step, is_healthy};
+use skep_model::explain::{Finding, Topic};
+use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
+use skep_model::service::Service;
+use skep_model::stack::{Content, Outcome, Phase, Stack};
+use skep_model::{TaskId, Timestamp};
+use skep_store::View;
+
+use super::{depths, revision, service_named};
+use crate::health::{failure_of, health, of_watched_revision, stopped};
+use crate::overview::{task_counts, task_name};
+use crate::rows::hostname;
+
+/// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
+const SLOW_START: Duration = Duration::from_secs(5);
+
+const DEPLOYED: u8 = 0;
+const TAKEN_BACK: u8 = 3;
+const NOT_HEALTHY: u8 = 4;
+const UNKNOWN: u8 = 5;
+
+/// Returns the progress without its `failure`, which [`failure`] describes. A revision that is gone has ended.
+pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgress {
+    let (Some(stack), Some(kept)) = (view.get::<Stack>(name), revision(view, name, number)) else {
+        let outcome = health("interrupted", Tone::Warning, format!("Revision {number} of {name} was removed."));
+        return ended(number, Vec::new(), DeployEnd { outcome, exit_code: UNKNOWN, notes: Vec::new() });
+    };
+    let state = of_watched_revision(&stack, number);
+    let rollout = stack.status.rollout.as_ref().filter(|rollout| rollout.revision == number);
+    let outcome = match stack.status.ended.get(&number) {
+        Some(ended) => &ended.outcome,
+        None if rollout.is_none() && number != stack.spec.wanted => &Outcome::Superseded,
+        None => {
+            let phase = match rollout.map(|rollout| &rollout.phase) {
+                None => "waiting",
+                Some(Phase::Fetching) => "fetching",
+                Some(Phase::Applying) => "applying",
+                Some(Phase::TakingBack { .. }) => "taking-back",
+            };
+            let steps = rollout.into_iter().flat_map(|_| skep_control::stacks::progress(view, name, now));
+            let services = steps.map(|service| {
+                let begun = rollout.and_then(|rollout| rollout.begun.get(&service.name));
+                running_row(view, service, begun.is_some_and(|begun| now.since(*begun) >= SLOW_START), now)
+            });
+            let services = services.collect();
+            let (phase, summary) = (phase.to_owned(), state.summary);
+            return DeployProgress { revision: number, phase, summary, services, failure: None, end: None };
+        }
+    };
+    let (exit_code, notes) = match outcome {
+        Outcome::Deployed => (DEPLOYED, Vec::new()),
+        Outcome::TakenBack { migrations, .. } => {
+            let note = |service| format!("{service} has run, and its changes to the data stay.");
+            (TAKEN_BACK, migrations.iter().map(note).collect())
+        }
+        Outcome::NotRestored { left, .. } => (NOT_HEALTHY, left.iter().map(|text| stopped(text)).collect()),
+        Outcome::Superseded | Outcome::Interrupted => (UNKNOWN, Vec::new()),
+    };
+    ended(number, final_rows(view, &kept.spec.content, outcome), DeployEnd { outcome: state, exit_code, notes })
+}
+
+fn ended(revision: u64, services: Vec<ProgressRow>, end: DeployEnd) -> DeployProgress {
+    let summary = end.outcome.summary.clone();
+    DeployProgress { revision, phase: "ended".to_owned(), summary, services, failure: None, end: Some(end) }
+}
+
+fn running_row(view: &View, service: ServiceProgress, is_slow: bool, now: Timestamp) -> ProgressRow {
+    let reason = || {
+        let is_news = |finding: &Finding| is_slow || matches!(finding.about, Topic::Image | Topic::Failing);
+        findings(view, &service.name, now).into_iter().find(is_news).map(|finding| finding.says).unwrap_or_default()
+    };
+    let (step, tone, detail) = match &service.step {
+        Step::Waiting(others) if others.is_empty() => ("waiting", Tone::Idle, String::new()),
+        Step::Waiting(others) => ("waiting", Tone::Idle, format!("waits for {}", others.join(", "))),
+        Step::Starting => ("starting", Tone::Busy, reason()),
+        Step::Monitored => ("monitored", Tone::Busy, String::new()),
+        Step::Done => ("done", Tone::Good, String::new()),
+        Step::Failed => ("failed", Tone::Bad, reason()),
+        Step::Removing => ("removing", Tone::Busy, String::new()),
+    };
+    ProgressRow {
+        name: service.name,
+        step: step.to_owned(),
+        tone,
+        ready: service.ready,
+        wanted: service.wanted,
+        detail,
+    }
+}
+
+/// After a failure the rows describe the services as they are now. A deploy that was cut short has none.
+fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<ProgressRow> {
+    if matches!(outcome, Outcome::Superseded | Outcome::Interrupted) {
+        return Vec::new();
+    }
+    let mut ordered = Vec::from_iter(depths(content));
+    ordered.sort_by_key(|(_, depth)| *depth);
+    let rows = ordered.into_iter().filter_map(|(name, _)| {
+        let service = service_named(view, name);
+        let (step, tone, detail) = match outcome {
+            _ if outcome.failure().is_some_and(|failure| failure.service == name) => ("failed", Tone::Bad, ""),
+            Outcome::Deployed => ("done", Tone::Good, ""),
+            Outcome::TakenBack { .. } => service.map(|_| ("done", Tone::Idle, "as before"))?,
+            _ if is_healthy(view, service?) => ("done", Tone::Idle, ""),
+            _ => ("starting", Tone::Warning, ""),
+        };
+        let (ready, wanted) = service.map_or((0, 0), |service| ready_and_wanted(view, service));
+        Some(ProgressRow {
+            name: name.to_owned(),
+            step: step.to_owned(),
+            tone,
+            ready,
+            wanted,
+            detail: detail.to_owned(),
+        })
+    });
+    rows.collect()
+}
+
+fn ready_and_wanted(view: &View, service: &Service) -> (u64, u64) {
+    let counts = task_counts(view, service);
+    match service.spec.mode.is_job() {
+        true => (counts.completed, counts.completed.max(counts.desired)),
+        false => (counts.running, counts.desired),
+    }
+}
+
+/// Leaves out the findings on the update, which the deploy's own progress replaces.
+fn findings(view: &View, service: &str, now: Timestamp) -> Vec<Finding> {
+    let explained = service_named(view, service).map(|service| skep_control::explain_tasks(view, service, now));
+    explained
+        .into_iter()
+        .flat_map(|explained| explained.findings)
+        .filter(|found| found.about != Topic::Update)
+        .collect()
+}
+
+/// Returns the failure of a revision without the task's lines, and the task whose lines explain it. `earlier` is the
+/// View that the caller saw last: the take-back may have replaced the failed spec since.
+pub fn failure(
+    view: &View,
+    earlier: &View,
+    name: &str,
+    number: u64,
+    now: Timestamp,
+) -> Option<(FailureReport, Option<TaskId>)> {
+    let failure = failure_of(&view.get::<Stack>(name)?, number)?;
+    let failed = revision(view, name, number)?.spec.content.services.get(&failure.service);
+    let has_failed_spec = |view: &&View| {
+        let live = service_named(view, &failure.service);
+        live.zip(failed).is_some_and(|(live, failed)| live.spec.task == failed.spec.task)
+    };
+    let witness = [view, earlier].into_iter().find(has_failed_spec);
+    let task = failure.task.as_ref().and_then(|id| view.task(id).or_else(|| earlier.task(id)));
+    let task = task.map(|task| match &task.node_id {
+        Some(node) => format!("{}@{}", task_name(view, task), hostname(view, node)),
+        None => task_name(view, task),
+    });
+    let found = witness.into_iter().flat_map(|view| findings(view, &failure.service, now));
+    let report = FailureReport {
+        service: failure.service.clone(),
+        reason: stopped(&failure.reason),
+        findings: found.filter_map(|finding| for_report(finding, task.is_some())).collect(),
+        task: task.unwrap_or_default(),
+        ..FailureReport::default()
+    };
+    Some((report, failure.task.clone()))
+}
+
+/// Removes the advice to look at or update the service, which a rollback makes wrong. A finding on the failed task that
+/// then has no advice would only repeat the report's reason.
+fn for_report(finding: Finding, has_task: bool) -> Option<Finding> {
+    let advice =
+        String::from_iter(finding.advice.split_inclusive(". ").filter(|text| !text.contains("`docker service ")));
+    let is_repetition = has_task && finding.about == Topic::Failing && advice.is_empty();
+    (!is_repetition).then(|| Finding { advice: advice.trim_end().to_owned(), ..finding })
+}
+
+/// Returns the end of a deploy that changed nothing, or `None` if the newest revision is still being deployed.
+pub fn unchanged(view: &View, name: &str, now: Timestamp) -> Option<DeployEnd> {
+    if view.get::<Stack>(name).is_some_and(|stack| stack.spec.is_busy(stack.status)) {
+        return None;
+    }
+    let unwell = view.services_of(name).filter(|service| !is_healthy(view, service));
+    let notes = Vec::from_iter(unwell.map(|service| {
+        let explained = skep_control::explain_tasks(view, service, now);
+        let reason = explained.findings.first().map_or("", |finding| &finding.says);
+        format!("{} {reason}", explained.summary).trim_end().to_owned()
+    }));
+    let (outcome, exit_code) = match notes.is_empty() {
+        true => (health("unchanged", Tone::Good, "Nothing has changed, and all services are healthy."), DEPLOYED),
+        false => {
+            (health("unhealthy", Tone::Bad, "Nothing has changed, but not all services are healthy."), NOT_HEALTHY)
+        }
+    };
+    Some(DeployEnd { outcome, exit_code, notes })
+}
+
+/// Returns the progress of a deployed revision while it is not known that every host routes to its tasks.
+pub fn routing(deployed: &DeployProgress) -> DeployProgress {
+    let summary = "Not every host routes to the new tasks yet.".to_owned();
+    DeployProgress { phase: "routing".to_owned(), summary, end: None, ..deployed.clone() }
+}
+
+/// Returns the end of a deployed revision if the hosts have not confirmed their routes in time.
+pub fn unconfirmed(deployed: DeployProgress, reason: &str) -> DeployProgress {
+    let summary = format!("Revision {} runs, but not every host is known to route to it: {reason}.", deployed.revision);
+    let end =
+        DeployEnd { outcome: health("unconfirmed", Tone::Warning, summary), exit_code: UNKNOWN, notes: Vec::new() };
+    ended(deployed.revision, deployed.services, end)
+}

@@ -1,0 +1,137 @@
+//! Packs the folders of a build from a commit into one tar archive, without the files that `.dockerignore` excludes.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+use skep_build::pattern::{Excludes, ignore_patterns};
+use skep_build::text::decode;
+use skep_compose::{FileError, Files, follow_links, path};
+use tar::{Builder, EntryType, Header};
+
+use crate::commit::{Commit, ObjectKind, SUBMODULE};
+
+/// Size limit of a Dockerfile or an ignore file, as the builder has it.
+const MAX_TEXT_BYTES: u64 = 16 << 20;
+
+/// A top-level folder of the archive.
+pub(crate) enum Part {
+    Folder {
+        path: String,
+        ignored: Excludes,
+    },
+    /// A folder with one file.
+    File {
+        name: String,
+        content: Vec<u8>,
+    },
+}
+
+/// Returns the content of the first of these files that exists.
+pub(crate) fn first_text(commit: &Commit, paths: &[String]) -> Result<Option<Vec<u8>>, String> {
+    for path in paths {
+        match commit.read(path, MAX_TEXT_BYTES) {
+            Ok(content) => return Ok(Some(content)),
+            Err(FileError::Missing) => {}
+            Err(error) => return Err(format!("cannot read {path}: {error}")),
+        }
+    }
+    Ok(None)
+}
+
+impl Part {
+    /// An ignore file beside the Dockerfile replaces that of the folder. `dockerfile` is empty if there is none.
+    pub(crate) fn folder(commit: &Commit, folder: &str, dockerfile: &str) -> Result<Self, String> {
+        let (path, _) = follow_links(commit, folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
+        let own = (!dockerfile.is_empty()).then(|| format!("{dockerfile}.dockerignore"));
+        let candidates = Vec::from_iter(own.into_iter().chain([path::join(&path, ".dockerignore")]));
+        let text = first_text(commit, &candidates)?.unwrap_or_default();
+        let ignored = Excludes::new(&ignore_patterns(&decode(&text)));
+        // The build would silently lack its files.
+        let submodule =
+            commit.below(&path).find(|(name, object)| object.kind == ObjectKind::Submodule && !ignored.covers(name));
+        if let Some((name, _)) = submodule {
+            return Err(format!("the context has {name}; {SUBMODULE}"));
+        }
+        Ok(Self::Folder { path, ignored })
+    }
+}
+
+/// Blocks.
+pub(crate) fn pack(commit: &Commit, parts: &[(String, Part)], output: &mut dyn Write) -> io::Result<()> {
+    let mut archive = Builder::new(output);
+    for (top, part) in parts {
+        archive.append_data(&mut header(EntryType::Directory, 0o755, 0), top, io::empty())?;
+        match part {
+            Part::Folder { path, ignored } => pack_folder(&mut archive, commit, path, ignored, top)?,
+            Part::File { name, content } => {
+                let mut header = header(EntryType::Regular, 0o644, content.len() as u64);
+                archive.append_data(&mut header, format!("{top}/{name}"), content.as_slice())?;
+            }
+        }
+    }
+    archive.into_inner()?.flush()
+}
+
+fn pack_folder(
+    archive: &mut Builder<&mut dyn Write>,
+    commit: &Commit,
+    folder: &str,
+    ignored: &Excludes,
+    top: &str,
+) -> io::Result<()> {
+    // An excluded folder is needed if an exception includes something in it.
+    let included = commit.below(folder).map(|(name, _)| name).filter(|name| !ignored.covers(name));
+    let needed = BTreeSet::from_iter(
+        included.flat_map(|name| name.match_indices('/').map(|(end, _)| &name[..end]).chain([name])),
+    );
+    for (name, object) in commit.below(folder).filter(|(name, _)| needed.contains(name)) {
+        let name = format!("{top}/{name}");
+        match object.kind {
+            ObjectKind::Folder | ObjectKind::Submodule => {
+                archive.append_data(&mut header(EntryType::Directory, 0o755, 0), name, io::empty())?;
+            }
+            ObjectKind::Link => {
+                let target = commit.link_target(object).map_err(io::Error::other)?;
+                archive.append_link(&mut header(EntryType::Symlink, 0o777, 0), name, target)?;
+            }
+            ObjectKind::File { is_executable } => {
+                let mut header = header(EntryType::Regular, if is_executable { 0o755 } else { 0o644 }, object.size);
+                commit.open(object, &mut |content| archive.append_data(&mut header, &name, content))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn header(kind: EntryType, mode: u32, size: u64) -> Header {
+    let mut header = Header::new_gnu();
+    header.set_entry_type(kind);
+    header.set_mode(mode);
+    header.set_size(size);
+    header.set_uid(0);
+    header.set_gid(0);
+    // git keeps no times of files. With a constant one, Python's caches and HTTP's `Last-Modified` would go stale.
+    header.set_mtime(skep_os::clock::now().since(skep_model::Timestamp::ZERO).as_secs());
+    header
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::git::tests::{fetch, repository};
+
+    #[tokio::test]
+    async fn a_context_lacks_ignored_files_and_keeps_links() {
+        let repository = repository(
+            "mkdir -p app/data/a; cd app; touch main .env data/a/keep data/rest ../other; ln -s ../other link; \
+             printf '.*\\ndata\\n!data/*/keep\\n' >.dockerignore; cd ..",
+        );
+        let commit = fetch(repository.path(), "").await.unwrap();
+        let part = Part::folder(&commit, "/repository/app", "/repository/app/Dockerfile").unwrap();
+        let mut bytes = Vec::new();
+        pack(&commit, &[("c".to_owned(), part)], &mut bytes).unwrap();
+        let mut archive = tar::Archive::new(bytes.as_slice());
+        let names = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+        assert_eq!(Vec::from_iter(names), ["c", "c/data", "c/data/a", "c/data/a/keep", "c/link", "c/main"]);
+    }
+}

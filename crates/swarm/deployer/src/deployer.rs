@@ -1,0 +1,236 @@
+//! Makes a [`Deployment`] from a bundle or from a commit. Loading runs on threads that may block.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use skep_access::git::check_wish;
+use skep_access::{Caller, Deployment};
+use skep_builder::Builder;
+use skep_compose::{MemoryFiles, Problem, load_variables};
+use skep_model::Labels;
+use skep_model::stack::Origin;
+use skep_model::stack::git::{DeployOptions, GitWish};
+use skep_node::{Node, NodeError, node_error};
+use skep_os::blocking;
+use skep_translate::{Bundle, Confinement, Request, Translation};
+use tokio::sync::{OnceCell, Semaphore, watch};
+
+use crate::commit::{Commit, ROOT};
+use crate::git::{GitError, Head, Remote};
+use crate::{boxed, builds};
+
+/// Number of fetches at a time on one manager.
+const MAX_FETCHES: usize = 4;
+/// The name that errors give to the variables of a request.
+const ENV_FILE: &str = "/--env-file";
+
+/// The parts of the daemon that depend on its options, which can be reloaded.
+pub trait Host: Send + Sync {
+    /// Returns the builder under the rules of the author's role.
+    fn builder(&self, author: &Author) -> Builder;
+
+    /// Returns the daemon's default options of overlay networks.
+    fn network_options(&self) -> Labels;
+}
+
+/// The caller for whom a deploy is made.
+#[derive(Clone)]
+pub struct Author {
+    /// `token ci`, `account ada` or `root`.
+    pub label: String,
+    pub caller: Caller,
+}
+
+impl Author {
+    /// The name in a stack's history.
+    pub fn name(&self) -> &str {
+        self.label.split_once(' ').map_or(&self.label, |(_, name)| name)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// No image is built.
+    Plan,
+    Deploy,
+}
+
+/// A deploy that can be planned or written.
+pub struct Ready {
+    pub deployment: Deployment,
+    pub warnings: Vec<String>,
+    /// Empty unless the files are from git.
+    pub commit: String,
+}
+
+pub struct Deployer {
+    pub(crate) node: Node,
+    /// Has a folder for each use of git.
+    folder: PathBuf,
+    is_folder_emptied: OnceCell<()>,
+    fetches: Semaphore,
+    /// Stacks of which a commit is being fetched, loaded or built.
+    busy: watch::Sender<BTreeSet<String>>,
+}
+
+/// A stack's turn with git. One at a time bounds the disk space that an operator can take.
+struct Turn<'a> {
+    busy: &'a watch::Sender<BTreeSet<String>>,
+    stack: &'a str,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.busy.send_if_modified(|busy| busy.remove(self.stack));
+    }
+}
+
+fn refused(problem: Problem) -> NodeError {
+    NodeError::BadRequest(problem.to_string())
+}
+
+impl Deployer {
+    pub fn new(node: Node, data_root: &std::path::Path) -> Self {
+        Self {
+            node,
+            folder: data_root.join("git"),
+            is_folder_emptied: OnceCell::new(),
+            fetches: Semaphore::new(MAX_FETCHES),
+            busy: watch::Sender::default(),
+        }
+    }
+
+    /// Loads a bundle. With `base`, the things that it lacks come from that revision of its stack.
+    #[boxed]
+    pub async fn load(
+        &self,
+        mut bundle: Bundle,
+        base: Option<u64>,
+        options: &DeployOptions,
+    ) -> Result<Result<Translation, Problem>, NodeError> {
+        let view = self.node.view()?;
+        let monitor = options.monitor;
+        let loaded = blocking(move || {
+            if let Some(number) = base {
+                let gone = || NodeError::BadRequest(format!("the stack {} has no revision {number}", bundle.name));
+                let revision = view.revision(&bundle.name, number).ok_or_else(gone)?;
+                let secret = |id: &_| view.secret(id).map(|secret| secret.data.clone());
+                let config = |id: &_| view.config(id).map(|config| config.data.clone());
+                if let Err(problem) = bundle.complete_from(revision, &secret, &config) {
+                    return Ok(Err(problem));
+                }
+            }
+            Ok(skep_translate::translate(&bundle, monitor))
+        });
+        loaded.await
+    }
+
+    /// Makes the deploy of a bundle, whose images its sender has built.
+    #[boxed]
+    pub async fn prepare(
+        &self,
+        host: &dyn Host,
+        author: &Author,
+        bundle: Bundle,
+        base: Option<u64>,
+        options: &DeployOptions,
+        purpose: Purpose,
+    ) -> Result<Ready, NodeError> {
+        let translation = self.load(bundle, base, options).await?.map_err(refused)?;
+        if purpose == Purpose::Deploy {
+            translation.require_images().map_err(refused)?;
+        }
+        let deployment = Deployment {
+            pull: options.pull,
+            takes_back_writers: options.takes_back_writers,
+            credentials: options.registry_logins.clone(),
+            default_network_options: host.network_options(),
+            ..Deployment::new(translation.wish, author.name())
+        };
+        let warnings = translation.warnings.iter().map(Problem::to_string).collect();
+        Ok(Ready { deployment, warnings, commit: String::new() })
+    }
+
+    /// Makes the deploy of a branch's present commit.
+    #[boxed]
+    pub async fn prepare_from_git(
+        &self,
+        host: &dyn Host,
+        author: &Author,
+        stack: &str,
+        wish: &GitWish,
+        purpose: Purpose,
+    ) -> Result<Ready, NodeError> {
+        self.node.view()?;
+        let remote = self.remote(author, stack, wish).await?;
+        let head = remote.head().await?;
+        Ok(self.prepare_commit(host, author, stack, wish, (remote, &head), purpose).await?)
+    }
+
+    /// Checks that the author may read the repository, and prepares the use of git.
+    pub(crate) async fn remote(&self, author: &Author, stack: &str, wish: &GitWish) -> Result<Remote, NodeError> {
+        check_wish(&author.caller.role, stack, wish).map_err(node_error)?;
+        // A daemon that was killed has left its folders.
+        let emptied = self.is_folder_emptied.get_or_try_init(|| {
+            let folder = self.folder.clone();
+            blocking(move || skep_os::file::empty_directory(&folder))
+        });
+        emptied.await.map_err(NodeError::file("empty", &self.folder))?;
+        Remote::open(&self.folder, &author.caller.role, wish, self.node.engine().images().proxies()).await
+    }
+
+    /// Fetches a commit, loads its files, and builds its images.
+    pub(crate) async fn prepare_commit(
+        &self,
+        host: &dyn Host,
+        author: &Author,
+        stack: &str,
+        wish: &GitWish,
+        (remote, head): (Remote, &Head),
+        purpose: Purpose,
+    ) -> Result<Ready, GitError> {
+        let _turn = self.turn(stack).await;
+        let commit = {
+            let _permit = self.fetches.acquire().await;
+            Arc::new(remote.fetch(head).await?)
+        };
+        let (files, name, asked) = (commit.clone(), stack.to_owned(), wish.clone());
+        let collected = blocking(move || collect(&files, name, &asked)).await;
+        let (mut bundle, translation) = collected.map_err(refused)?;
+        let mut warnings = Vec::new();
+        for build in translation.builds.iter().filter(|_| purpose == Purpose::Deploy) {
+            let built = builds::run(&host.builder(author), &author.caller.role, &commit, build, &wish.options).await?;
+            bundle.images.insert(build.service.clone(), built.id);
+            warnings.extend(built.warning);
+        }
+        let mut ready = self.prepare(host, author, bundle, None, &wish.options, purpose).await?;
+        ready.deployment.origin = Origin::Git { commit: commit.hash.clone(), subject: commit.subject.clone() };
+        ready.warnings.extend(warnings);
+        Ok(Ready { commit: commit.hash.clone(), ..ready })
+    }
+
+    async fn turn<'a>(&'a self, stack: &'a str) -> Turn<'a> {
+        let mut changes = self.busy.subscribe();
+        while !self.busy.send_if_modified(|busy| busy.insert(stack.to_owned())) {
+            // It cannot fail while `self` has the sender.
+            let _ = changes.changed().await;
+        }
+        Turn { busy: &self.busy, stack }
+    }
+}
+
+/// Loads the project at the wish's path. It gets no variable of the daemon, and no file outside the commit. Blocks.
+fn collect(commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Translation), Problem> {
+    let (working_directory, files) = commit.project(&wish.address.path).map_err(Problem::new)?;
+    let options = skep_compose::Options {
+        working_directory,
+        files,
+        name: Some(stack),
+        profiles: wish.profiles.clone(),
+        ..skep_compose::Options::default()
+    };
+    let variables = load_variables(&MemoryFiles::new().with_file(ENV_FILE, &wish.env_file.0), &[ENV_FILE.to_owned()])?;
+    let confinement = Some(Confinement { root: ROOT.to_owned(), variables });
+    skep_translate::collect(commit, &Request { options, no_build: false, confinement })
+}

@@ -1,0 +1,389 @@
+//! Runs the host's `git` to find a branch's commit, and to fetch it into a bare repository.
+//!
+//! git gets none of the daemon's environment, settings or keys, and may use only the URL's transport. Credentials reach
+//! it by its environment or a private file, never by arguments. Nothing is checked out, so no hook or filter runs.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use rustix::process::{Pid, Signal, kill_process_group};
+use skep_access::git::may_connect;
+use skep_image::Proxies;
+use skep_model::access::Role;
+use skep_model::stack::git::{GitAddress, GitWish, Transport};
+use skep_model::text::plain;
+use skep_model::time::in_words;
+use skep_node::NodeError;
+use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use crate::commit::Commit;
+
+/// Time limit of a look at a branch, and of each command on the fetched commit.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_mins(5);
+/// Limit of the compressed bytes of a fetch. It is checked every [`SIZE_PERIOD`].
+const MAX_FETCH_BYTES: u64 = 256 << 20;
+const SIZE_PERIOD: Duration = Duration::from_millis(200);
+/// Limit of the output of a command. The listing of a commit's files is the longest.
+const MAX_OUTPUT_BYTES: u64 = 32 << 20;
+/// Limit of the error output of a command. The server can write to it.
+const MAX_ERROR_BYTES: u64 = 64 << 10;
+
+const ENVIRONMENT: [(&str, &str); 9] = [
+    ("PATH", "/usr/local/bin:/usr/bin:/bin"),
+    ("HOME", "/nonexistent"),
+    ("GIT_CONFIG_NOSYSTEM", "1"),
+    ("GIT_TERMINAL_PROMPT", "0"),
+    ("GIT_DIR", "repository"),
+    // A small pack can describe a huge object.
+    ("GIT_ALLOC_LIMIT", "256m"),
+    ("GIT_HTTP_LOW_SPEED_LIMIT", "1"),
+    ("GIT_HTTP_LOW_SPEED_TIME", "60"),
+    // A commit becomes running code, so the server's key must be known: from the credentials, or from
+    // /etc/ssh/ssh_known_hosts.
+    (
+        "GIT_SSH_COMMAND",
+        "ssh -F none -o BatchMode=yes -o IdentitiesOnly=yes -o IdentityFile=key -o UserKnownHostsFile=known_hosts \
+         -o StrictHostKeyChecking=yes -o LogLevel=ERROR",
+    ),
+];
+
+pub(crate) enum GitError {
+    /// The repository cannot be read now.
+    Unreadable(String),
+    /// The commit was read, and cannot be deployed.
+    Refused(NodeError),
+}
+
+impl From<NodeError> for GitError {
+    fn from(error: NodeError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+impl From<GitError> for NodeError {
+    fn from(error: GitError) -> Self {
+        match error {
+            GitError::Unreadable(reason) => Self::BadRequest(reason),
+            GitError::Refused(error) => error,
+        }
+    }
+}
+
+/// The present end of a branch.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Head {
+    /// The full name of the branch or tag, or the hash of a commit.
+    reference: String,
+    pub(crate) commit: String,
+}
+
+/// A repository with its credentials. Dropping it deletes all that was fetched.
+pub(crate) struct Remote {
+    address: GitAddress,
+    folder: TempDir,
+    environment: Vec<(String, String)>,
+    /// Forms of the credentials that an error must not quote. A server may send them back.
+    private: Vec<String>,
+}
+
+/// The process group of a running git. Dropping it kills git and its helpers.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = self.0.map(|group| kill_process_group(group, Signal::KILL));
+    }
+}
+
+impl Remote {
+    /// Makes a private folder in `parent`.
+    pub(crate) async fn open(parent: &Path, role: &Role, wish: &GitWish, proxies: Proxies) -> Result<Self, NodeError> {
+        let (transport, host) = wish.address.server().map_err(|invalid| NodeError::BadRequest(invalid.0))?;
+        if *role != Role::Admin {
+            // A name that does not resolve here may resolve at the proxy. Otherwise git reports it.
+            let mut addresses = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
+            if addresses.any(|address| !may_connect(role, address.ip())) {
+                let text = format!("{host} is a loopback or link-local address, which needs the role admin");
+                return Err(NodeError::Forbidden(text));
+            }
+        }
+        let folder = tempfile::tempdir_in(parent).map_err(NodeError::file("create a folder in", parent))?;
+        let credentials = String::from_utf8_lossy(&wish.credentials.0).replace('\r', "").trim().to_owned();
+        let mut private = Vec::new();
+        let mut settings = vec![
+            ("maintenance.auto", "false".to_owned()),
+            // One file, whose size is quick to measure.
+            ("fetch.unpackLimit", "1".to_owned()),
+        ];
+        // A redirect would get round the check of the address, or take the credentials to another server.
+        if *role != Role::Admin || !credentials.is_empty() {
+            settings.push(("http.followRedirects", "false".to_owned()));
+        }
+        if transport == Transport::Ssh {
+            let (key, known_hosts) = key_and_known_hosts(&credentials)?;
+            for (name, text) in [("key", key), ("known_hosts", known_hosts)] {
+                let path = folder.path().join(name);
+                write_private(&path, text).map_err(NodeError::file("write", &path))?;
+            }
+        } else if !credentials.is_empty() {
+            private = http_login(&credentials)?.into();
+            settings.push(("http.extraHeader", format!("Authorization: Basic {}", private[0])));
+        }
+        let variables = [
+            ("GIT_ALLOW_PROTOCOL", transport.name().to_owned()),
+            ("GIT_CONFIG_COUNT", settings.len().to_string()),
+            ("http_proxy", proxies.http),
+            ("https_proxy", proxies.https),
+            ("no_proxy", proxies.no_proxy),
+        ];
+        let mut environment = Vec::from_iter(variables.map(|(name, value)| (name.to_owned(), value)));
+        for (number, (key, value)) in settings.into_iter().enumerate() {
+            environment.push((format!("GIT_CONFIG_KEY_{number}"), key.to_owned()));
+            environment.push((format!("GIT_CONFIG_VALUE_{number}"), value));
+        }
+        Ok(Self { address: wish.address.clone(), folder, environment, private })
+    }
+
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("git");
+        command.args(arguments).current_dir(self.folder.path()).process_group(0);
+        command.env_clear().envs(ENVIRONMENT).envs(self.environment.iter().cloned());
+        command
+    }
+
+    /// Returns the command's output.
+    async fn run(&self, arguments: &[&str], limit: Duration) -> Result<Vec<u8>, GitError> {
+        let failed = |reason: &str| GitError::Unreadable(format!("git {} failed: {reason}", arguments[0]));
+        let mut command = tokio::process::Command::from(self.command(arguments));
+        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.map_err(|error| failed(&format!("{error}: install git on every manager")))?;
+        let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
+        let ended = async {
+            let (output, errors) =
+                (read_all(child.stdout.take(), MAX_OUTPUT_BYTES), read_all(child.stderr.take(), MAX_ERROR_BYTES));
+            let (output, errors) = tokio::try_join!(output, errors)?;
+            Ok::<_, io::Error>((child.wait().await?, output, errors))
+        };
+        let ended = tokio::time::timeout(limit, ended).await;
+        let ended = ended.map_err(|_| failed(&format!("it did not end within {}", in_words(limit))))?;
+        let (status, output, errors) = ended.map_err(|error| failed(&error.to_string()))?;
+        group.0.take();
+        if status.success() {
+            Ok(output)
+        } else {
+            Err(failed(&reason(&String::from_utf8_lossy(&errors), &self.private)))
+        }
+    }
+
+    /// Asks the server for the branch's commit.
+    pub(crate) async fn head(&self) -> Result<Head, GitError> {
+        let GitAddress { url, branch, .. } = &self.address;
+        if is_hash(branch) {
+            return Ok(Head { reference: branch.clone(), commit: branch.to_lowercase() });
+        }
+        let names = match branch.as_str() {
+            "" => vec!["HEAD".to_owned()],
+            // The first form of a tag is the commit behind an annotated one.
+            _ => {
+                vec![format!("refs/heads/{branch}"), format!("refs/tags/{branch}^{{}}"), format!("refs/tags/{branch}")]
+            }
+        };
+        let arguments = Vec::from_iter(["ls-remote", "--", url].into_iter().chain(names.iter().map(String::as_str)));
+        let listing = self.run(&arguments, LOOK_TIMEOUT).await?;
+        first_listed(&String::from_utf8_lossy(&listing), &names).ok_or_else(|| {
+            GitError::Unreadable(match branch.as_str() {
+                "" => "the repository has no default branch: name one, as in URL#main".to_owned(),
+                _ => format!("the repository has no branch or tag {branch}"),
+            })
+        })
+    }
+
+    /// Fetches one commit without its history. It is a later one than `head` if the branch has just moved.
+    pub(crate) async fn fetch(self, head: &Head) -> Result<Commit, GitError> {
+        let hash_function = if head.commit.len() == 64 { "--object-format=sha256" } else { "--object-format=sha1" };
+        self.run(&["init", "--quiet", "--bare", "--template=", hash_function], LOOK_TIMEOUT).await?;
+        let url = self.address.url.as_str();
+        let arguments =
+            ["fetch", "--quiet", "--depth=1", "--no-tags", "--no-recurse-submodules", "--", url, &head.reference];
+        let packs = self.folder.path().join("repository/objects/pack");
+        let grown = async {
+            while bytes_in(&packs) <= MAX_FETCH_BYTES {
+                tokio::time::sleep(SIZE_PERIOD).await;
+            }
+        };
+        tokio::select! {
+            fetched = self.run(&arguments, FETCH_TIMEOUT) => drop(fetched?),
+            () = grown => {
+                let text = format!("the commit has more than {} MiB when compressed", MAX_FETCH_BYTES >> 20);
+                return Err(NodeError::BadRequest(text).into());
+            }
+        }
+        let unfit = |error| GitError::Refused(NodeError::from(error));
+        let described = self.run(&["log", "-1", "--format=%H %s", "FETCH_HEAD^{commit}"], LOOK_TIMEOUT).await;
+        let described = plain(String::from_utf8_lossy(&described.map_err(unfit)?).trim_end());
+        let (hash, subject) = described.split_once(' ').unwrap_or((&described, ""));
+        let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
+        Ok(Commit::new(self, hash, subject, &listing)?)
+    }
+}
+
+fn is_hash(text: &str) -> bool {
+    matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns the first of `names` that the output of `git ls-remote` has. git also lists names that merely end so.
+fn first_listed(listing: &str, names: &[String]) -> Option<Head> {
+    names.iter().find_map(|name| {
+        let (commit, _) =
+            listing.lines().filter_map(|line| line.split_once('\t')).find(|(_, listed)| listed == name)?;
+        is_hash(commit).then(|| Head { reference: name.trim_end_matches("^{}").to_owned(), commit: commit.to_owned() })
+    })
+}
+
+async fn read_all(pipe: Option<impl AsyncRead + Unpin>, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe
+        && pipe.take(limit + 1).read_to_end(&mut bytes).await? as u64 > limit
+    {
+        return Err(io::Error::other(format!("its output has more than {} KiB", limit >> 10)));
+    }
+    Ok(bytes)
+}
+
+fn bytes_in(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
+}
+
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    // ssh refuses a key that does not end with a newline.
+    writeln!(fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?, "{text}")
+}
+
+/// Splits credentials for SSH after the last line of the key.
+fn key_and_known_hosts(credentials: &str) -> Result<(&str, &str), NodeError> {
+    const END: &str = "PRIVATE KEY-----";
+    match credentials.rfind(END).filter(|_| credentials.starts_with("-----BEGIN")) {
+        Some(end) => Ok(credentials.split_at(end + END.len())),
+        None => Err(NodeError::BadRequest(
+            "a repository over SSH needs credentials: a private key, followed by the output of `ssh-keyscan HOST`"
+                .into(),
+        )),
+    }
+}
+
+/// Returns the value for basic authentication, and the password in it.
+fn http_login(credentials: &str) -> Result<[String; 2], NodeError> {
+    if credentials.contains(char::is_control) {
+        return Err(NodeError::BadRequest("credentials for HTTPS are one line: USER:PASSWORD, or a token".into()));
+    }
+    // GitHub, GitLab and Gitea take a token as the password of any user.
+    let (user, password) = credentials.split_once(':').unwrap_or(("x-access-token", credentials));
+    let secret = if password.is_empty() { user } else { password };
+    Ok([BASE64_STANDARD.encode(format!("{user}:{password}")), secret.to_owned()])
+}
+
+/// Makes one line of git's error output. Every user can read it, so the server's own texts are left out.
+fn reason(errors: &str, private: &[String]) -> String {
+    const ADVICE: [(&str, &str); 3] = [
+        ("could not read Username", "the server wants credentials, or has refused them"),
+        (
+            "Host key verification failed",
+            "the server's key is unknown or has changed: add the output of `ssh-keyscan HOST` to the credentials",
+        ),
+        ("returned error: 30", "the server redirects: use the URL that it redirects to, which often ends in .git"),
+    ];
+    if let Some((_, advice)) = ADVICE.iter().find(|(sign, _)| errors.contains(sign)) {
+        return (*advice).to_owned();
+    }
+    let is_own = |line: &&str| !line.is_empty() && !line.starts_with("remote:") && !line.starts_with("hint:");
+    let lines =
+        errors.lines().filter(is_own).take(2).map(|line| line.trim_start_matches("fatal: ").trim_end_matches('.'));
+    let text = private.iter().fold(Vec::from_iter(lines).join("; "), |text, secret| text.replace(secret, "(hidden)"));
+    format!("{:.400}", plain(&skep_build::source::without_credentials(&text)))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use skep_model::secret::SecretBytes;
+
+    use super::*;
+
+    /// Returns a repository with one commit, of the files that the script makes.
+    pub(crate) fn repository(script: &str) -> TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        let script = format!(
+            "set -e; git init -q -b main; {script}; git add -A; git -c user.name=n -c user.email=n@example.com commit -qm First"
+        );
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).current_dir(&folder).env_clear().envs(ENVIRONMENT.into_iter().take(3));
+        assert!(shell.status().unwrap().success());
+        folder
+    }
+
+    async fn open(parent: &Path, address: &str, credentials: &str) -> Remote {
+        let address = GitAddress::parse(address).unwrap();
+        let wish = GitWish { address, credentials: SecretBytes(credentials.into()), ..GitWish::default() };
+        Remote::open(parent, &Role::Admin, &wish, Proxies::default()).await.unwrap()
+    }
+
+    /// The commit is kept in the repository's own folder.
+    pub(crate) async fn fetch(repository: &Path, branch: &str) -> Result<Commit, NodeError> {
+        let remote = open(repository, &format!("{}#{branch}", repository.display()), "").await;
+        let head = remote.head().await?;
+        Ok(remote.fetch(&head).await?)
+    }
+
+    #[tokio::test]
+    async fn a_branch_or_a_hash_is_fetched_and_nothing_is_left() {
+        let repository = repository("touch a");
+        let commit = fetch(repository.path(), "main").await.unwrap();
+        assert_eq!((commit.hash.len(), commit.subject.as_str()), (40, "First"));
+        for other in ["", &commit.hash] {
+            assert_eq!(fetch(repository.path(), other).await.unwrap().hash, commit.hash);
+        }
+        drop(commit);
+        let error = fetch(repository.path(), "ain").await.map(drop).unwrap_err();
+        assert!(error.to_string().ends_with("the repository has no branch or tag ain"), "{error}");
+        assert_eq!(fs::read_dir(&repository).unwrap().count(), 2, "only .git and a");
+    }
+
+    #[test]
+    fn a_branch_goes_before_a_tag_and_an_annotated_tag_means_its_commit() {
+        let [first, second] = ["1", "2"].map(|digit| digit.repeat(40));
+        let names = ["refs/heads/v", "refs/tags/v^{}", "refs/tags/v"].map(str::to_owned);
+        let listing = format!("{first}\trefs/x/refs/heads/v\n{first}\trefs/tags/v\n{second}\trefs/tags/v^{{}}\n");
+        assert_eq!(first_listed(&listing, &names), Some(Head { reference: "refs/tags/v".into(), commit: second }));
+        assert_eq!(first_listed(&format!("{listing}{first}\trefs/heads/v"), &names).unwrap().reference, "refs/heads/v");
+    }
+
+    #[tokio::test]
+    async fn credentials_reach_the_server_and_no_error() {
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let remote = open(folder.path(), &format!("http://{}/a", server.local_addr().unwrap()), "ada:hunter2\n").await;
+        let serve = async {
+            let (mut stream, _) = server.accept().await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.unwrap());
+            }
+            let answer = "HTTP/1.1 403 Forbidden\r\nContent-Type: text/plain\r\nContent-Length: 7\r\n\r\nhunter2";
+            tokio::io::AsyncWriteExt::write_all(&mut stream, answer.as_bytes()).await.unwrap();
+            String::from_utf8(request).unwrap()
+        };
+        let (request, head) = tokio::join!(serve, remote.head());
+        assert!(request.contains("Authorization: Basic YWRhOmh1bnRlcjI="), "{request}");
+        let error = NodeError::from(head.map(drop).err().unwrap()).to_string();
+        assert!(error.contains("403") && !error.contains("hunter2"), "{error}");
+        assert_eq!(reason("fatal: remote error: hunter2", &remote.private), "remote error: (hidden)");
+    }
+}

@@ -1,0 +1,27 @@
+//! Turns Compose files into deploys on a manager: those that a client sends, and those of a git commit. On the leader
+//! it follows the branches that stacks name (ADR 0034).
+//!
+//! ```text
+//!   Bundle ------------------------------+
+//!   git --fetch--> Commit --collect, build--> translate --> Deployment --> the door
+//! ```
+//!
+//! Decides nothing: `translate` gives the files their meaning, `access::git` has the rules of roles, and
+//! `control::following` says when to look and which commit to try. Must not know routes.
+//!
+//! Read first: [`Deployer`], then `follow`, then `git`.
+
+#![forbid(unsafe_code)]
+
+mod builds;
+mod commit;
+mod context;
+mod deployer;
+mod follow;
+mod git;
+
+// Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
+use async_recursion::async_recursion as boxed;
+
+pub use deployer::{Author, Deployer, Host, Purpose, Ready};
+pub use follow::{ask_to_look, follow_branches};
