@@ -8,6 +8,7 @@ mod backups;
 mod build;
 mod cluster;
 mod dashboard;
+mod deploy;
 mod drops;
 mod engine;
 mod http;
@@ -35,6 +36,8 @@ enum Part {
     Build,
     /// Services on one manager and two workers
     Services,
+    /// skep deploy beside docker compose up --wait, on one host; the peer needs docker-compose 2 or later
+    Deploy,
     /// Three managers: killed leaders and hosts, writes, reads, a restart with 10,000 tasks
     Cluster,
     /// Requests lost in updates, scaling down and drain, at 1,000 per second; skep only
@@ -66,10 +69,16 @@ pub(crate) struct Options {
     /// Numbers of replicas to create and remove
     #[arg(long, default_value = "1,10,50", value_delimiter = ',')]
     sizes: Vec<u64>,
+    /// Numbers of services in the projects of the deploy part
+    #[arg(long, default_value = "10,100", value_delimiter = ',')]
+    services: Vec<usize>,
+    /// Docker Compose for the peer of the deploy part [default: the one that ./test installs, else docker-compose]
+    #[arg(long, value_name = "PROGRAM")]
+    compose: Option<PathBuf>,
     /// Daemon to compare with; skipped if it is not installed
     #[arg(long, default_value = "dockerd")]
     peer: String,
-    /// Rounds of the engine, services, http and volumes parts on each side, in turn; the median is printed
+    /// Rounds of the engine, services, deploy, http and volumes parts on each side, in turn; the median is printed
     #[arg(long, default_value_t = 1)]
     rounds: usize,
     /// Number of leaders and of hosts that the cluster part kills on skep; the other daemon takes long, and has three
@@ -175,6 +184,14 @@ impl Run<'_> {
                     services::measure(skep, "bench", None, options, tar, ours)?;
                     if peer.is_some() {
                         services::measure(skep, "peer", peer, options, tar, theirs)?;
+                    }
+                }
+            }
+            Part::Deploy => {
+                for _ in 0..rounds {
+                    deploy::measure(skep, options, tar, ours)?;
+                    if let Some(peer) = peer {
+                        deploy::measure_compose(skep, peer, options, tar, theirs)?;
                     }
                 }
             }

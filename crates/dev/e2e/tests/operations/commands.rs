@@ -56,6 +56,18 @@ fn top_shows_and_steers_the_swarm_over_ssh() {
     press("s", "snapshots(data) [1]");
     press("N monday Enter", "Restore data as monday?");
     press("y", "monday: restored");
+
+    shell.write("password", "hidden");
+    let app = "{image: busybox, command: sleep 1d, secrets: [password]}";
+    shell.write("compose.yaml", &format!("services: {{app: {app}}}\nsecrets: {{password: {{file: password}}}}"));
+    shell.sh("skep deploy -p shop --monitor 0s").ok();
+    press("4", "stacks [1]");
+    press("r", "shop_app: done");
+    press("Escape", "stacks [1]");
+    press("i", "shop_password");
+    press(":secrets Enter", "secrets [1]");
+    press("i", "\"Spec\": {");
+    press(":events Enter", "shop_app");
     shell.lab.lab(&["kill", "node1"]).ok();
     shell.soon(screen, "DISCONNECTED");
     press("q", "ended 0");
