@@ -206,7 +206,9 @@ impl Net {
                 let name = overlay.name.clone();
                 let internal = overlay.internal;
                 let local = overlay.local.clone();
-                (id.clone(), OverlayInfo { name, internal, local })
+                let named = |address: &Ipv4Addr| Some((*address, overlay.zone.addresses.get(address)?.clone()));
+                let names = local.iter().filter_map(named).collect();
+                (id.clone(), OverlayInfo { name, internal, local, names })
             })
             .collect();
         let known: BTreeSet<NetworkId> = self.host.overlays.borrow().keys().cloned().collect();
@@ -260,6 +262,20 @@ impl Net {
         let IpAddr::V4(advertised) = advertised else { return None };
         let local = self.host.dataplane.local_address.of(advertised, &[]);
         crate::probe::underlay(&self.host.namespace, local).ok().flatten().map(|(_, mtu)| mtu)
+    }
+
+    /// Addresses at which this host can publish a port. Blocks. Those of the interfaces that come and go with
+    /// containers are left out.
+    pub fn host_addresses(&self) -> BTreeSet<IpAddr> {
+        let links = self.host.namespace.links();
+        let is_transient =
+            |name: &str| ["br-", "ing-", "veth", "docker_gwbridge"].iter().any(|own| name.starts_with(own));
+        let listed = links.list().into_iter().flatten();
+        let lasting: BTreeSet<u32> = listed.filter(|link| !is_transient(&link.name)).map(|link| link.index).collect();
+        let four = links.addresses().into_iter().flatten().map(|(link, own)| (link, IpAddr::V4(own.addr())));
+        let six = links.addresses6().into_iter().flatten().filter(|(_, own)| !own.addr().is_unicast_link_local());
+        let all = four.chain(six.map(|(link, own)| (link, IpAddr::V6(own.addr()))));
+        all.filter(|(link, address)| lasting.contains(link) && !address.is_loopback()).map(|(_, own)| own).collect()
     }
 
     /// Names of kernel features that this host lacks. Those without a fallback are looked for again each time, as an

@@ -235,6 +235,21 @@ fn ipv6_datagrams_are_relayed_and_answered_from_the_address_they_were_sent_to() 
             assert_eq!(ask().unwrap(), "21 10.0.1.240");
         }
         assert_eq!(udp(&host.outside, HOST, 8053).as_deref(), Some("21 203.0.113.2"), "by IPv4 the kernel does it");
+
+        let _streams = Server::tcp(&tasks[0].1, 53);
+        for loopback_only in [true, false, true] {
+            let mut plan = plan(&[21]);
+            let ports = &mut plan.ingress.as_mut().unwrap().ports;
+            let port = MeshPort { loopback_only, ..ports[&(Protocol::Udp, 8053)].clone() };
+            ports.extend([Protocol::Tcp, Protocol::Udp].map(|protocol| ((protocol, 8053), port.clone())));
+            assert_eq!(net.apply(&Arc::new(plan)).await.failures, Vec::<String>::new());
+            let public = six("2001:db8::1");
+            for (client, address) in [(&host.namespace, six("::1")), (&host.namespace, public), (&host.outside, public)]
+            {
+                let answers = [tcp(client, address, 8053).is_some(), ask_udp(client, address, 8053).is_ok()];
+                assert_eq!(answers, [!loopback_only || address.is_loopback(); 2], "{address}, {loopback_only}");
+            }
+        }
         net.close().await;
     });
 }

@@ -427,6 +427,37 @@ fn a_container_waits_for_the_plan_that_knows_its_address() {
 }
 
 #[test]
+fn a_task_with_its_predecessors_address_waits_for_the_plan_that_knows_its_name() {
+    Host::run("successor", async |host| {
+        let net = host.net().await;
+        let id: skep_model::NetworkId = "w1miys4j65ljo4zuasmvsww89".parse().unwrap();
+        let address = Ipv4Addr::new(10, 0, 1, 3);
+        let with = |task: &str| {
+            let front = OverlayPlan {
+                name: "front".to_owned(),
+                vni: 4097,
+                subnet: Some("10.0.1.0/24".parse().unwrap()),
+                mtu: 1450,
+                local: [address].into(),
+                zone: Zone { addresses: [(address, vec![task.to_owned()])].into(), ..Zone::default() },
+                ..OverlayPlan::default()
+            };
+            let overlays = [(id.clone(), front)].into();
+            Arc::new(HostPlan { vtep: Some(HOST), vxlan_port: 4789, overlays, ..HostPlan::default() })
+        };
+        net.apply(&with("dns.1.old")).await;
+        let mut task = request(1, "dns.1.new", &[id.as_str()]);
+        task.is_task = true;
+        task.endpoints[0].address = Some(address);
+        let mut setup = std::pin::pin!(net.setup_sandbox(&task));
+        let early = tokio::time::timeout(std::time::Duration::from_millis(500), &mut setup).await;
+        assert!(early.is_err(), "it joined an overlay that the next plan may remove");
+        net.apply(&with("dns.1.new")).await;
+        assert_eq!(setup.await.unwrap().endpoints[0].ipv4(), Some(address));
+    });
+}
+
+#[test]
 fn tasks_on_overlays_have_names_and_a_way_out() {
     Host::run("overlay", async |host| {
         let net = host.net().await;

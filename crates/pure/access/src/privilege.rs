@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
 use skep_model::container::Ulimit;
@@ -21,6 +22,7 @@ use skep_model::{ConfigId, Labels, STACK_LABEL, SecretId};
 use skep_routes::selection;
 use skep_store::View;
 
+use crate::host_access::{self, HostAccess};
 use crate::images::stack_of;
 
 /// Every task takes memory on all managers.
@@ -43,6 +45,7 @@ pub(crate) enum Privilege<'a> {
     Network {
         name: &'a str,
         aliases: &'a [String],
+        address: Option<Ipv4Addr>,
         hostname: &'a str,
         template_input: Option<&'a Labels>,
     },
@@ -57,6 +60,7 @@ pub(crate) enum Privilege<'a> {
         published: u16,
         protocol: Protocol,
         mode: PublishMode,
+        host_ip: Option<IpAddr>,
         count: usize,
     },
     /// Routes count only as a whole: a part could lack the middleware that guards the rest.
@@ -92,6 +96,7 @@ pub(crate) enum ContainerPrivilege<'a> {
     OomScore(i64),
     Ulimit(&'a Ulimit),
     SecurityOptions(&'a Privileges),
+    Host(HostAccess<'a>),
     OwnerLabel {
         key: &'a str,
         value: &'a str,
@@ -127,8 +132,24 @@ impl fmt::Display for ContainerPrivilege<'_> {
             Self::OomScore(_) => f.write_str("a negative OOM score"),
             Self::Ulimit(limit) => write!(f, "the ulimit {}", limit.name),
             Self::SecurityOptions(_) => f.write_str("these security options"),
+            Self::Host(access) => access.fmt(f),
             Self::OwnerLabel { key, value } => write!(f, "the container label {key}={value}"),
         }
+    }
+}
+
+/// The hosts that routes call, each with the stack of the route.
+struct CalledHosts(BTreeSet<(Option<String>, String)>);
+
+impl CalledHosts {
+    fn of(view: &View) -> Self {
+        let services = view.services().map(|service| (service.spec.labels.get(STACK_LABEL), &service.spec.labels));
+        let settings = view.get::<ProxySettings>(ONLY).map(|settings| (None, &settings.spec.0));
+        let mut calls = BTreeSet::new();
+        for (stack, labels) in services.chain(settings) {
+            calls.extend(selection::called_hosts(labels).map(|host| (stack.cloned(), host)));
+        }
+        Self(calls)
     }
 }
 
@@ -162,13 +183,13 @@ impl<'a> Boundary<'a> {
     }
 
     fn container_privileges(self, spec: &'a ServiceSpec) -> Vec<ContainerPrivilege<'a>> {
-        // Every field is named, so that a new one needs a decision.
+        // Every field is named, so that a new one needs a decision. Only a deploy sets `shipped`, from its own files.
         #[rustfmt::skip]
         let ContainerSpec {
-            mounts, secrets, configs, sysctls, capability_add, oom_score_adj, privileges, ulimits, labels,
+            mounts, secrets, configs, sysctls, capability_add, oom_score_adj, privileges, ulimits, labels, extras,
             image: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, tty: _,
             open_stdin: _, read_only: _, init: _, stop_signal: _, stop_grace_period: _, healthcheck: _, hosts: _,
-            dns: _, isolation: _, capability_drop: _, pull_auth: _,
+            dns: _, isolation: _, capability_drop: _, pull_auth: _, shipped: _,
         } = &spec.task.container;
         let mut found = Vec::new();
         for mount in mounts.iter().filter(|mount| !self.contains_mount(mount)) {
@@ -190,6 +211,7 @@ impl<'a> Boundary<'a> {
         found.extend((*oom_score_adj < 0).then_some(ContainerPrivilege::OomScore(*oom_score_adj)));
         found.extend(ulimits.iter().filter(|limit| raises_priority(limit)).map(ContainerPrivilege::Ulimit));
         found.extend(privileges.iter().filter(|options| !is_default(options)).map(ContainerPrivilege::SecurityOptions));
+        found.extend(extras.iter().flat_map(|extras| host_access::of(extras)).map(ContainerPrivilege::Host));
         found.extend(self.foreign_owners(labels).map(|(key, value)| ContainerPrivilege::OwnerLabel { key, value }));
         found
     }
@@ -204,7 +226,8 @@ impl<'a> Boundary<'a> {
             let network = self.view.find_network(&attachment.target).ok().filter(|_| !is_of_host);
             let name = network.map_or(&attachment.target, |network| &network.spec.name);
             if !network.is_some_and(|network| self.contains(&network.spec.labels)) {
-                found.push(Privilege::Network { name, aliases: &attachment.aliases, hostname, template_input });
+                let (aliases, address) = (&attachment.aliases, attachment.address);
+                found.push(Privilege::Network { name, aliases, address, hostname, template_input });
             }
             if !attachment.driver_options.is_empty() {
                 found.push(Privilege::NetworkOptions { name, options: &attachment.driver_options });
@@ -217,9 +240,10 @@ impl<'a> Boundary<'a> {
 
     /// The proxy of release 0.1.0 finds the servers of other stacks' routes by their aliases, on any network.
     fn hosts_called_by_others(self) -> BTreeSet<String> {
-        let services = self.view.services().map(|service| &service.spec.labels).filter(|labels| !self.contains(labels));
-        let settings = self.view.get::<ProxySettings>(ONLY).map(|settings| &settings.spec.0);
-        services.chain(settings).flat_map(selection::called_hosts).collect()
+        let calls = self.view.derived(CalledHosts::of);
+        let foreign =
+            calls.0.iter().filter(|(stack, _)| stack.as_ref().is_none_or(|stack| !self.stacks.contains(stack)));
+        foreign.map(|(_, host)| host.clone()).collect()
     }
 
     /// Whether an object with these labels belongs to one of the stacks.
@@ -267,6 +291,7 @@ fn port_privileges(spec: &ServiceSpec) -> impl Iterator<Item = Privilege<'_>> {
         published: port.published_port,
         protocol: port.protocol,
         mode: port.mode,
+        host_ip: port.host_ip,
         count: counts[&port.published_port],
     })
 }

@@ -273,7 +273,13 @@ fn ingress(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Option
             let backend = |address| Backend { address, port: port.target_port };
             let ring = ring_of(backends(), record, (self_node, id), backend);
             let traffic = &record.traffic;
-            let published = MeshPort { ring, masquerade: traffic.masquerade, proxy_protocol: traffic.proxy_protocol };
+            let published = MeshPort {
+                ring,
+                masquerade: traffic.masquerade,
+                proxy_protocol: traffic.proxy_protocol,
+                // Only a loopback address is valid in ingress mode, and no other may open the port to all.
+                loopback_only: port.host_ip.is_some(),
+            };
             ports.insert((port.protocol, port.published_port), published);
         }
     }

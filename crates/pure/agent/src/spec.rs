@@ -1,5 +1,7 @@
 //! Converts a task's spec to a container of the engine, with Docker's names and labels. Pure.
 
+mod extras;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -44,6 +46,8 @@ pub struct FileMount {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ContainerPlan {
     pub name: String,
+    /// A second name for requests to this host; empty for none.
+    pub alias: String,
     pub config: ContainerConfig,
     pub host_config: HostConfig,
     /// The task's overlays, each with its address, and then the bridge that connects it to the outside.
@@ -79,7 +83,11 @@ pub fn container(
     publish(task, &mut config, &mut host_config);
     let endpoints = endpoints(task, networks, &mut host_config)?;
     let files = files(task, &context.with(Payload { secrets, configs }))?;
-    Ok(ContainerPlan { name: task.name(), config, host_config, endpoints, files })
+    let mut plan = ContainerPlan { name: task.name(), alias: String::new(), config, host_config, endpoints, files };
+    if let Some(asked) = &task.spec.container.extras {
+        extras::apply(task, asked, &mut plan)?;
+    }
+    Ok(plan)
 }
 
 fn config(task: &Task, node: &NodeFacts, context: &Context<'_>) -> Result<ContainerConfig, String> {
@@ -314,7 +322,8 @@ fn publish(task: &Task, config: &mut ContainerConfig, host: &mut HostConfig) {
         config.exposed_ports.insert(key.clone(), Empty {});
         if port.mode == PublishMode::Host {
             let host_port = if port.published_port == 0 { String::new() } else { port.published_port.to_string() };
-            let binding = PortBinding { host_ip: String::new(), host_port };
+            let host_ip = port.host_ip.map(|address| address.to_string()).unwrap_or_default();
+            let binding = PortBinding { host_ip, host_port };
             host.port_bindings.entry(key).or_default().get_or_insert_default().push(binding);
         }
     }
@@ -339,6 +348,7 @@ fn endpoints(
             // The plan of the data plane has the addresses that lead to the service, because its tasks may be on other
             // hosts.
             driver_options: asked.driver_options.clone(),
+            address: asked.address,
             made_from: Some(Box::new(spec.on_host())),
             ..EndpointRequest::default()
         });
@@ -440,5 +450,7 @@ fn file_mount(folder: &str, target: &FileTarget, name: &str, data: SecretBytes) 
 #[cfg(test)]
 pub(crate) mod tests;
 
+#[cfg(test)]
+mod extras_tests;
 #[cfg(test)]
 mod template_tests;

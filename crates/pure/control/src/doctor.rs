@@ -129,7 +129,7 @@ fn published(view: &View) -> Option<u16> {
             && view.tasks_of_service(&service.id).any(|task| task.status.state == TaskState::Running)
     };
     let endpoints = view.services().filter(answers).filter_map(|service| service.endpoint.as_ref());
-    let ports = endpoints.flat_map(|endpoint| &endpoint.ports);
+    let ports = endpoints.flat_map(|endpoint| &endpoint.ports).filter(|port| !port.is_on_loopback());
     let everywhere = ports.filter(|port| port.protocol == Protocol::Tcp && port.mode == PublishMode::Ingress);
     everywhere.map(|port| port.published_port).min()
 }

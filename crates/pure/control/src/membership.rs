@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use skep_model::backup::BackupRun;
 use skep_model::cluster::Cluster;
+use skep_model::inventory::Inventory;
 use skep_model::network::{INGRESS_NETWORK_NAME, Network, NetworkSpec};
 use skep_model::node::{Availability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};
 use skep_model::{Labels, Meta, NetworkId, NodeId, Timestamp};
@@ -64,9 +65,13 @@ pub fn ready(
 ) -> Vec<Change> {
     let Some(node) = view.node(node_id) else { return Vec::new() };
     let mut changes = Vec::new();
+    let mut description = Box::new(description.clone());
+    if !view.is_migrated() {
+        // An older manager would drop it.
+        description.inventory = Inventory::default();
+    }
     if node.description != *description {
-        changes
-            .push(Change::SetNodeDescription { node_id: node_id.clone(), description: Box::new(description.clone()) });
+        changes.push(Change::SetNodeDescription { node_id: node_id.clone(), description });
     }
     if node.status.state != NodeState::Ready || node.status.address != address {
         let status = NodeStatus { state: NodeState::Ready, message: String::new(), address, since: now };

@@ -38,6 +38,7 @@ pub mod stack;
 mod stop_after;
 pub mod storage;
 pub mod task;
+mod task_extras;
 pub mod task_error;
 pub mod template;
 pub mod traffic;

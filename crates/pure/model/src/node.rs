@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::generic::GenericResource;
+use crate::inventory::Inventory;
 use crate::{Labels, Meta, NetworkId, NodeId, Timestamp};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -76,6 +77,9 @@ pub struct NodeDescription {
     pub tls_certificate: String,
     /// MTU of the interface that has the node's address.
     pub link_mtu: Option<u32>,
+    /// Empty until the swarm has state format 2.
+    #[serde(skip_serializing_if = "Inventory::is_empty")]
+    pub inventory: Inventory,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

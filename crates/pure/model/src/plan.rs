@@ -86,6 +86,8 @@ pub struct MeshPort {
     pub masquerade: bool,
     /// TCP connections begin with a PROXY protocol header, version 2.
     pub proxy_protocol: bool,
+    /// Only this host's own processes can connect, at 127.0.0.0/8 and ::1.
+    pub loopback_only: bool,
 }
 
 /// Backends for new connections to one address, in balancing order: in turn or, with `by_client`, selected by a hash of

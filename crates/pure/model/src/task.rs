@@ -246,7 +246,7 @@ pub struct ContainerSpec {
     pub pull_auth: Option<crate::secret::SecretBytes>,
     /// Settings of Compose files that Docker's services lack.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub extras: Option<Box<crate::extras::Extras>>,
+    pub extras: Option<Box<crate::task_extras::Extras>>,
     /// Files and folders that came with the stack.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shipped: Vec<crate::shipped::Shipped>,

@@ -177,14 +177,18 @@ fn health(config: &HealthConfig) -> Result<(), Invalid> {
 }
 
 fn endpoint(spec: &EndpointSpec) -> Result<(), Invalid> {
-    let mut published = std::collections::BTreeSet::new();
+    let mut published = std::collections::BTreeMap::<_, Vec<_>>::new();
     for port in &spec.ports {
         if port.target_port == 0 {
             return invalid("EndpointSpec: invalid target port 0");
         }
-        if port.published_port != 0 && !published.insert((port.published_port, port.protocol)) {
+        let address = port.bound_address();
+        let others = published.entry((port.published_port, port.protocol)).or_default();
+        let overlaps = |other: &Option<_>| address.is_none() || other.is_none() || *other == address;
+        if port.published_port != 0 && others.iter().any(overlaps) {
             return invalid("EndpointSpec: duplicate published ports provided");
         }
+        others.push(address);
     }
     Ok(())
 }
@@ -210,6 +214,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     }
     update_deadline(&spec.labels)?;
     task(&spec.task)?;
+    crate::extras::check::service(spec)?;
     let negative = |count: u64| i64::try_from(count).is_err();
     match spec.mode {
         Mode::Replicated { replicas } if negative(replicas) => {

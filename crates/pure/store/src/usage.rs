@@ -1,14 +1,18 @@
 //! Users of networks, secrets, configs and published ports: why an object cannot be removed or a port not be published.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use skep_model::error::RpcCode;
 use skep_model::network::HOST_NETWORKS;
+use skep_model::node::NodeState;
 use skep_model::secret::Blob;
 use skep_model::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
-use skep_model::task::{ContainerSpec, TaskState};
+use skep_model::task::{ContainerSpec, Task, TaskState};
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId};
 
+use crate::address::AddressOwner;
 use crate::blobs::BlobId;
 use crate::refused::Refused;
 use crate::view::View;
@@ -69,9 +73,19 @@ impl View {
     }
 
     fn blobs_exist<Id: BlobId>(&self, container: &ContainerSpec) -> Result<(), Refused> {
-        let is_lost = |id: &Id, name: &str| Id::table(self).get(id).is_none_or(|blob| blob.name != name);
+        let is_lost = |id: &Id, name: &str| Id::table(self).get(id).is_none_or(|blob| !blob.answers_to(name));
         let lost = Id::used_by(container).filter(|(id, name)| is_lost(id, name));
         not_found(Id::KIND, lost.map(|(_, name)| name).collect())
+    }
+
+    /// The task that holds this fixed address, if it is meant to stop and no node will report that it has. Another task
+    /// may take the address from it.
+    pub fn abandoned_by(&self, network: &NetworkId, address: Ipv4Addr) -> Option<&Arc<Task>> {
+        let AddressOwner::Task(id) = self.addresses(network)?.owner(address)? else { return None };
+        let task = self.task(id).filter(|task| !task.is_wanted())?;
+        let is_fixed = task.spec.networks.iter().any(|asked| asked.address == Some(address));
+        let node = task.node_id.as_ref().and_then(|id| self.node(id));
+        (is_fixed && node.is_none_or(|node| node.status.state == NodeState::Down)).then_some(task)
     }
 
     /// swarmkit `checkPortConflicts`. An ingress port is open on every host, so it is unique in the swarm. Services may

@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skep_model::container::{DeviceMapping, DeviceRequest};
+use skep_model::inventory::GPUS;
 
 use super::devices::{self, Device};
 use super::mounts::SpecMount;
 use crate::error::{EngineError, Result};
 
-/// Drivers of `--gpus`, with the kind of their devices.
-const GPUS: [(&str, &str); 2] = [("nvidia", "nvidia.com/gpu"), ("amd", "amd.com/gpu")];
 /// Hooks that the runtime runs.
 const HOOKS: [&str; 5] = ["prestart", "createRuntime", "createContainer", "startContainer", "poststart"];
 

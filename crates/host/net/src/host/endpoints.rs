@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use skep_model::network::{GWBRIDGE_NETWORK_NAME, mac_of};
-use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishRequest};
+use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishRequest, SandboxRequest};
 use skep_model::service::Protocol;
 use skep_model::{EndpointId, NetworkId};
 use skep_os::blocking;
@@ -33,16 +33,20 @@ pub(super) enum FoundNetwork {
 
 impl Host {
     /// Finds the network of an endpoint. If the request has an address, waits for a plan with such an overlay.
-    pub(super) async fn locate(&self, request: &EndpointRequest) -> Result<FoundNetwork> {
+    pub(super) async fn locate(&self, sandbox: &SandboxRequest, request: &EndpointRequest) -> Result<FoundNetwork> {
         let found = self.state().networks.find(&request.network).cloned();
         let missing = match found {
             Ok(stored) => return Ok(FoundNetwork::Local(Box::new(stored))),
             Err(error) => error,
         };
+        let expects = |info: &OverlayInfo, address: Ipv4Addr| {
+            let names = info.names.get(&address).filter(|_| sandbox.is_task);
+            info.local.contains(&address) && names.is_none_or(|names| names.contains(&sandbox.container_name))
+        };
         let in_plan = |overlays: &BTreeMap<NetworkId, OverlayInfo>| {
             overlays
                 .iter()
-                .filter(|(_, info)| request.address.is_none_or(|address| info.local.contains(&address)))
+                .filter(|(_, info)| request.address.is_none_or(|address| expects(info, address)))
                 .find(|(id, info)| id.as_str() == request.network || info.name == request.network)
                 .map(|(id, info)| (id.clone(), info.clone()))
         };
@@ -81,7 +85,7 @@ impl Host {
             let host = Arc::clone(self);
             blocking(move || host.ensure_gwbridge()).await?;
         }
-        match self.locate(request).await? {
+        match self.locate(&record.request, request).await? {
             FoundNetwork::Local(stored) => {
                 let endpoint = self.reserve(record, &stored, request, false)?;
                 drop(lock);

@@ -47,6 +47,9 @@ pub(crate) struct OverlayInfo {
     /// Addresses that may be connected on this host. Without this list, a container that starts just after the
     /// network's last one has ended would join an overlay that the next plan removes.
     pub(crate) local: BTreeSet<Ipv4Addr>,
+    /// Names of the containers at these addresses, where the plan has names. A fixed address passes from one task to
+    /// the next, so the address alone does not show that the plan knows the new task.
+    pub(crate) names: BTreeMap<Ipv4Addr, Vec<String>>,
 }
 
 pub(crate) struct Host {

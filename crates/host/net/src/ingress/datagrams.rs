@@ -29,6 +29,7 @@ pub(super) struct Relays {
 #[derive(Debug)]
 struct Relay {
     ring: watch::Sender<Ring<Backend>>,
+    loopback_only: bool,
     /// The socket that also reserves the port.
     socket: Arc<UdpSocket>,
     leg: Arc<str>,
@@ -55,17 +56,18 @@ impl Relays {
         reserved: impl Fn(u16) -> Option<&'h OwnedFd>,
     ) -> (usize, Vec<String>) {
         let reached = |backend: &Backend| Backend { address: (self.address_for)(backend.address), ..*backend };
-        let wanted = wanted.map(|(port, plan)| (port, &plan.ring)).filter(|(_, ring)| !ring.backends.is_empty());
-        let wanted = wanted.map(|(port, ring)| {
-            let backends = ring.backends.iter().map(reached).collect();
-            (port, Ring { backends, by_client: ring.by_client })
+        let wanted = wanted.filter(|(_, plan)| !plan.ring.backends.is_empty()).map(|(port, plan)| {
+            let backends = plan.ring.backends.iter().map(reached).collect();
+            (port, (Ring { backends, by_client: plan.ring.by_client }, plan.loopback_only))
         });
-        let wanted: BTreeMap<u16, Ring<Backend>> = wanted.collect();
+        let wanted: BTreeMap<u16, (Ring<Backend>, bool)> = wanted.collect();
         let before = self.ports.len();
-        self.ports.retain(|port, _| wanted.contains_key(port));
+        self.ports.retain(|port, relay| {
+            wanted.get(port).is_some_and(|(_, loopback_only)| *loopback_only == relay.loopback_only)
+        });
         let mut changes = before - self.ports.len();
         let mut failures = Vec::new();
-        for (port, ring) in wanted {
+        for (port, (ring, loopback_only)) in wanted {
             if let Some(relay) = self.ports.get(&port) {
                 relay.ring.send_if_modified(|now| {
                     let modified = *now != ring;
@@ -76,7 +78,7 @@ impl Relays {
             }
             // A host without IPv6 has no such socket. Ports that could not be reserved have been reported already.
             let Some(socket) = reserved(port) else { continue };
-            match self.begin(socket.as_fd(), ring) {
+            match self.begin(socket.as_fd(), ring, loopback_only) {
                 Ok(relay) => {
                     self.ports.insert(port, relay);
                     changes += 1;
@@ -89,11 +91,11 @@ impl Relays {
         (changes, failures)
     }
 
-    fn begin(&self, socket: BorrowedFd<'_>, ring: Ring<Backend>) -> io::Result<Relay> {
-        reserve::accept(&socket)?;
+    fn begin(&self, socket: BorrowedFd<'_>, ring: Ring<Backend>, loopback_only: bool) -> io::Result<Relay> {
+        reserve::accept(&socket, loopback_only)?;
         let socket = Arc::new(datagrams::prepare(socket.try_clone_to_owned()?)?);
         let (ring, rings) = watch::channel(ring);
         let task = tokio::spawn(datagrams::relay(Arc::clone(&socket), rings, Arc::clone(&self.permits)));
-        Ok(Relay { ring, socket, leg: Arc::clone(&self.leg), _task: AbortOnDropHandle::new(task) })
+        Ok(Relay { ring, loopback_only, socket, leg: Arc::clone(&self.leg), _task: AbortOnDropHandle::new(task) })
     }
 }

@@ -30,6 +30,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::reserve;
 use crate::balance::order;
 use crate::sorted::differences;
 
@@ -102,6 +103,12 @@ impl Relays {
         let mut changes = 0;
         let mut failures = Vec::new();
         for (port, plan) in differences {
+            // A listener's interfaces are chosen before it listens.
+            let is_moved =
+                |relay: &Relay| plan.as_ref().is_some_and(|plan| plan.loopback_only != relay.plan.loopback_only);
+            if self.ports.get(&port).is_some_and(is_moved) {
+                self.ports.remove(&port);
+            }
             match (plan, self.ports.get_mut(&port)) {
                 (None, _) => {
                     self.ports.remove(&port);
@@ -128,6 +135,7 @@ impl Relays {
     }
 
     fn listen(&self, socket: impl AsFd, plan: MeshPort) -> io::Result<Relay> {
+        reserve::accept(&socket, plan.loopback_only)?;
         // A restarted daemon can then bind the port while connections of this run are still open. Set only while the
         // socket listens, since two sockets that do not could share the port.
         sockopt::set_socket_reuseaddr(&socket, true)?;

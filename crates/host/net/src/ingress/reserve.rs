@@ -82,17 +82,17 @@ fn failure_text((protocol, port): &Port, reason: &str) -> String {
     format!("published port {port}/{protocol} could not be reserved on this host: {reason}")
 }
 
-/// Makes the kernel refuse datagrams to a bound IPv6 socket, at once and as if there were none, while the socket keeps
-/// the port. It is bound to the mesh's leg, which has no IPv6.
+/// Makes the kernel refuse datagrams to a bound socket, at once and as if there were none, while the socket keeps the
+/// port. It is bound to the mesh's leg, which has no IPv6 and takes no new connections.
 pub(super) fn refuse(socket: &impl AsFd, leg: &str) {
     if let Err(error) = setsockopt(socket, BindToDevice, &leg.into()) {
-        tracing::debug!(%error, "cannot refuse IPv6 datagrams to ports without a task; they are lost");
+        tracing::debug!(%error, "cannot refuse datagrams that reach no task; they are lost");
     }
 }
 
-/// Undoes [`refuse`].
-pub(super) fn accept(socket: &impl AsFd) -> io::Result<()> {
-    Ok(setsockopt(socket, BindToDevice, &OsString::new())?)
+/// Lets a socket receive from all interfaces, or only at loopback addresses. Undoes [`refuse`].
+pub(super) fn accept(socket: &impl AsFd, loopback_only: bool) -> io::Result<()> {
+    Ok(setsockopt(socket, BindToDevice, &OsString::from(if loopback_only { "lo" } else { "" }))?)
 }
 
 /// Binds without listening, for both IP versions if the host has them. SCTP ports are not reserved.
@@ -113,6 +113,8 @@ fn bind_port((protocol, port): Port, leg: &str) -> io::Result<Option<ReservedPor
         // Two sockets, since one for both IP versions could not refuse the datagrams of only one.
         Protocol::Udp => {
             let _four = Some(bind_datagrams(four)?);
+            // Nobody reads it, so a datagram that no rule translates must be refused.
+            _four.iter().for_each(|socket| refuse(socket, leg));
             let relayed = there(bind_datagrams(six))?;
             relayed.iter().for_each(|socket| refuse(socket, leg));
             Ok(Some(ReservedPort { relayed, _four }))

@@ -4,8 +4,9 @@
 //! map ports-tcp { 8080 : jump tcp-8080 }
 //! chain tcp-8080 { … }     # see `balance::rings`
 //! chain ports { meta l4proto tcp th dport vmap @ports-tcp; … and once more }
-//! chain prerouting { type nat hook prerouting priority -100; fib daddr type local jump ports }
-//! chain output     { … the same, for this host's own clients }
+//! chain prerouting { type nat hook prerouting priority -100;
+//!     meta l4proto tcp th dport @loopback-tcp accept; fib daddr type local jump ports }
+//! chain output { … the same, for this host's own clients; those of 127.0.0.0/8 also reach @loopback-tcp }
 //! chain postrouting { type nat hook postrouting priority 100;
 //!     oifname ing ct status dnat ip saddr @endpoints masquerade                  # an address of the host's network
 //! too
@@ -20,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
+use ipnet::Ipv4Net;
 use skep_model::plan::{Backend, MeshPort};
 use skep_model::service::Protocol;
 
@@ -34,6 +36,7 @@ use crate::nft::{
 const PORTS: &str = "ports";
 /// Endpoints of the ingress network that get connections.
 const ENDPOINTS: &str = "endpoints";
+const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
 const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
 /// Source address that a task sees for connections through the mesh.
@@ -62,6 +65,7 @@ pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
 pub struct MeshRules {
     rings: Rings<Published>,
     masqueraded: BTreeSet<(Protocol, u16)>,
+    loopback_only: BTreeSet<(Protocol, u16)>,
     /// Number of ports that have a backend at the address.
     endpoints: BTreeMap<Ipv4Addr, usize>,
     prepared: Option<(SourceMode, Ipv4Addr)>,
@@ -113,7 +117,7 @@ impl MeshRules {
         table.sets.entry(ENDPOINTS.to_owned()).or_insert_with(|| Set::plain(DataType::IPV4));
         for protocol in PROTOCOLS {
             table.sets.entry(map_name(protocol)).or_insert_with(|| Set::map(DataType::PORT, DataType::VERDICT));
-            for set in [published(protocol), masqueraded(protocol)] {
+            for set in [published(protocol), masqueraded(protocol), loopback(protocol)] {
                 table.sets.entry(set).or_insert_with(|| Set::plain(DataType::PORT));
             }
         }
@@ -123,18 +127,25 @@ impl MeshRules {
                 .destination_port_in(&published(*protocol))
                 .verdict(Verdict::Goto(REJECTED.to_owned()))
         });
+        // A loopback port does not exist at other addresses, where a process of the host may have the same number.
+        let on_loopback = PROTOCOLS
+            .map(|protocol| Rule::new().l4proto(protocol_number(protocol)).destination_port_in(&loopback(protocol)));
+        let pass = |rule: Rule| rule.verdict(Verdict::Accept);
+        let elsewhere = on_loopback.clone().map(|rule| pass(rule.destination_subnet(Compare::NotEqual, LOOPBACK)));
         // A packet that was not sent to a task, and would reach a process of this host, has no backend.
         let hook = Hook::new(ChainType::Filter, HookPoint::Input, 0);
-        table.chain("refuse", Chain::base(hook, refuse.collect()));
+        table.chain("refuse", Chain::base(hook, elsewhere.iter().cloned().chain(refuse).collect()));
         table.chain(REJECTED, rejected());
         let of_protocol = |protocol: &Protocol| {
             Rule::new().l4proto(protocol_number(*protocol)).destination_port_vmap(&map_name(*protocol))
         };
         table.chain(PORTS, Chain::regular([PROTOCOLS, PROTOCOLS].as_flattened().iter().map(of_protocol).collect()));
-        let dispatch = vec![Rule::new().local(FibOf::Destination).verdict(Verdict::Jump(PORTS.to_owned()))];
+        let dispatch = Rule::new().local(FibOf::Destination).verdict(Verdict::Jump(PORTS.to_owned()));
+        let from_outside = on_loopback.map(pass).into_iter().chain([dispatch.clone()]).collect();
+        let from_host = elsewhere.into_iter().chain([dispatch]).collect();
         let nat = |point, priority| Hook::new(ChainType::Nat, point, priority);
-        table.chain("prerouting", Chain::base(nat(HookPoint::Prerouting, -100), dispatch.clone()));
-        table.chain("output", Chain::base(nat(HookPoint::Output, -100), dispatch));
+        table.chain("prerouting", Chain::base(nat(HookPoint::Prerouting, -100), from_outside));
+        table.chain("output", Chain::base(nat(HookPoint::Output, -100), from_host));
         table.chain("postrouting", Chain::base(nat(HookPoint::Postrouting, 100), source_rules(leg, address, mode)));
         // Tasks only answer through the leg. Without this rule, they could connect to the host's 127.0.0.1.
         let guard = vec![Rule::new().input(leg).state_new().verdict(Verdict::Drop)];
@@ -149,6 +160,11 @@ impl MeshRules {
             contain(table, &masqueraded(*protocol), *port, now.contains(&(*protocol, *port)));
         }
         self.masqueraded = now;
+        let now: BTreeSet<_> = wanted.iter().filter(|(_, plan)| plan.loopback_only).map(|(port, _)| *port).collect();
+        for (protocol, port) in self.loopback_only.symmetric_difference(&now) {
+            contain(table, &loopback(*protocol), *port, now.contains(&(*protocol, *port)));
+        }
+        self.loopback_only = now;
         let rings = translated().map(|((protocol, port), plan)| (Published(*protocol, *port), &plan.ring));
         let ring_changes = self.rings.update(table, rings, |Published(_, port)| usize::from(port));
         for Published(protocol, port) in ring_changes.removed {
@@ -190,6 +206,11 @@ fn published(protocol: Protocol) -> String {
 /// Set of ports whose tasks do not see the client's address.
 fn masqueraded(protocol: Protocol) -> String {
     format!("masqueraded-{protocol}")
+}
+
+/// Set of ports that answer only at 127.0.0.0/8.
+fn loopback(protocol: Protocol) -> String {
+    format!("loopback-{protocol}")
 }
 
 /// Adds a port to a set, or removes it.

@@ -291,6 +291,15 @@ impl Rule {
         ])
     }
 
+    /// `ip daddr <subnet>`, or `ip daddr != <subnet>`
+    pub fn destination_subnet(self, compare: Compare, subnet: ipnet::Ipv4Net) -> Self {
+        self.with([
+            daddr(),
+            Expr::Bitwise { from: R, to: R, mask: subnet.netmask().octets().to_vec(), xor: vec![0; 4] },
+            Expr::Cmp { from: R, compare, value: subnet.network().octets().to_vec() },
+        ])
+    }
+
     /// `ip daddr <address>`
     pub fn destination(self, address: Ipv4Addr) -> Self {
         self.equals(daddr(), address.octets().to_vec())

@@ -1,6 +1,7 @@
 //! Settings that only an admin may give to a service.
 
-use skep_model::container::Ulimit;
+use skep_model::container::{DeviceMapping, DeviceRequest, Ulimit};
+use skep_model::extras::Extras;
 use skep_model::service::{EndpointSpec, Mode, PortConfig};
 use skep_model::task::{LogDriver, Placement, Privileges, Seccomp, VolumeOptions};
 use skep_model::volume_owner::CONFINED_LABEL;
@@ -15,6 +16,10 @@ fn ulimit(spec: &mut ServiceSpec, name: &str) {
 
 fn volume<'a>(spec: &'a mut ServiceSpec, name: &str) -> &'a mut VolumeOptions {
     add_mount(spec, name).volume.insert(VolumeOptions::default())
+}
+
+fn extras(spec: &mut ServiceSpec) -> &mut Extras {
+    spec.task.container.extras.get_or_insert_default()
 }
 
 fn constrain(spec: &mut ServiceSpec) {
@@ -40,6 +45,26 @@ fn an_operator_keeps_the_privileges_of_a_service_and_adds_none() {
         (|spec| spec.task.container.capability_add.push("CAP_SYS_ADMIN".into()), "the capability CAP_SYS_ADMIN"),
         (|spec| spec.task.container.image = "skep.internal/bank/web:1".into(), "the image skep.internal/bank/web"),
         (|spec| spec.task.container.oom_score_adj = -1, "a negative OOM score"),
+        (|spec| extras(spec).privileged = true, "privileged: true"),
+        (|spec| extras(spec).unmasked_paths = true, "systempaths=unconfined"),
+        (|spec| extras(spec).pid_mode = "host".into(), "pid: host"),
+        (|spec| extras(spec).ipc_mode = "host".into(), "ipc: host"),
+        (|spec| extras(spec).uts_mode = "host".into(), "uts: host"),
+        (|spec| extras(spec).userns_mode = "host".into(), "userns_mode: host"),
+        (|spec| extras(spec).cgroupns_mode = "host".into(), "cgroup: host"),
+        (|spec| extras(spec).cgroup_parent = "/".into(), "cgroup_parent: /"),
+        (|spec| extras(spec).oom_kill_disable = true, "oom_kill_disable"),
+        (|spec| extras(spec).cpu_shares = 1025, "cpu_shares: 1025"),
+        (|spec| extras(spec).blkio_weight = 1000, "blkio_config.weight"),
+        (|spec| extras(spec).mac_address = "02:00:00:00:00:01".into(), "mac_address"),
+        (|spec| extras(spec).device_cgroup_rules.push("b 8:* rwm".into()), "device_cgroup_rules: b 8:* rwm"),
+        (|spec| extras(spec).device_requests.push(DeviceRequest::default()), "these GPUs"),
+        (
+            |spec| extras(spec).devices.push(DeviceMapping { path_on_host: "/dev/sda".into(), ..Default::default() }),
+            "the device /dev/sda",
+        ),
+        (|spec| _ = extras(spec).tmpfs.insert("/run".into(), "size=1m,dev".into()), "tmpfs: /run"),
+        (|spec| extras(spec).annotations = of_stack("hook"), "these annotations"),
         (|spec| ulimit(spec, "RTPRIO"), "the ulimit"),
         (|spec| ulimit(spec, "nice"), "the ulimit nice"),
         (|spec| spec.task.container.labels = of_stack("bank"), "the container label"),
@@ -87,6 +112,8 @@ fn an_ordinary_stack_needs_no_admin() {
     let spec = web("shop", |spec| {
         ulimit(spec, "nofile");
         ulimit(spec, "memlock");
+        let tmpfs = [("/run".into(), "size=1m,mode=1777".into()), ("/tmp".into(), String::new())].into();
+        *extras(spec) = Extras { tmpfs, shm_size: 1 << 30, container_name: "web".into(), ..Extras::default() };
         volume(spec, "shop_data").labels = of_stack("shop");
         attach(spec, "shop_net").aliases.push("web".into());
         spec.task.container.labels = of_stack("shop");

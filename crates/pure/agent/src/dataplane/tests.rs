@@ -169,6 +169,15 @@ fn port_at(node: &str, ask: impl Fn(&mut Traffic)) -> MeshPort {
 }
 
 #[test]
+fn a_port_with_an_address_is_only_on_the_loopback() {
+    assert!(!port_at("n1", |_| ()).loopback_only);
+    let mut set = set();
+    set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap().ports[0].host_ip = Some([127, 0, 0, 1].into());
+    let ingress = plan(&set, &"n1".parse().unwrap(), 4789).ingress.unwrap();
+    assert!(ingress.ports[&(Protocol::Tcp, 8080)].loopback_only);
+}
+
+#[test]
 fn labels_choose_backends_and_what_they_see_of_the_client() {
     assert!(port_at("n1", |traffic| traffic.masquerade = true).masquerade);
     let takes = |port: &MeshPort| port.ring.backends.iter().map(|b| b.address.to_string()).collect::<Vec<_>>();

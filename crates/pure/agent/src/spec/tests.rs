@@ -92,6 +92,7 @@ fn node_local_networks_follow_their_spec_and_have_outside_access() {
             target: (*target).to_owned(),
             aliases: Vec::new(),
             driver_options: BTreeMap::new(),
+            address: None,
         };
         Arc::make_mut(&mut task.spec).networks = targets.iter().map(asked).collect();
         if overlay {

@@ -14,11 +14,11 @@ use super::policy::{
     LogDriver, Placement, PlacementPreference, Platform, ResourceLimit, ResourceRequirements, RestartPolicy,
     SpreadOver, UpdateConfig,
 };
-use super::privileges;
 use super::{
     EmptyObject, Endpoint, EndpointSpec, JobStatus, NetworkAttachmentConfig, PortConfig, Replicated, ReplicatedJob,
     Service, ServiceMode, ServiceSpec, TaskSpec, UpdateStatus, VirtualIp,
 };
+use super::{additions, privileges};
 use crate::ObjectVersion;
 use crate::time::nanos;
 
@@ -38,6 +38,7 @@ impl From<&model::Service> for Service {
                 job_iteration: crate::JobIteration { index: job.iteration },
                 last_execution: job.last_execution.into(),
             }),
+            skep: additions::shown(service),
         }
     }
 }

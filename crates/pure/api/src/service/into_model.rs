@@ -83,6 +83,7 @@ fn network(config: NetworkAttachmentConfig) -> model::NetworkAttachmentConfig {
         target: config.target,
         aliases: config.aliases,
         driver_options: config.driver_opts,
+        address: None,
     }
 }
 
@@ -131,6 +132,8 @@ fn container(spec: ContainerSpec) -> Result<task_model::ContainerSpec> {
         oom_score_adj: spec.oom_score_adj,
         privileges: spec.privileges.map(privileges::read).transpose()?,
         pull_auth: None,
+        extras: None,
+        shipped: Vec::new(),
     })
 }
 
@@ -319,5 +322,6 @@ fn port(port: PortConfig) -> Result<model::PortConfig> {
             "host" => PublishMode::Host,
             other => return ConvertError::invalid(format!("invalid PublishMode: {other:?}")),
         },
+        host_ip: None,
     })
 }

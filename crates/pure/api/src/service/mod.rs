@@ -4,6 +4,7 @@
 //! survive). The stock CLI compares, and `docker stack deploy` restarts the tasks of a service whose spec reads
 //! differently.
 
+mod additions;
 mod container;
 mod defaults;
 mod from_model;
@@ -161,6 +162,9 @@ pub struct Service {
     pub service_status: Option<ServiceStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
+    /// Settings of the service's Compose file that Docker's spec lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skep: Option<Value>,
 }
 
 /// Iteration of a job, and when it began.

@@ -6,6 +6,8 @@ use ipnet::Ipv4Net;
 use skep_model::network::Network;
 use skep_store::View;
 
+use super::fixed;
+
 /// Error of a task or service without an address (swarmkit's text).
 pub(super) const EXHAUSTED: &str = "could not find an available IP";
 
@@ -17,9 +19,10 @@ pub(super) fn next(view: &View, network: &Network) -> Option<Ipv4Addr> {
     let addresses = view.addresses(&network.id);
     let cursor = addresses.and_then(|a| a.cursor()).map_or(first - 1, u32::from);
     let start = if (first..last).contains(&cursor) { cursor + 1 } else { first };
+    let reserved = fixed::reserved(view, network);
     let free = |bits: &u32| {
         let address = Ipv4Addr::from(*bits);
-        network.gives(address) && addresses.is_none_or(|a| a.owner(address).is_none())
+        network.gives(address) && !reserved.contains(&address) && addresses.is_none_or(|a| a.owner(address).is_none())
     };
     (start..=last).chain(first..start).find(free).map(Ipv4Addr::from)
 }

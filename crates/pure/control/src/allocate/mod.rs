@@ -5,6 +5,7 @@
 
 mod address;
 mod container;
+mod fixed;
 mod network;
 mod port;
 mod service;

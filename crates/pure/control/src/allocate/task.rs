@@ -9,7 +9,7 @@ use skep_model::service::Service;
 use skep_model::task::{NetworkAttachment, Task, TaskState};
 use skep_store::{Change, View};
 
-use super::service;
+use super::{fixed, service};
 use crate::plan::Plan;
 
 /// Message of a task without addresses (swarmkit's text).
@@ -54,10 +54,14 @@ fn attachments(plan: &Plan, task: &Task, networks: &[Arc<Network>]) -> Result<Ve
         let target = |n: &&skep_model::service::NetworkAttachmentConfig| {
             n.target == network.id.as_str() || n.target == network.spec.name
         };
+        let asked = task.spec.networks.iter().find(target);
         out.push(NetworkAttachment {
             network_id: network.id.clone(),
-            address: service::fresh(plan.view(), network)?,
-            aliases: task.spec.networks.iter().find(target).map(|n| n.aliases.clone()).unwrap_or_default(),
+            address: match asked.and_then(|asked| asked.address) {
+                Some(address) => fixed::take(plan.view(), network, address)?,
+                None => service::fresh(plan.view(), network)?,
+            },
+            aliases: asked.map(|asked| asked.aliases.clone()).unwrap_or_default(),
         });
     }
     Ok(out)

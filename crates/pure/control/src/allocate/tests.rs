@@ -133,7 +133,7 @@ fn auxiliary_addresses_are_never_allocated() {
     let web = world.create("web", |s| {
         replicas(s, 3);
         let (target, aliases, driver_options) = ("a".into(), Vec::new(), Default::default());
-        s.networks = vec![NetworkAttachmentConfig { target, aliases, driver_options }];
+        s.networks = vec![NetworkAttachmentConfig { target, aliases, driver_options, address: None }];
     });
     world.settle();
     let network = world.view().find_network("a").unwrap().id.clone();

@@ -105,6 +105,7 @@ mod tests {
                 target: id.to_string(),
                 aliases: Vec::new(),
                 driver_options: BTreeMap::new(),
+                address: None,
             });
         });
         world.settle();

@@ -58,7 +58,9 @@ fn a_closed_published_port_is_reported() {
     let mut world = World::new(2);
     world.create("web", |spec| {
         let port = PortConfig { target_port: 80, published_port: 8080, ..PortConfig::default() };
-        spec.endpoint = Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() });
+        // Other hosts are not meant to reach this one.
+        let private = PortConfig { published_port: 8000, host_ip: Some([127, 0, 0, 1].into()), ..port.clone() };
+        spec.endpoint = Some(EndpointSpec { ports: vec![port, private], ..EndpointSpec::default() });
     });
     world.settle();
     let tried = requests(world.view(), 7).into_iter().flat_map(|(_, request)| request.tcp);

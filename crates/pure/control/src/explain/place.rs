@@ -12,7 +12,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
-use crate::fit::Refusal;
+use crate::fit::{Hardware, Refusal};
 
 /// Advice for a task that failed or waits because of a disk.
 pub(super) const FREE_SPACE: &str =
@@ -31,6 +31,20 @@ impl ServiceContext<'_> {
             };
             out.push(finding(Topic::Placement, says, advice));
         }
+        // A global service gets no task that could wait for such a node.
+        if matches!(self.service.spec.mode, Mode::Global | Mode::GlobalJob) {
+            let hardware = self.hardware();
+            if !self.view.nodes().any(|node| hardware.has_devices(node)) {
+                out.push(finding(Topic::Placement, "No node has its devices.".to_owned(), device_advice(&hardware)));
+            } else if !self.view.nodes().any(|node| hardware.has_addresses(node)) {
+                out.push(finding(Topic::Placement, "No node has its address.".to_owned(), address_advice(&hardware)));
+            }
+        }
+    }
+
+    fn hardware(&self) -> Hardware {
+        let spec = &self.service.spec;
+        Hardware::of(&spec.task, spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))
     }
 
     /// One sentence of advice for each reason that the scheduler gave.
@@ -71,6 +85,12 @@ impl ServiceContext<'_> {
                  `skep.kernel.…` of `docker node inspect` name what a node lacks."
                     .to_owned(),
             );
+        }
+        if Refusal::Device.is_in(error) {
+            advice.push(device_advice(&self.hardware()));
+        }
+        if Refusal::Address.is_in(error) {
+            advice.push(address_advice(&self.hardware()));
         }
         if Refusal::HostPort.is_in(error) {
             let ports =
@@ -148,6 +168,24 @@ impl ServiceContext<'_> {
             ));
         }
     }
+}
+
+fn device_advice(hardware: &Hardware) -> String {
+    let cdi = match hardware.needs_cdi() {
+        true => " A GPU needs a CDI file; for NVIDIA, run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`.",
+        false => "",
+    };
+    format!("Its node must have {}: add that to a node, or remove it from the file.{cdi}", list(&hardware.devices()))
+}
+
+fn address_advice(hardware: &Hardware) -> String {
+    let mut addresses = Vec::from_iter(hardware.addresses.iter().map(ToString::to_string));
+    addresses.sort();
+    addresses.dedup();
+    format!(
+        "Its ports are published on {}: use an address of a node's own interface, or leave the address out.",
+        list(&addresses)
+    )
 }
 
 /// Why a node takes no new tasks.

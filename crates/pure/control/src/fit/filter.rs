@@ -17,6 +17,8 @@ pub(crate) enum Refusal {
     Constraint,
     Platform,
     Kernel,
+    Device,
+    Address,
     HostPort,
     MaxReplicas,
     /// Not in swarmkit. It comes last, so that it means that the node fits in every other way.
@@ -32,6 +34,8 @@ impl Refusal {
             Self::Constraint => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
             Self::Kernel => "missing kernel feature",
+            Self::Device => "missing device",
+            Self::Address => "missing host address",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
             Self::Disk => "disk nearly full",
@@ -47,7 +51,10 @@ impl Refusal {
 impl Requirements {
     /// Checks the filters that depend on the node alone, not on its tasks.
     pub(crate) fn fits_node(&self, node: &Node) -> bool {
-        self.constraints_hold(node) && self.runs_on(node)
+        self.constraints_hold(node)
+            && self.runs_on(node)
+            && self.hardware.has_devices(node)
+            && self.hardware.has_addresses(node)
     }
 
     pub(crate) fn constraints_hold(&self, node: &Node) -> bool {
@@ -72,7 +79,11 @@ impl Requirements {
             Some(Refusal::Platform)
         } else if self.kernel.iter().any(|feature| kernel::lacks(&node.description.engine_labels, feature)) {
             Some(Refusal::Kernel)
-        } else if self.host_ports.iter().any(|port| load.host_ports.contains(port)) {
+        } else if !self.hardware.has_devices(node) {
+            Some(Refusal::Device)
+        } else if !self.hardware.has_addresses(node) {
+            Some(Refusal::Address)
+        } else if self.host_ports.iter().any(|port| load.has_taken(*port)) {
             Some(Refusal::HostPort)
         } else if self.max_replicas > 0 && u64::from(own) >= self.max_replicas {
             Some(Refusal::MaxReplicas)

@@ -4,18 +4,21 @@
 mod constraint;
 mod destinations;
 mod filter;
+mod hardware;
 mod node_loads;
 mod requirements;
 mod vacancies;
 
 use skep_model::NodeId;
 use skep_model::node::Node;
+use skep_model::service::ServiceSpec;
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_store::{SlotKey, View};
 
 pub(crate) use constraint::Check;
 pub(crate) use destinations::Destinations;
 pub(crate) use filter::Refusal;
+pub(crate) use hardware::Hardware;
 pub(crate) use node_loads::{Load, NodeLoads, ServicePlacement};
 pub(crate) use requirements::Requirements;
 pub(crate) use vacancies::{Vacancies, may_move};
@@ -23,6 +26,12 @@ pub(crate) use vacancies::{Vacancies, may_move};
 /// Whether a node could run tasks of this template at all, whatever else it runs. For global services.
 pub(crate) fn fits_statically(spec: &TaskSpec) -> impl Fn(&Node) -> bool + use<> {
     let requirements = Requirements::of(spec, &[]);
+    move |node| requirements.as_ref().is_ok_and(|requirements| requirements.fits_node(node))
+}
+
+/// The same for a service's template, and for the addresses of its ports.
+pub(crate) fn fits_service(spec: &ServiceSpec) -> impl Fn(&Node) -> bool + use<> {
+    let requirements = Requirements::of(&spec.task, spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
     move |node| requirements.as_ref().is_ok_and(|requirements| requirements.fits_node(node))
 }
 

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use skep_model::generic::{GenericResource, GenericStock};
 use skep_model::node::{Availability, Node, NodeState};
-use skep_model::service::Protocol;
 use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::{FailureRecord, View};
 
-use super::requirements::{Requirements, host_ports};
+use super::requirements::{HostPort, Requirements, host_ports};
 
 /// A node with this many failures of one service within the window is chosen last (swarmkit's `maxFailures`).
 const MAX_FAILURES: usize = 5;
@@ -27,7 +26,7 @@ pub(crate) struct Load {
     pub(crate) free_nano_cpus: i64,
     pub(crate) free_memory_bytes: i64,
     pub(crate) generic: GenericStock,
-    pub(crate) host_ports: BTreeSet<(Protocol, u16)>,
+    pub(crate) host_ports: BTreeSet<HostPort>,
     /// Number of tasks of all services, without those that are stopping.
     pub(crate) total: u32,
 }
@@ -46,6 +45,13 @@ impl Load {
             host_ports: BTreeSet::new(),
             total: 0,
         }
+    }
+
+    /// Whether a task has this port on the same address, or one of the two is on all addresses.
+    pub(crate) fn has_taken(&self, (protocol, port, address): HostPort) -> bool {
+        let from_port = self.host_ports.range((protocol, port, None)..);
+        let mut addresses = from_port.take_while(|taken| (taken.0, taken.1) == (protocol, port)).map(|taken| taken.2);
+        addresses.any(|taken| taken.is_none() || address.is_none() || taken == address)
     }
 
     /// Takes the resources and ports of a task that is being placed. Returns the generic resources that it gets.

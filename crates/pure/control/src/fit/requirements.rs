@@ -1,6 +1,7 @@
 //! The requirements that a task has of its node, read from its spec.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use skep_model::constraint::Constraint;
 use skep_model::generic::GenericResource;
@@ -10,6 +11,10 @@ use skep_model::task::{Mount, Platform, Resources, Task, TaskSpec};
 use skep_store::View;
 
 use super::constraint::Check;
+use super::hardware::Hardware;
+
+/// A port on a host, with its address; `None` is all.
+pub(crate) type HostPort = (Protocol, u16, Option<IpAddr>);
 
 /// Requirements of each task of a template.
 #[derive(Clone, Debug)]
@@ -22,7 +27,8 @@ pub(crate) struct Requirements {
     pub(crate) platforms: Vec<Platform>,
     /// Kernel features without a fallback.
     pub(crate) kernel: BTreeSet<&'static str>,
-    pub(crate) host_ports: BTreeSet<(Protocol, u16)>,
+    pub(crate) hardware: Hardware,
+    pub(crate) host_ports: BTreeSet<HostPort>,
     pub(crate) max_replicas: u64,
     pub(crate) preferences: Vec<String>,
 }
@@ -51,6 +57,7 @@ impl Requirements {
             constraints: parsed.collect::<Result<_, _>>()?,
             platforms: placement.platforms,
             kernel: BTreeSet::new(),
+            hardware: Hardware::of(spec, ports),
             host_ports: host_ports(ports),
             max_replicas: placement.max_replicas,
             preferences: placement.preferences,
@@ -59,7 +66,7 @@ impl Requirements {
 }
 
 /// Ports that a task occupies on its host.
-pub(crate) fn host_ports(ports: &[PortConfig]) -> BTreeSet<(Protocol, u16)> {
+pub(crate) fn host_ports(ports: &[PortConfig]) -> BTreeSet<HostPort> {
     let taken = ports.iter().filter(|p| p.mode == PublishMode::Host && p.published_port != 0);
-    taken.map(|p| (p.protocol, p.published_port)).collect()
+    taken.map(|p| (p.protocol, p.published_port, p.bound_address())).collect()
 }

@@ -13,7 +13,7 @@ use skep_model::{NodeId, STACK_LABEL, ServiceId};
 use skep_store::View;
 
 use super::record::report;
-use crate::fit::fits_statically;
+use crate::fit::fits_service;
 
 /// A slot of a service that mounts a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl Group<'_> {
 
     /// Whether a node meets the constraints and platforms of all the group's services.
     pub(super) fn fits(&self) -> impl Fn(&Node) -> bool + use<> {
-        let checks: Vec<_> = self.uses.iter().map(|used| fits_statically(&used.service.spec.task)).collect();
+        let checks: Vec<_> = self.uses.iter().map(|used| fits_service(&used.service.spec)).collect();
         move |node| checks.iter().all(|fits| fits(node))
     }
 }

@@ -113,6 +113,30 @@ fn hosts_with_and_without_the_egress_hook_serve_each_other() {
 }
 
 #[test]
+fn a_loopback_port_answers_on_every_hosts_loopback_and_nowhere_else() {
+    let world = World::new();
+    let hosts = with_a_task_on_the_third(&world);
+    let task = world.task(&hosts[2], 31);
+    let _server = Server::start(&task.namespace, 80, "served");
+    let outside = world.outside(9);
+    for loopback_only in [true, false, true] {
+        for (host, mut plan) in hosts.iter().zip(plans(&hosts.iter().collect::<Vec<_>>(), &[31])) {
+            plan.ingress.as_mut().unwrap().ports.values_mut().for_each(|port| port.loopback_only = loopback_only);
+            world.apply(host, &plan);
+        }
+        for host in &hosts {
+            assert!(ask(&host.namespace, Ipv4Addr::LOCALHOST, 8080).unwrap().starts_with("served"));
+            assert!(ask_udp(&host.namespace, Ipv4Addr::LOCALHOST, 8080).unwrap().starts_with("served"));
+        }
+        let refused = loopback_only.then_some(ErrorKind::ConnectionRefused);
+        for from in [&outside, &hosts[0].namespace] {
+            let answers = [ask(from, hosts[0].underlay, 8080), ask_udp(from, hosts[0].underlay, 8080)];
+            assert_eq!(answers.map(|answer| answer.err().map(|error| error.kind())), [refused; 2]);
+        }
+    }
+}
+
+#[test]
 fn balancer_rules_that_a_container_deletes_are_restored() {
     let world = World::new();
     let host = world.host_without(1, SourceMode::Preserve, "nftables-owner");

@@ -68,6 +68,25 @@ fn a_replaced_session_is_not_listened_to() {
 }
 
 #[test]
+fn a_nodes_inventory_is_recorded_once_all_managers_can_read_it() {
+    let mut leader = Leader::with_node();
+    let (view, times) = (leader.world.store.view(), (leader.at, leader.world.now));
+    let node = view.node(&node_id("n1")).unwrap();
+    let mut description = node.description.clone();
+    description.inventory.devices.insert("/dev/fuse".into());
+    let opening = Opening { description: &description, address: node.status.address, role: Role::Worker };
+    let (changes, _) = leader.sessions.opened(&view, &node.id, 2, opening, times);
+    leader.world.apply(changes);
+    assert!(leader.world.view().node(&node.id).unwrap().description.inventory.is_empty());
+    assert!(leader.hear(2, Heard::Heartbeat(1)).is_none());
+    leader.world.apply(vec![Change::Migrate]);
+    let Some(Input::Changes(changes)) = leader.hear(2, Heard::Heartbeat(2)) else { panic!("nothing to write") };
+    leader.world.apply(changes);
+    assert_eq!(leader.world.view().node(&node.id).unwrap().description, description);
+    assert!(leader.hear(2, Heard::Heartbeat(3)).is_none());
+}
+
+#[test]
 fn a_node_marked_down_that_still_speaks_is_ready_again() {
     let mut leader = Leader::with_node();
     assert!(leader.hear(1, Heard::Heartbeat(1)).is_none());
@@ -96,4 +115,28 @@ fn a_silent_node_is_asked_for_a_connection_and_then_down() {
     let due = down.unwrap();
     assert_eq!((due.ended, due.missed), (vec![1], [node_id("n1")].into()));
     assert!(matches!(&due.changes[..], [Change::SetNodeStatus { status, .. }] if status.state == NodeState::Down));
+}
+
+#[test]
+fn a_state_is_confirmed_once_every_connected_host_has_applied_its_message() {
+    let mut leader = Leader::with_node();
+    leader.tell();
+    leader.hear(1, Heard::Applied(1));
+    leader.world.create("web", |_| {});
+    leader.world.lead();
+    let index = leader.world.view().index();
+    let mut asked = Confirmation::new(index);
+    let mut lags = |leader: &Leader, noted| !leader.sessions.lagging(leader.world.view(), noted, &mut asked).is_empty();
+    assert!(lags(&leader, index - 1), "the change is not noted");
+    leader.sessions.note_all();
+    assert!(lags(&leader, index), "it is not sent");
+    leader.tell();
+    assert!(lags(&leader, index), "it is not applied");
+    leader.hear(1, Heard::Applied(2));
+    assert!(!lags(&leader, index));
+    leader.open(2);
+    leader.tell();
+    assert!(lags(&leader, index), "a new session has applied nothing");
+    leader.world.kill("n1");
+    assert!(!lags(&leader, index));
 }
