@@ -72,6 +72,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "skep-deployer",
         &[
             "skep-node",
+            "skep-cluster",
             "skep-builder",
             "skep-image",
             "skep-os",

@@ -11,8 +11,6 @@ use skep_model::stack::{Failure, Outcome, Phase, Stack};
 use skep_model::task::Task;
 use skep_store::View;
 
-use crate::overview::task_counts;
-
 const SUPERSEDED: (&str, Tone, &str) = ("superseded", Tone::Idle, "was superseded by a newer one before its end");
 
 pub(crate) fn health(state: &str, tone: Tone, summary: impl Into<String>) -> Health {
@@ -126,8 +124,14 @@ pub(crate) fn is_outdated(service: &Service, task: &Task) -> bool {
     !is_over && *task.spec != service.spec.task
 }
 
-/// `row` has everything but the state.
-pub(crate) fn of_service(view: &View, service: &Service, row: &ServiceRow, deploy: Option<&Deploy>) -> Health {
+/// `row` has everything but the state. `completed` counts the tasks of a job.
+pub(crate) fn of_service(
+    view: &View,
+    service: &Service,
+    row: &ServiceRow,
+    completed: u64,
+    deploy: Option<&Deploy>,
+) -> Health {
     if deploy.is_some_and(|deploy| deploy.is_removed) {
         return health("removing", Tone::Busy, "Its stack is being removed.");
     }
@@ -158,7 +162,7 @@ pub(crate) fn of_service(view: &View, service: &Service, row: &ServiceRow, deplo
         return state;
     }
     let has_completed = match service.spec.mode {
-        Mode::ReplicatedJob { total_completions, .. } => task_counts(view, service).completed >= total_completions,
+        Mode::ReplicatedJob { total_completions, .. } => completed >= total_completions,
         _ => row.desired == 0,
     };
     match service.spec.mode.is_job() {

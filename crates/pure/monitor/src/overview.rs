@@ -133,7 +133,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         failing,
         lacks_data,
     };
-    ServiceRow { health: health::of_service(view, service, &row, deploy), ..row }
+    ServiceRow { health: health::of_service(view, service, &row, counts.completed, deploy), ..row }
 }
 
 /// A task that keeps crashing has no finding while it runs, so its last failure stands in.

@@ -10,7 +10,7 @@ use skep_compose::{Entry, FileError, Files, Kind, follow_links, path};
 use skep_node::NodeError;
 use skep_os::locked;
 
-use crate::git::Remote;
+use crate::git::{Fetched, GitError, Head, Remote};
 
 pub(crate) const ROOT: &str = "/repository";
 /// Limit of the files and folders in a commit.
@@ -51,13 +51,13 @@ impl Drop for Commit {
 }
 
 impl Commit {
-    /// `listing` is the output of `git ls-tree -r -t -l -z`.
-    pub(crate) fn new(remote: Remote, hash: &str, subject: &str, listing: &[u8]) -> Result<Self, NodeError> {
-        let objects = parse(&String::from_utf8_lossy(listing)).map_err(NodeError::BadRequest)?;
+    pub(crate) async fn fetch(remote: Remote, head: &Head) -> Result<Self, GitError> {
+        let Fetched { hash, subject, listing } = remote.fetch(head).await?;
+        let objects = parse(&String::from_utf8_lossy(&listing)).map_err(NodeError::BadRequest)?;
         let mut command = remote.command(&["cat-file", "--batch"]);
         let reader = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let reader = Mutex::new(reader.map_err(NodeError::file("run", "git"))?);
-        Ok(Self { hash: hash.to_owned(), subject: format!("{subject:.200}"), objects, reader, _remote: remote })
+        Ok(Self { hash, subject, objects, reader, _remote: remote })
     }
 
     /// Returns the working directory and the `-f` arguments for a Compose file or its folder.
@@ -183,9 +183,32 @@ impl Files for Commit {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use std::path::Path;
+
     use super::*;
-    use crate::git::tests::{fetch, repository};
+    use crate::git::tests::{open, repository};
+
+    /// The commit is kept in the repository's own folder.
+    pub(crate) async fn fetch(repository: &Path, branch: &str) -> Result<Commit, NodeError> {
+        let remote = open(repository, &format!("{}#{branch}", repository.display()), "").await;
+        let head = remote.head().await?;
+        Ok(Commit::fetch(remote, &head).await?)
+    }
+
+    #[tokio::test]
+    async fn a_branch_or_a_hash_is_fetched_and_nothing_is_left() {
+        let repository = repository("touch a");
+        let commit = fetch(repository.path(), "main").await.unwrap();
+        assert_eq!((commit.hash.len(), commit.subject.as_str()), (40, "First"));
+        for other in ["", &commit.hash] {
+            assert_eq!(fetch(repository.path(), other).await.unwrap().hash, commit.hash);
+        }
+        drop(commit);
+        let error = fetch(repository.path(), "ain").await.map(drop).unwrap_err();
+        assert!(error.to_string().ends_with("the repository has no branch or tag ain"), "{error}");
+        assert_eq!(std::fs::read_dir(&repository).unwrap().count(), 2, "only .git and a");
+    }
 
     #[tokio::test]
     async fn a_commit_has_its_files_and_modes_and_no_link_leads_out_of_it() {

@@ -118,7 +118,8 @@ fn header(kind: EntryType, mode: u32, size: u64) -> Header {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::git::tests::{fetch, repository};
+    use crate::commit::tests::fetch;
+    use crate::git::tests::repository;
 
     #[tokio::test]
     async fn a_context_lacks_ignored_files_and_keeps_links() {

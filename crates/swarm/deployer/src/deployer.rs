@@ -193,7 +193,7 @@ impl Deployer {
         let _turn = self.turn(stack).await;
         let commit = {
             let _permit = self.fetches.acquire().await;
-            Arc::new(remote.fetch(head).await?)
+            Arc::new(Commit::fetch(remote, head).await?)
         };
         let (files, name, asked) = (commit.clone(), stack.to_owned(), wish.clone());
         let collected = blocking(move || collect(&files, name, &asked)).await;

@@ -23,8 +23,6 @@ use skep_node::NodeError;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::commit::Commit;
-
 /// Time limit of a look at a branch, and of each command on the fetched commit.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(5);
@@ -83,6 +81,14 @@ pub(crate) struct Head {
     /// The full name of the branch or tag, or the hash of a commit.
     reference: String,
     pub(crate) commit: String,
+}
+
+/// A commit whose objects are in the [`Remote`]'s folder.
+pub(crate) struct Fetched {
+    pub(crate) hash: String,
+    pub(crate) subject: String,
+    /// The output of `git ls-tree -r -t -l -z`.
+    pub(crate) listing: Vec<u8>,
 }
 
 /// A repository with its credentials. Dropping it deletes all that was fetched.
@@ -207,7 +213,7 @@ impl Remote {
     }
 
     /// Fetches one commit without its history. It is a later one than `head` if the branch has just moved.
-    pub(crate) async fn fetch(self, head: &Head) -> Result<Commit, GitError> {
+    pub(crate) async fn fetch(&self, head: &Head) -> Result<Fetched, GitError> {
         let hash_function = if head.commit.len() == 64 { "--object-format=sha256" } else { "--object-format=sha1" };
         self.run(&["init", "--quiet", "--bare", "--template=", hash_function], LOOK_TIMEOUT).await?;
         let url = self.address.url.as_str();
@@ -231,7 +237,7 @@ impl Remote {
         let described = plain(String::from_utf8_lossy(&described.map_err(unfit)?).trim_end());
         let (hash, subject) = described.split_once(' ').unwrap_or((&described, ""));
         let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", hash], LOOK_TIMEOUT).await.map_err(unfit)?;
-        Ok(Commit::new(self, hash, subject, &listing)?)
+        Ok(Fetched { hash: hash.to_owned(), subject: format!("{subject:.200}"), listing })
     }
 }
 
@@ -329,31 +335,10 @@ pub(crate) mod tests {
         folder
     }
 
-    async fn open(parent: &Path, address: &str, credentials: &str) -> Remote {
+    pub(crate) async fn open(parent: &Path, address: &str, credentials: &str) -> Remote {
         let address = GitAddress::parse(address).unwrap();
         let wish = GitWish { address, credentials: SecretBytes(credentials.into()), ..GitWish::default() };
         Remote::open(parent, &Role::Admin, &wish, Proxies::default()).await.unwrap()
-    }
-
-    /// The commit is kept in the repository's own folder.
-    pub(crate) async fn fetch(repository: &Path, branch: &str) -> Result<Commit, NodeError> {
-        let remote = open(repository, &format!("{}#{branch}", repository.display()), "").await;
-        let head = remote.head().await?;
-        Ok(remote.fetch(&head).await?)
-    }
-
-    #[tokio::test]
-    async fn a_branch_or_a_hash_is_fetched_and_nothing_is_left() {
-        let repository = repository("touch a");
-        let commit = fetch(repository.path(), "main").await.unwrap();
-        assert_eq!((commit.hash.len(), commit.subject.as_str()), (40, "First"));
-        for other in ["", &commit.hash] {
-            assert_eq!(fetch(repository.path(), other).await.unwrap().hash, commit.hash);
-        }
-        drop(commit);
-        let error = fetch(repository.path(), "ain").await.map(drop).unwrap_err();
-        assert!(error.to_string().ends_with("the repository has no branch or tag ain"), "{error}");
-        assert_eq!(fs::read_dir(&repository).unwrap().count(), 2, "only .git and a");
     }
 
     #[test]

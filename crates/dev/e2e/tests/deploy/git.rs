@@ -94,17 +94,19 @@ fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
     shell.sh("echo correct-horse | skep account create ada --role admin --password-stdin").ok();
     let token = shell.sh("skep token create ci --role operator:shop").ok();
     shell.export("TOKEN", token.trim());
-    shell.export("TO", &shell.lab.address(2));
+    let follower = shell.lab.address(2).to_owned();
+    shell.export("TO", &follower);
     shell.export("CURL_CA_BUNDLE", &shell.folder.path().join("ca.pem").to_string_lossy());
     shell.soon("skep proxy ca >ca.pem; get https://$NODE2", "<title>skep");
     let compose = COMPOSE.replace("image: busybox", "build: .\n    environment: [KEY]");
     let project = Project::new(&shell, "shop", &compose);
-    project.write("Dockerfile", "FROM busybox\nCOPY . /app\n");
+    // An operator's build may use only the stack's own stored images.
+    shell.sh("for host in $HOST1 $HOST2; do docker -H $host tag busybox skep.internal/shop/base; done").ok();
+    project.write("Dockerfile", "FROM skep.internal/shop/base\nCOPY . /app\n");
     project.write(".dockerignore", "*\n!page\n");
     project.write("page", "first page");
     commit(&project, "First");
 
-    // The second manager is a follower.
     let as_operator = |path: &str, body: &str| {
         project
             .sh(&format!("get -H \"Authorization: Bearer $TOKEN\" {body} 'https://'$NODE2'/skep/stacks/{path}'"))
@@ -149,7 +151,7 @@ fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
     for path in paths.into_iter().chain(["/skep/audit", "/events?since=0&until=0s&sentences=1"]) {
         let answer = project.sh(&api(path)).ok();
         assert!(
-            answer.contains("web") && !answer.contains("hunter2") && !answer.contains(&secret[..64]),
+            answer.contains("shop") && !answer.contains("hunter2") && !answer.contains(&secret[..64]),
             "{path}: {answer}"
         );
     }

@@ -8,6 +8,8 @@ use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
 use skep_model::stack::{Content, Outcome, Phase, Stack};
+use skep_model::time::in_words;
+use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
@@ -18,6 +20,8 @@ use crate::rows::hostname;
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);
+/// After this time the row also says when the deploy gives up.
+const STUCK_START: Duration = Duration::from_secs(20);
 
 const DEPLOYED: u8 = 0;
 const TAKEN_BACK: u8 = 3;
@@ -42,10 +46,19 @@ pub fn of(view: &View, name: &str, number: u64, now: Timestamp) -> DeployProgres
                 Some(Phase::Applying) => "applying",
                 Some(Phase::TakingBack { .. }) => "taking-back",
             };
+            let failed = failure_of(&stack, number).map(|failure| &failure.service);
             let steps = rollout.into_iter().flat_map(|_| skep_control::stacks::progress(view, name, now));
             let services = steps.map(|service| {
                 let begun = rollout.and_then(|rollout| rollout.begun.get(&service.name));
-                running_row(view, service, begun.is_some_and(|begun| now.since(*begun) >= SLOW_START), now)
+                let age = begun.map_or(Duration::ZERO, |begun| now.since(*begun));
+                // The cause keeps its mark while it is restored, as it has it at the end.
+                let is_cause = failed == Some(&service.name);
+                let row = running_row(view, name, service, age, now);
+                if is_cause {
+                    ProgressRow { step: "failed".to_owned(), tone: Tone::Bad, detail: String::new(), ..row }
+                } else {
+                    row
+                }
             });
             let services = services.collect();
             let (phase, summary) = (phase.to_owned(), state.summary);
@@ -69,14 +82,20 @@ fn ended(revision: u64, services: Vec<ProgressRow>, end: DeployEnd) -> DeployPro
     DeployProgress { revision, phase: "ended".to_owned(), summary, services, failure: None, end: Some(end) }
 }
 
-fn running_row(view: &View, service: ServiceProgress, is_slow: bool, now: Timestamp) -> ProgressRow {
+/// `age` is the time since the service's gates opened.
+fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration, now: Timestamp) -> ProgressRow {
     let reason = || {
-        let is_news = |finding: &Finding| is_slow || matches!(finding.about, Topic::Image | Topic::Failing);
+        let is_news = |finding: &Finding| age >= SLOW_START || matches!(finding.about, Topic::Image | Topic::Failing);
         findings(view, &service.name, now).into_iter().find(is_news).map(|finding| finding.says).unwrap_or_default()
     };
     let (step, tone, detail) = match &service.step {
         Step::Waiting(others) if others.is_empty() => ("waiting", Tone::Idle, String::new()),
         Step::Waiting(others) => ("waiting", Tone::Idle, format!("waits for {}", others.join(", "))),
+        Step::Starting if age >= STUCK_START => {
+            let advice =
+                service_named(view, &service.name).map(|live| deadline_advice(stack, live)).unwrap_or_default();
+            ("starting", Tone::Busy, format!("{} {advice}", reason()).trim().to_owned())
+        }
         Step::Starting => ("starting", Tone::Busy, reason()),
         Step::Monitored => ("monitored", Tone::Busy, String::new()),
         Step::Done => ("done", Tone::Good, String::new()),
@@ -91,6 +110,16 @@ fn running_row(view: &View, service: ServiceProgress, is_slow: bool, now: Timest
         wanted: service.wanted,
         detail,
     }
+}
+
+fn deadline_advice(stack: &str, service: &Service) -> String {
+    let deadline = update_deadline(&service.spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE);
+    let name = &service.spec.name;
+    let short_name = name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
+    format!(
+        "The deploy gives up after {} (label skep.update-deadline); `skep stack logs {stack} {short_name}` shows its output.",
+        in_words(deadline)
+    )
 }
 
 /// After a failure the rows describe the services as they are now. A deploy that was cut short has none.
