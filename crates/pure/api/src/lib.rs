@@ -37,6 +37,7 @@ pub mod join_token;
 pub mod monitoring;
 pub mod session;
 pub mod settings;
+pub mod stack;
 pub mod volume_home;
 
 pub use error::{ConvertError, ErrorResponse};
