@@ -5,9 +5,9 @@ use skep_model::resource::Resource;
 use skep_model::service::{EndpointSpec, Mode, PortConfig};
 use skep_model::stack::wish::{BlobWish, ServiceWish, StackWish};
 use skep_model::stack::{Condition, Content, Ended, Failure, Gate, Origin, Outcome, Phase, Rollout, Stack};
-use skep_model::task::FileTarget;
-use skep_model::{MAX_BATCH_BYTES, ServiceId};
-use skep_store::Refused;
+use skep_model::task::{FileTarget, TaskState, TaskStatus};
+use skep_model::{MAX_BATCH_BYTES, ServiceId, TaskId};
+use skep_store::{NewTask, Refused};
 
 use super::*;
 use crate::{Deployment, StackRollback, WantedRevision, guard_rollbacks, stack_basis};
@@ -168,8 +168,6 @@ fn the_tag_of_a_failed_release_is_looked_up_again() {
     let good = swarm.wanted("shop");
     swarm.ask(ADMIN, &deploying(shop_with_web("registry.test/web:2"))).unwrap();
     swarm.end_with("shop", &good, Outcome::TakenBack { failure: failure(), migrations: Vec::new() });
-    let old_file = swarm.ask(ADMIN, &deploying(shop(|_| ()))).unwrap();
-    assert_eq!(old_file.reply.revisions, [WantedRevision { stack: "shop".into(), number: 1, is_new: false }]);
     swarm.pushes = 7;
     swarm.roll_out(ADMIN, &deploying(shop_with_web("registry.test/web:2")));
     assert!(swarm.service("shop_web").spec.task.container.image.ends_with("07"));
@@ -177,13 +175,54 @@ fn the_tag_of_a_failed_release_is_looked_up_again() {
 
 #[test]
 fn the_same_file_is_deployed_again_after_a_revision_that_did_not_end_well() {
-    for outcome in [Outcome::Interrupted, Outcome::NotRestored { failure: failure(), left: Vec::new() }] {
+    let taken_back = Outcome::TakenBack { failure: failure(), migrations: Vec::new() };
+    for outcome in [taken_back, Outcome::Interrupted, Outcome::NotRestored { failure: failure(), left: Vec::new() }] {
         let mut swarm = Swarm::with_shop();
-        let release = deploying(shop_with_web("registry.test/web:2"));
-        swarm.ask(ADMIN, &release).unwrap();
-        swarm.end_with("shop", &swarm.wanted("shop"), outcome);
-        assert!(swarm.ask(ADMIN, &release).unwrap().reply.revisions[0].is_new);
+        let good = swarm.wanted("shop");
+        swarm.ask(ADMIN, &deploying(shop_with_web("registry.test/web:2"))).unwrap();
+        swarm.end_with("shop", &good, outcome);
+        assert_eq!(swarm.roll_out(ADMIN, &deploying(shop(|_| ()))), NOTHING);
+        assert_eq!(swarm.view().last_good("shop").unwrap().number, 3);
     }
+}
+
+#[test]
+fn the_same_file_starts_again_what_has_failed_for_good_and_a_rollback_leaves_a_failed_job_out() {
+    let fail = |swarm: &mut Swarm, name: &str| {
+        let service = swarm.service(name);
+        let task_id = TaskId::from_bits(swarm.index.into());
+        let task = NewTask {
+            id: task_id.clone(),
+            service_id: service.id.clone(),
+            spec_version: service.spec_version,
+            slot: Some(1),
+            node_id: None,
+            desired_state: TaskState::Running,
+            state: TaskState::New,
+            message: String::new(),
+            networks: Vec::new(),
+            start_after: None,
+            replaces: None,
+            restart: false,
+            generic: Vec::new(),
+        };
+        let status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
+        let changes = vec![
+            Change::CreateTask(Box::new(task)),
+            Change::SetTaskState { task_id: task_id.clone(), status },
+            Change::SetTaskDesired { task_id, desired_state: TaskState::Shutdown },
+        ];
+        swarm.apply(&Batch::new(Timestamp::ZERO, changes)).unwrap();
+    };
+    let mut swarm = Swarm::with_shop();
+    for name in ["shop_db", "shop_migrate"] {
+        fail(&mut swarm, name);
+        assert_eq!(swarm.roll_out(ADMIN, &deploying(shop(|_| ()))), [name]);
+    }
+    fail(&mut swarm, "shop_migrate");
+    assert_eq!(swarm.roll_out(ADMIN, &rolling_back("shop", None)), NOTHING);
+    let wanted = swarm.wanted("shop");
+    assert!(!wanted.services.contains_key("shop_migrate") && wanted.services["shop_web"].gates.is_empty());
 }
 
 #[test]

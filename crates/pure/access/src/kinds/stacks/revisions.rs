@@ -82,13 +82,13 @@ fn storing(present: &Present<'_>, revision: Revision) -> Result<Change> {
     Ok(change)
 }
 
-/// Returns the revision that has this content already, and runs or is being rolled out.
+/// Returns the revision that has this content already, and runs or is being rolled out. After any other end of the
+/// wanted revision a new one is made, so that the good files clear the stack's failure.
 fn unchanged(present: &Present<'_>, base: &Content, content: &Content) -> Option<u64> {
     if let Some(coming) = present.coming {
         return (coming.content == *content).then_some(coming.number);
     }
-    let is_settled = matches!(present.outcome()?, Outcome::Deployed | Outcome::TakenBack { .. });
-    let running = present.good.filter(|good| is_settled && good.origin != Origin::Found)?;
+    let running = present.good.filter(|_| present.outcome() == Some(&Outcome::Deployed))?;
     let is_same = |(name, entry): (&String, &StackService)| {
         let has_same_terms = base.services.get(name).is_some_and(|old| {
             old.gates == entry.gates
