@@ -4,8 +4,8 @@
 //! **Real**: every decision. `skep-store` decides the effect of an entry. `skep-control` contributes `Writer`,
 //! `Sessions`, `membership`, attachments, routing and certificates; `skep-monitor` samples and alerts; `skep-agent`
 //! contributes `Worker` with its state machines, `fence`, `role`, `search`, `session`, `reports`, `attachments`,
-//! `volumes` and `backups`; `skep-access` admits requests about volumes and backups. Periods and deadlines are the
-//! daemon's own constants.
+//! `volumes` and `backups`; `skep-access` admits requests about volumes, backups and stacks. Periods and deadlines
+//! are the daemon's own constants.
 //!
 //! **Simulated**: everything that carries out the decisions.
 //! - hosts that crash, lose power, freeze and have clocks of their own;
@@ -17,7 +17,9 @@
 //! - disks with named volumes, which tasks write to and hosts copy in rounds. In two worlds of three, most requests
 //!   make volumes move or choose their copy, and faults are aimed at the moments of a move;
 //! - in half of those worlds also backup targets, the processes that back up and restore, freezes and standbys;
-//! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1.
+//! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1;
+//! - in runs of their own (`stack_run`), users who deploy good and bad releases of a stack, roll back, set its secret
+//!   and edit its services.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
@@ -44,6 +46,7 @@ mod net;
 mod node_ids;
 mod run;
 mod script;
+mod stack_run;
 mod trace;
 mod world;
 
@@ -51,6 +54,7 @@ use std::fmt;
 
 pub use run::{Options, Outcome, run};
 pub use script::play;
+pub use stack_run::run_stacks;
 pub use world::volumes::Tally;
 pub use world::{LogKind, invariants};
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep_sim::{LogKind, Options, Outcome, Tally, run};
+use skep_sim::{LogKind, Options, Outcome, Tally, run, run_stacks};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", about = "Run the control plane through simulated bad days")]
@@ -31,17 +31,33 @@ struct Arguments {
     /// Use a model of the log instead of the real consensus: many more seeds in the same time
     #[arg(long)]
     model: bool,
+    /// Deploy, roll back and edit a stack, instead of the usual requests
+    #[arg(long, conflicts_with = "play")]
+    stacks: bool,
+}
+
+impl Arguments {
+    fn run(&self, seed: u64) -> Outcome {
+        let log = if self.model { LogKind::Model } else { LogKind::Consensus };
+        let options = Options { seed, log, trace: self.trace };
+        if self.stacks { run_stacks(options) } else { run(options) }
+    }
+
+    fn replay(&self, seed: u64) -> String {
+        let stacks = if self.stacks { " --stacks" } else { "" };
+        let model = if self.model { " --model" } else { "" };
+        format!("cargo xtask sim{stacks} --seed {seed} --trace{model}")
+    }
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let log = if arguments.model { LogKind::Model } else { LogKind::Consensus };
-    if let Some(script) = arguments.play {
-        return play(&script);
+    if let Some(script) = &arguments.play {
+        return play(script);
     }
     match arguments.seed {
-        Some(seed) => one(Options { seed, log, trace: arguments.trace }),
-        None => many(arguments.from, arguments.seeds, log),
+        Some(seed) => one(&arguments.run(seed)),
+        None => many(&arguments),
     }
 }
 
@@ -59,8 +75,7 @@ fn play(script: &std::path::Path) -> ExitCode {
     }
 }
 
-fn one(options: Options) -> ExitCode {
-    let (seed, outcome) = (options.seed, run(options));
+fn one(outcome: &Outcome) -> ExitCode {
     let mut out = std::io::stdout().lock();
     for line in &outcome.trace {
         // The reader may have closed the pipe.
@@ -68,12 +83,12 @@ fn one(options: Options) -> ExitCode {
             break;
         }
     }
-    let Outcome { hash, entries, acknowledged, simulated, .. } = outcome;
+    let Outcome { seed, hash, entries, acknowledged, simulated, .. } = outcome;
     println!(
         "seed {seed}: {:.1} s simulated, {entries} log entries, {acknowledged} acknowledged requests, trace {hash:016x}",
         simulated.as_secs_f64()
     );
-    match outcome.violation {
+    match &outcome.violation {
         None => ExitCode::SUCCESS,
         Some(violation) => {
             println!("seed {seed} FAILED: {violation}");
@@ -92,7 +107,8 @@ struct Total {
     failed: Vec<u64>,
 }
 
-fn many(from: u64, seeds: u64, log: LogKind) -> ExitCode {
+fn many(arguments: &Arguments) -> ExitCode {
+    let Arguments { from, seeds, .. } = *arguments;
     let (next, total, began) = (AtomicU64::new(from), Mutex::new(Total::default()), Instant::now());
     let end = from.saturating_add(seeds);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -104,8 +120,8 @@ fn many(from: u64, seeds: u64, log: LogKind) -> ExitCode {
                     if seed >= end {
                         return;
                     }
-                    let outcome = catch_unwind(|| run(Options { seed, log, trace: false }));
-                    note(&total, seed, log, outcome.ok(), seeds, began);
+                    let outcome = catch_unwind(|| arguments.run(seed));
+                    note(&total, arguments, seed, outcome.ok(), began);
                 }
             });
         }
@@ -129,7 +145,7 @@ fn many(from: u64, seeds: u64, log: LogKind) -> ExitCode {
 }
 
 /// Adds the outcome of a seed. `None` means that it panicked, which was printed already.
-fn note(total: &Mutex<Total>, seed: u64, log: LogKind, outcome: Option<Outcome>, seeds: u64, began: Instant) {
+fn note(total: &Mutex<Total>, arguments: &Arguments, seed: u64, outcome: Option<Outcome>, began: Instant) {
     let mut total = total.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     total.done += 1;
     let violation = match outcome {
@@ -143,12 +159,11 @@ fn note(total: &Mutex<Total>, seed: u64, log: LogKind, outcome: Option<Outcome>,
         }
     };
     if let Some(violation) = violation {
-        let model = if log == LogKind::Model { " --model" } else { "" };
-        println!("seed {seed} FAILED: {violation}\n  replay: cargo xtask sim --seed {seed} --trace{model}");
+        println!("seed {seed} FAILED: {violation}\n  replay: {}", arguments.replay(seed));
         total.failed.push(seed);
     }
     if total.done.is_multiple_of(500) {
         let took = began.elapsed().as_secs();
-        eprintln!("{} of {seeds} seeds after {took} s, {} failed", total.done, total.failed.len());
+        eprintln!("{} of {} seeds after {took} s, {} failed", total.done, arguments.seeds, total.failed.len());
     }
 }

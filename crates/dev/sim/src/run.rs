@@ -64,15 +64,21 @@ pub fn run(options: Options) -> Outcome {
     storm(&mut world, &mut dice, has_volumes, has_volumes && options.seed.is_multiple_of(2));
     world.make_calm();
     settle(&mut world);
-    Outcome {
-        seed: options.seed,
-        hash: world.trace.hash(),
-        trace: world.trace.take_lines(),
-        violation: world.violation.take(),
-        entries: world.watch.entries(),
-        acknowledged: world.client.acknowledged,
-        tally: world.volumes.tally,
-        simulated: world.now,
+    Outcome::of(options.seed, world)
+}
+
+impl Outcome {
+    pub(crate) fn of(seed: u64, mut world: World) -> Self {
+        Self {
+            seed,
+            hash: world.trace.hash(),
+            trace: world.trace.take_lines(),
+            violation: world.violation.take(),
+            entries: world.watch.entries(),
+            acknowledged: world.client.acknowledged,
+            tally: world.volumes.tally,
+            simulated: world.now,
+        }
     }
 }
 

@@ -23,7 +23,8 @@
 //! restart n4 8s                  stops the daemon in order, and starts it again after this time
 //! crash leader 2s | power n4 3s  ends the daemon or the host, which returns after this time
 //! freeze n4 500ms | isolate leader | cut n1 n2 | heal | full n2 | fix n2
-//! run 2s
+//! deploy [db=ok:2] [migrate=doomed:2] [api=absent:2] [web=ok:2]    the stack `shop`, with these images changed
+//! run 2s | entries 3             until this time has passed, or the log has this many more entries
 //! calm                           ends the faults, and waits until the world has settled
 //! ```
 
@@ -42,6 +43,7 @@ use crate::world::backup_requests::BackupAction;
 use crate::world::care::Care;
 use crate::world::client::{Wish, spec};
 use crate::world::faults::Fault;
+use crate::world::stack_requests::{Release, StackAction};
 use crate::world::storage::{Kind, pin};
 use crate::world::volume_load::{Ambush, Blow, Victim};
 use crate::world::volume_requests::VolumeAction;
@@ -116,6 +118,17 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
     let name = |text: &str| text.to_owned();
     match *words {
         ["run", for_long] => world.run_for(time(for_long)?),
+        ["entries", count] => {
+            let wanted = world.watch.entries() + number::<u64>(count)?;
+            let deadline = world.now + Duration::from_secs(30);
+            while world.watch.entries() < wanted && world.now < deadline && world.violation.is_none() {
+                world.run_for(Duration::from_millis(1));
+            }
+        }
+        ["deploy", ref images @ ..] => {
+            let release = Box::new(release(images)?);
+            return wish(world, Wish::Stack(StackAction::Deploy { release, is_undisturbed: false }));
+        }
         ["calm"] => {
             world.make_calm();
             settle(world);
@@ -235,6 +248,20 @@ fn ambush(stage: &str, victim: &str, blow: &[&str]) -> Result<Ambush, String> {
         _ => return Err("the fault is not understood".into()),
     };
     Ok(Ambush { stage, victim, blow, back_after })
+}
+
+fn release(images: &[&str]) -> Result<Release, String> {
+    let mut release = Release::default();
+    for setting in images {
+        match setting.split_once('=') {
+            Some(("db", image)) => release.db = image.into(),
+            Some(("migrate", image)) => release.migrate = image.into(),
+            Some(("api", image)) => release.api = image.into(),
+            Some(("web", image)) => release.web = image.into(),
+            _ => return Err(format!("{setting} is not understood")),
+        }
+    }
+    Ok(release)
 }
 
 fn service_spec(world: &World, name: &str, settings: &[&str]) -> Result<skep_model::service::ServiceSpec, String> {

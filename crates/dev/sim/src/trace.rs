@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::node::{Availability, Node, NodeState};
+use skep_model::resource::Resource;
 use skep_model::service::{Service, UpdateState};
+use skep_model::stack::{Outcome, Stack};
 use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, TaskId};
 use skep_store::{Event, Object, View};
@@ -135,6 +137,7 @@ impl Names {
                 Object::Network(Some(old), None) => {
                     lines.push((Detail::Step, format!("network {} is removed", old.spec.name)));
                 }
+                Object::Resource(old, Some(new)) => stack_moved(old.as_deref(), new, &mut lines),
                 Object::Task(None, None)
                 | Object::Node(..)
                 | Object::Service(..)
@@ -188,6 +191,24 @@ impl Names {
             };
             lines.push((Detail::Story, format!("{name} is {word}")));
         }
+    }
+}
+
+fn stack_moved(old: Option<&Resource>, new: &Resource, lines: &mut Vec<(Detail, String)>) {
+    let Some(stack) = new.of_kind::<Stack>() else { return };
+    let name = stack.name;
+    lines.push((Detail::Step, format!("{name}: {:?}, {:?}", stack.spec, stack.status.rollout)));
+    let earlier = old.and_then(Resource::of_kind::<Stack>).map(|old| &old.status.ended);
+    for (number, ended) in &stack.status.ended {
+        let ending = match &ended.outcome {
+            _ if earlier.is_some_and(|earlier| earlier.contains_key(number)) => continue,
+            Outcome::Deployed => "deployed".to_owned(),
+            Outcome::TakenBack { failure, .. } => format!("taken back: {}", failure.reason),
+            Outcome::NotRestored { failure, left } => format!("not restored: {}. {}", failure.reason, left.join(" ")),
+            Outcome::Superseded => "superseded".to_owned(),
+            Outcome::Interrupted => "interrupted".to_owned(),
+        };
+        lines.push((Detail::Story, format!("revision {number} of {name} is {ending}")));
     }
 }
 

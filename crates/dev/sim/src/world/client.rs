@@ -28,6 +28,7 @@ use crate::trace::Detail;
 use crate::world::backup_requests::BackupAction;
 use crate::world::invariants::{Evidence, TAG};
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
+use crate::world::stack_requests::StackAction;
 use crate::world::storage::{MOST_SLOTS, give_storage, most_replicas};
 use crate::world::volume_requests::VolumeAction;
 use crate::world::{Asker, Event, World};
@@ -103,6 +104,7 @@ pub(crate) enum Wish {
         action: VolumeAction,
     },
     Backups(BackupAction),
+    Stack(StackAction),
     Rotate,
     /// Sets a label that gives a service a route.
     Route {
@@ -202,7 +204,7 @@ fn random_spec(name: &str, view: &View, hosts: usize, dice: &mut Dice) -> Servic
     if let Some(network) = dice.pick(&networks).filter(|_| dice.clone().percent(60)) {
         let target = network.id.to_string();
         let (aliases, driver_options) = (Vec::new(), BTreeMap::new());
-        spec.task.networks.push(NetworkAttachmentConfig { target, aliases, driver_options });
+        spec.task.networks.push(NetworkAttachmentConfig { target, aliases, driver_options, address: None });
     }
     spec
 }
@@ -359,6 +361,7 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
                 labels: Labels::new(),
                 data,
                 templating: None,
+                version: None,
             };
             one(Change::CreateSecret(Box::new(secret)), Evidence::Secret { id })
         }
@@ -382,7 +385,7 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             batch.changes.push(Change::Migrate);
             Some((batch, evidence))
         }
-        Wish::Leave { .. } | Wish::Place | Wish::Backups(_) => None,
+        Wish::Leave { .. } | Wish::Place | Wish::Backups(_) | Wish::Stack(_) => None,
     }
 }
 
@@ -457,6 +460,14 @@ impl World {
             let made = if let Wish::Backups(action) = &request.wish {
                 let batch = action.admit(&view, &self.volumes.targets, self.dice.client.next_id(), at);
                 batch.map(|batch| (batch, None))
+            } else if let Wish::Stack(action) = &request.wish {
+                match action.admit(&view, number, self.dice.client.next_id(), at) {
+                    Ok((batch, promise)) => {
+                        self.watch.promised(number, promise);
+                        Some((batch, None))
+                    }
+                    Err(refusal) => return self.gave_up(number, &refusal),
+                }
             } else {
                 let made = make(&request.wish, number, &view, at, &mut self.dice.client);
                 made.map(|(batch, evidence)| (batch, Some(evidence)))
@@ -536,6 +547,7 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::Zone { host, zone } => format!("{host} is in zone {zone}"),
         Wish::Volume { name, action } => action.words(name),
         Wish::Backups(action) => action.words(),
+        Wish::Stack(action) => action.words(),
         Wish::Rollback { name } => format!("roll back {name}"),
         Wish::Remove { name } => format!("remove {name}"),
         Wish::Network { name } => format!("create network {name}"),

@@ -93,6 +93,16 @@ enum Temper {
     Stubborn,
     /// Exits after a while: successfully or, during faults, with an error.
     Job,
+    /// Exits successfully after a while, also after the faults have ended.
+    Chore,
+    /// Fails at once, also after the faults have ended.
+    Doomed,
+}
+
+impl Temper {
+    fn ends_in_a_calm(self) -> bool {
+        matches!(self, Self::Job | Self::Chore | Self::Doomed)
+    }
 }
 
 fn temper(image: &str) -> Temper {
@@ -103,6 +113,8 @@ fn temper(image: &str) -> Temper {
         "missing" => Temper::Missing,
         "stubborn" => Temper::Stubborn,
         "job" => Temper::Job,
+        "chore" => Temper::Chore,
+        "doomed" => Temper::Doomed,
         _ => Temper::Steady,
     }
 }
@@ -273,7 +285,8 @@ impl World {
         self.write_volumes(task);
         let ends = match temper {
             Temper::Flaky if self.dice.engine.percent(50) => Some((self.dice.engine.millis(300, 6_000), 1)),
-            Temper::Broken => Some((self.dice.engine.millis(1, 50), 1)),
+            Temper::Broken | Temper::Doomed => Some((self.dice.engine.millis(1, 50), 1)),
+            Temper::Chore => Some((self.dice.engine.millis(200, 1_000), 0)),
             Temper::Short => Some((self.dice.engine.millis(500, 3_000), 0)),
             Temper::Job => {
                 let fails = self.dice.engine.percent(30) && !self.calm;
@@ -281,20 +294,19 @@ impl World {
             }
             Temper::Steady | Temper::Flaky | Temper::Missing | Temper::Stubborn => None,
         };
-        if let Some((after, code)) = ends.filter(|_| !self.calm || temper == Temper::Job) {
+        if let Some((after, code)) = ends.filter(|_| !self.calm || temper.ends_in_a_calm()) {
             self.after(after, Event::ContainerEnds { host, task: task.clone(), code });
         }
         TaskEvent::Started(Ok(Started { pid: 1, ..Started::default() }))
     }
 
-    /// Ends a container by itself. After the faults have ended, only jobs do that.
+    /// Ends a container by itself. After the faults have ended, only some do that.
     pub(crate) fn container_due(&mut self, host: HostId, task: &TaskId, code: i64) {
         if self.is_held(task) {
             return self.after(THAW_AWAITED, Event::ContainerEnds { host, task: task.clone(), code });
         }
         let containers = &self.hosts[host.0].engine.containers;
-        let is_job = containers.get(task).is_some_and(|c| temper(&c.image) == Temper::Job);
-        if is_job || !self.calm {
+        if !self.calm || containers.get(task).is_some_and(|container| temper(&container.image).ends_in_a_calm()) {
             self.container_ends(host, task, code);
         }
     }

@@ -116,8 +116,12 @@ impl World {
             return;
         }
         match leader.writer.next(&view, &mut Ctx { now: clock, steady_since: leader.steady_since, ids }) {
-            Some(Step::Write(batch)) => {
+            Some(Step::Write(mut batch)) => {
                 let term = leader.term;
+                if skep_access::guard_rollbacks(&view, &mut batch).is_err() {
+                    self.note_result(host, false);
+                    return self.lead(host);
+                }
                 self.volumes.note_decision(&view, &batch);
                 let ticket = self.log.propose(host, Some(term), batch);
                 self.asked.insert(ticket, Asker::Leader { host, term });
@@ -152,8 +156,19 @@ impl World {
         self.lead(host);
     }
 
-    pub(crate) fn leader_wrote(&mut self, host: HostId, term: u64, ticket: Ticket, outcome: &Result<u64, Failure>) {
+    /// Tells the writer whether its batch was applied, and pauses if it asks for that.
+    fn note_result(&mut self, host: HostId, is_applied: bool) {
         let (now, clock) = (self.now, self.hosts[host.0].clock(self.now));
+        let Some(leader) = self.leader(host) else { return };
+        let pause = leader.writer.wrote(is_applied, clock).pause;
+        if !pause.is_zero() {
+            leader.paused_until = now + pause;
+            let (at, reign) = (leader.paused_until, leader.reign);
+            self.at(at, Event::Leader { host, reign });
+        }
+    }
+
+    pub(crate) fn leader_wrote(&mut self, host: HostId, term: u64, ticket: Ticket, outcome: &Result<u64, Failure>) {
         let Some(leader) = self.leader(host).filter(|l| l.term == term) else { return };
         if leader.in_flight.take_if(|asked| *asked == ticket).is_none() {
             return;
@@ -161,12 +176,7 @@ impl World {
         if let Err(Failure::NotLeader(_) | Failure::NoLeader | Failure::TermOver) = outcome {
             leader.over = true;
         } else {
-            let pause = leader.writer.wrote(outcome.is_ok(), clock).pause;
-            if !pause.is_zero() {
-                leader.paused_until = now + pause;
-                let (at, reign) = (leader.paused_until, leader.reign);
-                self.at(at, Event::Leader { host, reign });
-            }
+            self.note_result(host, outcome.is_ok());
         }
         if let Err(failure) = outcome {
             self.tell(Detail::Step, format!("{host}: the log did not take it: {failure:?}"));

@@ -17,6 +17,7 @@ mod leader;
 pub(crate) mod places;
 mod roles;
 mod session;
+pub(crate) mod stack_requests;
 pub(crate) mod storage;
 pub(crate) mod volume_load;
 pub(crate) mod volume_requests;

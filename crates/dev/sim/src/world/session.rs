@@ -7,6 +7,7 @@ use std::time::Duration;
 use skep_agent::search::{OPEN_DEADLINE, Search, Unopened};
 use skep_agent::session::{Due, HEARTBEAT, Session};
 use skep_control::dispatch::{Heard, Tell};
+use skep_model::images::{HostImages, ImageOrder, ImageState};
 
 use crate::HostId;
 use crate::node_ids::host_of;
@@ -24,6 +25,8 @@ pub(crate) struct Line {
     /// Manager of the last session, and whether that was lost.
     last: Option<(HostId, bool)>,
     session: Session<HostId>,
+    /// The last report about the images of stacks in this session.
+    images: Option<HostImages>,
 }
 
 #[derive(Debug)]
@@ -36,7 +39,7 @@ struct Open {
 
 impl Line {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { search: None, asking: BTreeMap::new(), open: None, last: None, session: Session::new(now) }
+        Self { search: None, asking: BTreeMap::new(), open: None, last: None, session: Session::new(now), images: None }
     }
 
     fn open_stream(&self) -> Option<u64> {
@@ -104,6 +107,7 @@ impl World {
         let Some(line) = self.line(host) else { return };
         let Some(manager) = line.asking.remove(&stream) else { return };
         line.search = None;
+        line.images = None;
         line.open = Some(Open { stream, manager, wakes: now });
         line.session.begin(manager, HEARTBEAT, now);
         for other in std::mem::take(&mut line.asking).into_keys() {
@@ -176,6 +180,22 @@ impl World {
         }
     }
 
+    /// Answers the orders to fetch images. Every host has every image at once, except those named `absent`.
+    fn report_images(&mut self, host: HostId, stream: u64) {
+        let there = &mut self.hosts[host.0];
+        let (Some(daemon), Some(set)) = (&mut there.daemon, &there.saved) else { return };
+        let report = HostImages::of(&set.images, |name| match set.images.get(name)? {
+            _ if !name.starts_with("absent") => Some(ImageState::Present),
+            ImageOrder::Fetch { attempt, .. } => Some(ImageState::failed(*attempt, "no such image")),
+            ImageOrder::Watch => None,
+        });
+        let sent = &mut daemon.agent.line.images;
+        if sent.as_ref().map_or(!report.images.is_empty(), |sent| *sent != report) {
+            *sent = Some(report.clone());
+            self.send_up(stream, Up::Said(Heard::Images(Box::new(report))));
+        }
+    }
+
     pub(crate) fn agent_hears(&mut self, id: u64, message: Down) {
         let now = self.now;
         let Some(host) = self.streams.get(&id).filter(|s| s.agent_open).map(|s| s.agent) else {
@@ -224,6 +244,7 @@ impl World {
                 *self.hosts[host.0].change_assignments(now) = Some(*set);
                 self.take_assignments(host, true);
                 self.send_up(id, Up::Said(Heard::Applied(results_in)));
+                self.report_images(host, id);
             }
             Down::Tell(Tell::Incremental { applies_to, results_in, change, .. }) => {
                 if !line.session.incremental(applies_to, results_in) {
@@ -234,6 +255,7 @@ impl World {
                 }
                 self.take_assignments(host, true);
                 self.send_up(id, Up::Said(Heard::Applied(results_in)));
+                self.report_images(host, id);
             }
             Down::Closed => {
                 if self.trace_on {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_model::ServiceId;
 use skep_model::node::{Availability, Node, NodeState};
 use skep_model::service::Mode;
-use skep_model::task::TaskState;
+use skep_model::task::{RestartCondition, TaskState};
 use skep_store::{Object, SlotKey};
 
 use super::replicas::waiting_for_an_address;
@@ -42,7 +42,8 @@ impl Invariant for Jobs {
         let works = |n: &Node| n.spec.availability == Availability::Active && n.status.state == NodeState::Ready;
         for service in view.services() {
             let Mode::ReplicatedJob { total_completions, .. } = service.spec.mode else { continue };
-            let gives_up = service.spec.task.restart.unwrap_or_default().max_attempts > 0;
+            let policy = service.spec.task.restart.unwrap_or_default();
+            let gives_up = policy.max_attempts > 0 || policy.condition == RestartCondition::None;
             let run = (service.id.clone(), service.job_iteration().unwrap_or_default());
             let complete = self.complete.get(&run).map_or(0, BTreeSet::len) as u64;
             let can_run = view.nodes().any(|n| works(n)) && waiting_for_an_address(view, service) == 0;

@@ -23,6 +23,7 @@ mod replicas;
 mod restarts;
 mod restores;
 mod schedules;
+mod stacks;
 mod standbys;
 mod status_up;
 mod twice;
@@ -43,6 +44,7 @@ use skep_model::volume::Volume;
 use skep_model::{NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 use skep_store::{Event, Object, View};
 
+pub(crate) use self::stacks::{Promise, STACK};
 use crate::HostId;
 use crate::world::World;
 use crate::world::engine::Place;
@@ -72,6 +74,9 @@ pub(crate) trait Invariant {
 
     /// A user received the answer that entry `index` had the requested effect.
     fn acknowledged(&mut self, _index: u64, _evidence: &Evidence) {}
+
+    /// A plan was made for a user's request. The invariant that checks it takes it.
+    fn promised(&mut self, _request: u64, _promise: &mut Option<Promise>) {}
 
     /// The container of a task that must not run twice was started, or any container ended.
     fn started(&mut self, _place: &Place, _task: &TaskId, _host: HostId) -> Holds {
@@ -270,6 +275,7 @@ impl Watch {
                 ("a schedule is kept", Box::new(schedules::Schedules::default())),
                 ("a restore is all or nothing", Box::new(restores::Restores::default())),
                 ("a standby is safe to promote", Box::new(standbys::Standbys::default())),
+                ("a deploy keeps its promises", Box::new(stacks::Stacks::default())),
                 ("every reconcile of a settled world is empty", Box::new(quiet::Quiet)),
             ],
             entries: 0,
@@ -322,6 +328,10 @@ impl Watch {
 
     pub(crate) fn acknowledged(&mut self, index: u64, evidence: &Evidence) {
         self.all.iter_mut().for_each(|(_, invariant)| invariant.acknowledged(index, evidence));
+    }
+
+    pub(crate) fn promised(&mut self, request: u64, mut promise: Option<Promise>) {
+        self.all.iter_mut().for_each(|(_, invariant)| invariant.promised(request, &mut promise));
     }
 
     pub(crate) fn started(&mut self, place: &Place, task: &TaskId, host: HostId) -> Holds {
