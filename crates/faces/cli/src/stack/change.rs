@@ -211,7 +211,8 @@ mod tests {
         assert_eq!(asked, ["deploy?basis=old", "deploy?basis=old", "plan", "deploy?basis=new"]);
 
         // It may have failed and been taken back meanwhile, so it must not be deployed again.
-        let (result, asked) = submit(vec![LOST, CHANGED_SINCE, (200, r#"{"Revision":8}"#)]).await;
+        let changed = (200, r#"{"Revision":8}"#);
+        let (result, asked) = submit(vec![LOST, CHANGED_SINCE, changed, changed]).await;
         assert!(matches!(result, Err(Miss::Unknown(_))) && asked.len() == 3);
 
         assert!(matches!(submit(vec![CHANGED_SINCE]).await.0, Err(Miss::Refused(_))));
