@@ -155,7 +155,7 @@ test("nodes are labelled, drained and promoted, and the audit log says by whom",
   await soon("docker node ls --format '{{.Availability}} {{.ManagerStatus}}'", "Drain Reachable");
   await soon("skep -H $HOST3 token create there", "skep_there");
   await open("Audit");
-  for (const row of ["ada updated the node node3.", /ada .*shop_data.*%\.html/, /created the token there.*node3/])
+  for (const row of ["ada updated the node node3.", /ada .*%\.html.*shop_data/, /created the token there.*node3/])
     await sees(row, "tr");
   await look("audit");
 });
