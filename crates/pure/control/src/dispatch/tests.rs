@@ -35,6 +35,7 @@ fn a_node_gets_its_own_tasks_and_secrets_and_all_endpoints() {
         labels: Labels::new(),
         data: SecretBytes(vec![1]),
         templating: None,
+        version: None,
     };
     world.apply(vec![Change::CreateSecret(Box::new(secret))]);
     world.create("web", |s| {
@@ -80,7 +81,7 @@ fn a_node_local_network_has_no_vip_and_uses_reported_addresses() {
     let web = world.create("web", |s| {
         s.mode = Mode::Global;
         let target = "wire".to_owned();
-        s.task.networks.push(NetworkAttachmentConfig { target, aliases: Vec::new(), driver_options: BTreeMap::new() });
+        s.task.networks.push(NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() });
     });
     world.lead();
     assert_eq!(world.view().network(&id).unwrap().allocation, None);
