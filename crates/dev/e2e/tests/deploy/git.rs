@@ -150,10 +150,8 @@ fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
     let paths = ["/skep/stacks/shop", "/skep/stacks/shop/history", "/skep/stacks/shop/diff", "/skep/stacks/shop/files"];
     for path in paths.into_iter().chain(["/skep/audit", "/events?since=0&until=0s&sentences=1"]) {
         let answer = project.sh(&api(path)).ok();
-        assert!(
-            answer.contains("shop") && !answer.contains("hunter2") && !answer.contains(&secret[..64]),
-            "{path}: {answer}"
-        );
+        assert!(answer.contains("web") || answer.contains("stack.deploy"), "{path}: {answer}");
+        assert!(!answer.contains("hunter2") && !answer.contains(&secret[..64]), "{path}: {answer}");
     }
     shell.sh("skep token rm ci").ok();
     shell.soon(&format!("{} -X POST; {}", api("/skep/stacks/shop/git/check"), api("/skep/stacks")), "no longer valid");
