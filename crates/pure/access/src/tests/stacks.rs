@@ -84,7 +84,35 @@ impl Swarm {
         self.view().revision(stack, number).unwrap().content.clone()
     }
 
-    /// Writes the specs that differ, and returns their names.
+    /// Gives the service a task that has ended in this state.
+    fn end_task(&mut self, name: &str, slot: u64, state: TaskState) {
+        let service = self.service(name);
+        let task_id = TaskId::from_bits(self.index.into());
+        let task = NewTask {
+            id: task_id.clone(),
+            service_id: service.id.clone(),
+            spec_version: service.spec_version,
+            slot: Some(slot),
+            node_id: None,
+            desired_state: TaskState::Running,
+            state: TaskState::New,
+            message: String::new(),
+            networks: Vec::new(),
+            start_after: None,
+            replaces: None,
+            restart: false,
+            generic: Vec::new(),
+        };
+        let status = TaskStatus { state, ..TaskStatus::default() };
+        let changes = vec![
+            Change::CreateTask(Box::new(task)),
+            Change::SetTaskState { task_id: task_id.clone(), status },
+            Change::SetTaskDesired { task_id, desired_state: TaskState::Shutdown },
+        ];
+        self.apply(&Batch::new(Timestamp::ZERO, changes)).unwrap();
+    }
+
+    /// Writes the specs that differ, completes the jobs among them, and returns their names.
     pub(super) fn write_services(&mut self, content: &Content) -> Vec<String> {
         let mut written = Vec::new();
         for (name, entry) in &content.services {
@@ -95,6 +123,9 @@ impl Swarm {
                 Err(_) => Change::CreateService(Box::new(Service::new(ServiceId::from_bits(self.index.into()), spec))),
             };
             self.apply(&Batch::new(Timestamp::ZERO, vec![change])).unwrap();
+            if entry.spec.mode.is_job() {
+                self.end_task(name, 0, TaskState::Complete);
+            }
             written.push(name.clone());
         }
         written
@@ -188,41 +219,25 @@ fn the_same_file_is_deployed_again_after_a_revision_that_did_not_end_well() {
 
 #[test]
 fn the_same_file_starts_again_what_has_failed_for_good_and_a_rollback_leaves_a_failed_job_out() {
-    let fail = |swarm: &mut Swarm, name: &str| {
-        let service = swarm.service(name);
-        let task_id = TaskId::from_bits(swarm.index.into());
-        let task = NewTask {
-            id: task_id.clone(),
-            service_id: service.id.clone(),
-            spec_version: service.spec_version,
-            slot: Some(1),
-            node_id: None,
-            desired_state: TaskState::Running,
-            state: TaskState::New,
-            message: String::new(),
-            networks: Vec::new(),
-            start_after: None,
-            replaces: None,
-            restart: false,
-            generic: Vec::new(),
-        };
-        let status = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
-        let changes = vec![
-            Change::CreateTask(Box::new(task)),
-            Change::SetTaskState { task_id: task_id.clone(), status },
-            Change::SetTaskDesired { task_id, desired_state: TaskState::Shutdown },
-        ];
-        swarm.apply(&Batch::new(Timestamp::ZERO, changes)).unwrap();
-    };
     let mut swarm = Swarm::with_shop();
     for name in ["shop_db", "shop_migrate"] {
-        fail(&mut swarm, name);
+        swarm.end_task(name, 1, TaskState::Failed);
         assert_eq!(swarm.roll_out(ADMIN, &deploying(shop(|_| ()))), [name]);
     }
-    fail(&mut swarm, "shop_migrate");
+    swarm.end_task("shop_migrate", 1, TaskState::Failed);
     assert_eq!(swarm.roll_out(ADMIN, &rolling_back("shop", None)), NOTHING);
     let wanted = swarm.wanted("shop");
     assert!(!wanted.services.contains_key("shop_migrate") && wanted.services["shop_web"].gates.is_empty());
+}
+
+#[test]
+fn a_rollback_leaves_out_a_migration_that_has_not_begun() {
+    let mut swarm = Swarm::with_shop();
+    swarm.roll_out(ADMIN, &deploying(shop_with_web("registry.test/web:2")));
+    let tasks = swarm.view().tasks().map(|task| Change::RemoveTask { task_id: task.id.clone() });
+    swarm.apply(&Batch::new(Timestamp::ZERO, tasks.collect())).unwrap();
+    swarm.ask(ADMIN, &rolling_back("shop", None)).unwrap();
+    assert!(!swarm.wanted("shop").services.contains_key("shop_migrate"));
 }
 
 #[test]

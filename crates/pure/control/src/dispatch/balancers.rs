@@ -63,6 +63,11 @@ impl Balancers {
         }
     }
 
+    /// Whether the host has confirmed message `sequence` of its session, or a later one.
+    pub fn has_applied(&self, node: &NodeId, sequence: u64) -> bool {
+        self.hosts.get(node).is_some_and(|host| host.applied >= sequence)
+    }
+
     /// Those of the stopping tasks in `set` that no host sends new connections to. If the service was removed, its
     /// clients are not considered.
     pub fn left(&self, view: &View, set: &AssignmentSet) -> BTreeSet<TaskId> {

@@ -21,4 +21,4 @@ pub(crate) use guards::can_tell_isolation;
 pub use keys::{KEY_HURRY, KEY_LIFE, due_keys};
 pub use liveness::{CHECK_PERIOD, Gossip, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD, PortProbe, RECONNECT};
 pub use pace::Pace;
-pub use sessions::{Due, Heard, Opening, Sessions, Tell, managers};
+pub use sessions::{Confirmation, Due, Heard, Opening, Sessions, Tell, managers};

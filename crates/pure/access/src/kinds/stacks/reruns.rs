@@ -116,8 +116,13 @@ fn has_failed_for_good(view: &View, service: &Service) -> bool {
     })
 }
 
-/// Gives each job its live spec, so that none runs. A job that does not exist or has failed is left out with the gates
-/// to it, because the rollout would wait for it in vain. The next deploy runs it.
+fn has_begun(view: &View, job: &Service) -> bool {
+    let mut tasks = view.tasks_of_service(&job.id);
+    tasks.any(|task| task.spec_version == job.spec_version && task.status.state >= TaskState::Assigned)
+}
+
+/// Gives each job its live spec, so that none runs. A job that has not begun or has failed is left out with the gates
+/// to it, because the rollout would run it, or wait for it in vain. The next deploy runs it.
 pub(super) fn keep_jobs(present: &Present<'_>, content: &mut Content) {
     let mut left_out = BTreeSet::new();
     content.services.retain(|name, entry| {
@@ -125,7 +130,8 @@ pub(super) fn keep_jobs(present: &Present<'_>, content: &mut Content) {
             return true;
         }
         let job = present.live.get(name.as_str()).filter(|service| service.spec.mode.is_job());
-        let Some(job) = job.filter(|job| !has_failed_for_good(present.view, job)) else {
+        let Some(job) = job.filter(|job| has_begun(present.view, job) && !has_failed_for_good(present.view, job))
+        else {
             left_out.insert(name.clone());
             return false;
         };
