@@ -18,6 +18,7 @@ pub mod runs;
 pub mod sampling;
 pub mod search;
 pub mod sentences;
+mod services;
 pub mod stacks;
 pub mod volumes;
 

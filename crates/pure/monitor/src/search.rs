@@ -12,8 +12,8 @@ use skep_model::volume::Volume;
 use skep_store::View;
 
 use crate::blobs;
-use crate::overview::{image, stack_of, task_name};
 use crate::rows::hostname;
+use crate::services::{image, stack_of, task_name};
 
 pub const MAX_HITS: usize = 50;
 /// Limit of the text that is searched for, in bytes.

@@ -22,7 +22,7 @@ pub use self::detail::detail;
 pub use self::explain::{explain_absent, explain_deploy};
 pub use self::history::{diff, history};
 use crate::health::{self, health};
-use crate::overview::service_rows;
+use crate::services::service_rows;
 
 /// A service with its row.
 type Member<'a> = (&'a Service, ServiceRow);

@@ -15,8 +15,8 @@ use skep_store::View;
 
 use super::{depths, exists, revision, row};
 use crate::health::{Deploy, health, stopped};
-use crate::overview::{image, mode_word, ports, service_row};
 use crate::rows::hostname;
+use crate::services::{image, mode_word, ports, service_row};
 
 /// Leaves `rollback_to` and `may_deploy` to the caller. Returns `None` if there is no such stack.
 pub fn detail(view: &View, name: &str, now: Timestamp) -> Option<StackDetail> {

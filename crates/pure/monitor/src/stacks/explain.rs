@@ -9,7 +9,7 @@ use skep_store::View;
 
 use super::{revision, service_named};
 use crate::health::Deploy;
-use crate::overview::stack_of;
+use crate::services::stack_of;
 
 /// Adds that the service waits at a gate, or that its last deploy or update was rolled back.
 pub fn explain_deploy(view: &View, explanation: &mut Explanation, now: Timestamp) {

@@ -15,8 +15,8 @@ use skep_store::View;
 
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
-use crate::overview::{task_counts, task_name};
 use crate::rows::hostname;
+use crate::services::{task_counts, task_name};
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);

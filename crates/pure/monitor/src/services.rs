@@ -1,0 +1,200 @@
+//! Describes a service: its row in lists, and the names, states and counts of its tasks.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use skep_model::explain::{Finding, Topic};
+use skep_model::node::{Node, NodeState};
+use skep_model::overview::{Health, ServiceRow};
+use skep_model::service::{Mode, PortConfig, Service, UpdateState};
+use skep_model::stack::Stack;
+use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
+use skep_model::volume::{Volume, mounts};
+use skep_model::{STACK_LABEL, Timestamp};
+use skep_store::View;
+
+use crate::health::{self, Deploy};
+
+/// A service whose tasks failed twice within this time counts as failing, even while they run.
+const RECENT: Duration = Duration::from_mins(5);
+
+pub(crate) fn is_down(node: &Node) -> bool {
+    node.status.state == NodeState::Down
+}
+
+pub(crate) fn node_of<'a>(view: &'a View, task: &Task) -> Option<&'a Node> {
+    view.node(task.node_id.as_ref()?).map(|node| &**node)
+}
+
+/// Without its digest.
+pub(crate) fn image(spec: &TaskSpec) -> String {
+    spec.container.image.split('@').next().unwrap_or_default().to_owned()
+}
+
+pub(crate) fn word(variant: impl std::fmt::Debug) -> String {
+    format!("{variant:?}").to_lowercase()
+}
+
+pub(crate) fn service_rows(view: &View, now: Timestamp) -> Vec<(&Service, ServiceRow)> {
+    let deploys = BTreeMap::from_iter(view.all::<Stack>().map(|stack| (stack.name, Deploy::of(view, &stack, now))));
+    let rows = view.services().map(|service| {
+        let deploy = deploys.get(stack_of(service));
+        (&**service, service_row(view, service, deploy, now))
+    });
+    rows.collect()
+}
+
+/// Empty if the service belongs to no stack.
+pub(crate) fn stack_of(service: &Service) -> &str {
+    service.spec.labels.get(STACK_LABEL).map_or("", String::as_str)
+}
+
+/// Returns the published ports as `docker service ls` has them, but with the address of a port that has one.
+pub(crate) fn ports(service: &Service) -> Vec<String> {
+    let describe = |port: &PortConfig| {
+        format!("{}:{}->{}/{}", port.host_text(), port.published_port, port.target_port, word(port.protocol))
+    };
+    service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(describe).collect()
+}
+
+pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy>, now: Timestamp) -> ServiceRow {
+    let (spec, counts) = (&service.spec, task_counts(view, service));
+    let is_absorbed = deploy.is_some_and(|deploy| deploy.has_absorbed(service));
+    let failing = !is_absorbed && is_failing(view, service, &counts, &BTreeSet::new(), now);
+    let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
+    let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
+    let row = ServiceRow {
+        name: spec.name.clone(),
+        stack: stack_of(service).to_owned(),
+        image: image(&spec.task),
+        mode: mode_word(spec.mode).to_owned(),
+        running: counts.running,
+        desired: counts.desired,
+        ports: ports(service).join(", "),
+        health: Health::default(),
+        finding: is_incomplete.then(|| first_finding(view, service, now)).flatten(),
+        failing,
+        lacks_data,
+    };
+    ServiceRow { health: health::of_service(view, service, &row, counts.completed, deploy), ..row }
+}
+
+/// A task that keeps crashing has no finding while it runs, so its last failure stands in.
+fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Finding> {
+    skep_control::explain_tasks(view, service, now).findings.into_iter().next().or_else(|| {
+        let last = failed_tasks(view, service).max_by_key(|task| task.status.at)?;
+        let says = format!("{} failed recently: {}.", task_name(view, last), last.status.error);
+        Some(Finding { about: Topic::Failing, says, advice: String::new() })
+    })
+}
+
+fn current_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+    let tasks = view.tasks_of_service(&service.id).map(|task| &**task);
+    tasks.filter(|task| task.desired_state < TaskState::Remove && task.job_iteration == service.job_iteration())
+}
+
+/// Failures of an earlier spec do not count.
+fn failed_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+    let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    current_tasks(view, service).filter(move |task| has_failed(task) && *task.spec == service.spec.task)
+}
+
+/// Returns the slots whose tasks the rows of the volumes list as waiting.
+fn slots_without_data(view: &View, service: &Service) -> BTreeSet<u64> {
+    crate::volumes::waiting_tasks(view, service).filter_map(|(task, _)| task.slot).collect()
+}
+
+/// The slots in `excused` count as running.
+fn is_failing(view: &View, service: &Service, counts: &TaskCounts, excused: &BTreeSet<u64>, now: Timestamp) -> bool {
+    let counts_in = |task: &&Task| task.slot.is_none_or(|slot| !excused.contains(&slot));
+    let tasks = || current_tasks(view, service).filter(counts_in);
+    let failed = || failed_tasks(view, service).filter(counts_in);
+    let fine = tasks().filter(|task| task.is_live() || task.status.state == TaskState::Complete).count();
+    let fine = (fine + excused.len()) as u64;
+    let is_short = match service.spec.mode {
+        Mode::ReplicatedJob { total_completions, .. } => fine == counts.completed && fine < total_completions,
+        _ => fine < counts.desired.max(1),
+    };
+    let has_given_up = is_short && failed().next().is_some();
+    has_given_up
+        || failed().filter(|it| now.since(it.status.at) < RECENT).count() >= 2
+        || tasks().any(|it| it.is_live() && !it.status.error.is_empty() && !awaits_move(view, service, it))
+        || tasks().any(|task| task.slot.is_some() && is_away(view, task))
+        || service
+            .update_status
+            .as_ref()
+            .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+/// Whether a volume of the task is being moved. The task then waits as planned.
+fn awaits_move(view: &View, service: &Service, task: &Task) -> bool {
+    let homed = mounts::of_task(service, task);
+    homed.iter().filter_map(|mount| view.get::<Volume>(&mount.name)).any(|volume| volume.status.moving.is_some())
+}
+
+/// `web.1`, or `web.node2` in a global service and in the first slot of a job.
+pub fn task_name(view: &View, task: &Task) -> String {
+    match node_of(view, task) {
+        Some(node) if matches!(task.slot, None | Some(0)) => {
+            format!("{}.{}", task.service_name, node.description.hostname)
+        }
+        _ => task.slot_name(),
+    }
+}
+
+/// Whether the task is left alone on a node that is down.
+fn is_away(view: &View, task: &Task) -> bool {
+    task.is_live() && node_of(view, task).is_some_and(is_down)
+}
+
+/// The status that lists show for a task. One that is left alone is pending: proxies and monitors read the task list,
+/// and would send requests to its last reported state, `running`, for as long as the node is down.
+pub fn shown_status<'a>(view: &View, task: &'a Task) -> Cow<'a, TaskStatus> {
+    let Some(node) = node_of(view, task).filter(|_| is_away(view, task)) else { return Cow::Borrowed(&task.status) };
+    Cow::Owned(TaskStatus {
+        state: TaskState::Pending,
+        at: node.status.since,
+        message: "waiting for its node".to_owned(),
+        error: "its node is down; the task is left alone there".to_owned(),
+        ..task.status.clone()
+    })
+}
+
+pub fn mode_word(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Replicated { .. } => "replicated",
+        Mode::Global => "global",
+        Mode::ReplicatedJob { .. } => "replicated-job",
+        Mode::GlobalJob => "global-job",
+    }
+}
+
+pub struct TaskCounts {
+    pub running: u64,
+    pub desired: u64,
+    pub completed: u64,
+}
+
+/// swarmkit `ListServiceStatuses`: the spec says how many replicas are wanted. A global service wants as many tasks as
+/// have the desired state running, on nodes that are not down.
+pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
+    let present = || view.tasks_of_service(&service.id).filter(|task| !is_away(view, task));
+    let count = |wanted: &dyn Fn(&Task) -> bool| present().filter(|task| wanted(task)).count() as u64;
+    let is_job = service.spec.mode.is_job();
+    // Ignore tasks of a job's earlier iterations.
+    let current = |t: &Task| !is_job || t.job_iteration == service.job_iteration();
+    TaskCounts {
+        // Tasks that must stop, or whose host is gone, do not count (moby 31999).
+        running: count(&|t| t.status.state == TaskState::Running && t.is_wanted() && current(t)),
+        desired: match service.spec.mode {
+            Mode::Replicated { replicas } => replicas,
+            Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+            Mode::Global => count(&|t| t.desired_state == TaskState::Running),
+            Mode::GlobalJob => count(&|t| {
+                t.desired_state == TaskState::Complete && t.status.state != TaskState::Complete && current(t)
+            }),
+        },
+        completed: count(&|t| is_job && t.status.state == TaskState::Complete && current(t)),
+    }
+}
