@@ -200,13 +200,14 @@ impl World {
                 disk.obey(&set);
                 volume_reports.extend(record_report(&view, id, disk.report.clone()));
             }
-            let images = HostImages::of(&set.images, |image| match (&set.images[image], self.missing.contains(image)) {
-                (_, false) => Some(ImageState::Present),
-                (ImageOrder::Fetch { attempt, .. }, true) => {
-                    Some(ImageState::failed(*attempt, &format!("No such image: {image}")))
-                }
-                (ImageOrder::Watch, true) => None,
-            });
+            let images =
+                HostImages::of(&set.images, |image| match (&set.images[image], self.missing.contains(image)) {
+                    (_, false) => Some(ImageState::Present),
+                    (ImageOrder::Fetch { attempt, .. }, true) => {
+                        Some(ImageState::failed(*attempt, &format!("No such image: {image}")))
+                    }
+                    (ImageOrder::Watch, true) => None,
+                });
             volume_reports.extend(crate::stacks::images::record_report(&view, id, images));
             let mut effects = Effects::new();
             host.worker.answered(now.since_boot);

@@ -108,7 +108,7 @@ impl Entry {
     }
 }
 
-/// One file, or a folder with all that is in it. It has no owners and no times, so equal files give equal bytes.
+/// A file, or a folder with all that is in it. It has no owners and no times, so equal files give equal bytes.
 ///
 /// Every entry is in a folder of the tree. So no path leads out of the tree, or through a link.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -69,7 +69,7 @@ pub struct Extras {
     pub cgroupns_mode: String,
     #[serde(skip_serializing_if = "is_default")]
     pub cgroup_parent: String,
-    /// One of [`RUNTIMES`].
+    /// The runtime, which is one of [`RUNTIMES`].
     #[serde(skip_serializing_if = "is_default")]
     pub runtime: String,
 

@@ -121,6 +121,6 @@ fn state(stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option
         Some((_, row)) if row.health.summary.is_empty() || row.health.tone == Tone::Idle => row.health.clone(),
         Some((_, row)) => Health { summary: format!("{}: {}", row.name, row.health.summary), ..row.health.clone() },
     };
-    // Of equally bad states, the last one wins.
+    // The last of equally bad states wins.
     [Some(of_services), branch, last_deploy].into_iter().flatten().max_by_key(|state| state.tone).unwrap_or_default()
 }

@@ -68,7 +68,7 @@ fn port(input: &Input<'_>, item: &Node, taken: &mut BTreeSet<u16>) -> Result<Por
     })
 }
 
-/// Of a range, returns the first port that the stack does not publish otherwise.
+/// Returns the first port of a range that the stack does not publish otherwise.
 fn published(input: &Input<'_>, value: &Node, taken: &mut BTreeSet<u16>) -> Result<u16> {
     let text = scalar(value);
     let number =

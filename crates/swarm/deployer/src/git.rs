@@ -126,7 +126,7 @@ impl Remote {
         let mut private = Vec::new();
         let mut settings = vec![
             ("maintenance.auto", "false".to_owned()),
-            // One file, whose size is quick to measure.
+            // The pack stays one file, whose size is quick to measure.
             ("fetch.unpackLimit", "1".to_owned()),
         ];
         // A redirect would get round the check of the address, or take the credentials to another server.

@@ -176,7 +176,8 @@ impl ServiceReconciler<'_> {
         }
         // A rollback is never rolled back, and there is only one, because the spec before the previous one is not
         // stored.
-        let can_go_back = !rolling_back && service.previous_spec.is_some() && !is_rolling_out(self.plan.view(), service);
+        let can_go_back =
+            !rolling_back && service.previous_spec.is_some() && !is_rolling_out(self.plan.view(), service);
         let back = config.failure_action == FailureAction::Rollback && can_go_back;
         let mut obstacle = String::new();
         if back {

@@ -152,7 +152,7 @@ impl ImageOrders {
         }
     }
 
-    /// Of two orders about one image, the later attempt wins, and within an attempt the one with credentials.
+    /// The later attempt wins between two orders about an image, and within an attempt the one with credentials.
     fn add(&mut self, node: &NodeId, image: &str, order: ImageOrder) {
         let rank = |order: &ImageOrder| match order {
             ImageOrder::Watch => None,

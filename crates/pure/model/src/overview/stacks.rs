@@ -10,7 +10,7 @@ use crate::explain::Finding;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Health {
-    /// One or two words, such as `running`, `deploying` or `rolled back`.
+    /// The state in a word or two, such as `running`, `deploying` or `rolled back`.
     pub state: String,
     pub tone: Tone,
     /// The reason in a sentence; empty if all is well.

@@ -34,10 +34,17 @@ impl Revision {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     Files,
-    Git { commit: String, subject: String },
-    Rollback { to: u64 },
+    Git {
+        commit: String,
+        subject: String,
+    },
+    Rollback {
+        to: u64,
+    },
     /// A new version of a secret or config.
-    Rotation { name: String },
+    Rotation {
+        name: String,
+    },
     /// The services as a deploy found them, made by `docker stack deploy` or edited since the last revision. It is
     /// never the wanted revision; a failure of the next one returns to it.
     Found,

@@ -22,7 +22,10 @@ pub enum Phase {
     Fetching,
     Applying,
     /// The services return to the revision `to`.
-    TakingBack { to: u64, failure: Failure },
+    TakingBack {
+        to: u64,
+        failure: Failure,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
