@@ -47,6 +47,10 @@ fn answers_match_the_openapi_description() {
     shell.soon("docker service logs x", "| started");
     shell.sh("mkdir backups; skep backup-target set $PWD/backups >key; skep volume backup data").ok();
     let run = shell.sh("skep volume backup --detach data").ok();
+    // The stack has the volume's name, which stands for every `{name}`. A diff needs two revisions.
+    let compose = "services: {app: {image: busybox, init: true, command: sleep $DAYS}}";
+    shell.sh(&format!("mkdir data; echo '{compose}' >data/compose.yaml")).ok();
+    shell.sh("cd data; DAYS=1d skep deploy --monitor 0s && DAYS=2d skep deploy --monitor 0s").ok();
     let token = shell.sh("skep token create all --role admin").ok();
     let ask = |options: &str, path: &str| {
         shell.sh(&format!("get --fail-with-body --oauth2-bearer {token} {options} 'https://'$NODE1'{path}'")).ok()
@@ -68,7 +72,7 @@ fn answers_match_the_openapi_description() {
         let responses = &description["paths"][path][method]["responses"];
         let content = &responses.get("201").unwrap_or(&responses["200"])["content"];
         let id = if path.starts_with("/skep/backup-runs") { run.as_str() } else { "stuck" };
-        let url = path.replace("{id}", id).replace("{name}", "data").replace("{node}", "node1") + "?service=x";
+        let url = path.replace("{id}", id).replace("{name}", "data").replace("{node}", "node1") + "?service=x&q=app";
         let (schema, text) = if let Some(schema) = content["application/json"].get("schema") {
             (schema, ask(&options, &url))
         } else if let Some(schema) = content["application/x-ndjson"].get("x-itemSchema") {
@@ -83,5 +87,5 @@ fn answers_match_the_openapi_description() {
         assert_eq!(faults(&description, schema, &serde_json::from_str(&text).expect(path), path), [""; 0]);
         checked += 1;
     }
-    assert!(checked >= 27, "only {checked} answers were checked");
+    assert!(checked >= 36, "only {checked} answers were checked");
 }
