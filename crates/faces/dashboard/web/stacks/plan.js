@@ -21,7 +21,11 @@ function servicePlan({ Name, Action, Changes, Overwritten, After, Starts, Stops,
   const changes = Changes.map(
     ({ Field, Old, New }) => html`
       <dt>${Field}</dt>
-      <dd>${Old && html`<del>${Old}</del>`}${Old && New && " → "}${New && html`<ins>${New}</ins>`}</dd>`,
+      ${
+        Old === New
+          ? html`<dd>changed</dd>`
+          : html`<dd>${Old && html`<del>${Old}</del>`}${Old && New && " → "}${New && html`<ins>${New}</ins>`}</dd>`
+      }`,
   );
   const effects = [
     After.length > 0 && `Waits for ${After.join(", ")}.`,
