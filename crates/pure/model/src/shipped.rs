@@ -189,7 +189,7 @@ impl FileTree {
         self.entries.iter().map(|(path, entry)| (path.as_str(), entry))
     }
 
-    /// Returns the archive: [`MAGIC`], then each entry's kind, mode, path and content. Numbers are big-endian.
+    /// Returns the archive: `MAGIC`, then each entry's kind, mode, path and content. Numbers are big-endian.
     pub fn encode(&self) -> Vec<u8> {
         let mut archive = Vec::with_capacity(self.encoded_bytes);
         archive.extend_from_slice(MAGIC);

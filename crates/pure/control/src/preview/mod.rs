@@ -1,4 +1,4 @@
-//! The plan of a deploy. [`fields`] compares specs; [`rehearsal`] runs the leader's own decisions on a scratch store,
+//! The plan of a deploy. `fields` compares specs; `rehearsal` runs the leader's own decisions on a scratch store,
 //! so the tasks and nodes of a plan are those of the deploy.
 
 mod fields;

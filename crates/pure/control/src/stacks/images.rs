@@ -5,7 +5,7 @@
 //!   revisions, reports --ImageOrders--> assignments --> each host fetches --HostImages--> the log --> readiness
 //! ```
 //!
-//! [`needs`] finds the nodes that must fetch an image, and [`holdings`] those that have it.
+//! `needs` finds the nodes that must fetch an image, and [`holdings`] those that have it.
 
 mod holdings;
 mod needs;

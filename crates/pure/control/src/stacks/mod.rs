@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A service's spec is written when it differs from the revision's, and never otherwise. So a new leader repeats
-//! nothing, and no migration runs twice. [`apply`] and [`take_back`] decide the order, [`health`] judges the tasks, and
-//! [`write`] changes a service.
+//! nothing, and no migration runs twice. `apply` and `take_back` decide the order, `health` judges the tasks, and
+//! `write` changes a service.
 
 mod apply;
 mod health;
