@@ -12,10 +12,21 @@ use crate::word::{Scope, split};
 
 /// Applies the `--change` instructions of `docker commit` and `docker import` to the member `config` of an image.
 pub fn apply_changes(config: &mut Value, changes: &[String]) -> Result<()> {
+    let mut sets_command = false;
     for instruction in parse(&changes.join("\n"))?.instructions {
+        drop_inherited_command(config, &instruction, &mut sets_command);
         apply(config, &instruction, &Scope::new(environment(config), '\\'))?;
     }
     Ok(())
+}
+
+/// Removes the base's `CMD` at an `ENTRYPOINT`, since it was meant for another program. `sets_command` records whether
+/// an earlier instruction was a `CMD`.
+pub(crate) fn drop_inherited_command(config: &mut Value, instruction: &Instruction, sets_command: &mut bool) {
+    *sets_command |= instruction.keyword == "CMD";
+    if instruction.keyword == "ENTRYPOINT" && !*sets_command {
+        config["Cmd"] = Value::Null;
+    }
 }
 
 pub(crate) fn strings(list: &Value) -> Vec<String> {
@@ -40,14 +51,44 @@ pub(crate) fn environment(config: &Value) -> BTreeMap<String, String> {
     strings(&config["Env"]).iter().filter_map(pair).collect()
 }
 
-pub(crate) fn set_variable(config: &mut Value, name: &str, value: &str) {
-    let mut variables = strings(&config["Env"]);
-    let new = format!("{name}={value}");
-    match variables.iter_mut().find(|variable| variable.split('=').next() == Some(name)) {
-        Some(variable) => *variable = new,
-        None => variables.push(new),
+/// Returns the member `name` as a list. Anything else is replaced by an empty list first.
+fn list<'a>(parent: &'a mut Value, name: &str) -> &'a mut Vec<Value> {
+    if !parent[name].is_array() {
+        parent[name] = json!([]);
     }
-    config["Env"] = variables.into();
+    parent[name].as_array_mut().expect("it was made a list above")
+}
+
+/// Positions of the variables in one config's `Env`, so that setting one does not search the list.
+pub(crate) struct VariableIndex(BTreeMap<String, usize>);
+
+impl VariableIndex {
+    pub(crate) fn of(config: &Value) -> Self {
+        let name = |variable: &Value| text(variable).split('=').next().unwrap_or_default().to_owned();
+        Self(config["Env"].as_array().into_iter().flatten().map(name).zip(0..).collect())
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(crate) fn set(&mut self, config: &mut Value, name: &str, value: &str) {
+        let variables = list(config, "Env");
+        let position = *self.0.entry(name.to_owned()).or_insert(variables.len());
+        let new = format!("{name}={value}").into();
+        match variables.get_mut(position) {
+            Some(variable) => *variable = new,
+            None => variables.push(new),
+        }
+    }
+}
+
+pub(crate) fn check_trigger(trigger: &str) -> Result<()> {
+    match first_word(trigger).0.to_ascii_uppercase().as_str() {
+        "ONBUILD" => fail("Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed"),
+        keyword @ ("FROM" | "MAINTAINER") => fail(format!("{keyword} isn't allowed as an ONBUILD trigger")),
+        _ => Ok(()),
+    }
 }
 
 /// Resolves a path against the working directory.
@@ -74,24 +115,44 @@ pub(crate) fn apply(config: &mut Value, instruction: &Instruction, scope: &Scope
             Some(shell) => ("Shell", shell.into()),
             None => return fail("SHELL requires the arguments to be in JSON form"),
         },
-        "ENV" | "LABEL" => return set_pairs(config, instruction, scope),
+        "ENV" => {
+            let variables = expanded_pairs(instruction, scope)?;
+            let mut index = VariableIndex::of(config);
+            variables.iter().for_each(|(name, value)| index.set(config, name, value));
+            return Ok(shown_pairs(&variables));
+        }
+        "LABEL" => {
+            let labels = expanded_pairs(instruction, scope)?;
+            labels.iter().for_each(|(name, value)| object(config, "Labels")[name] = value.as_str().into());
+            return Ok(shown_pairs(&labels));
+        }
+        "ONBUILD" => {
+            let trigger = instruction.with_heredocs();
+            check_trigger(&trigger)?;
+            list(config, "OnBuild").push(trigger.as_str().into());
+            return Ok(trigger);
+        }
         "EXPOSE" => {
             let ports: Result<Vec<_>> = scope.expand(arguments)?.split_whitespace().map(ports).collect();
             return Ok(add_to_set(object(config, "ExposedPorts"), &ports?.concat()));
         }
-        "VOLUME" => {
-            let words = json_list(arguments).unwrap_or_else(|| arguments.split_whitespace().map(Into::into).collect());
-            let paths = words.iter().map(|word| scope.expand(word.trim())).collect::<Result<Vec<_>>>()?;
-            if paths.iter().any(String::is_empty) {
-                return fail("VOLUME specified can not be an empty string");
-            }
-            return Ok(add_to_set(object(config, "Volumes"), &paths));
-        }
+        "VOLUME" => return Ok(add_to_set(object(config, "Volumes"), &volumes(instruction, scope)?)),
         other => return fail(format!("{} is not a valid change command", other.to_lowercase())),
     };
     let shown = value.as_str().map_or_else(|| value.to_string().replace("\",\"", "\" \""), str::to_owned);
     config[member] = value;
     Ok(shown)
+}
+
+/// Returns the paths of a `VOLUME`.
+pub(crate) fn volumes(instruction: &Instruction, scope: &Scope) -> Result<Vec<String>> {
+    let arguments = &instruction.arguments;
+    let words = json_list(arguments).unwrap_or_else(|| arguments.split_whitespace().map(Into::into).collect());
+    let paths = words.iter().map(|word| scope.expand(word.trim())).collect::<Result<Vec<_>>>()?;
+    if paths.iter().any(String::is_empty) {
+        return fail("VOLUME specified can not be an empty string");
+    }
+    Ok(paths)
 }
 
 fn add_to_set(set: &mut Value, names: &[String]) -> String {
@@ -116,23 +177,21 @@ pub(crate) fn pairs(instruction: &Instruction, escape: char) -> Result<Vec<(&str
     pairs.collect()
 }
 
-fn set_pairs(config: &mut Value, instruction: &Instruction, scope: &Scope) -> Result<String> {
-    let mut shown = Vec::new();
-    for (name, value) in pairs(instruction, scope.escape)? {
-        let (name, value) = (scope.expand(name)?, scope.expand(value)?);
-        shown.push(format!("{name}={value}"));
-        match instruction.keyword {
-            "ENV" => set_variable(config, &name, &value),
-            _ => object(config, "Labels")[name] = value.into(),
-        }
-    }
-    Ok(shown.join(" "))
+pub(crate) fn expanded_pairs(instruction: &Instruction, scope: &Scope) -> Result<Vec<(String, String)>> {
+    let pairs = pairs(instruction, scope.escape)?.into_iter();
+    pairs.map(|(name, value)| Ok((scope.expand(name)?, scope.expand(value)?))).collect()
+}
+
+/// Formats pairs for the image's history.
+pub(crate) fn shown_pairs(pairs: &[(String, String)]) -> String {
+    pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Parses `80`, `80/udp` and `8000-8002`. In `8080:80`, the part before the colon is dropped, as in Docker.
 fn ports(text: &str) -> Result<Vec<String>> {
     let port = text.rsplit(':').next().unwrap_or(text).to_ascii_lowercase();
-    let (range, protocol) = port.split_once('/').unwrap_or((&port, "tcp"));
+    let (range, protocol) = port.split_once('/').unwrap_or((&port, ""));
+    let protocol = if protocol.is_empty() { "tcp" } else { protocol };
     let (low, high) = range.split_once('-').unwrap_or((range, range));
     match (low.parse::<u16>(), high.parse::<u16>(), protocol) {
         (Ok(low), Ok(high), "tcp" | "udp" | "sctp") if low <= high => {

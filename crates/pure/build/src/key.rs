@@ -21,7 +21,6 @@ pub fn hash(value: &impl Serialize) -> String {
 /// Returns the cache key of a step. `below` identifies the layers below the step and the steps that made them. `inputs`
 /// has one digest for each of [`Action::inputs`].
 pub fn of_step(below: &str, action: &Action, inputs: &[String]) -> String {
-    let below = if action.is_independent() { "" } else { below };
     hash(&(VERSION, below, action, inputs))
 }
 

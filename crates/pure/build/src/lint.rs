@@ -62,8 +62,8 @@ fn is_lower(word: &str) -> bool {
     !word.contains(char::is_uppercase)
 }
 
-pub(crate) fn check_text(file: &Dockerfile) -> Vec<Warning> {
-    let defaults = Scope::new(BTreeMap::new(), file.escape);
+/// `defaults` has the built-in arguments, such as `TARGETARCH`.
+pub(crate) fn check_text(file: &Dockerfile, defaults: Scope) -> Vec<Warning> {
     let mut linter = Linter { defaults, stages: BTreeSet::new(), seen: BTreeMap::new(), warnings: Vec::new() };
     let lower = file.instructions.iter().filter(|instruction| is_lower(first_word(&instruction.text).0)).count();
     let prefers_lower = lower * 2 > file.instructions.len();
@@ -100,14 +100,6 @@ impl Linter<'_> {
                     instruction,
                     "Maintainer instruction is deprecated in favor of using label",
                 );
-            }
-            "WORKDIR"
-                if !self.seen.contains_key("WORKDIR") && !instruction.arguments.starts_with(['/', '$', '"', '\'']) =>
-            {
-                let path = &instruction.arguments;
-                let message =
-                    format!("Relative workdir {path:?} can have unexpected results if the base image changes");
-                self.warn("WorkdirRelativePath", instruction, message);
             }
             "EXPOSE" => {
                 for port in instruction.arguments.split_whitespace().filter(|port| !port.contains('$')) {
@@ -154,9 +146,11 @@ impl Linter<'_> {
                 format!("Duplicate stage name {name:?}, stage names should be unique"),
             );
         }
-        let has_own_argument = image.contains('$') && !image.contains("TARGET") && !image.contains("BUILD");
-        let default_image = || self.defaults.expand(image).and_then(|name| Source::image(&name.to_lowercase(), ""));
-        if has_own_argument && default_image().is_err() {
+        let default_image = || match self.defaults.expand(image)? {
+            name if !name.is_empty() && self.stages.contains(&name.to_lowercase()) => Ok(Source::Scratch),
+            name => Source::image(&name, ""),
+        };
+        if image.contains('$') && default_image().is_err() {
             let message = format!("Default value for ARG {image} results in empty or invalid base image name");
             self.warn("InvalidDefaultArgInFrom", instruction, message);
         }
@@ -203,7 +197,8 @@ impl Linter<'_> {
                 let message = format!("Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})");
                 self.warn("SecretsUsedInArgOrEnv", instruction, message);
             }
-            if self.stages.is_empty() {
+            // An `ARG` without a default keeps the value of a built-in argument.
+            if self.stages.is_empty() && !value.is_empty() {
                 let value = self.defaults.expand(value).unwrap_or_default();
                 self.defaults.values.insert(name.to_owned(), value);
             }

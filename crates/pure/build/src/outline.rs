@@ -1,6 +1,6 @@
 //! Answers to `docker build --call=targets` and `--call=outline`, in the JSON that buildx prints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -26,9 +26,9 @@ pub fn targets(file: &Dockerfile) -> Value {
 
 /// Lists the arguments, secrets and SSH agents that the target uses.
 pub fn outline(file: &Dockerfile, options: &Options, plan: &Plan) -> Value {
-    let is_planned = |instruction: &&Instruction| {
-        plan.stages.iter().flat_map(|stage| &stage.steps).any(|step| step.lines == instruction.lines)
-    };
+    let planned: BTreeSet<_> =
+        plan.stages.iter().flat_map(|stage| &stage.steps).map(|step| step.lines.start()).collect();
+    let is_planned = |instruction: &&Instruction| planned.contains(instruction.lines.start());
     let globals = file.instructions.iter().take_while(|instruction| instruction.keyword == "ARG");
     let mut arguments = BTreeMap::new();
     for instruction in

@@ -23,6 +23,9 @@ pub struct Stage {
     /// The image config after the last step. Its layers and history are still those of the base image.
     pub image: Value,
     pub ignores_cache: bool,
+    /// True if the image gets the time of its first build instead of that of its last layer. The classic builder does
+    /// so when the last change is to the config.
+    pub has_own_time: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -40,7 +43,12 @@ pub struct Step {
 pub enum Action {
     Run(Run),
     Copy(Copy),
-    MakeDirectory { path: String, owner: String },
+    MakeDirectory {
+        path: String,
+        owner: String,
+    },
+    /// `VOLUME` of the classic builder, which creates the directories.
+    MakeVolumes(Vec<String>),
 }
 
 impl Action {
@@ -49,13 +57,8 @@ impl Action {
         match self {
             Self::Run(run) => run.mounts.iter().filter_map(Mount::input).collect(),
             Self::Copy(copy) => copy.inputs.iter().collect(),
-            Self::MakeDirectory { .. } => Vec::new(),
+            Self::MakeDirectory { .. } | Self::MakeVolumes(_) => Vec::new(),
         }
-    }
-
-    /// Returns whether the action's layer does not depend on the layers below it, as with `COPY --link`.
-    pub fn is_independent(&self) -> bool {
-        matches!(self, Self::Copy(Copy { is_linked: true, .. }))
     }
 
     pub fn uses_secrets(&self) -> bool {
@@ -88,7 +91,6 @@ pub struct Copy {
     pub destination: String,
     pub owner: String,
     pub chmod: String,
-    pub is_linked: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -106,6 +108,9 @@ pub struct Run {
     /// CDI devices, and whether each is required.
     pub devices: Vec<(String, bool)>,
     pub mounts: Vec<Mount>,
+    /// Volumes of the image, which exist as directories in a step of the classic builder.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]

@@ -259,16 +259,21 @@ fn read_flags<'a>(mut text: &'a str, known: &[&str], escape: char) -> Result<(Ve
     Ok((flags, text))
 }
 
-/// Splits into words, and joins a heredoc marker that is written `<< NAME` into one word. The shift operator in
-/// `$((1 << 2))` is not taken for a marker.
+/// Splits into words, and joins a heredoc marker that is written `<< NAME` into one word. A shift operator, as in
+/// `$((1 << n))` or `let x << 2`, is not taken for a marker.
 pub(crate) fn words_with_markers(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
+    let mut open_expressions = 0_usize;
     for word in split(text, '\\') {
-        let is_name = !word.starts_with(|c: char| c.is_ascii_digit())
-            && word.chars().all(|c| c.is_alphanumeric() || "_'\"".contains(c));
-        match words.last_mut().filter(|last| is_name && matches!(last.as_str(), "<<" | "<<-")) {
-            Some(last) => *last += word,
+        let is_number = word.chars().all(|c| c.is_ascii_digit() || ")];".contains(c));
+        let is_marker = |last: &str| matches!(last.trim_start_matches(|c: char| c.is_ascii_digit()), "<<" | "<<-");
+        match words.last_mut().filter(|last| open_expressions == 0 && !is_number && is_marker(last)) {
+            Some(last) => last.extend([" ", word]),
             None => words.push(word.to_owned()),
+        }
+        if !word.contains(['"', '\'']) {
+            open_expressions =
+                (open_expressions + word.matches("((").count()).saturating_sub(word.matches("))").count());
         }
     }
     words
@@ -277,9 +282,9 @@ pub(crate) fn words_with_markers(text: &str) -> Vec<String> {
 /// Parses a marker such as `<<-"EOF"`.
 pub(crate) fn heredoc(word: &str) -> Option<Heredoc> {
     let marker = word.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<")?;
-    let written = marker.strip_prefix('-').unwrap_or(marker);
+    let written = marker.strip_prefix('-').unwrap_or(marker).trim_start();
     let name = Some(unquote(written, '\\')).filter(|name| !name.is_empty() && !name.contains('<'))?;
-    Some(Heredoc { expands: name == written, strips_tabs: written != marker, name, content: String::new() })
+    Some(Heredoc { expands: name == written, strips_tabs: marker.starts_with('-'), name, content: String::new() })
 }
 
 /// Reads a heredoc's content, and returns the number of the line that ends it.

@@ -47,11 +47,14 @@ pub(crate) fn unquote(word: &str, escape: char) -> String {
     text
 }
 
-/// The variables that one instruction sees.
+/// The variables that an instruction sees.
+#[derive(Clone)]
 pub(crate) struct Scope {
     pub(crate) values: BTreeMap<String, String>,
+    /// Arguments that were declared without a value.
+    pub(crate) declared: BTreeSet<String>,
     pub(crate) escape: char,
-    /// Variables that were used without a value or a default, for the linter.
+    /// Variables that were used but never declared, for the linter. As in BuildKit, a default does not excuse that.
     pub(crate) undefined: RefCell<BTreeSet<String>>,
 }
 
@@ -69,7 +72,7 @@ type Input<'a> = Peekable<Chars<'a>>;
 
 impl Scope {
     pub(crate) fn new(values: BTreeMap<String, String>, escape: char) -> Self {
-        Self { values, escape, undefined: RefCell::default() }
+        Self { values, declared: BTreeSet::new(), escape, undefined: RefCell::default() }
     }
 
     pub(crate) fn expand(&self, word: &str) -> Result<String> {
@@ -113,11 +116,16 @@ impl Scope {
         }
     }
 
-    fn value(&self, name: String) -> String {
-        self.values.get(&name).cloned().unwrap_or_else(|| {
-            self.undefined.borrow_mut().insert(name);
-            String::new()
-        })
+    fn look_up(&self, name: &str) -> Option<&String> {
+        let value = self.values.get(name);
+        if value.is_none() && !self.declared.contains(name) {
+            self.undefined.borrow_mut().insert(name.to_owned());
+        }
+        value
+    }
+
+    fn value(&self, name: &str) -> String {
+        self.look_up(name).cloned().unwrap_or_default()
     }
 
     /// Expands what follows a `$`.
@@ -125,7 +133,7 @@ impl Scope {
         let has_braces = input.next_if_eq(&'{').is_some();
         let name = name(input);
         if !has_braces {
-            return Ok(if name.is_empty() { "$".to_owned() } else { self.value(name) });
+            return Ok(if name.is_empty() { "$".to_owned() } else { self.value(&name) });
         }
         if name.is_empty() || depth > MAX_NESTING {
             return fail("syntax error: bad substitution");
@@ -133,10 +141,10 @@ impl Scope {
         let has_colon = input.next_if_eq(&':').is_some();
         match input.next() {
             None => fail("syntax error: missing '}'"),
-            Some('}') if !has_colon => Ok(self.value(name)),
+            Some('}') if !has_colon => Ok(self.value(&name)),
             Some(operator @ ('-' | '+' | '?')) => {
                 let word = self.until(input, Some('}'), Mode::Word, depth)?;
-                match (operator, self.values.get(&name).filter(|value| !(has_colon && value.is_empty()))) {
+                match (operator, self.look_up(&name).filter(|value| !(has_colon && value.is_empty()))) {
                     ('+', Some(_)) | ('-', None) => Ok(word),
                     ('+', None) => Ok(String::new()),
                     (_, Some(value)) => Ok(value.clone()),
@@ -149,7 +157,7 @@ impl Scope {
                 let is_doubled = input.next_if_eq(&operator).is_some();
                 let end = if operator == '/' { '/' } else { '}' };
                 let pattern = Glob::for_text(&self.until(input, Some(end), Mode::Pattern, depth)?);
-                let value = self.value(name);
+                let value = self.value(&name);
                 let reversed = |text: &str| text.chars().rev().collect::<String>();
                 match operator {
                     '#' => Ok(trim(&value, &pattern, is_doubled).to_owned()),

@@ -6,11 +6,22 @@ use proptest::prelude::*;
 use serde_json::json;
 use skep_build::pattern::{Excludes, ignore_patterns};
 use skep_build::plan::{Options, Plan, plan};
+use skep_build::source::Source;
+use skep_build::step::Action;
 use skep_build::text::{decode, parse};
 use skep_build::{Error, chmod, key};
 
 fn planned(text: &str) -> Result<Plan, Error> {
-    let (file, options) = (parse(text)?, Options { host_platform: "linux/amd64".into(), ..Options::default() });
+    planned_with(text, Options::default())
+}
+
+fn classic() -> Options {
+    Options { is_classic: true, ..Options::default() }
+}
+
+fn planned_with(text: &str, options: Options) -> Result<Plan, Error> {
+    let file = parse(text)?;
+    let options = Options { host_platform: "linux/amd64".into(), ..options };
     let image = json!({ "os": "linux", "architecture": "amd64", "config": { "Labels": 7 } });
     let images = plan(&file, &options, &BTreeMap::new())?.missing.into_keys().map(|source| (source, image.clone()));
     plan(&file, &options, &images.collect())
@@ -41,6 +52,8 @@ fn lines_and_scopes_are_read_as_in_docker() {
         ("# comment\n# escape=`\nFROM base\nLABEL l=a\\  \n\n  # gone\nb", "ab"),
         ("FROM base\nLABEL l some words\\", "some words"),
         ("FROM base\nRUN echo $((1 << 2)) '<<X'\nRUN cat << E\nLABEL\nE\nLABEL l=1", "1"),
+        ("FROM base\nRUN cat << 'END-1.x' 3<<- 2b\nA\nEND-1.x\nB\n\t2b\nLABEL l=1", "1"),
+        ("FROM base\nRUN echo $(( (1 + 1) << n )); let x = 1 << 2\nLABEL l=1", "1"),
         ("FROM base AS A\nARG a=1\nFROM a\nARG TARGETARCH\nLABEL l=$a$TARGETARCH$TARGETOS", "1amd64"),
         ("FROM base\nARG a=1\nFROM base\nLABEL l=$a", ""),
         ("FROM base AS a\nONBUILD LABEL l=1\nFROM a", "1"),
@@ -78,7 +91,7 @@ fn errors_have_their_lines() {
 #[test]
 fn each_check_finds_its_fault_and_no_other() {
     for (text, rules) in [
-        ("ARG PUBLIC_KEY\nWORKDIR /a\nWORKDIR b$PUBLIC_KEY${c:-d}\nCMD [\"a\"]", ""),
+        ("ARG PUBLIC_KEY\nWORKDIR /a\nWORKDIR b$PUBLIC_KEY\nEXPOSE $c\nCMD [\"a\"]", ""),
         ("FROM base as B", "FromAsCasing StageNameCasing"),
         ("FROM base AS a\nFROM base AS context", "DuplicateStageName ReservedStageName"),
         ("run a \\\n\n b", "ConsistentInstructionCasing NoEmptyContinuation"),
@@ -88,6 +101,10 @@ fn each_check_finds_its_fault_and_no_other() {
         ("FROM --platform=$TARGETPLATFORM base$a", "RedundantTargetPlatform UndefinedArgInFrom"),
         ("FROM --platform=linux/arm64 base", "FromPlatformFlagConstDisallowed InvalidBaseImagePlatform"),
         ("FROM base:$a\nFROM base", "InvalidDefaultArgInFrom"),
+        ("FROM $BUILD_FROM\nFROM base:$TARGETARCH\nFROM base", "InvalidDefaultArgInFrom"),
+        ("ARG a=$b\nENV c=${d:-e}", "UndefinedVar UndefinedVar"),
+        ("ARG d=relative\nWORKDIR $d", "WorkdirRelativePath"),
+        ("WORKDIR /a\nFROM a\nWORKDIR b", ""),
         ("EXPOSE 1:2 3/TCP", "ExposeInvalidFormat ExposeProtoCasing"),
     ] {
         let warnings = planned(&format!("FROM base AS a\n{text}")).unwrap().warnings;
@@ -96,13 +113,61 @@ fn each_check_finds_its_fault_and_no_other() {
 }
 
 #[test]
+fn a_check_covers_the_stages_that_a_build_skips() {
+    let text = "FROM other\nENV a=$b\nFROM base";
+    assert_eq!(planned(text).unwrap().warnings, []);
+    let checked = planned_with(text, Options { checks_all_stages: true, ..Options::default() }).unwrap();
+    assert_eq!(checked.warnings[0].rule, "UndefinedVar");
+}
+
+#[test]
+fn each_builder_gives_the_config_that_dockerds_does() {
+    let text = "FROM base\nENV A=env\nARG A=arg\nLABEL l=$A\nWORKDIR /a/\nEXPOSE 82/";
+    for (options, label, directory) in [(Options::default(), "arg", "/a/"), (classic(), "env", "/a")] {
+        let config = &planned_with(text, options).unwrap().stages[0].image["config"];
+        assert_eq!([&config["Labels"]["l"], &config["WorkingDir"]], [label, directory]);
+        assert_eq!(config["ExposedPorts"], json!({ "82/tcp": {} }));
+    }
+}
+
+#[test]
+fn only_the_classic_builder_runs_the_images_command_and_refuses_an_empty_image() {
+    let text = "FROM base\nCMD [\"own\"]\nRUN []";
+    let plan = planned_with(text, classic()).unwrap();
+    assert!(matches!(plan.actions().last(), Some(Action::Run(run)) if run.command == ["own"]));
+    assert!(planned(text).is_err());
+    assert!(planned_with("FROM scratch", classic()).unwrap_err().message.starts_with("No image was generated"));
+    assert!(planned("FROM scratch").is_ok());
+}
+
+#[test]
+fn a_download_is_named_by_its_decoded_path() {
+    for (path, expected) in [("jdk-21%2B35%20a.txt?x=/y", "jdk-21+35 a.txt"), ("a%2F..", "__unnamed__"), ("a/b/", "b")]
+    {
+        let plan = planned(&format!("FROM base\nADD http://host/{path} /in/")).unwrap();
+        let source = &plan.actions().last().unwrap().inputs()[0].source;
+        assert!(matches!(source, Source::Download { name, .. } if name == expected), "{source:?}");
+    }
+}
+
+/// With quadratic effort this takes many minutes, and the test runner ends it.
+#[test]
+fn tens_of_thousands_of_variables_are_planned() {
+    let lines: String = (0..20_000).map(|n| format!("ARG a{n}=1\nENV v{n}=$a{n}\n")).collect();
+    let plan = planned(&format!("FROM scratch\n{lines}ENV v0=2")).unwrap();
+    let variables = plan.stages[0].image["config"]["Env"].as_array().unwrap();
+    assert_eq!(variables.len(), 20_001);
+    assert_eq!([&variables[1], &variables[20_000]], ["v0=2", "v19999=1"]);
+}
+
+#[test]
 fn everything_that_a_step_sees_is_in_its_key() {
     let settings =
         ["", "USER 1", "WORKDIR /a", "ENV a=1", "ARG a=2", "SHELL [\"a\"]"].map(|line| format!("{line}\nRUN a"));
     let runs =
         ["--network=none", "--security=insecure", "--mount=type=secret,id=a", "b"].map(|flag| format!("RUN {flag} a"));
-    let copies = ["COPY", "ADD", "COPY --chown=1", "COPY --chmod=1", "COPY --link", "COPY --parents"]
-        .map(|keyword| format!("{keyword} a b"));
+    let copies =
+        ["COPY", "ADD", "COPY --chown=1", "COPY --chmod=1", "COPY --parents"].map(|keyword| format!("{keyword} a b"));
     let mut keys = BTreeMap::new();
     for text in settings.iter().chain(&runs).chain(&copies) {
         let plan = planned(&format!("FROM base\n{text}")).unwrap();

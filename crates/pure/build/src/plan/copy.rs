@@ -45,9 +45,10 @@ impl Planner<'_> {
         }
         let written = scope.expand(destination)?;
         let slash = if matches!(written.rsplit('/').next(), Some("" | "." | "..")) { "/" } else { "" };
-        // The name of a user is looked up in the layers below.
-        let is_linked = instruction.switch("link")? == Some(true) && !owner.contains(char::is_alphabetic);
-        Ok(Copy { inputs, destination: absolute(config, &written) + slash, owner, chmod, is_linked })
+        // As in dockerd with overlay2, `--link` copies onto the layers below. A layer that is made apart from them
+        // would replace the links and modes on the way to its destination, such as Debian's `/bin`.
+        instruction.switch("link")?;
+        Ok(Copy { inputs, destination: absolute(config, &written) + slash, owner, chmod })
     }
 
     fn input(&mut self, instruction: &Instruction, origin: &Source, path: &str, checksum: String) -> Result<Input> {
@@ -64,9 +65,9 @@ impl Planner<'_> {
             if !is_add {
                 return fail("source can't be a URL for COPY");
             }
-            let name =
-                path.split(['?', '#']).next().and_then(|url| url.trim_end_matches('/').split('/').skip(3).last());
-            let name = file_name(name.unwrap_or_default());
+            let url_path = path.split(['?', '#']).next().and_then(|url| url.splitn(4, '/').nth(3)).unwrap_or_default();
+            let url_path = percent_encoding::percent_decode_str(url_path).decode_utf8_lossy();
+            let name = file_name(url_path.trim_end_matches('/'));
             let source = Source::Download { url: path.to_owned(), name: name.to_owned(), checksum };
             return Ok(Input { unpacks: unpacks == Some(true), ..Input::path(source, name) });
         }

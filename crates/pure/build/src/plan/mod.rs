@@ -41,6 +41,10 @@ pub struct Options {
     /// Stages that ignore the cache: none with `None`, all with an empty list.
     pub no_cache: Option<Vec<String>>,
     pub network: String,
+    /// Follow dockerd's classic builder where it differs from BuildKit.
+    pub is_classic: bool,
+    /// Also plan the stages that the target does not need, for their warnings. Such a plan cannot be built.
+    pub checks_all_stages: bool,
 }
 
 impl Options {
@@ -62,6 +66,8 @@ pub struct Plan {
     pub is_strict: bool,
     /// Base images whose configs are needed, with their `FROM` lines. The plan is valid only if there are none.
     pub missing: BTreeMap<Source, Lines>,
+    /// Build arguments that no `ARG` declares and the builder does not read.
+    pub unused_arguments: BTreeSet<String>,
 }
 
 impl Plan {
@@ -79,8 +85,13 @@ impl Plan {
     }
 }
 
-/// Declared build arguments by name. An argument that is declared without a value has `None`.
-type Arguments = BTreeMap<String, Option<String>>;
+/// The state that a stage passes to the stages that are built on it, besides its image.
+#[derive(Clone)]
+struct Inherited {
+    /// Variables from both `ARG` and `ENV`.
+    scope: Scope,
+    has_working_directory: bool,
+}
 
 /// The instructions of one stage in the Dockerfile, before they are planned.
 struct Section<'a> {
@@ -94,46 +105,86 @@ struct Planner<'a> {
     escape: char,
     images: &'a BTreeMap<Source, Value>,
     sections: Vec<Section<'a>>,
-    globals: Arguments,
+    globals: Scope,
     /// Index in the plan of each section that has been planned.
     planned: BTreeMap<usize, usize>,
     /// Sections that are being planned, outermost first.
     visiting: Vec<usize>,
-    /// For each stage of the plan, the variables that stages built on it inherit.
-    variables: Vec<Arguments>,
+    /// One for each stage of the plan.
+    inherited: Vec<Inherited>,
     plan: Plan,
 }
 
+/// Checks that the file has stages, and that the target is among them. This needs no image.
+pub fn check_stages(file: &Dockerfile, target_name: &str) -> Result<()> {
+    target(&sections(split_globals(file).1)?, target_name).map(drop)
+}
+
+/// Returns the warnings that the text alone shows, for a file that cannot be planned.
+pub fn text_warnings(file: &Dockerfile, options: &Options) -> Vec<Warning> {
+    let mut warnings = lint::check_text(file, built_in_arguments(options, &options.target, file.escape));
+    // An invalid directive skips nothing.
+    let _ = lint::configure(check_directive(file, options), &mut warnings);
+    warnings
+}
+
+fn check_directive<'a>(file: &'a Dockerfile, options: &'a Options) -> &'a str {
+    options.arguments.get("BUILDKIT_DOCKERFILE_CHECK").unwrap_or(&file.check)
+}
+
+/// Returns the `ARG`s before the first `FROM`, and the other instructions.
+fn split_globals(file: &Dockerfile) -> (&[Instruction], &[Instruction]) {
+    file.instructions.split_at(file.instructions.iter().take_while(|instruction| instruction.keyword == "ARG").count())
+}
+
 pub fn plan(file: &Dockerfile, options: &Options, images: &BTreeMap<Source, Value>) -> Result<Plan> {
-    let first_from = file.instructions.iter().take_while(|instruction| instruction.keyword == "ARG").count();
-    let (globals, rest) = file.instructions.split_at(first_from);
+    let (globals, rest) = split_globals(file);
     let sections = sections(rest)?;
     let target = target(&sections, &options.target)?;
+    let built_in = built_in_arguments(options, &sections[target].name, file.escape);
     let mut planner = Planner {
         options,
         escape: file.escape,
         images,
-        globals: built_in_arguments(options, &sections[target].name),
+        globals: Scope::new(BTreeMap::new(), file.escape),
         sections,
         planned: BTreeMap::new(),
         visiting: Vec::new(),
-        variables: Vec::new(),
-        plan: Plan { warnings: lint::check_text(file), ..Plan::default() },
+        inherited: Vec::new(),
+        plan: Plan {
+            warnings: lint::check_text(file, built_in.clone()),
+            unused_arguments: undeclared_arguments(file, options, &built_in),
+            ..Plan::default()
+        },
     };
+    let mut scope = built_in;
     for instruction in globals {
-        let declared = planner.declare(instruction, &planner.globals).map_err(|error| error.at(&instruction.lines))?;
-        planner.globals.extend(declared);
+        planner.declare(instruction, &mut scope, &|_| false).map_err(|error| error.at(&instruction.lines))?;
     }
+    scope.undefined.take();
+    planner.globals = scope;
+    let others = if options.checks_all_stages { 0..planner.sections.len() } else { 0..0 };
+    // Every stage is tried, so that all missing images are listed at once.
+    let others: Vec<_> =
+        others.map(|section| planner.stage(section).inspect_err(|_| planner.visiting.clear())).collect();
     let planned = planner.stage(target);
     let mut plan = planner.plan;
     // While a base image is missing, so are its variables, and an error may be due to that alone.
     if plan.missing.is_empty() {
-        let config = &mut plan.stages[planned?].image["config"];
+        let stage = &mut plan.stages[planned?];
+        others.into_iter().try_for_each(|other| other.map(drop))?;
+        if options.is_classic {
+            let ends_in_config = stage.steps.last().is_some_and(|step| step.action.is_none());
+            stage.has_own_time = ends_in_config || !options.labels.is_empty();
+            if stage.base == Source::Scratch && stage.steps.is_empty() && options.labels.is_empty() {
+                return fail("No image was generated. Is your Dockerfile empty?");
+            }
+        }
+        let config = &mut stage.image["config"];
         for (name, value) in &options.labels {
             crate::config::object(config, "Labels")[name] = value.as_str().into();
         }
-        let check = options.arguments.get("BUILDKIT_DOCKERFILE_CHECK").unwrap_or(&file.check);
-        plan.is_strict = lint::configure(check, &mut plan.warnings)?;
+        plan.is_strict = lint::configure(check_directive(file, options), &mut plan.warnings)?;
     }
     Ok(plan)
 }
@@ -151,7 +202,9 @@ fn sections(instructions: &[Instruction]) -> Result<Vec<Section<'_>>> {
 fn target(sections: &[Section<'_>], name: &str) -> Result<usize> {
     match sections.iter().rposition(|section| name.is_empty() || section.name.eq_ignore_ascii_case(name)) {
         Some(index) => Ok(index),
-        None if sections.is_empty() => fail("the Dockerfile cannot be empty: it needs a FROM instruction"),
+        None if sections.is_empty() => {
+            fail("the Dockerfile cannot be empty: a file with no instructions, or none but ARG, needs a FROM")
+        }
         None => {
             let hint = suggestion(name, sections.iter().map(|section| section.name.as_str()));
             fail(format!("target stage {name:?} could not be found{hint}"))
@@ -159,40 +212,52 @@ fn target(sections: &[Section<'_>], name: &str) -> Result<usize> {
     }
 }
 
-fn built_in_arguments(options: &Options, target: &str) -> Arguments {
+/// Returns the build arguments that no `ARG` in the file names, except those that the builder itself reads.
+fn undeclared_arguments(file: &Dockerfile, options: &Options, built_in: &Scope) -> BTreeSet<String> {
+    let is_read = |name: &String| {
+        let is_proxy = run::PROXIES.contains(&name.to_lowercase().as_str());
+        is_proxy || name.starts_with("BUILDKIT_") || name == "SOURCE_DATE_EPOCH" || built_in.values.contains_key(name)
+    };
+    let mut names: BTreeSet<_> = options.arguments.keys().filter(|name| !is_read(name)).cloned().collect();
+    for instruction in file.instructions.iter().filter(|instruction| instruction.keyword == "ARG") {
+        for word in split(&instruction.arguments, file.escape) {
+            names.remove(word.split_once('=').map_or(word, |(name, _)| name));
+        }
+    }
+    names
+}
+
+fn built_in_arguments(options: &Options, target: &str, escape: char) -> Scope {
     let mut values = vec![("TARGETSTAGE".to_owned(), if target.is_empty() { "default" } else { target })];
     for (prefix, platform) in [("BUILD", options.or_host("")), ("TARGET", options.or_host(&options.platform))] {
         let parts = [platform].into_iter().chain(platform.split('/')).chain(std::iter::repeat(""));
         let names = ["PLATFORM", "OS", "ARCH", "VARIANT", "OSVERSION"].map(|name| format!("{prefix}{name}"));
         values.extend(names.into_iter().zip(parts));
     }
-    let given = |name: &String, value: &str| options.arguments.get(name).cloned().or_else(|| Some(value.to_owned()));
-    values.iter().map(|(name, value)| (name.clone(), given(name, value))).collect()
+    let given = |name: &String, value: &str| options.arguments.get(name).map_or(value, String::as_str).to_owned();
+    Scope::new(values.iter().map(|(name, value)| (name.clone(), given(name, value))).collect(), escape)
 }
 
 impl Planner<'_> {
-    fn scope(&self, variables: &Arguments) -> Scope {
-        let values = variables.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-        Scope::new(values.collect(), self.escape)
-    }
-
-    /// Returns the arguments that an `ARG` declares. Each takes the value of `--build-arg`, or else its default, or
-    /// else that of a global `ARG` of the same name.
-    fn declare(&self, instruction: &Instruction, variables: &Arguments) -> Result<Arguments> {
-        let mut scope = self.scope(variables);
-        let mut declared = Arguments::new();
+    /// Adds the arguments of an `ARG` to `scope`, except those for which `is_fixed` holds. Each takes the value of
+    /// `--build-arg`, or else its default, or else that of a global `ARG` of the same name.
+    fn declare(&mut self, instruction: &Instruction, scope: &mut Scope, is_fixed: &dyn Fn(&str) -> bool) -> Result<()> {
         for word in split(&instruction.arguments, self.escape) {
             let (name, default) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let value = match (self.options.arguments.get(name), default) {
                 _ if name.is_empty() => return fail("ARG names can not be blank"),
                 (Some(given), _) => Some(given.clone()),
                 (None, Some(default)) => Some(scope.expand(default)?),
-                (None, None) => [&self.globals, variables].iter().find_map(|known| known.get(name)?.clone()),
+                (None, None) => self.globals.values.get(name).cloned(),
             };
-            scope.values.extend(value.clone().map(|value| (name.to_owned(), value)));
-            declared.insert(name.to_owned(), value);
+            // The instruction may be a trigger of the base image.
+            self.plan.unused_arguments.remove(name);
+            match value.filter(|_| !is_fixed(name)) {
+                Some(value) => _ = scope.values.insert(name.to_owned(), value),
+                None => _ = scope.declared.insert(name.to_owned()),
+            }
         }
-        Ok(declared)
+        Ok(())
     }
 
     /// Plans a section once, and returns its index in the plan.
@@ -206,11 +271,11 @@ impl Planner<'_> {
         }
         self.visiting.push(section);
         let from = self.sections[section].from;
-        let (stage, variables) = self.plan_section(section).map_err(|error: Error| error.at(&from.lines))?;
+        let (stage, inherited) = self.plan_section(section).map_err(|error: Error| error.at(&from.lines))?;
         self.visiting.pop();
         self.planned.insert(section, self.plan.stages.len());
         self.plan.stages.push(stage);
-        self.variables.push(variables);
+        self.inherited.push(inherited);
         Ok(self.plan.stages.len() - 1)
     }
 

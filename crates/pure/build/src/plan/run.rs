@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::Planner;
 use super::copy::file_name;
-use crate::config::{absolute, in_shell, text};
+use crate::config::{absolute, in_shell, strings, text};
 use crate::error::{Result, fail};
 use crate::source::Source;
 use crate::step::{Input, Mount, MountKind, Run};
@@ -12,7 +12,7 @@ use crate::text::{Instruction, boolean, json_list, words_with_markers};
 use crate::word::Scope;
 
 /// Build arguments that every `RUN` gets without an `ARG`, in lower and in upper case.
-const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
+pub(super) const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 /// Directory at which a heredoc that begins with `#!` is mounted to be run.
 const SCRIPTS: &str = "/dev/pipes";
 
@@ -23,7 +23,12 @@ impl Planner<'_> {
             mounts.push(self.mount(flag, config, scope, &mounts)?);
         }
         let command = json_list(&instruction.arguments);
-        let command = command.unwrap_or_else(|| in_shell(config, &script(instruction, &mut mounts)));
+        let mut command = command.unwrap_or_else(|| in_shell(config, &script(instruction, &mut mounts)));
+        if command.is_empty() && self.options.is_classic {
+            // `RUN []` runs the image's own command.
+            let own = ["Entrypoint", "Cmd"].map(|member| strings(&config[member]));
+            command = own.into_iter().find(|command| !command.is_empty()).unwrap_or_default();
+        }
         if command.is_empty() {
             return fail("RUN requires at least one argument");
         }
@@ -50,6 +55,10 @@ impl Planner<'_> {
             mounts,
             ..Run::default()
         };
+        if self.options.is_classic {
+            run.environment.entry("HOSTNAME".to_owned()).or_insert_with(|| run.hostname.clone());
+            run.volumes.extend(config["Volumes"].as_object().into_iter().flat_map(|volumes| volumes.keys().cloned()));
+        }
         for name in PROXIES {
             let names = [name.to_owned(), name.to_uppercase()];
             let given = |name| self.options.arguments.get(name).cloned();

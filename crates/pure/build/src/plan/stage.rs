@@ -2,33 +2,39 @@
 
 use serde_json::{Value, json};
 
-use super::{Arguments, Planner, Section};
-use crate::config::{self, object, strings, text};
+use super::{Inherited, Planner, Section};
+use crate::config::{self, VariableIndex, check_trigger, object, strings, text};
 use crate::error::{Error, Result, fail};
 use crate::source::{Source, without_credentials};
 use crate::step::{Action, Copy, Input, Stage, Step};
-use crate::text::{Instruction, first_word, parse};
+use crate::text::{Instruction, parse};
 use crate::word::Scope;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// A stage that is being planned, with the state that its next instruction needs.
-#[derive(Default)]
 struct Draft {
     stage: Stage,
-    /// Variables from both `ARG` and `ENV`. If both set a name, the later instruction wins.
-    variables: Arguments,
+    inherited: Inherited,
+    /// Index of the image's `Env`.
+    variables: VariableIndex,
     sets_command: bool,
 }
 
+impl Draft {
+    fn new(stage: Stage, inherited: Inherited) -> Self {
+        Self { variables: VariableIndex::of(&stage.image["config"]), stage, inherited, sets_command: false }
+    }
+}
+
 impl Planner<'_> {
-    pub(super) fn plan_section(&mut self, section: usize) -> Result<(Stage, Arguments)> {
+    pub(super) fn plan_section(&mut self, section: usize) -> Result<(Stage, Inherited)> {
         let Section { from, instructions, .. } = self.sections[section];
-        let scope = self.scope(&self.globals);
+        let scope = &self.globals;
         let written = from.image_and_name()?.0;
         let name = scope.expand(written)?;
         let platform = from.flag("platform").map_or(Ok(self.options.platform.clone()), |flag| scope.expand(flag))?;
-        for name in undefined(&scope, &self.globals) {
+        for name in scope.undefined.take() {
             self.warn("UndefinedArgInFrom", from, format!("FROM argument '{name}' is not declared"));
         }
         if name.is_empty() {
@@ -47,7 +53,7 @@ impl Planner<'_> {
         for instruction in triggers(&mut draft.stage.image["config"], from)?.iter().chain(instructions) {
             self.add_step(&mut draft, instruction).map_err(|error| error.at(&instruction.lines))?;
         }
-        Ok((draft.stage, draft.variables))
+        Ok((draft.stage, draft.inherited))
     }
 
     fn begin(&mut self, base: Source, platform: &str, from: &Instruction) -> Draft {
@@ -57,7 +63,7 @@ impl Planner<'_> {
             Source::Scratch => {}
             Source::Stage(index) => {
                 stage.image = self.plan.stages[*index].image.clone();
-                return Draft { stage, variables: self.variables[*index].clone(), ..Draft::default() };
+                return Draft::new(stage, self.inherited[*index].clone());
             }
             Source::Image { .. } | Source::Built(_) => match self.images.get(&base) {
                 Some(image) if image.is_object() => stage.image = image.clone(),
@@ -73,6 +79,7 @@ impl Planner<'_> {
         }
         let actual = format!("{}/{}", text(&stage.image["os"]), text(&stage.image["architecture"]));
         if let Source::Image { name, .. } = base
+            && platform.contains('/')
             && !platform.starts_with(&actual)
         {
             let message = format!(
@@ -82,32 +89,34 @@ impl Planner<'_> {
         }
         let config = object(&mut stage.image, "config");
         if !config::environment(config).contains_key("PATH") {
-            config::set_variable(config, "PATH", DEFAULT_PATH);
+            VariableIndex::of(config).set(config, "PATH", DEFAULT_PATH);
         }
-        let variables = config::environment(config).into_iter().map(|(name, value)| (name, Some(value))).collect();
-        Draft { stage, variables, ..Draft::default() }
+        let scope = Scope::new(config::environment(config), self.escape);
+        Draft::new(stage, Inherited { scope, has_working_directory: false })
     }
 
     fn add_step(&mut self, draft: &mut Draft, instruction: &Instruction) -> Result<()> {
-        let scope = self.scope(&draft.variables);
-        let config = &draft.stage.image["config"];
+        let scope = &draft.inherited.scope;
+        let config = &mut draft.stage.image["config"];
         let (shown, action) = match instruction.keyword {
             "RUN" => {
-                let run = self.run(instruction, config, &scope)?;
+                let run = self.run(instruction, config, scope)?;
                 (format!("{} # buildkit", run.command.join(" ")), Some(Action::Run(run)))
             }
             "COPY" | "ADD" => {
-                let copy = self.copy(instruction, config, &scope)?;
+                let copy = self.copy(instruction, config, scope)?;
                 (format!("{} # buildkit", without_credentials(&instruction.arguments)), Some(Action::Copy(copy)))
             }
-            "WORKDIR" => {
-                let owner = text(&config["User"]).to_owned();
-                let path = config::apply(&mut draft.stage.image["config"], instruction, &scope)?;
-                (path.clone(), (path != "/").then_some(Action::MakeDirectory { path, owner }))
+            "WORKDIR" => self.change_directory(draft, instruction)?,
+            "VOLUME" if self.options.is_classic => {
+                let action = Action::MakeVolumes(config::volumes(instruction, scope)?);
+                (config::apply(config, instruction, scope)?, Some(action))
             }
-            _ => (self.change_metadata(draft, instruction, &scope)?, None),
+            _ => (self.change_metadata(draft, instruction)?, None),
         };
-        for name in undefined(&scope, &draft.variables) {
+        // BuildKit does not check the variables of `EXPOSE`.
+        let undefined = draft.inherited.scope.undefined.take().into_iter().filter(|_| instruction.keyword != "EXPOSE");
+        for name in undefined {
             self.warn("UndefinedVar", instruction, format!("Usage of undefined variable '${name}'"));
         }
         let text = without_credentials(&instruction.text);
@@ -116,44 +125,50 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Applies a `WORKDIR`, and returns its argument for the image's history.
+    fn change_directory(&mut self, draft: &mut Draft, instruction: &Instruction) -> Result<(String, Option<Action>)> {
+        let written = draft.inherited.scope.expand(&instruction.arguments)?;
+        let is_first = !std::mem::replace(&mut draft.inherited.has_working_directory, true);
+        let is_absolute = written.starts_with('/');
+        if is_first && !is_absolute {
+            let message = format!("Relative workdir {written:?} can have unexpected results if the base image changes");
+            self.warn("WorkdirRelativePath", instruction, message);
+        }
+        let config = &mut draft.stage.image["config"];
+        let path = config::absolute(config, &written);
+        // BuildKit stores an absolute path as it is written.
+        let stored = if is_absolute && !self.options.is_classic { written } else { path.clone() };
+        config["WorkingDir"] = stored.as_str().into();
+        let owner = text(&config["User"]).to_owned();
+        Ok((stored, (path != "/").then_some(Action::MakeDirectory { path, owner })))
+    }
+
     /// Applies an instruction that makes no layer, and returns its arguments for the image's history. The values of
     /// build arguments are left out, because they may be passwords.
-    fn change_metadata(&self, draft: &mut Draft, instruction: &Instruction, scope: &Scope) -> Result<String> {
+    fn change_metadata(&mut self, draft: &mut Draft, instruction: &Instruction) -> Result<String> {
         let image = &mut draft.stage.image;
-        let arguments = instruction.with_heredocs();
+        let scope = &mut draft.inherited.scope;
         match instruction.keyword {
-            "ARG" => draft.variables.extend(self.declare(instruction, &draft.variables)?),
-            "MAINTAINER" => image["author"] = json!(arguments),
-            "ONBUILD" => {
-                check_trigger(&arguments)?;
-                let triggers = &mut image["config"]["OnBuild"];
-                *triggers = [strings(triggers), vec![arguments.clone()]].concat().into();
+            "ARG" => {
+                // In BuildKit the later of `ARG` and `ENV` wins, in the classic builder always `ENV`.
+                let is_classic = self.options.is_classic;
+                self.declare(instruction, scope, &|name| is_classic && draft.variables.contains(name))?;
             }
-            keyword => {
-                draft.sets_command |= keyword == "CMD";
-                if keyword == "ENTRYPOINT" && !draft.sets_command {
-                    image["config"]["Cmd"] = Value::Null;
-                } else if keyword == "ENV" {
-                    for (name, value) in config::pairs(instruction, self.escape)? {
-                        draft.variables.insert(scope.expand(name)?, Some(scope.expand(value)?));
-                    }
+            "MAINTAINER" => image["author"] = json!(instruction.arguments),
+            "ENV" => {
+                let variables = config::expanded_pairs(instruction, scope)?;
+                for (name, value) in &variables {
+                    draft.variables.set(&mut image["config"], name, value);
+                    scope.values.insert(name.clone(), value.clone());
                 }
+                return Ok(config::shown_pairs(&variables));
+            }
+            _ => {
+                config::drop_inherited_command(&mut image["config"], instruction, &mut draft.sets_command);
                 return config::apply(&mut image["config"], instruction, scope);
             }
         }
-        Ok(arguments)
-    }
-}
-
-fn undefined(scope: &Scope, declared: &Arguments) -> Vec<String> {
-    scope.undefined.take().into_iter().filter(|name| !declared.contains_key(name)).collect()
-}
-
-fn check_trigger(trigger: &str) -> Result<()> {
-    match first_word(trigger).0.to_ascii_uppercase().as_str() {
-        "ONBUILD" => fail("Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed"),
-        keyword @ ("FROM" | "MAINTAINER") => fail(format!("{keyword} isn't allowed as an ONBUILD trigger")),
-        _ => Ok(()),
+        Ok(instruction.arguments.clone())
     }
 }
 
