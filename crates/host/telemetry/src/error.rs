@@ -7,8 +7,8 @@ pub enum Error {
     /// The request could not be sent, or its response could not be read.
     #[error(transparent)]
     Http(reqwest::Error),
-    /// `reason` is the member `error` of the response, if it has one.
-    #[error("the server answered {status}{}", .reason.as_ref().map_or(String::new(), |text| format!(" ({text:.200})")))]
+    /// `reason` has the members `error` and `error_description` of the response, if it has them.
+    #[error("the server answered {status}{}", .reason.as_ref().map_or(String::new(), |text| format!(" ({text:.400})")))]
     Refused { status: StatusCode, reason: Option<String> },
     #[error("{key}: {reason}")]
     InvalidSetting { key: &'static str, reason: String },

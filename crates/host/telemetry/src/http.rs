@@ -40,5 +40,7 @@ pub async fn send(request: RequestBuilder) -> Result<Value, Error> {
     if response.status().is_success() {
         return Ok(answer);
     }
-    Err(Error::Refused { status: response.status(), reason: answer["error"].as_str().map(str::to_owned) })
+    let parts: Vec<_> = ["error", "error_description"].iter().filter_map(|name| answer[name].as_str()).collect();
+    let reason = (!parts.is_empty()).then(|| skep_model::text::plain(&parts.join(": ")));
+    Err(Error::Refused { status: response.status(), reason })
 }

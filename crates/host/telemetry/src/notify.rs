@@ -1,13 +1,9 @@
 //! Sends alerts by webhook, ntfy and mail.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::str::FromStr;
+mod mail;
 
-use lettre::message::Mailboxes;
-use lettre::message::header::ContentType;
-use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
-use lettre::{SmtpTransport, Transport};
+use std::collections::BTreeMap;
+
 use serde_json::json;
 use skep_model::settings::{self, Setting, Settings};
 use skep_model::text::plain;
@@ -82,36 +78,10 @@ impl Channel {
             }
             Self::Mail => {
                 let settings = settings.clone();
-                return skep_os::blocking(move || mail(&settings, title, text)).await;
+                let hostname = message.sender.clone();
+                return skep_os::blocking(move || mail::send(&settings, &hostname, title, text)).await;
             }
         };
         http::send(request).await.map(drop)
     }
-}
-
-fn parse<T: FromStr<Err: Display>>(settings: &Settings, setting: &'static Setting) -> Result<T, Error> {
-    let invalid = |error: T::Err| Error::InvalidSetting { key: setting.key, reason: error.to_string() };
-    settings.text(setting).parse().map_err(invalid)
-}
-
-fn mail(settings: &Settings, subject: String, text: String) -> Result<(), Error> {
-    let from: Mailboxes = parse(settings, settings::ALERTS_MAIL_FROM)?;
-    let recipients: Mailboxes = parse(settings, settings::ALERTS_MAIL_TO)?;
-    let first_recipient = recipients.iter().next().ok_or(Error::NoRecipient)?;
-    let sender = from.iter().next().unwrap_or(first_recipient).clone();
-    let head = lettre::Message::builder().from(sender).subject(subject).message_id(None);
-    let head = recipients.into_iter().fold(head, |head, recipient| head.to(recipient));
-    let mail = head.header(ContentType::TEXT_PLAIN).body(text)?;
-
-    let url: reqwest::Url = parse(settings, settings::ALERTS_SMTP)?;
-    let roots = http::roots(settings.text(settings::TRUSTED_CA)).flat_map(|der| Certificate::from_der(der.to_vec()));
-    let tls = TlsParameters::builder(url.host_str().unwrap_or_default().to_owned());
-    let tls = roots.fold(tls, |tls, root| tls.add_root_certificate(root)).build()?;
-    let tls = match url.scheme() {
-        "smtps" => Tls::Wrapper(tls),
-        _ if url.password().is_some() || url.query() == Some("tls=required") => Tls::Required(tls),
-        _ => Tls::None,
-    };
-    SmtpTransport::from_url(url.as_str())?.tls(tls).timeout(Some(http::TIMEOUT)).build().send(&mail)?;
-    Ok(())
 }
