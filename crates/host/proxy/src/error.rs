@@ -2,6 +2,7 @@
 
 use std::io;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 /// A certificate cannot be read, made or ordered.
 #[derive(Debug, thiserror::Error)]
@@ -39,15 +40,39 @@ pub enum Error {
     ChallengeFailed(Box<instant_acme::Problem>),
     #[error("the server refused the order")]
     OrderRefused,
+    #[error(transparent)]
+    Throttled(Throttled),
+    #[error("the server's answer is longer than 1 MiB")]
+    AnswerTooLong,
+    #[error("cannot update {name} at the name server {server}: {error}")]
+    DnsUpdate { server: String, name: String, error: io::Error },
+    #[error("cannot change the DNS record at Cloudflare: {0}")]
+    Cloudflare(String),
+    #[error("cannot reach the DNS hook")]
+    HookNotReached(#[source] reqwest::Error),
+    #[error("the DNS hook answered {0}")]
+    HookRefused(http::StatusCode),
     #[error("cannot run {hook}: {error}")]
     HookNotRun { hook: String, error: io::Error },
     #[error("{hook} ended with {status}: {stderr:.500}")]
     HookFailed { hook: String, status: ExitStatus, stderr: String },
 }
 
+/// An answer 429 or 503 of an ACME server.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct Throttled {
+    pub(crate) reason: String,
+    pub retry_after: Option<Duration>,
+    /// True for 503, which concerns all orders.
+    pub is_outage: bool,
+}
+
 impl From<instant_acme::Error> for Error {
     fn from(error: instant_acme::Error) -> Self {
-        Self::Acme(Box::new(error))
+        let instant_acme::Error::Other(other) = error else { return Self::Acme(Box::new(error)) };
+        // The library passes on the errors of our HTTP client.
+        other.downcast().map_or_else(|other| Self::Acme(Box::new(instant_acme::Error::Other(other))), |own| *own)
     }
 }
 
@@ -66,6 +91,8 @@ pub(crate) enum ConnectionError {
     NoTlsConfiguration,
     #[error("the router refuses the client")]
     ClientRefused,
+    #[error("the client has its share of the connections")]
+    ShareUsed,
     #[error("all weights are zero")]
     NoWeight,
     #[error("no backend takes the connection")]

@@ -1,14 +1,12 @@
 //! Removes the proxy's settings from texts for callers who are no admins. Errors quote them: a DNS hook's URL may hold
 //! a token, and its output anything.
 
-use skep_model::certificate::Certificate;
+use skep_model::certificate::{Certificate, is_public_reason};
 use skep_model::explain::Explanation;
 use skep_model::proxy::ProxyStatus;
 use skep_store::View;
 
 const HIDDEN: &str = "only an admin may see the reason";
-/// Beginning of an answer from the ACME server, such as a name that does not resolve.
-const ACME_ANSWER: &str = "API error";
 /// Beginning of a warning about a setting.
 const ABOUT_SETTINGS: &str = "settings: ";
 
@@ -32,5 +30,5 @@ pub fn explanation(explanation: &mut Explanation, view: &View) {
 }
 
 fn is_private(failure: &str) -> bool {
-    !failure.is_empty() && !failure.starts_with(ACME_ANSWER)
+    !failure.is_empty() && !is_public_reason(failure)
 }

@@ -2,9 +2,12 @@
 //! resources, so the next leader continues where this one stopped.
 //!
 //! The caller asks [`Keeper::decide`] after every change and at `wake_at`, carries out the orders, stores each
-//! [`outcome`], and reports the end of the orders to [`Keeper::finished`].
+//! [`outcome`], and reports the end of the orders to [`Keeper::finished`]. It also makes the inquiries,
+//! and reports their answers to [`Keeper::answered`].
 
 mod held;
+mod limits;
+mod renewal;
 #[cfg(test)]
 mod tests;
 
@@ -18,13 +21,22 @@ use skep_routes::certificates::{Issuer, Validity, due_at, retry_delay};
 use skep_routes::settings::{Challenge as ChallengeType, Resolver};
 use skep_store::{Change, Event, Object, View};
 
-pub use self::held::{Describe, Held, held, in_use, rows};
+pub use self::held::{Describe, Held, held, in_use, missing, rows};
+use self::limits::Usage;
+use self::renewal::Renewals;
+pub use self::renewal::{Inquiry, Suggestion, current_chain};
 use crate::routing::{Routing, identity_name};
 
 /// Pause before an ACME order, in which the hosts start to listen, or the rest of a stack brings its own proxy.
 const ORDER_PAUSE: Duration = Duration::from_secs(1);
 /// Time after which the leader checks again whether another program still has the port of a challenge.
 const PORT_PAUSE: Duration = Duration::from_secs(5);
+/// Number of ACME orders that are under way at a time.
+const ACME_LANES: u8 = 8;
+/// Longest `Retry-After` that is obeyed. Let's Encrypt's longest limit is a week.
+const MAX_RETRY_AFTER: Duration = Duration::from_hours(7 * 24);
+/// Longest time for which one answer 503 stops all orders at its server.
+const MAX_OUTAGE: Duration = Duration::from_hours(1);
 /// Longest error text that is stored, in characters.
 const MAX_ERROR_LENGTH: usize = 1000;
 
@@ -43,12 +55,26 @@ pub struct Order {
     pub issuer: Issuer,
 }
 
-/// Orders are carried out in two independent sequences, so that a slow ACME server does not delay the swarm's own
-/// authorities.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The reason why an order failed.
+#[derive(Clone, Debug, Default)]
+pub struct Refusal {
+    pub error: String,
+    /// The pause that the authority has asked for.
+    pub retry_after: Option<Duration>,
+}
+
+impl From<String> for Refusal {
+    fn from(error: String) -> Self {
+        Self { error, retry_after: None }
+    }
+}
+
+/// Orders are carried out in independent sequences, so that a slow one delays no other name. The swarm's own
+/// authorities share a lane, and each ACME order has its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     Own,
-    Acme,
+    Acme(u8),
 }
 
 #[derive(Debug, Default)]
@@ -59,25 +85,73 @@ pub struct Decision {
     pub needs_local_authority: bool,
     /// For each lane that is free, the orders to carry out one after the other.
     pub orders: Vec<(Lane, Vec<Order>)>,
+    /// Requests for renewal information, to make one after the other.
+    pub inquiries: Vec<Inquiry>,
     pub wake_at: Option<Timestamp>,
 }
 
+impl Decision {
+    fn wake(&mut self, at: Option<Timestamp>) {
+        self.wake_at = self.wake_at.into_iter().chain(at).min();
+    }
+}
+
+/// State that decides whether the due orders of one kind of authority may start.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-enum LaneState {
+enum Gate {
     #[default]
     Idle,
     /// An order is due, and starts at this time if it still is.
     Starting(Timestamp),
-    Busy,
     /// The last outcome could not be stored, so the state does not hold back the next order. This time does.
     Blocked(Timestamp),
 }
 
+impl Gate {
+    /// Returns whether orders may start now. Otherwise sets the time to wake.
+    fn opens(
+        &mut self,
+        first_start: Option<Timestamp>,
+        pause: Duration,
+        now: Timestamp,
+        decision: &mut Decision,
+    ) -> bool {
+        // A time further ahead than the pause comes from a clock that was set back since.
+        let is_waiting = |until: Timestamp, pause: Duration| now < until && until <= now.plus(pause);
+        let wake_at = match *self {
+            Self::Blocked(until) if is_waiting(until, retry_delay(1)) => Some(until),
+            _ if first_start.is_none_or(|start| start > now) => {
+                *self = Self::Idle;
+                first_start
+            }
+            Self::Starting(start) if is_waiting(start, pause) => Some(start),
+            Self::Idle | Self::Blocked(_) if !pause.is_zero() => {
+                *self = Self::Starting(now.plus(pause));
+                Some(now.plus(pause))
+            }
+            Self::Idle | Self::Blocked(_) | Self::Starting(_) => {
+                *self = Self::Idle;
+                return true;
+            }
+        };
+        decision.wake(wake_at);
+        false
+    }
+}
+
+/// Orders with their earliest starts, the first one first.
+type Schedule = Vec<(Timestamp, Order)>;
+
 /// The orders that one leader has under way.
 #[derive(Debug, Default)]
 pub struct Keeper {
-    own: LaneState,
-    acme: LaneState,
+    own: Gate,
+    acme: Gate,
+    is_own_lane_busy: bool,
+    acme_orders: BTreeMap<Lane, Order>,
+    /// For each ACME server that has answered 503, the end of its `Retry-After`.
+    outages: BTreeMap<String, Timestamp>,
+    renewals: Renewals,
 }
 
 impl Keeper {
@@ -93,72 +167,117 @@ impl Keeper {
         // The shared compilation would stay in memory for as long as the view does.
         let wanted = routing.certificates(view, &routing.compile(view));
         let held = held(view, facts.describe);
-        let due = |name: &str, issuer: &Issuer| due_at(name, issuer, held.iter().map(|held| &held.validity));
+        self.renewals.forget_stale(view, &wanted);
+        self.outages.retain(|_, end| facts.now < *end && *end <= facts.now.plus(MAX_OUTAGE));
+        let may_be_due = |name: &str, issuer: &Issuer| {
+            self.due_at(name, issuer, &held) <= facts.now || self.renewals.is_unknown(view, name, issuer)
+        };
         let mut decision = Decision {
-            cleanup: unneeded(view, &wanted, &held, due, facts.now),
+            cleanup: unneeded(view, &wanted, &held, may_be_due, facts.now),
             needs_local_authority: !routing.dashboard.is_empty() && view.get::<Signer>(LOCAL_ISSUER).is_none(),
             ..Decision::default()
         };
-        if self.acme != LaneState::Busy {
+        if self.acme_orders.is_empty() {
             decision.cleanup.extend(view.all::<Challenge>().filter_map(|stale| view.delete::<Challenge>(stale.name)));
         }
-        let timed = wanted.into_iter().map(|(name, issuer)| {
-            let renewal = due(&name, &issuer);
+        let (inquiries, next_inquiry) = self.renewals.inquire(view, &wanted, facts.now);
+        decision.inquiries = inquiries;
+        decision.wake(next_inquiry);
+
+        let mut usage = Usage::of(view, &held);
+        for order in self.acme_orders.values() {
+            usage.reserve(view, &order.name, &order.issuer, facts.now);
+        }
+        let timed = wanted.into_iter().filter(|(name, _)| !self.is_proving(name)).map(|(name, issuer)| {
+            let renewal = self.due_at(&name, &issuer, &held);
             let retry = retry_at(view, &name, &issuer);
             let port_check = lacks_port(&issuer, facts).then(|| facts.now.plus(PORT_PAUSE));
-            let start = [retry, port_check].into_iter().flatten().fold(renewal, Timestamp::max);
+            let rate_limit = usage.wait(view, &name, &issuer, facts.now).map(|wait| wait.until);
+            let outage = self.outages.get(issuer.name()).copied();
+            let start = [retry, port_check, rate_limit, outage].into_iter().flatten().fold(renewal, Timestamp::max);
             (start, Order { name, issuer })
         });
-        let mut schedule: Vec<_> = timed.collect();
+        let mut schedule: Schedule = timed.collect();
         schedule.sort_by_key(|(start, _)| *start);
         let (acme, own) = schedule.into_iter().partition(|(_, order)| matches!(order.issuer, Issuer::Acme(_)));
-        self.advance(Lane::Own, own, facts.now, &mut decision);
-        self.advance(Lane::Acme, acme, facts.now, &mut decision);
+        self.start_own(own, facts.now, &mut decision);
+        self.start_acme(view, acme, usage, facts.now, &mut decision);
         decision
     }
 
-    /// Starts the lane's due orders, or sets the time to wake. `schedule` has the earliest order first.
-    fn advance(&mut self, lane: Lane, schedule: Vec<(Timestamp, Order)>, now: Timestamp, decision: &mut Decision) {
-        let state = self.lane(lane);
+    /// Returns when a name needs its next certificate: as its authority suggests, or else by its lifetime.
+    fn due_at(&self, name: &str, issuer: &Issuer, held: &[Held<'_>]) -> Timestamp {
+        let own = held.iter().find(|held| held.is_issued_as(name));
+        let suggested = own.and_then(|own| self.renewals.renew_at(name, &own.validity));
+        let others = held.iter().filter(|held| suggested.is_none() || !held.is_issued_as(name));
+        due_at(name, issuer, others.map(|held| &held.validity)).max(suggested.unwrap_or_default())
+    }
+
+    /// Whether an order under way uses this name's challenge. A wildcard and its domain share one DNS record.
+    fn is_proving(&self, name: &str) -> bool {
+        self.acme_orders.values().any(|order| order.name.trim_start_matches("*.") == name.trim_start_matches("*."))
+    }
+
+    fn start_own(&mut self, schedule: Schedule, now: Timestamp, decision: &mut Decision) {
         let first_start = schedule.first().map(|(start, _)| *start);
-        let is_due = first_start.is_some_and(|start| start <= now);
-        // A time further ahead than the pause comes from a clock that was set back since.
-        let is_waiting = |until: Timestamp, pause: Duration| now < until && until <= now.plus(pause);
-        let wake_at = match *state {
-            LaneState::Busy => None,
-            LaneState::Blocked(until) if is_waiting(until, retry_delay(u32::MAX)) => Some(until),
-            _ if !is_due => {
-                *state = LaneState::Idle;
-                first_start
+        if !self.is_own_lane_busy && self.own.opens(first_start, Duration::ZERO, now, decision) {
+            self.is_own_lane_busy = true;
+            let due = schedule.into_iter().take_while(|(start, _)| *start <= now);
+            decision.orders.push((Lane::Own, due.map(|(_, order)| order).collect()));
+        }
+    }
+
+    fn start_acme(
+        &mut self,
+        view: &View,
+        schedule: Schedule,
+        mut usage: Usage,
+        now: Timestamp,
+        decision: &mut Decision,
+    ) {
+        let mut free: Vec<_> =
+            (0..ACME_LANES).rev().map(Lane::Acme).filter(|lane| !self.acme_orders.contains_key(lane)).collect();
+        let first_start = schedule.first().map(|(start, _)| *start);
+        if free.is_empty() || !self.acme.opens(first_start, ORDER_PAUSE, now, decision) {
+            return;
+        }
+        for (start, order) in schedule {
+            if start > now {
+                return decision.wake(Some(start));
             }
-            LaneState::Starting(start) if is_waiting(start, ORDER_PAUSE) => Some(start),
-            LaneState::Idle | LaneState::Blocked(_) if lane == Lane::Acme => {
-                *state = LaneState::Starting(now.plus(ORDER_PAUSE));
-                Some(now.plus(ORDER_PAUSE))
+            if let Some(wait) = usage.wait(view, &order.name, &order.issuer, now) {
+                decision.wake(Some(wait.until));
+            } else if !self.is_proving(&order.name) {
+                let Some(lane) = free.pop() else { return };
+                usage.reserve(view, &order.name, &order.issuer, now);
+                self.acme_orders.insert(lane, order.clone());
+                decision.orders.push((lane, vec![order]));
             }
-            LaneState::Idle | LaneState::Blocked(_) | LaneState::Starting(_) => {
-                debug_assert!(is_due, "a lane is started only with an order");
-                *state = LaneState::Busy;
-                let most = if lane == Lane::Acme { 1 } else { usize::MAX };
-                let due = schedule.into_iter().take_while(|(start, _)| *start <= now).take(most);
-                decision.orders.push((lane, due.map(|(_, order)| order).collect()));
-                None
-            }
-        };
-        decision.wake_at = decision.wake_at.into_iter().chain(wake_at).min();
+        }
+    }
+
+    /// Records that the server of a lane's order is unavailable, and has asked all clients for this pause.
+    pub fn unavailable(&mut self, lane: Lane, pause: Duration, now: Timestamp) {
+        if let Some(order) = self.acme_orders.get(&lane) {
+            self.outages.insert(order.issuer.name().to_owned(), now.plus(pause.min(MAX_OUTAGE)));
+        }
     }
 
     /// Records that a lane's orders have ended, and whether all their outcomes are in the replicated state.
     pub fn finished(&mut self, lane: Lane, are_stored: bool, now: Timestamp) {
-        debug_assert_eq!(*self.lane(lane), LaneState::Busy, "only orders that were started can end");
-        *self.lane(lane) = if are_stored { LaneState::Idle } else { LaneState::Blocked(now.plus(retry_delay(1))) };
+        let (was_busy, gate) = match lane {
+            Lane::Own => (std::mem::take(&mut self.is_own_lane_busy), &mut self.own),
+            Lane::Acme(_) => (self.acme_orders.remove(&lane).is_some(), &mut self.acme),
+        };
+        debug_assert!(was_busy, "only orders that were started can end");
+        if !are_stored {
+            *gate = Gate::Blocked(now.plus(retry_delay(1)));
+        }
     }
 
-    fn lane(&mut self, lane: Lane) -> &mut LaneState {
-        match lane {
-            Lane::Own => &mut self.own,
-            Lane::Acme => &mut self.acme,
-        }
+    /// Records the answers to all inquiries of a decision.
+    pub fn answered(&mut self, answers: Vec<(Inquiry, Suggestion)>, now: Timestamp) {
+        self.renewals.learn(answers, now);
     }
 }
 
@@ -167,18 +286,19 @@ impl Keeper {
 pub fn outcome(
     view: &View,
     order: &Order,
-    result: Result<String, String>,
+    result: Result<String, Refusal>,
     facts: Facts<'_>,
 ) -> (Change, Option<FailedOrder>) {
     let issuer = order.issuer.name().to_owned();
     let before = view.get::<Certificate>(&order.name).map(|stored| stored.status.clone()).unwrap_or_default();
-    let status = match result.and_then(|bundle| check_new(order, bundle, facts)) {
+    let status = match result.and_then(|bundle| check_new(order, bundle, facts).map_err(Refusal::from)) {
         Ok(bundle) => Issuance { issued: Some(Issued { issuer: issuer.clone(), bundle }), failure: None },
-        Err(error) => {
+        Err(Refusal { error, retry_after }) => {
             let failure = FailedOrder {
                 count: before.failure.map_or(1, |earlier| earlier.count.saturating_add(1)),
                 error: error.replace(char::is_control, " ").chars().take(MAX_ERROR_LENGTH).collect(),
                 at: facts.now,
+                retry_after: retry_after.map(|pause| facts.now.plus(pause.min(MAX_RETRY_AFTER))),
             };
             Issuance { issued: before.issued, failure: Some(failure) }
         }
@@ -206,7 +326,7 @@ fn retry_at(view: &View, name: &str, issuer: &Issuer) -> Option<Timestamp> {
     // Older releases did not record which authority had failed.
     let is_same_authority = stored.spec.issuer.is_empty() || stored.spec.issuer == issuer.name();
     let failure = stored.status.failure.as_ref().filter(|_| is_same_authority)?;
-    Some(failure.at.plus(retry_delay(failure.count)))
+    Some(failure.at.plus(retry_delay(failure.count)).max(failure.retry_after.unwrap_or_default()))
 }
 
 /// Without its port a challenge fails, and that counts against the authority's rate limit.
@@ -224,7 +344,7 @@ fn unneeded(
     view: &View,
     wanted: &BTreeMap<String, Issuer>,
     held: &[Held<'_>],
-    due: impl Fn(&str, &Issuer) -> Timestamp,
+    may_be_due: impl Fn(&str, &Issuer) -> bool,
     now: Timestamp,
 ) -> Vec<Change> {
     let changes = view.all::<Certificate>().filter_map(|stored| {
@@ -232,7 +352,7 @@ fn unneeded(
         let is_valid = || held.iter().any(|held| held.is_issued_as(stored.name) && held.validity.not_after >= now);
         let is_needed = |issued: &&Issued| issuer.is_some() || (!issued.is_identity() && is_valid());
         let issued = stored.status.issued.as_ref().filter(is_needed);
-        let failure = stored.status.failure.as_ref().filter(|_| issuer.is_some_and(|by| due(stored.name, by) <= now));
+        let failure = stored.status.failure.as_ref().filter(|_| issuer.is_some_and(|by| may_be_due(stored.name, by)));
         if issued.is_none() && failure.is_none() {
             return view.delete::<Certificate>(stored.name);
         }

@@ -9,6 +9,8 @@ use crate::Timestamp;
 pub const LOCAL_ISSUER: &str = "local";
 /// Name of the swarm's own authority for the identities of services.
 pub const EAST_WEST_ISSUER: &str = "east-west";
+/// Beginning of the reason that is shown for a name whose order a rate limit delays.
+pub const WAITS: &str = "the order waits until";
 
 /// A certificate that the swarm has ordered. The resource is named after the host name, which may be a wildcard.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -47,6 +49,15 @@ pub struct FailedOrder {
     pub count: u32,
     pub error: String,
     pub at: Timestamp,
+    /// Time before which the authority has asked for no further order (`Retry-After`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_after: Option<Timestamp>,
+}
+
+/// Whether everybody may read this reason for a missing certificate. Only the ACME server's answers and the swarm's
+/// waits are public: other errors can quote the proxy's settings, or the output of a hook.
+pub fn is_public_reason(reason: &str) -> bool {
+    reason.starts_with("API error") || reason.starts_with(WAITS)
 }
 
 /// The answer to an ACME challenge, which every proxy gives while the order is open. The resource is named after the

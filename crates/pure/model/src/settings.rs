@@ -49,8 +49,9 @@ settings! {
     OIDC_CLIENT_ID: "oidc.client-id", "skep", Kind::Text, "Client id at the provider";
     OIDC_CLIENT_SECRET: "oidc.client-secret", "", Kind::Password, "Client secret; none for a public client";
     OIDC_SCOPES: "oidc.scopes", "openid profile email", Kind::Text, "Scopes to ask for";
-    OIDC_CLAIM: "oidc.claim", "groups", Kind::Text, "Claim whose values give the roles";
+    OIDC_CLAIM: "oidc.claim", "groups", Kind::Text, "Claim whose values give the roles, or its path";
     OIDC_ROLES: "oidc.roles", "", Kind::Roles, "VALUE=ROLE, separated by semicolons";
+    OIDC_EMAIL_DOMAINS: "oidc.email-domains", "", Kind::Text, "Domains whose addresses count as verified";
     METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep a day of usage";
     ALERTS_WEBHOOK: "alerts.webhook", "", HTTP, "URL that gets alerts as JSON";
     ALERTS_NTFY: "alerts.ntfy", "", HTTP, "URL of an ntfy topic";

@@ -74,7 +74,7 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         }
     }
     for (name, start, end) in certificates {
-        // Renewal starts when a third of the time is left.
+        // Renewal starts when at least a quarter of the time is left.
         let is_ending = end.since(now) <= (end.since(*start) / 4).min(Duration::from_hours(14 * 24));
         if is_ending && !certificates.iter().any(|(other, _, later)| other == name && later > end) {
             add("certificate-ending", name, format!("The certificate for {name} ends at {end}."));
@@ -87,6 +87,16 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         );
     }
     found
+}
+
+/// Returns the problems of names that have no certificate. Each name has its reason if everybody may read that.
+pub fn missing_certificates(names: Vec<(String, Option<String>)>) -> Problems {
+    let problems = names.into_iter().map(|(name, reason)| {
+        let reason =
+            reason.unwrap_or_else(|| "the order failed, and `skep proxy certificates` shows an admin why".to_owned());
+        (format!("certificate-missing/{name}"), format!("{name} has no certificate: {reason:.400}."))
+    });
+    problems.collect()
 }
 
 /// Returns kinds and texts. Backups that keep failing are overdue as well in time, which is the graver news.

@@ -13,6 +13,7 @@ use crate::settings::{Challenge, DEFAULT, Resolver};
 
 /// Top-level domains for which no public authority issues certificates.
 const PRIVATE_DOMAINS: [&str; 8] = ["localhost", "local", "test", "example", "invalid", "internal", "lan", "arpa"];
+const SHORT_LIFETIME: Duration = Duration::from_hours(10 * 24);
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Issuer {
@@ -67,21 +68,24 @@ fn issuer(config: &Config, name: &str, resolver: &str) -> Option<Issuer> {
     Some(if is_private && chosen.directory == public.directory { Issuer::Local } else { Issuer::Acme(chosen.clone()) })
 }
 
-/// Returns when a name needs its next certificate: after two thirds of the lifetime of its issuer's last one, or a day
-/// before a user's own expires.
+/// Returns when a name needs its next certificate: after two thirds of the lifetime of its issuer's last one (half, if
+/// that is under ten days), or a day before a user's own expires.
 pub fn due_at<'a>(name: &str, issuer: &Issuer, held: impl IntoIterator<Item = &'a Validity>) -> Timestamp {
     const DAY: Timestamp = Timestamp::from_secs(86_400);
     let covering = held.into_iter().filter(|held| held.names.iter().any(|own| covers(own, name)));
     let times = covering.filter_map(|held| match &held.issuer {
         None => Some(Timestamp(held.not_after.0 - DAY.0)),
         Some(own) => {
-            (own == issuer.name()).then(|| held.not_before.plus(held.not_after.since(held.not_before) * 2 / 3))
+            let lifetime = held.not_after.since(held.not_before);
+            let age = if lifetime < SHORT_LIFETIME { lifetime / 2 } else { lifetime * 2 / 3 };
+            (own == issuer.name()).then(|| held.not_before.plus(age))
         }
     });
     times.max().unwrap_or_default()
 }
 
-/// Pause after so many failed orders in a row. Let's Encrypt allows five failures per name and hour.
+/// Pause after so many failed orders in a row. Let's Encrypt allows five failures per name and hour, and pauses a
+/// name that keeps failing more often than once a day.
 pub fn retry_delay(failures: u32) -> Duration {
-    Duration::from_secs(15 * 4_u64.pow(failures.clamp(1, 5)))
+    Duration::from_secs(15 * 4_u64.pow(failures.clamp(1, 7))).min(Duration::from_hours(24))
 }

@@ -11,7 +11,7 @@ use skep_model::proxy::{ProxySettings, Purpose};
 use skep_model::resource::{Body, Kind, Resource, ResourceKey};
 use skep_model::secret::{Secret, SecretBytes};
 use skep_model::settings::Settings;
-use skep_model::{Labels, Meta, SecretId};
+use skep_model::{Labels, Meta, SecretId, Timestamp};
 
 const RECORD_PREFIX: &str = "skep:";
 const PROXY_PREFIX: &str = "skep-proxy-";
@@ -19,6 +19,8 @@ const PROXY_PREFIX: &str = "skep-proxy-";
 const DETAIL_LABEL: &str = "skep.proxy.detail";
 /// Label with the issuer of a failed order. Older programs neither write nor read it.
 const ISSUER_LABEL: &str = "skep.proxy.issuer";
+/// Label with [`FailedOrder::retry_after`]. Older programs neither write nor read it.
+const RETRY_LABEL: &str = "skep.proxy.retry-after";
 
 /// Kinds that state format 1 knows.
 const KINDS: [&str; 10] = [
@@ -91,6 +93,7 @@ fn certificate(secrets: &[&Secret]) -> Body {
         count: secret.labels.get(DETAIL_LABEL).and_then(|count| count.parse().ok()).unwrap_or(1),
         error: secret.text().to_owned(),
         at: secret.meta.created_at,
+        retry_after: secret.labels.get(RETRY_LABEL).and_then(|time| Timestamp::parse_rfc3339(time)),
     });
     let issuer = match failure_secret {
         Some(secret) => secret.labels.get(ISSUER_LABEL).cloned(),
@@ -123,6 +126,7 @@ pub(crate) fn encode(resource: &Resource, mut next_id: impl FnMut() -> SecretId)
             let failure = status.failure.as_ref().map(|failure| {
                 let mut secret = for_proxy(Purpose::Failure, &failure.count.to_string(), &failure.error);
                 secret.labels.insert(ISSUER_LABEL.to_owned(), spec.issuer.clone());
+                secret.labels.extend(failure.retry_after.map(|time| (RETRY_LABEL.to_owned(), time.to_string())));
                 secret
             });
             return Ok(issued.into_iter().chain(failure).collect());

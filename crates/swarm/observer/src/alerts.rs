@@ -35,7 +35,8 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     let node = &observer.node;
     let view = node.view()?;
     let settings = view.settings();
-    let present = problems(&observer.overview()?, &node.certificates_in_use(), &settings, now());
+    let mut present = problems(&observer.overview()?, &node.certificates_in_use(), &settings, now());
+    present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     let leads = node.managers().leader == node.info().node_id;
     let notices = notifier.step(&view, &present, leads, now());
     let firing = notifier.firing();

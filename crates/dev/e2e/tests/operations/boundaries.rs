@@ -125,6 +125,9 @@ fn an_alias_answers_only_the_routes_of_its_own_stack() {
 #[test]
 fn only_an_admin_sees_why_an_order_failed_on_the_swarms_side() {
     let Some(shell) = swarm_with_operator(0) else { return };
+    let dns = "certificatesresolvers.unused.acme.dnschallenge";
+    shell.sh(&format!("skep proxy set {dns}.provider=cloudflare {dns}.cloudflare.token=PRIVATE")).ok();
+    assert!(shell.sh("skep proxy settings | grep cloudflare.token").ok().ends_with("(hidden)"));
     let acme = "certificatesresolvers.own.acme";
     shell.sh(&format!("skep proxy set {acme}.caserver=https://$NODE1:1/PRIVATE {acme}.tlschallenge=true")).ok();
     let router = "-l traefik.http.routers.web";

@@ -40,8 +40,8 @@ fn start(swarm: &Swarm, lifetime_seconds: u32) -> [Following; 2] {
     );
     for (name, own) in [
         ("default", "tlschallenge"),
-        ("http", "httpchallenge.entrypoint=web"),
-        ("dns", "dnschallenge.hook=$PWD/hook dnschallenge.delaybeforecheck=0"),
+        ("http", "httpchallenge.entrypoint=web keytype=RSA2048"),
+        ("dns", "dnschallenge.hook=$PWD/hook dnschallenge.delaybeforecheck=0 dnschallenge.resolvers=$MACHINE:8053"),
     ] {
         let settings: String = common
             .split(' ')
@@ -88,6 +88,7 @@ fn each_challenge_gives_all_hosts_a_certificate_by_one_order() {
     swarm.soon("TO=$MACHINE get hook:8056", "404");
     swarm
         .sh("skep proxy set certificatesresolvers.default.acme.dnschallenge.hook=http://$MACHINE:8056/cgi-bin/dns \
+        certificatesresolvers.default.acme.dnschallenge.resolvers=$MACHINE:8053 \
         certificatesresolvers.default.acme.dnschallenge.delaybeforecheck=0")
         .ok();
     swarm.lab.lab(&["kill", "node1"]).ok();
@@ -120,5 +121,7 @@ fn renewals_cut_nothing_and_refusals_are_explained() {
         (1, true, false)
     );
     swarm.says("skep proxy certificates | grep elsewhere", "urn:ietf:params:acme:error");
+    swarm.sh("skep settings set alerts.delay=1ms").ok();
+    swarm.soon("skep alert ls", "elsewhere.test has no certificate: API error");
     assert_eq!(pebble.seen().lines().filter(|line| line.contains("order") && line.contains("set INVALID")).count(), 1);
 }

@@ -1,56 +1,42 @@
 //! Orders certificates by ACME (RFC 8555).
 
+mod cloudflare;
+mod dns;
+mod lookup;
+mod renewal;
+mod rfc2136;
+#[cfg(test)]
+mod tests;
+mod transport;
+
 use std::time::Duration;
 
+use aws_lc_rs::encoding::AsDer;
+use aws_lc_rs::rsa::KeySize;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http_body_util::BodyExt;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, ExternalAccountKey, HttpClient,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewAccount, NewOrder, Order,
+    OrderStatus, RetryPolicy,
 };
-use rcgen::{CertificateParams, CustomExtension};
-use skep_routes::settings::{Challenge, Resolver};
+use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
+use skep_routes::resolver::{Challenge, KeyType, Resolver};
 
-use super::{authority, client};
+use self::dns::{Action, DnsRecord};
+use self::lookup::Lookup;
+pub use self::renewal::{RenewalInformation, renewal_information};
+use self::transport::Http;
+use super::{authority, pem};
+pub use crate::error::Throttled;
 use crate::{Error, boxed};
 
 pub(crate) const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
-/// Time limit of one request, or one run of a DNS hook.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_ALTERNATE_CHAINS: usize = 8;
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
 
 /// Callback that sends the answer to a challenge to all proxies. It takes the path or name that the ACME server will
 /// ask for, and the answer.
 pub type Publish<'a> = dyn Fn(String, String) -> BoxFuture<'a, Result<(), Error>> + Sync + 'a;
-
-/// HTTP client for the ACME library. Unlike the library's own, it follows the daemon's `HTTPS_PROXY`.
-struct Http(reqwest::Client);
-
-impl Http {
-    fn new(roots: &str) -> Result<Box<Self>, Error> {
-        let builder = reqwest::Client::builder().user_agent(concat!("skep/", env!("CARGO_PKG_VERSION")));
-        let client = builder.timeout(STEP_TIMEOUT).tls_backend_preconfigured(client::verifying(roots)).build()?;
-        Ok(Box::new(Self(client)))
-    }
-}
-
-impl HttpClient for Http {
-    fn request(
-        &self,
-        request: http::Request<BodyWrapper<Bytes>>,
-    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let client = self.0.clone();
-        let (head, body) = request.into_parts();
-        Box::pin(async move {
-            let Ok(body) = body.collect().await;
-            let request = client.request(head.method, head.uri.to_string()).headers(head.headers).body(body.to_bytes());
-            let response = request.send().await.map_err(|error| instant_acme::Error::Other(error.into()))?;
-            Ok(http::Response::from(response).into())
-        })
-    }
-}
 
 /// Creates an account, and returns its credentials.
 #[boxed]
@@ -64,7 +50,7 @@ pub async fn register(resolver: &Resolver) -> Result<String, Error> {
         }
         None => None,
     };
-    let builder = Account::builder_with_http(Http::new(&resolver.roots)?);
+    let builder = Account::builder_with_http(Box::new(Http::new(&resolver.roots)?));
     let (_, credentials) = builder.create(&wanted, resolver.directory.clone(), binding.as_ref()).await?;
     Ok(serde_json::to_string(&credentials)?)
 }
@@ -76,37 +62,97 @@ pub fn is_account_unknown(error: &Error) -> bool {
     problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist")
 }
 
-/// Orders a certificate for `name`, and returns its key and chain as PEM.
+/// Orders a certificate for `name`, and returns its key and chain as PEM. `replaced` is the chain that it renews.
 #[boxed]
 pub async fn order<'a>(
     resolver: &Resolver,
     credentials: &str,
     name: &str,
+    replaced: Option<&str>,
     publish: &Publish<'a>,
 ) -> Result<String, Error> {
-    let builder = Account::builder_with_http(Http::new(&resolver.roots)?);
+    let http = Http::new(&resolver.roots)?;
+    let builder = Account::builder_with_http(Box::new(http.clone()));
     let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
-    let identifiers = [name.parse().map_or_else(|_| Identifier::Dns(name.to_owned()), Identifier::Ip)];
-    let mut order = account.new_order(&NewOrder::new(&identifiers)).await?;
+    let mut order = place(&account, name, replaced).await?;
     let mut record = None;
     let proved = prove(&mut order, &resolver.challenge, name, publish, &mut record).await;
     if let Some(record) = record
-        && let Err(error) = record.call_hook("cleanup").await
+        && let Err(error) = record.apply(Action::Cleanup).await
     {
         tracing::warn!(name, %error, "cannot remove the DNS record of a challenge");
     }
     proved?;
-    Ok(order.finalize().await? + &order.poll_certificate(&POLLING).await?)
+    let key_type = resolver.key_type;
+    let key = skep_os::blocking(move || generate_key(key_type)).await?;
+    let mut parameters = CertificateParams::new([name.to_owned()])?;
+    parameters.distinguished_name = DistinguishedName::new();
+    order.finalize_csr(parameters.serialize_request(&key)?.der()).await?;
+    let mut chain = order.poll_certificate(&POLLING).await?;
+    if let Some(root) = resolver.preferred_chain.as_ref().filter(|root| root_name(&chain).as_ref() != Some(root)) {
+        match alternate_chain(&account, &http, root).await {
+            Some(preferred) => chain = preferred,
+            None => tracing::warn!(name, root, "the ACME server offers no chain to the root of preferredChain"),
+        }
+    }
+    Ok(key.serialize_pem() + &chain)
+}
+
+/// Places an order. One that names the certificate that it replaces is exempt from rate limits.
+async fn place(account: &Account, name: &str, replaced: Option<&str>) -> Result<Order, Error> {
+    let identifiers = [name.parse().map_or_else(|_| Identifier::Dns(name.to_owned()), Identifier::Ip)];
+    if let Some(id) = replaced.and_then(renewal::identifier) {
+        match account.new_order(&NewOrder::new(&identifiers).replaces(id)).await.map_err(Error::from) {
+            // The server has no ARI, or the certificate is another account's, or it was replaced already.
+            Err(Error::Acme(error)) => tracing::debug!(name, %error, "ordering without naming the old certificate"),
+            placed => return placed,
+        }
+    }
+    Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
+}
+
+/// Blocks, for RSA up to many seconds.
+fn generate_key(key_type: KeyType) -> Result<KeyPair, rcgen::Error> {
+    let size = match key_type {
+        KeyType::Ec256 => return KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
+        KeyType::Ec384 => return KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384),
+        KeyType::Rsa2048 => KeySize::Rsa2048,
+        KeyType::Rsa3072 => KeySize::Rsa3072,
+        KeyType::Rsa4096 => KeySize::Rsa4096,
+        KeyType::Rsa8192 => KeySize::Rsa8192,
+    };
+    let der = aws_lc_rs::rsa::KeyPair::generate(size).and_then(|key| key.as_der());
+    KeyPair::try_from(der.map_err(|_| rcgen::Error::KeyGenerationUnavailable)?.as_ref())
+}
+
+/// Returns the common name of the issuer of a chain's last certificate.
+fn root_name(chain: &str) -> Option<String> {
+    let chain = pem::chain(chain);
+    let (_, last) = x509_parser::parse_x509_certificate(chain.last()?).ok()?;
+    last.issuer().iter_common_name().next()?.as_str().ok().map(str::to_owned)
+}
+
+/// Returns the alternative to the chain that `http` has just fetched which leads to this root.
+async fn alternate_chain(account: &Account, http: &Http, root: &str) -> Option<String> {
+    for url in http.take_chain()?.alternates.into_iter().take(MAX_ALTERNATE_CHAINS) {
+        // The library has no other signed request for a given URL. It fails to read the chain as an order, but `http`
+        // keeps the chain.
+        let _ = account.order(url).await;
+        if let Some(chain) = http.take_chain().filter(|chain| root_name(&chain.pem).as_deref() == Some(root)) {
+            return Some(chain.pem);
+        }
+    }
+    None
 }
 
 /// Answers the order's challenge and waits for the verdict. A DNS challenge stores its record in `record`, which the
 /// caller must remove from DNS, also after an error.
-async fn prove(
+async fn prove<'a>(
     order: &mut Order,
-    how: &Challenge,
+    how: &'a Challenge,
     name: &str,
     publish: &Publish<'_>,
-    record: &mut Option<DnsRecord>,
+    record: &mut Option<DnsRecord<'a>>,
 ) -> Result<(), Error> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await.ok_or(Error::NoAuthorization)??;
@@ -114,7 +160,7 @@ async fn prove(
         let kind = match how {
             Challenge::Http => ChallengeType::Http01,
             Challenge::TlsAlpn => ChallengeType::TlsAlpn01,
-            Challenge::Dns { .. } => ChallengeType::Dns01,
+            Challenge::Dns(_) => ChallengeType::Dns01,
         };
         let mut challenge = authorization.challenge(kind).ok_or(Error::ChallengeNotOffered)?;
         let answer = challenge.key_authorization();
@@ -127,11 +173,16 @@ async fn prove(
                 parameters.custom_extensions.push(CustomExtension::new_acme_identifier(answer.digest().as_ref()));
                 publish(name.to_owned(), authority::self_signed(&parameters)?).await?;
             }
-            Challenge::Dns { hook, delay } => {
-                let name = format!("_acme-challenge.{}.", name.trim_start_matches("*."));
-                let record = record.insert(DnsRecord { hook: hook.clone(), name, value: answer.dns_value() });
-                record.call_hook("present").await?;
-                tokio::time::sleep(*delay).await;
+            Challenge::Dns(dns) => {
+                let located = DnsRecord::locate(dns, Lookup::new(&dns.resolvers), name, answer.dns_value()).await;
+                let record = record.insert(located);
+                record.apply(Action::Present).await?;
+                if !record.spread().await {
+                    tracing::warn!(
+                        name,
+                        "the zone's name servers did not show the record of a challenge; trying anyway"
+                    );
+                }
             }
         }
         challenge.set_ready().await?;
@@ -143,32 +194,4 @@ async fn prove(
     let mut failed = authorizations.next().await.ok_or(Error::NoAuthorization)??;
     let problem = failed.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone());
     Err(problem.map_or(Error::OrderRefused, |problem| Error::ChallengeFailed(Box::new(problem))))
-}
-
-struct DnsRecord {
-    hook: String,
-    name: String,
-    value: String,
-}
-
-impl DnsRecord {
-    /// Calls the user's hook to set or remove the record. A URL is called as by Traefik's DNS provider `httpreq`, and a
-    /// program as by its provider `exec`.
-    async fn call_hook(&self, action: &str) -> Result<(), Error> {
-        let Self { hook, name, value } = self;
-        if hook.contains("://") {
-            let request = Http::new("")?.0.post(format!("{}/{action}", hook.trim_end_matches('/')));
-            request.json(&serde_json::json!({ "fqdn": name, "value": value })).send().await?.error_for_status()?;
-            return Ok(());
-        }
-        let run = tokio::process::Command::new(hook).args([action, name, value]).kill_on_drop(true).output();
-        match tokio::time::timeout(STEP_TIMEOUT, run).await.unwrap_or_else(|late| Err(late.into())) {
-            Ok(output) if output.status.success() => Ok(()),
-            Ok(output) => {
-                let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-                Err(Error::HookFailed { hook: hook.clone(), status: output.status, stderr })
-            }
-            Err(error) => Err(Error::HookNotRun { hook: hook.clone(), error }),
-        }
-    }
 }

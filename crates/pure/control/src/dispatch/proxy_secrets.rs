@@ -35,14 +35,16 @@ pub(super) fn add(view: &View, routing: &Routing, secrets: &[Secret], is_manager
     let running = set.tasks.values().filter(|task| !task.status.state.is_terminal());
     let services = running.filter_map(|task| view.service(&task.service_id));
     let identities: BTreeSet<String> = services.map(|service| identity_name(&service.spec.name)).collect();
+    // Only the leader changes DNS records.
+    let dns_credentials = skep_routes::resolver::credential_secrets(&routing.settings);
     let needed = secrets.iter().filter(|secret| match secret.purpose() {
         None | Some(Purpose::Signer | Purpose::Failure) => false,
         Some(Purpose::Identity) => routing.is_on() && identities.contains(secret.subject()),
-        Some(Purpose::File) => routing.is_on(),
+        Some(Purpose::File) => routing.is_on() && !dns_credentials.contains(&secret.name.as_str()),
         // A worker with the key for the dashboard's domain could collect passwords.
         Some(Purpose::Issued) if routing.is_dashboard_domain(secret.subject()) => serves_dashboard_domain,
         Some(Purpose::Certificate | Purpose::DefaultCertificate | Purpose::Issued | Purpose::Challenge) => {
-            routing.is_public() || serves_dashboard_domain
+            routing.has_public_routes() || serves_dashboard_domain
         }
     });
     set.secrets.extend(needed.map(|secret| (secret.id.clone(), secret.clone())));

@@ -94,7 +94,7 @@ fn assert_all_is_there(store: &Store) {
     assert_eq!(view.only::<ProxySettings>().0, labels(&[("enabled", "true")]));
     let status = view.get::<Certificate>("a.test").unwrap().status;
     assert!(status.issued == Some(Issued { issuer: "local".into(), bundle: "bundle".into() }));
-    assert_eq!(status.failure, Some(FailedOrder { count: 3, error: "refused".into(), at: AT }));
+    assert_eq!(status.failure, Some(FailedOrder { count: 3, error: "refused".into(), at: AT, retry_after: None }));
     assert!(view.get::<Certificate>("*.api.skep").unwrap().status.issued.as_ref().unwrap().is_identity());
     assert_eq!(view.get::<Challenge>("token").unwrap().spec.answer, "answer");
     assert_eq!(view.get::<Signer>("local").unwrap().spec.key, "authority");
@@ -173,7 +173,8 @@ fn change(store: &Store, kind: u8, name: &str, value: u8) -> Option<Change> {
         (_, 0) => return view.delete::<Certificate>(name),
         (_, _) => {
             let issued = (value & 1 == 1).then(|| Issued { issuer: "local".into(), bundle: "bundle".into() });
-            let failure = (value > 1).then(|| FailedOrder { count: value.into(), error: text, at: AT });
+            let retry_after = (value > 2).then_some(AT);
+            let failure = (value > 1).then(|| FailedOrder { count: value.into(), error: text, at: AT, retry_after });
             Resource::with_status(name, Certificate { issuer: "local".into() }, Issuance { issued, failure })
         }
     };

@@ -1,16 +1,17 @@
 //! Carries out the orders of certificates that [`skep_control::certificates`] decides on, while this manager leads.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use skep_consensus::{Consensus, Notice, ProposeError};
-use skep_control::certificates::{Facts, Keeper, Order, outcome};
+use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, Suggestion, current_chain, outcome};
 use skep_control::routing::Routing;
 use skep_model::certificate::{Challenge, LOCAL_ISSUER, Signer};
 use skep_model::error::sentence;
 use skep_model::resource::Resource;
+use skep_os::locked;
 use skep_proxy::{acme, authority, pem};
 use skep_routes::certificates::{Issuer, Validity};
 use skep_routes::settings::Resolver;
@@ -32,6 +33,26 @@ enum Error {
     AuthorityLost,
 }
 
+impl Error {
+    fn throttling(&self) -> Option<&acme::Throttled> {
+        match self {
+            Self::Issuer(skep_proxy::Error::Throttled(throttled)) => Some(throttled),
+            _ => None,
+        }
+    }
+}
+
+/// The end of a piece of work that a decision has started.
+enum Done {
+    /// `outage` is the pause that an unavailable server has asked for.
+    Orders {
+        lane: Lane,
+        are_stored: bool,
+        outage: Option<Duration>,
+    },
+    Inquiries(Vec<(Inquiry, Suggestion)>),
+}
+
 /// Longest sleep, in case the clock jumps.
 const MAX_REST: Duration = Duration::from_secs(3600);
 /// Debounce time: changes within it are handled together.
@@ -44,7 +65,7 @@ pub(crate) fn describe(bundle: &str) -> Option<Validity> {
 
 pub(crate) async fn run(consensus: Consensus, term: u64, proxy: Arc<HostProxy>) {
     let mut events = consensus.events();
-    let orders = Orders { consensus, term, proxy };
+    let orders = Orders { consensus, term, proxy, registration: tokio::sync::Mutex::default() };
     let mut keeper = Keeper::default();
     let mut lanes = FuturesUnordered::new();
     loop {
@@ -64,7 +85,10 @@ pub(crate) async fn run(consensus: Consensus, term: u64, proxy: Arc<HostProxy>) 
             tracing::warn!(%error, "cannot make the swarm's local authority");
         }
         for (lane, list) in decision.orders {
-            lanes.push(orders.carry_out(list).map(move |are_stored| (lane, are_stored)).boxed());
+            lanes.push(orders.carry_out(lane, list).boxed());
+        }
+        if !decision.inquiries.is_empty() {
+            lanes.push(inquire(decision.inquiries).boxed());
         }
         let rest = decision.wake_at.map_or(MAX_REST, |at| at.since(now()).min(MAX_REST));
         let change = async {
@@ -72,11 +96,34 @@ pub(crate) async fn run(consensus: Consensus, term: u64, proxy: Arc<HostProxy>) 
             tokio::time::sleep(DEBOUNCE).await;
         };
         tokio::select! {
-            Some((lane, are_stored)) = lanes.next() => keeper.finished(lane, are_stored, now()),
+            Some(done) = lanes.next() => match done {
+                Done::Orders { lane, are_stored, outage } => {
+                    if let Some(pause) = outage {
+                        keeper.unavailable(lane, pause, now());
+                    }
+                    keeper.finished(lane, are_stored, now());
+                }
+                Done::Inquiries(answers) => keeper.answered(answers, now()),
+            },
             () = change => {}
             () = tokio::time::sleep(rest) => {}
         }
     }
+}
+
+async fn inquire(inquiries: Vec<Inquiry>) -> Done {
+    let mut answers = Vec::new();
+    for inquiry in inquiries {
+        let suggestion = match acme::renewal_information(&inquiry.resolver, &inquiry.chain).await.map_err(Error::from) {
+            Ok(acme::RenewalInformation { window, retry_after }) => Suggestion { window, retry_after },
+            Err(error) => {
+                tracing::info!(name = inquiry.name, error = sentence(&error), "cannot get renewal information");
+                Suggestion { window: None, retry_after: error.throttling().and_then(|throttled| throttled.retry_after) }
+            }
+        };
+        answers.push((inquiry, suggestion));
+    }
+    Done::Inquiries(answers)
 }
 
 fn matters(notice: &Notice) -> bool {
@@ -90,6 +137,8 @@ struct Orders {
     consensus: Consensus,
     term: u64,
     proxy: Arc<HostProxy>,
+    /// Held while an account is made, so that simultaneous orders share one.
+    registration: tokio::sync::Mutex<()>,
 }
 
 impl Orders {
@@ -97,12 +146,16 @@ impl Orders {
         decide(Facts { now: now(), describe: &describe, lacks_port: &|port| self.proxy.lacks_port(port) })
     }
 
-    /// Returns whether all outcomes were stored.
-    async fn carry_out(&self, orders: Vec<Order>) -> bool {
+    async fn carry_out(&self, lane: Lane, orders: Vec<Order>) -> Done {
         let mut are_stored = true;
+        let mut outage = None;
         for order in &orders {
             let (name, issuer) = (&order.name, order.issuer.name());
-            let result = self.issue(order).await.map_err(|error| sentence(&error));
+            let result = self.issue(order).await.map_err(|error| {
+                let retry_after = error.throttling().and_then(|throttled| throttled.retry_after);
+                outage = retry_after.filter(|_| error.throttling().is_some_and(|throttled| throttled.is_outage));
+                Refusal { error: sentence(&error), retry_after }
+            });
             let mut failure = None;
             let stored = self.write(|view| {
                 let (change, failed) = self.with_facts(|facts| outcome(view, order, result.clone(), facts));
@@ -118,13 +171,13 @@ impl Orders {
                 }
             }
         }
-        are_stored
+        Done::Orders { lane, are_stored, outage }
     }
 
     /// Returns the new key and its chain, in PEM.
     async fn issue(&self, order: &Order) -> Result<String, Error> {
         match &order.issuer {
-            Issuer::Acme(resolver) => self.order_by_acme(&order.name, resolver).await,
+            Issuer::Acme(resolver) => self.order_by_acme(order, resolver).await,
             own => {
                 let signer = self.authority(own.name()).await?;
                 Ok(authority::issue(&signer, &order.name)?)
@@ -132,23 +185,44 @@ impl Orders {
         }
     }
 
-    async fn order_by_acme(&self, name: &str, resolver: &Resolver) -> Result<String, Error> {
-        let key_id = resolver.binding.as_ref().map_or("", |(id, _)| id);
-        let account = [&resolver.directory, resolver.email.as_deref().unwrap_or_default(), key_id].join(" ");
-        let credentials = match self.signer(&account) {
-            Some(known) => known,
-            None => self.store_signer(&account, acme::register(resolver).await?).await?,
-        };
+    async fn order_by_acme(&self, order: &Order, resolver: &Resolver) -> Result<String, Error> {
+        let credentials = self.account(resolver, None).await?;
+        let replaced = current_chain(&self.consensus.view(), &order.name, &order.issuer).map(str::to_owned);
+        let published = Mutex::new(None);
         let publish = |subject: String, answer: String| {
             let challenge = Resource::new(&subject, Challenge { answer });
+            *locked(&published) = Some(subject);
             let stored = self.write(move |view| view.put(challenge.clone()));
             stored.map(|stored| stored.map_err(|error| skep_proxy::Error::NotPublished(sentence(&error)))).boxed()
         };
-        let ordered = acme::order(resolver, &credentials, name, &publish).await;
+        let ordered = acme::order(resolver, &credentials, &order.name, replaced.as_deref(), &publish).await;
+        // The keeper removes challenges only while no order is under way, which may be seldom.
+        let subject = locked(&published).take();
+        let view = self.consensus.view();
+        if let Some(removal) = subject.and_then(|subject| view.delete::<Challenge>(&subject))
+            && let Err(error) = self.propose(&view, removal).await
+        {
+            tracing::debug!(%error, "cannot remove a challenge");
+        }
         if ordered.as_ref().is_err_and(acme::is_account_unknown) {
-            self.store_signer(&account, acme::register(resolver).await?).await?;
+            self.account(resolver, Some(&credentials)).await?;
         }
         Ok(ordered?)
+    }
+
+    /// Returns the credentials of the resolver's account. Makes one if there is none, or only the `forgotten` one.
+    async fn account(&self, resolver: &Resolver, forgotten: Option<&str>) -> Result<String, Error> {
+        let key_id = resolver.binding.as_ref().map_or("", |(id, _)| id);
+        let account = [&resolver.directory, resolver.email.as_deref().unwrap_or_default(), key_id].join(" ");
+        let known = || self.signer(&account).filter(|known| Some(known.as_str()) != forgotten);
+        if let Some(credentials) = known() {
+            return Ok(credentials);
+        }
+        let _alone = self.registration.lock().await;
+        match known() {
+            Some(credentials) => Ok(credentials),
+            None => self.store_signer(&account, acme::register(resolver).await?).await,
+        }
     }
 
     /// Returns the key and certificate of one of the swarm's own authorities, which is made on first use.

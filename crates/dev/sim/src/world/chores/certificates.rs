@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_control::certificates::{Facts, Keeper, Lane, Order, outcome};
+use skep_control::certificates::{Facts, Inquiry, Keeper, Lane, Order, Refusal, Suggestion, outcome};
 use skep_control::dispatch::assignments;
 use skep_control::routing::Routing;
 use skep_model::Timestamp;
@@ -31,6 +31,11 @@ pub(crate) enum Due {
         reign: u64,
         lane: Lane,
         orders: Vec<Order>,
+    },
+    /// The authority answers requests for renewal information.
+    Suggest {
+        reign: u64,
+        inquiries: Vec<Inquiry>,
     },
 }
 
@@ -66,7 +71,8 @@ impl World {
             Due::Answer { reign: ordered_in, lane, orders } if ordered_in == reign => {
                 self.answer_order(host, term, reign, lane, orders);
             }
-            Due::Answer { .. } => {}
+            Due::Suggest { reign: asked_in, inquiries } if asked_in == reign => self.suggest(host, reign, inquiries),
+            Due::Answer { .. } | Due::Suggest { .. } => {}
         }
     }
 
@@ -80,15 +86,33 @@ impl World {
         for (lane, orders) in decision.orders {
             self.place_order(host, reign, lane, orders);
         }
+        if !decision.inquiries.is_empty() {
+            let due = Due::Suggest { reign, inquiries: decision.inquiries };
+            self.plan_chore(host, Duration::from_millis(200), Chore::Certificates(due));
+        }
         if let Some(at) = decision.wake_at {
             self.plan_chore(host, at.since(clock).max(DEBOUNCE), Chore::Certificates(Due::Decide));
         }
     }
 
+    /// Some certificates are revoked, so their window has passed. The others get one late in their life.
+    fn suggest(&mut self, host: HostId, reign: u64, inquiries: Vec<Inquiry>) {
+        let clock = self.hosts[host.0].clock(self.now);
+        let answers = inquiries.into_iter().map(|inquiry| {
+            let window = describe(&inquiry.chain).map(|Validity { not_before, not_after, .. }| {
+                let is_revoked = not_before.0 / 1_000_000 % 4 == 0;
+                if is_revoked { (Timestamp::ZERO, not_before) } else { (not_before.plus(LIFETIME / 2), not_after) }
+            });
+            (inquiry, Suggestion { window, retry_after: None })
+        });
+        self.chores.certificates.keepers.entry(reign).or_default().answered(answers.collect(), clock);
+        self.plan_chore(host, Duration::ZERO, Chore::Certificates(Due::Decide));
+    }
+
     /// Places the first of a lane's orders.
     fn place_order(&mut self, host: HostId, reign: u64, lane: Lane, orders: Vec<Order>) {
         let mut delay = Duration::from_millis(5);
-        if let (Lane::Acme, Some(order)) = (lane, orders.first()) {
+        if let (Lane::Acme(_), Some(order)) = (lane, orders.first()) {
             self.check_rate_limit(host, order);
             delay = self.chores.dice.millis(100, 3_000);
             let token = self.chores.dice.number().to_string();
@@ -106,7 +130,8 @@ impl World {
         let issued_at = stored.status.issued.as_ref().and_then(|issued| Some(describe(&issued.bundle)?.not_before));
         let failed_at = stored.status.failure.as_ref().map(|failure| failure.at);
         let clock = self.hosts[host.0].clock(self.now);
-        if issued_at.max(failed_at).is_some_and(|last| clock.since(last) < LIFETIME / 2) {
+        let is_held_back = stored.status.failure.as_ref().is_some_and(|failure| failure.retry_after > Some(clock));
+        if is_held_back || issued_at.max(failed_at).is_some_and(|last| clock.since(last) < LIFETIME / 3) {
             self.violated(format!("\"orders keep to rate limits\": {host} orders {} again too soon", order.name));
         }
     }
@@ -114,9 +139,10 @@ impl World {
     fn answer_order(&mut self, host: HostId, term: u64, reign: u64, lane: Lane, mut orders: Vec<Order>) {
         let order = orders.remove(0);
         let clock = self.hosts[host.0].clock(self.now);
-        let is_refused = lane == Lane::Acme && !self.calm && self.chores.dice.percent(30);
+        let is_refused = lane != Lane::Own && !self.calm && self.chores.dice.percent(30);
         let bundle = format!("{} {} {}", order.name, clock.0, clock.plus(LIFETIME).0);
-        let result = if is_refused { Err("refused".to_owned()) } else { Ok(bundle) };
+        let retry_after = (clock.0 / 1_000_000 % 2 == 0).then_some(Duration::from_secs(90));
+        let result = if is_refused { Err(Refusal { error: "refused".to_owned(), retry_after }) } else { Ok(bundle) };
         self.tell(Detail::Step, format!("{host}: the order for {} ends with {result:?}", order.name));
         let (change, _) = outcome(&self.log.view(host), &order, result, facts(clock));
         if let Some(ticket) = self.write_resource(host, Some(term), change) {
