@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use skep_e2e::shell::Shell;
 use skep_e2e::{LATER, Lab, eventually, skep_binary};
 
 fn explain(lab: &Lab, node: usize, words: &[&str]) -> (bool, String) {
@@ -39,7 +40,7 @@ fn problems_of_a_service_are_explained() {
     await_words(
         &lab,
         "fine",
-        &["fine: 2 of 2 replicas running, on node1 and node2.\nNothing is wrong, and nothing is left to do.\n"],
+        &["fine: 2 of 2 replicas running, on node1 and node2.\nNothing is wrong in what was checked.\n"],
     );
     create("big --reserve-memory 900g busybox sleep 1000");
     await_words(
@@ -86,4 +87,98 @@ fn a_label_without_effect_is_named_with_the_nearest_known_one() {
     warns("service update --detach --container-label-add skep.mesh.policy=local web", misplaced);
     await_words(&lab, "web", &[misspelt, misplaced]);
     warns("create --label skep.stop-afer=5s skep/whoami", misspelt);
+}
+
+/// Ways to break a shop of a web server, an app and a database: the service, the rest of its `docker service create`,
+/// and words of the first line that explains it. `$ONCE` keeps a failed task from being started again.
+const BROKEN: [(&str, &str, &str); 24] = [
+    (
+        "web-route",
+        "-l skep.http=http://a.test -l skep.http.port=3000 skep/whoami",
+        "Nothing listens on 3000 in web-route.1, where its route leads; the task listens on 80.",
+    ),
+    ("web-port", "-p 8080:3000 skep/whoami", "where the published port 8080 leads; the task listens on 80."),
+    ("web-udp", "-p 8081:80/udp skep/whoami", "Nothing listens on 80/udp"),
+    (
+        "web-login",
+        "$ROUTED -l traefik.http.routers.login.rule='Host(`b.test`)' -l traefik.http.routers.login.middlewares=auth \
+         skep/whoami",
+        "there is no middleware auth",
+    ),
+    ("web-labels", "--container-label skep.http=c.test skep/whoami", "Its routes are in container labels"),
+    ("web-twice", "--replicas 2 $NODE_1 -p mode=host,published=8082,target=80 skep/whoami", "port already in use"),
+    ("web-edge", "--mode global --constraint node.labels.edge==yes skep/whoami", "satisfies `node.labels.edge==yes`"),
+    ("app-local", "-p 8083:8000 busybox httpd -f -p 127.0.0.1:8000", "open on localhost (127.0.0.1) only"),
+    ("app-mute", "-p 8084:8000 busybox sleep 1000", "the task listens on no port"),
+    ("app-image", "$ONCE --no-resolve-image node1:5999/app:1", "No such image: node1:5999/app:1"),
+    ("app-program", "$ONCE busybox gunicorn", "unable to start container process: exec: \"gunicorn\": executable file"),
+    ("app-mode", "$ONCE busybox /etc/passwd", "permission denied"),
+    ("app-user", "$ONCE --user shop busybox true", "unable to find user shop"),
+    ("app-crash", "$ONCE busybox sh -c 'exit 3'", "non-zero exit (3)"),
+    ("app-migrate", "--restart-delay 1h busybox true", "exit code 0 (1 known run"),
+    ("app-memory", "$ONCE --limit-memory 6M busybox tail /dev/zero", "OOM killed"),
+    (
+        "app-health",
+        "$ONCE --health-cmd false --health-interval 200ms --health-retries 1 busybox sleep 1000",
+        "unhealthy",
+    ),
+    (
+        "app-flaky",
+        "$NODE_1 --restart-delay 10ms --mount src=runs,dst=/v busybox sh -c 'echo >>/v/n; [ $(wc -l </v/n) -gt 2 ] || \
+         exit 7; sleep 1000'",
+        "app-flaky.1 failed recently: task: non-zero exit (7) (2 known failures",
+    ),
+    ("db-folder", "$ONCE --mount type=bind,src=/srv/missing,dst=/data busybox true", "source path does not exist"),
+    ("db-memory", "--reserve-memory 900g busybox true", "insufficient resources"),
+    // These four start well, and are broken afterwards.
+    ("app-release", "--update-failure-action rollback busybox sleep 1000", "rolled back"),
+    ("app-paused", "$ONCE busybox sleep 1000", "non-zero exit (1)"),
+    ("app-rebuilt", "$NODE_1 app:1 sleep 1000", "app:1 now means a newer build"),
+    ("db-pinned", "--constraint node.hostname==node2 --mount src=rows,dst=/data busybox sleep 1000", "is down"),
+];
+
+#[test]
+fn the_first_line_names_the_cause_of_every_breakage_of_a_shop() {
+    let Some(mut shop) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shop.lab.give_busybox();
+    shop.export("ONCE", "--restart-condition none");
+    shop.export("NODE_1", "--constraint node.hostname==node1");
+    shop.export(
+        "ROUTED",
+        "--network front -l traefik.enable=true -l traefik.http.services.login.loadbalancer.server.port=80",
+    );
+    shop.sh("docker network create -d overlay front; docker tag busybox app:1").ok();
+    let create = |name: &str, rest: &str| {
+        shop.sh(&format!("docker service create -d --stop-grace-period 100ms --name {name} {rest}")).ok()
+    };
+    create("well", "--replicas 2 -l skep.http=http://well.test -p 8090:80 skep/whoami");
+    for (name, rest, _) in BROKEN {
+        create(name, rest);
+    }
+    for name in ["app-release", "app-paused", "app-rebuilt", "db-pinned"] {
+        shop.lab.await_running(name, 1);
+    }
+    shop.change("docker service update -d --args false app-release");
+    shop.change("docker service update -d --args false app-paused");
+    shop.sh("docker commit --change 'ENV VERSION=2' $(docker create busybox true) app:1").ok();
+
+    let names_cause = |name: &str, cause: &str| {
+        shop.soon(&format!("skep service explain {name} | head -n 1"), cause);
+        assert_eq!(shop.sh(&format!("skep service explain --exit-code {name}")).code, 1, "{name}");
+    };
+    let [others @ .., (pinned, _, cause_of_pinned)] = BROKEN;
+    for (name, _, cause) in others {
+        names_cause(name, cause);
+    }
+    shop.soon("skep service explain well", "listeners on port 80 in 2 running tasks");
+    shop.says("skep service explain --exit-code well && echo passed", "passed");
+    shop.says("skep service explain app-crash && echo passed", "passed");
+    let age = shop.sh("docker images --format {{.CreatedAt}} skep/whoami").ok();
+    assert!(age.starts_with("20"), "{age}");
+    shop.sh("skep service ls").fails("run `docker service ls`");
+
+    shop.lab.lab(&["kill", "node2"]).ok();
+    names_cause(pinned, cause_of_pinned);
+    create("db-late", "--constraint node.hostname==node2 --mount type=bind,src=/srv,dst=/data busybox true");
+    names_cause("db-late", "node2 is down, and no other node satisfies `node.hostname==node2`");
 }

@@ -130,7 +130,7 @@ impl Command {
             Self::PortForward(it) => it.run().await?,
             Self::WithToken(command) => return command.run().await,
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
-            Self::Service(it) => service::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Service(group) => return service::run(&Api::of(&group.daemon)?, group.command).await,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
             Self::Volume(group) => volume::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::BackupTarget(group) => backup_target::run(&group.daemon, group.command).await?,

@@ -1,10 +1,11 @@
 //! `skep service …`: commands that `docker service` lacks.
 
 use std::io::Write;
+use std::process::ExitCode;
 
 use clap::Subcommand;
 use skep_api::service::Service;
-use skep_model::explain::Explanation;
+use skep_model::explain::{Explanation, Finding};
 use skep_model::text::plain;
 
 use crate::api::{Api, escaped};
@@ -14,18 +15,25 @@ use crate::format::Format;
 #[derive(Subcommand)]
 pub enum ServiceCommand {
     /// Explain why a service is not in the state that its spec asks for, and what to do
+    ///
+    /// The first line names the cause. The last lines list what was checked, and what was not.
     Explain {
         /// Name or id
         #[arg(add = complete::names("/services", |service: Service| service.spec.name))]
         service: String,
+        /// Exit with 1 if something is wrong with the service
+        #[arg(long)]
+        exit_code: bool,
         #[command(flatten)]
         format: Format,
     },
 }
 
-pub(crate) async fn run(api: &Api, ServiceCommand::Explain { service, format }: ServiceCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(api: &Api, command: ServiceCommand) -> anyhow::Result<ExitCode> {
+    let ServiceCommand::Explain { service, exit_code, format } = command;
     let explanation = explain(api, &service).await?;
-    format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))
+    format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))?;
+    Ok(if exit_code && !explanation.as_asked { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanation> {
@@ -33,21 +41,28 @@ pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanat
 }
 
 pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
-    let mut lines = vec![plain(&explanation.summary)];
-    lines.extend(explanation.volumes.iter().map(|home| plain(home)));
-    let verdict = match explanation.risks.is_empty() && explanation.warnings.is_empty() {
-        true => "Nothing is wrong, and nothing is left to do.",
-        false => "Nothing is wrong at the moment.",
-    };
-    lines.extend(explanation.as_asked.then(|| verdict.to_owned()));
-    let findings = explanation.findings.iter().map(|finding| (finding.says.clone(), finding));
-    let risks = explanation.risks.iter().map(|risk| (format!("Risk to its data: {}", risk.says), risk));
-    for (says, finding) in findings.chain(risks) {
-        lines.extend([""].into_iter().chain(says.lines()).map(plain));
-        lines.extend(finding.advice.lines().map(|line| format!("  {}", plain(line))));
+    let mut findings = Vec::from_iter(&explanation.findings);
+    let cause = explanation.cause().map(|position| findings.remove(position));
+    let mut state = vec![plain(&explanation.summary)];
+    state.extend(explanation.volumes.iter().chain(&explanation.past).map(|sentence| plain(sentence)));
+    state.extend(explanation.as_asked.then(|| "Nothing is wrong in what was checked.".to_owned()));
+
+    let mut paragraphs = Vec::from_iter(cause.map(|cause| paragraph("", cause)));
+    paragraphs.push(state);
+    paragraphs.extend(findings.into_iter().map(|finding| paragraph("", finding)));
+    paragraphs.extend(explanation.risks.iter().map(|risk| paragraph("Risk to its data: ", risk)));
+    paragraphs.extend(explanation.warnings.iter().map(|warning| vec![plain(&format!("Warning: {warning}."))]));
+    for (title, checks) in [("Checked:", &explanation.checked), ("Not checked:", &explanation.not_checked)] {
+        if !checks.is_empty() {
+            let items = checks.iter().map(|check| format!("  {}", plain(check)));
+            paragraphs.push(std::iter::once(title.to_owned()).chain(items).collect());
+        }
     }
-    for warning in &explanation.warnings {
-        lines.extend([String::new(), plain(&format!("Warning: {warning}."))]);
-    }
-    lines
+    paragraphs.join(&String::new())
+}
+
+fn paragraph(title: &str, finding: &Finding) -> Vec<String> {
+    let says = format!("{title}{}", finding.says);
+    let advice = finding.advice.lines().map(|line| format!("  {}", plain(line)));
+    says.lines().map(plain).chain(advice).collect()
 }

@@ -25,6 +25,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::swarm::routes,
         routes::nodes::routes,
         routes::services::routes,
+        routes::explain::routes,
         routes::tasks::routes,
         routes::secrets::routes,
         routes::blob_values::routes,

@@ -48,7 +48,7 @@ mod tests;
 pub use allocate::{AttachmentRequest, Unattachable, attach, detach};
 pub use ctx::{Ctx, Decision, IdSource, SeededIds};
 pub use dirty::Dirty;
-pub use explain::{explain, explain_tasks};
+pub use explain::{explain, explain_tasks, probes};
 pub use plan::split;
 pub use tick::tick;
 pub use writer::{Input, Step, Writer, Written};

@@ -9,7 +9,7 @@ pub struct Explanation {
     pub service: String,
     /// Number of running and of wanted tasks, in one sentence.
     pub summary: String,
-    /// Nothing is left to do, and nothing is wrong.
+    /// Nothing is left to do, and nothing is wrong in what was checked.
     pub as_asked: bool,
     /// Obstacles, the most important first.
     pub findings: Vec<Finding>,
@@ -22,6 +22,71 @@ pub struct Explanation {
     /// The homes of its volumes, in sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// Recent events that are over, in sentences. They do not count against `as_asked`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub past: Vec<String>,
+    /// The checks that were made, whatever their result.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checked: Vec<String>,
+    /// The checks that were not made, with the reason if it is a passing one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<String>,
+}
+
+impl Explanation {
+    /// Returns the position of the finding that names the cause. A stalled update and a task that is being started
+    /// are consequences if there is any other finding.
+    pub fn cause(&self) -> Option<usize> {
+        let is_cause = |finding: &Finding| !matches!(finding.about, Topic::Update | Topic::Starting);
+        self.findings.iter().position(is_cause).or((!self.findings.is_empty()).then_some(0))
+    }
+}
+
+/// Most containers that one explanation looks at.
+pub const MAX_PROBED: usize = 200;
+
+/// A manager's question to a host about containers of tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TaskProbeRequest {
+    /// Ids of at most 200 containers.
+    pub containers: Vec<String>,
+}
+
+/// A host's answer. It leaves out containers that do not run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TaskProbeReport {
+    pub containers: Vec<ProbedContainer>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProbedContainer {
+    pub id: String,
+    pub image: Build,
+    pub listeners: Vec<Listener>,
+}
+
+/// The image that a name stands for, or that a container runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Build {
+    pub id: String,
+    /// Builds for different architectures are not compared.
+    pub architecture: String,
+    /// Time of the build in seconds since 1970; 0 if the image has none.
+    pub created: i64,
+}
+
+/// A listening TCP socket or a bound UDP socket in a container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Listener {
+    pub port: u16,
+    pub is_udp: bool,
+    /// True if only the container itself reaches it.
+    pub is_loopback: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,9 +103,9 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
-    /// An update or rollback is paused or under way.
+    /// An update or rollback is paused or under way, or an update was rolled back.
     Update,
-    /// An image cannot be pulled.
+    /// An image cannot be pulled, or tasks run another build than its name stands for.
     Image,
     /// Tasks exit, or do not become healthy.
     Failing,
@@ -52,8 +117,8 @@ pub enum Topic {
     Starting,
     /// Tasks are on nodes that are down, drained or not responding.
     Node,
-    /// The proxy does not serve a route.
+    /// Requests to a route or a published port do not reach the tasks.
     Route,
-    /// The service's storage could get two writers, or be left behind. Only among the risks.
+    /// The service's storage was left behind. Among the risks: it could be, or could get two writers.
     Data,
 }

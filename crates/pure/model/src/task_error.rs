@@ -2,6 +2,7 @@
 //! in Docker, so the writer and the reader share these.
 
 pub const UNHEALTHY: &str = "dockerexec: unhealthy container";
+pub const OOM_KILLED: &str = "OOM killed";
 pub const NODE_CHANGED: &str = "assigned node no longer meets constraints";
 pub const START_FAILED: &str = "starting container failed";
 pub const INVALID_MOUNT: &str = "invalid mount config";

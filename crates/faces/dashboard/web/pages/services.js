@@ -85,10 +85,18 @@ export function ServiceTable({ rows }) {
     <p>${rows.length > 0 && button("Check for newer images", check)}</p>`;
 }
 
+/**
+ * @typedef {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[], Volumes?: string[], Past?: string[],
+ *   Checked?: string[], NotChecked?: string[] }} Explanation
+ */
+
+/** @type {(title: string, items?: string[]) => unknown} */
+const checks = (title, items) => items && html`<p class="dim">${title}: ${items.join("; ")}.</p>`;
+
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
   const { id, Name, Stack } = service;
-  /** @type {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[], Volumes?: string[] } | undefined} */
+  /** @type {Explanation | undefined} */
   const explanation = useGet(`/skep/services/${id}/explain`, swarm.Index).data;
   const explained = explanation?.Findings ?? [];
   const risks = (explanation?.Risks ?? []).map((risk) => `Risk to its data: ${risk.Says} ${risk.Advice ?? ""}`);
@@ -109,9 +117,12 @@ function Service({ service, view }) {
     ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
     ${heading(Name, healthBadge(service.Health), mayChange(Stack) && ACTIONS.map((draw) => draw(service)))}
     ${meta(replicas(service), service.Image, service.Ports, link(url`#/overview/${id}`, "Show on the nodes"))}
-    ${sentences.length > 0 && html`<p class="note ${Tone === "good" ? "idle" : Tone}">${prose(sentences.join("\n"))}</p>`}
+    ${sentences.length > 0 && html`<p class="note ${Tone === "good" ? "warning" : Tone}">${prose(sentences.join("\n"))}</p>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}
+    ${explanation?.Past && html`<p class="dim">${explanation.Past.join(" ")}</p>`}
+    ${checks("Checked", explanation?.Checked)}
+    ${checks("Not checked", explanation?.NotChecked)}
     ${tabs(url`#/services/${id}`, view, views)}`;
 }

@@ -12,6 +12,7 @@ pub(crate) mod containers;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod exec;
+pub(crate) mod explain;
 pub(crate) mod image_transfer;
 pub(crate) mod images;
 pub(crate) mod join_tokens;

@@ -8,15 +8,12 @@ use skep_access::{Intent, RegistryAuthFrom, Reply};
 use skep_api::ApiVersion;
 use skep_api::image::NewestImage;
 use skep_api::service::{Service, ServiceCreateResponse, ServiceSpec, ServiceStatus, ServiceUpdateResponse, VirtualIp};
-use skep_model::explain::Explanation;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 use skep_model::service as model;
 use skep_model::service::ResolutionMode;
 use skep_monitor::overview::{TaskCounts, mode_word, task_counts};
-use skep_monitor::stacks::{explain_absent, explain_deploy};
-use skep_os::clock::now;
 use skep_store::View;
 
 use super::swarm::object_version;
@@ -36,8 +33,6 @@ pub(crate) fn routes() -> Vec<Route> {
         delete("/services/{id}", Need::Service, remove),
         post("/services/{id}/update", Need::Service, update),
         get("/services/{id}/logs", Need::Read, logs),
-        get("/skep/services/{id}/explain", Need::Read, explain)
-            .manual(doc("Explains why a service is not as its spec asks.").returns::<Explanation>()),
         post("/skep/services/check", Need::AnyStack, check).unaudited().manual(
             doc("Validates a service's spec, and returns it as it would be stored.")
                 .takes::<ServiceSpec>()
@@ -179,16 +174,6 @@ async fn check(GoJson(body): GoJson<ServiceSpec>) -> Result<Json<ServiceSpec>> {
     let spec = body.try_into()?;
     skep_model::validate::service(&spec)?;
     Ok(Json((&spec).into()))
-}
-
-async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<Json<Explanation>> {
-    let view = state.node().view()?;
-    let mut explanation = match state.node().service_explain(&door.caller(), &id) {
-        Ok(explanation) => explanation,
-        Err(error) => return explain_absent(&view, &id, now()).map(Json).ok_or_else(|| error.into()),
-    };
-    explain_deploy(&view, &mut explanation, now());
-    Ok(Json(explanation))
 }
 
 async fn remove(door: Door, Path(reference): Path<String>) -> Result<StatusCode> {

@@ -1,15 +1,21 @@
 //! Explains why a service differs from its spec, with advice.
 //!
-//! Derives sentences from the View alone and changes nothing. Start with [`explain()`]; each topic has one function.
+//! Derives sentences from the View and changes nothing. Start with [`explain()`]; each topic has one function. The
+//! checks that need an answer from the tasks' hosts are in [`probes`].
 
+mod advice;
 mod homes;
+mod past;
 mod place;
+pub mod probes;
 mod routes;
 mod storage;
 mod words;
 
 #[cfg(test)]
 mod home_tests;
+#[cfg(test)]
+mod probe_tests;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
@@ -23,7 +29,7 @@ use skep_model::labels::{self, Object};
 use skep_model::node::{Node, NodeState};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
-use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, START_FAILED, SUBNET_OVERLAPS, UNHEALTHY};
+use skep_model::task_error::SUBNET_OVERLAPS;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
@@ -32,44 +38,25 @@ use crate::claim::predecessors;
 use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
 
+/// Reason for the wait of a task that has no error.
+const NOT_PROCESSED: &str = "the leader has not processed it yet";
+
 /// Explains the state of a service and its tasks as of `now`.
 pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
-    let mut explanation = explain_tasks(view, service, now);
+    let about = ServiceContext::new(view, service, now);
+    let mut explanation = about.present();
+    about.past(&mut explanation);
     explanation.findings.extend(routes::findings(view, service));
+    explanation.findings.sort_by_key(|finding| finding.about);
+    explanation.checked.push("its tasks, their nodes and volumes, its last update and recent failures".to_owned());
+    routes::list_checks(view, service, &mut explanation);
     explanation.as_asked &= explanation.findings.is_empty();
     explanation
 }
 
-/// Leaves out the routes, which take long to compile.
+/// Leaves out the past, and the routes, which take long to compile.
 pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanation {
-    let tasks: Vec<Arc<Task>> = view
-        .tasks_of_service(&service.id)
-        .filter(|t| t.job_iteration == service.job_iteration() && t.desired_state < TaskState::Remove)
-        .cloned()
-        .collect();
-    // A task that its host has rejected still counts, because it stays wanted until it is replaced.
-    let wanted = tasks.iter().filter(|task| task.is_wanted() && task.status.state != TaskState::Complete);
-    let obstacles = wanted.filter_map(|task| Some((task.id.clone(), obstacle(view, task)?))).collect();
-    let about = ServiceContext { view, service, now, tasks, obstacles };
-    let (summary, complete) = about.summary();
-    let mut findings = Vec::new();
-    about.update(&mut findings);
-    about.ended(&mut findings);
-    about.without_address(&mut findings);
-    about.without_data(&mut findings);
-    about.without_node(&mut findings);
-    about.moves(&mut findings);
-    about.starting(&mut findings);
-    about.nodes(&mut findings);
-    findings.sort_by_key(|finding| finding.about);
-    if !complete && findings.is_empty() {
-        findings.push(finding(Topic::Starting, "The leader has not processed it yet.", ""));
-    }
-    let as_asked = complete && findings.is_empty();
-    let warnings = labels::warnings(Object::Container, &service.spec.task.container.labels);
-    let risks = about.risks();
-    let volumes = about.homes();
-    Explanation { service: service.spec.name.clone(), summary, as_asked, findings, risks, warnings, volumes }
+    ServiceContext::new(view, service, now).present()
 }
 
 fn finding(about: Topic, says: impl Into<String>, advice: impl Into<String>) -> Finding {
@@ -95,7 +82,47 @@ struct ServiceContext<'a> {
     obstacles: BTreeMap<TaskId, String>,
 }
 
-impl ServiceContext<'_> {
+impl<'a> ServiceContext<'a> {
+    fn new(view: &'a View, service: &'a Service, now: Timestamp) -> Self {
+        let tasks: Vec<Arc<Task>> = view
+            .tasks_of_service(&service.id)
+            .filter(|t| t.job_iteration == service.job_iteration() && t.desired_state < TaskState::Remove)
+            .cloned()
+            .collect();
+        // A task that its host has rejected still counts, because it stays wanted until it is replaced.
+        let wanted = tasks.iter().filter(|task| task.is_wanted() && task.status.state != TaskState::Complete);
+        let obstacles = wanted.filter_map(|task| Some((task.id.clone(), obstacle(view, task)?))).collect();
+        Self { view, service, now, tasks, obstacles }
+    }
+
+    /// Explains the present state of the tasks.
+    fn present(&self) -> Explanation {
+        let (summary, complete) = self.summary();
+        let mut findings = Vec::new();
+        self.update(&mut findings);
+        self.ended(&mut findings);
+        self.without_address(&mut findings);
+        self.without_data(&mut findings);
+        self.without_node(&mut findings);
+        self.moves(&mut findings);
+        self.starting(&mut findings);
+        self.nodes(&mut findings);
+        findings.sort_by_key(|finding| finding.about);
+        if !complete && findings.is_empty() {
+            findings.push(self.without_cause());
+        }
+        Explanation {
+            service: self.name().to_owned(),
+            summary,
+            as_asked: findings.is_empty(),
+            findings,
+            risks: self.risks(),
+            warnings: labels::warnings(Object::Container, &self.service.spec.task.container.labels),
+            volumes: self.homes(),
+            ..Explanation::default()
+        }
+    }
+
     fn name(&self) -> &str {
         &self.service.spec.name
     }
@@ -227,7 +254,7 @@ impl ServiceContext<'_> {
                 Topic::Failing
             };
             let error = match (last.status.state, last.status.error.as_str()) {
-                (TaskState::Complete, _) => "exit code 0".to_owned(),
+                (TaskState::Complete, _) => advice::EXIT_0.to_owned(),
                 (_, "") => "no reason was given".to_owned(),
                 (_, error) => error.to_owned(),
             };
@@ -246,12 +273,13 @@ impl ServiceContext<'_> {
         let times: usize = slots.iter().map(|end| end.times).sum();
         let last = tasks.iter().map(|t| t.status.at).max().unwrap_or_default();
         let given_up = slots.iter().filter(|end| end.given_up).count();
+        let has_succeeded = error == advice::EXIT_0;
         let mut says = format!(
             "{} {} on {}: {error} ({}, the last one {} ago).",
             names(&tasks),
             if topic == Topic::Image { "could not run" } else { "ended" },
             hosts(self.view, &tasks),
-            count(times, "known failure"),
+            count(times, if has_succeeded { "known run" } else { "known failure" }),
             span(self.now.since(last)),
         );
         let policy = self.service.spec.task.restart.unwrap_or_default();
@@ -272,27 +300,10 @@ impl ServiceContext<'_> {
                 if given_up == 1 { "It is".to_owned() } else { format!("{given_up} of them are") }
             );
         }
-        let image = &self.service.spec.task.container.image;
-        let mut advice = if skep_model::disk::is_named_in(error) {
-            format!("The disk is full. {}", place::FREE_SPACE)
-        } else if error.contains(INVALID_MOUNT) {
-            "Create the mount's source on that host, or keep the service to hosts that have it with a constraint."
-                .to_owned()
-        } else if error.contains(START_FAILED) {
-            format!("It never ran. Check its command, user and ports in `docker service inspect --pretty {name}`.")
-        } else if topic == Topic::Image {
-            format!(
-                "Check that {image} exists and can be pulled (`docker pull {image}` on that host). If it needs credentials, send them with `docker service update --with-registry-auth --image {image} {name}`."
-            )
-        } else if error.contains(UNHEALTHY) {
-            "Its health check fails: see `docker inspect` of the container on that host, under State.Health.".to_owned()
-        } else if error.contains(NODE_CHANGED) {
-            format!(
-                "The node changed and no longer fits. See the constraints and reservations in `docker service inspect --pretty {name}`."
-            )
-        } else {
-            format!("See its output with `docker service logs {name}`.")
-        };
+        if has_succeeded && given_up == slots.len() {
+            return finding(topic, says, format!("Run it again with `docker service update --force {name}`."));
+        }
+        let mut advice = self.failure_advice(topic, error);
         if given_up > 0 {
             advice.push_str(&format!(" Try again with `docker service update --force {name}`."));
         }
@@ -302,21 +313,26 @@ impl ServiceContext<'_> {
     fn without_address(&self, out: &mut Vec<Finding>) {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::New) {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
+            let lacks_ingress = self.service.spec.is_on_ingress() && self.view.ingress_network().is_none();
+            let error = if lacks_ingress { "the swarm has no ingress network" } else { &error };
             let says = format!("{} {wait} for an address or a port: {error}.", names(&tasks));
-            let advice = if error.contains(SUBNET_OVERLAPS) {
+            let advice = if lacks_ingress {
+                "Create one with `docker network create --driver overlay --ingress ingress`."
+            } else if error == NOT_PROCESSED {
+                ""
+            } else if error.contains(SUBNET_OVERLAPS) {
                 "Create the network again with another subnet."
             } else {
                 "Remove unused services and containers from that network, or give the service a network with a larger subnet."
             };
-            out.push(finding(Topic::Address, says, if error.is_empty() { "" } else { advice }));
+            out.push(finding(Topic::Address, says, advice));
         }
     }
 
     fn by_error(&self, holds: impl Fn(&Task) -> bool) -> BTreeMap<String, Vec<Arc<Task>>> {
         let mut out: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
         for task in self.with(|t| t.is_live() && holds(t) && !self.waits_for_data(t)) {
-            let error =
-                if task.status.error.is_empty() { "the leader has not processed it yet" } else { &task.status.error };
+            let error = if task.status.error.is_empty() { NOT_PROCESSED } else { &task.status.error };
             out.entry(error.to_owned()).or_default().push(task);
         }
         out

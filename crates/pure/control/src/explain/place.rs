@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_model::constraint::Constraint;
 use skep_model::disk;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Availability, Node, NodeState};
@@ -12,7 +13,7 @@ use skep_model::task::{Task, TaskState};
 
 use super::words::{self, list, names};
 use super::{ServiceContext, finding};
-use crate::fit::{Hardware, Refusal};
+use crate::fit::{Check, Hardware, Refusal};
 
 /// Advice for a task that failed or waits because of a disk.
 pub(super) const FREE_SPACE: &str =
@@ -22,6 +23,10 @@ impl ServiceContext<'_> {
     pub(super) fn without_node(&self, out: &mut Vec<Finding>) {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::Pending) {
             let wait = if tasks.len() == 1 { "waits" } else { "wait" };
+            if let Some((reason, advice)) = self.pinned_to_closed_nodes() {
+                out.push(finding(Topic::Placement, format!("{} {wait} for a node: {reason}.", names(&tasks)), advice));
+                continue;
+            }
             let says = format!("{} {wait} for a node: {error}.", names(&tasks));
             let advice = if tasks.iter().all(|task| self.is_tied_to_home(task)) {
                 "Only its volume's home can run it: make room there, or move the data with `skep volume move`."
@@ -39,6 +44,40 @@ impl ServiceContext<'_> {
             } else if !self.view.nodes().any(|node| hardware.has_addresses(node)) {
                 out.push(finding(Topic::Placement, "No node has its address.".to_owned(), address_advice(&hardware)));
             }
+        }
+    }
+
+    /// Returns the reason and the advice if nodes satisfy the constraints, but none of them takes tasks. Looser
+    /// constraints would start the task away from its data.
+    fn pinned_to_closed_nodes(&self) -> Option<(String, String)> {
+        let spec = &self.service.spec.task;
+        let given = &spec.placement.as_ref().filter(|placement| !placement.constraints.is_empty())?.constraints;
+        let parsed = given.iter().map(|text| text.parse::<Constraint>().ok().map(Check::from));
+        let constraints = parsed.collect::<Option<Vec<Check>>>()?;
+        let meant = self.view.nodes().filter(|node| constraints.iter().all(|constraint| constraint.holds(node)));
+        let states: Option<Vec<String>> =
+            meant.map(|node| Some(format!("{} is {}", words::hostname(node), closed(node)?))).collect();
+        let states = states.filter(|states| !states.is_empty())?;
+        let given = Vec::from_iter(given.iter().map(|constraint| format!("`{constraint}`")));
+        let mut advice =
+            "Bring such a node back, or make it active with `docker node update --availability active NODE`."
+                .to_owned();
+        if !spec.container.mounts.is_empty() {
+            advice.push_str(" Keep the constraints: another node may not have the data that it mounts.");
+        }
+        Some((format!("{}, and no other node satisfies {}", list(&states), list(&given)), advice))
+    }
+
+    /// The finding for missing tasks that no other finding accounts for.
+    pub(super) fn without_cause(&self) -> Finding {
+        let is_global = self.service.spec.mode == Mode::Global;
+        match self.service.spec.task.placement.as_ref().filter(|placement| !placement.constraints.is_empty()) {
+            Some(placement) if is_global && self.with(Task::is_wanted).is_empty() => finding(
+                Topic::Placement,
+                format!("No node that takes tasks satisfies `{}`.", placement.constraints.join("` and `")),
+                "Label a node (`docker node update --label-add`), or change the constraints.",
+            ),
+            _ => finding(Topic::Starting, "The leader has not processed it yet.", ""),
         }
     }
 

@@ -1,10 +1,14 @@
 //! Why the proxy does not serve a service as its labels ask.
 
+use std::collections::BTreeSet;
+
 use skep_model::certificate::Certificate;
-use skep_model::explain::{Finding, Topic};
+use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::proxy::HTTP_LABEL;
 use skep_model::service::Service;
+use skep_routes::config::{Config, Router, Traffic};
 use skep_routes::selection;
+use skep_routes::service::{Location, Scheme, ServiceKind};
 use skep_store::View;
 
 use super::finding;
@@ -51,11 +55,19 @@ pub(super) fn findings(view: &View, service: &Service) -> Vec<Finding> {
             say(format!("The proxy does not have port {port}, because the service {other} publishes it."), "");
         }
     }
+    for router in routers().filter(|router| is_clear_on_443(config, router)) {
+        let says = format!("The router {} serves clear text on port 443, and HTTPS gets 404.", router.name);
+        say(says, "Give the router the label `tls=true`, or its entry point the setting `http.tls=true`.");
+    }
     for certificate in view.all::<Certificate>() {
-        let Some(failure) = &certificate.status.failure else { continue };
-        if routers().any(|router| router.rule.hosts().any(|host| skep_routes::rule::covers(certificate.name, host))) {
+        if !routers().any(|router| router.rule.hosts().any(|host| skep_routes::rule::covers(certificate.name, host))) {
+            continue;
+        }
+        if let Some(failure) = &certificate.status.failure {
             let says = format!("Ordering a certificate for {} failed: {}.", certificate.name, failure.error);
             say(says, "The order is repeated later, or at once after `skep proxy retry`.");
+        } else if certificate.status.issued.is_none() {
+            say(format!("The certificate for {} has not been issued yet.", certificate.name), "");
         }
     }
     let Some(network) = routed.network.as_ref().and_then(|id| view.network(id)) else { return found };
@@ -71,4 +83,52 @@ pub(super) fn findings(view: &View, service: &Service) -> Vec<Finding> {
         say(says, "The subnet needs one free address for each host.");
     }
     found
+}
+
+/// Whether the router takes plain HTTP on port 443 and nowhere else, with no router for HTTPS beside it. A router that
+/// names no entry point is on all of them, and is meant for plain HTTP.
+fn is_clear_on_443(config: &Config, router: &Router) -> bool {
+    let is_on_443 = |router: &Router| {
+        config.settings.entry_points.get(&router.entry_point).is_some_and(|listen| listen.address.port() == 443)
+    };
+    let mut alike = config.routers.iter().filter(|other| other.rule_text == router.rule_text);
+    router.traffic == Traffic::Http
+        && is_on_443(router)
+        && !alike.any(|other| other.traffic == Traffic::Https || (other.name == router.name && !is_on_443(other)))
+}
+
+pub(super) fn list_checks(view: &View, service: &Service, explanation: &mut Explanation) {
+    if Routing::of(view).services.get(&service.id).is_some_and(|routed| !routed.labels.is_empty()) {
+        explanation.checked.push("its routes and the orders of their certificates".to_owned());
+        explanation.not_checked.push("public DNS records and firewalls".to_owned());
+    }
+}
+
+/// Returns the ports of the service's tasks to which the proxy sends requests.
+pub(super) fn target_ports(view: &View, service: &Service) -> BTreeSet<u16> {
+    let routing = Routing::of(view);
+    if !routing.services.contains_key(&service.id) {
+        return BTreeSet::new();
+    }
+    let config = routing.config(view);
+    // Targets that no router leads to get no requests.
+    let mut pending = Vec::from_iter(config.routers.iter().filter_map(|router| router.service));
+    let mut seen = BTreeSet::new();
+    let mut ports = BTreeSet::new();
+    while let Some(position) = pending.pop() {
+        let Some(target) = config.services.get(position).filter(|_| seen.insert(position)) else { continue };
+        if let ServiceKind::Balancer(balancer) = &target.kind {
+            let own = balancer.servers.iter().filter(|server| {
+                let is_own = matches!(&server.location, Location::Pool(name) if *name == service.spec.name);
+                // East-west calls between proxies go to a port of the peer, not of the task.
+                is_own && server.scheme != Scheme::ToPeer
+            });
+            ports.extend(own.map(|server| server.port));
+        } else if let ServiceKind::Weighted(shares, ..) = &target.kind {
+            pending.extend(shares.iter().map(|(position, _)| *position));
+        } else if let ServiceKind::Mirrored { main, .. } = &target.kind {
+            pending.push(*main);
+        }
+    }
+    ports
 }

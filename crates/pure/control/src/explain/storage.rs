@@ -128,7 +128,7 @@ fn described(storage: &[Storage]) -> String {
     let describe = |Storage { mount, .. }: &Storage| match mount.kind {
         MountKind::Volume if mount.source.is_empty() => format!("the volume at {}", mount.target),
         MountKind::Volume => format!("volume {}", mount.source),
-        MountKind::Bind | MountKind::Tmpfs => mount.source.clone(),
+        MountKind::Bind | MountKind::Tmpfs | MountKind::Image => mount.source.clone(),
     };
     list(&storage.iter().map(describe).collect::<Vec<_>>())
 }

@@ -78,3 +78,13 @@ fn a_task_that_waits_for_its_node_is_explained() {
         ["n1 is down, and db.1 may still write to its storage there. It is replaced if n1 stays away for 30 seconds."]
     );
 }
+
+#[test]
+fn a_task_that_has_left_its_volume_behind_is_not_called_well() {
+    let mut world = world_with(&[volume]);
+    world.kill("n1");
+    world.pass(std::time::Duration::from_mins(2));
+    let told = explain(&world);
+    let says = "with an empty or older copy of the volume data: it ran on n1 before, and the data stayed there.";
+    assert!(!told.as_asked && told.findings[0].says.ends_with(says), "{told:?}");
+}

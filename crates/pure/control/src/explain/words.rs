@@ -31,7 +31,7 @@ pub(super) fn names(tasks: &[Arc<Task>]) -> String {
     shortened(all)
 }
 
-fn shortened(mut all: Vec<String>) -> String {
+pub(super) fn shortened(mut all: Vec<String>) -> String {
     if all.len() > NAMED {
         let more = all.len() - (NAMED - 1);
         all.truncate(NAMED - 1);

@@ -3,7 +3,6 @@
 use skep_control::stacks::Step;
 use skep_model::Timestamp;
 use skep_model::explain::{Explanation, Finding, Topic};
-use skep_model::service::UpdateState;
 use skep_model::stack::{Condition, Stack};
 use skep_store::View;
 
@@ -11,13 +10,11 @@ use super::{revision, service_named};
 use crate::health::Deploy;
 use crate::services::stack_of;
 
-/// Adds that the service waits at a gate, or that its last deploy or update was rolled back.
+/// Adds that the service waits at a gate, or that its last deploy failed.
 pub fn explain_deploy(view: &View, explanation: &mut Explanation, now: Timestamp) {
     let Some(service) = service_named(view, &explanation.service) else { return };
-    if service.update_status.as_ref().is_some_and(|update| update.state == UpdateState::RollbackCompleted) {
-        explanation.warnings.push("Its last update was rolled back: it runs the spec from before.".to_owned());
-    }
     let Some(stack) = view.get::<Stack>(stack_of(service)) else { return };
+    explanation.checked.push("the last deploy of its stack".to_owned());
     let deploy = Deploy::of(view, &stack, now);
     let failure = deploy.failed.as_ref().filter(|(name, _)| *name == explanation.service).map(|(_, state)| Finding {
         about: Topic::Update,
@@ -27,6 +24,8 @@ pub fn explain_deploy(view: &View, explanation: &mut Explanation, now: Timestamp
     if let Some(finding) = failure.or_else(|| at_gate(view, stack.name, &deploy, &explanation.service)) {
         explanation.findings.insert(0, finding);
         explanation.as_asked = false;
+    } else if let Some((other, state)) = &deploy.failed {
+        explanation.past.push(format!("The last deploy of its stack failed at {other}. {}", state.summary));
     }
 }
 

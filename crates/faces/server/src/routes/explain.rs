@@ -1,0 +1,74 @@
+//! `skep service explain`: asks the hosts of a service's tasks, and returns the explanation. Docker has no such command.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Request;
+use futures_util::future::join_all;
+use skep_model::NodeId;
+use skep_model::explain::{Explanation, MAX_PROBED, TaskProbeReport, TaskProbeRequest};
+use skep_monitor::stacks::{explain_absent, explain_deploy};
+use skep_os::clock::now;
+
+use crate::door::Door;
+use crate::error::{ApiError, Result};
+use crate::extract::Path;
+use crate::remote;
+use crate::route::{Forward, Need, Route, doc, get, post};
+use crate::state::ServerState;
+
+/// Path at which hosts look at their tasks' containers.
+const PROBE: &str = "/skep/tasks/probe";
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        get("/skep/services/{id}/explain", Need::Read, explain)
+            .manual(doc("Explains why a service is not as its spec asks.").returns::<Explanation>()),
+        post(PROBE, Need::Admin, probe).forward(Forward::ToNamedNode).unaudited().manual(
+            doc("Returns the images and the listening ports of containers on this host. Managers call it.")
+                .takes::<TaskProbeRequest>()
+                .returns::<TaskProbeReport>(),
+        ),
+    ]
+}
+
+async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<String>) -> Result<Json<Explanation>> {
+    let view = state.node().view()?;
+    let service = match state.node().service_inspect(&id) {
+        Ok(service) => service,
+        Err(error) => return explain_absent(&view, &id, now()).map(Json).ok_or_else(|| error.into()),
+    };
+    let requests = skep_node::Node::task_probe_requests(&view, &service);
+    let reports = join_all(requests.iter().map(|(node_id, request)| ask(&state, node_id, request))).await;
+    let reports = reports.into_iter().map(|report| report.map_err(|error| error.message));
+    let reports = BTreeMap::from_iter(requests.into_keys().zip(reports));
+    let mut explanation = state.node().service_explain(&door.caller(), &view, &service, reports);
+    explain_deploy(&view, &mut explanation, now());
+    Ok(Json(explanation))
+}
+
+async fn ask(state: &ServerState, node_id: &NodeId, request: &TaskProbeRequest) -> Result<TaskProbeReport> {
+    if state.node().info().node_id.as_ref() == Some(node_id) {
+        return Ok(probe_here(state.clone(), request.clone()).await);
+    }
+    let body = serde_json::to_vec(request).map_err(|error| ApiError::internal(error.to_string()))?;
+    let request = Request::post(PROBE).header("host", "skep").header("content-type", "application/json");
+    let request = request.body(Body::from(body)).map_err(|error| ApiError::internal(error.to_string()))?;
+    remote::request_json(remote::connect(state, node_id).await?, request).await
+}
+
+async fn probe(
+    State(state): State<ServerState>,
+    Json(request): Json<TaskProbeRequest>,
+) -> Result<Json<TaskProbeReport>> {
+    if request.containers.len() > MAX_PROBED {
+        return Err(ApiError::invalid(format!("too many containers: ask about at most {MAX_PROBED} at once")));
+    }
+    Ok(Json(probe_here(state, request).await))
+}
+
+async fn probe_here(state: ServerState, request: TaskProbeRequest) -> TaskProbeReport {
+    skep_os::blocking(move || state.node().probe_tasks(&request)).await
+}

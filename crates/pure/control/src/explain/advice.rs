@@ -1,0 +1,62 @@
+//! Chooses the advice for a task that has ended, by its error.
+
+use skep_model::explain::Topic;
+use skep_model::size::format_bytes;
+use skep_model::task_error::{INVALID_MOUNT, NODE_CHANGED, OOM_KILLED, START_FAILED, UNHEALTHY};
+
+use super::ServiceContext;
+use super::place::FREE_SPACE;
+
+/// Stands in for the error of a task whose program has ended well.
+pub(super) const EXIT_0: &str = "exit code 0";
+
+impl ServiceContext<'_> {
+    pub(super) fn failure_advice(&self, topic: Topic, error: &str) -> String {
+        let name = self.name();
+        let image = &self.service.spec.task.container.image;
+        if skep_model::disk::is_named_in(error) {
+            format!("The disk is full. {FREE_SPACE}")
+        } else if error == EXIT_0 {
+            "Its program ends without an error, and a service starts it again. Run a one-off command as a job \
+             (`--mode replicated-job`), and keep a server in the foreground."
+                .to_owned()
+        } else if error.contains(OOM_KILLED) {
+            self.memory_advice()
+        } else if error.contains(INVALID_MOUNT) {
+            "Keep the service to hosts that have the mount's source with a constraint. If it holds no data yet, create \
+             it on that host."
+                .to_owned()
+        } else if error.contains(START_FAILED) {
+            format!("It never ran. Check its command, user and ports in `docker service inspect --pretty {name}`.")
+        } else if topic == Topic::Image {
+            format!(
+                "Check that {image} exists and can be pulled (`docker pull {image}` on that host). If it needs \
+                 credentials, send them with `docker service update --with-registry-auth --image {image} {name}`."
+            )
+        } else if error.contains(UNHEALTHY) {
+            "Its health check fails: see `docker inspect` of the container on that host, under State.Health.".to_owned()
+        } else if error.contains(NODE_CHANGED) {
+            format!(
+                "The node changed and no longer fits. See the constraints and reservations in `docker service inspect \
+                 --pretty {name}`."
+            )
+        } else {
+            format!("See its output with `docker service logs {name}`.")
+        }
+    }
+
+    fn memory_advice(&self) -> String {
+        let name = self.name();
+        let limits = self.service.spec.task.resources.as_ref().and_then(|resources| resources.limits);
+        match limits.map(|limits| limits.memory_bytes).filter(|bytes| *bytes > 0) {
+            Some(bytes) => format!(
+                "Its memory is limited to {}. Raise that with `docker service update --limit-memory SIZE {name}`.",
+                format_bytes(bytes.unsigned_abs())
+            ),
+            None => format!(
+                "Its host ran out of memory. Reserve what it needs with `docker service update --reserve-memory SIZE \
+                 {name}`."
+            ),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Explains what has happened to a service whose tasks may all run now: a rollback, restarts, and a change of host
+//! that left data behind.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_model::explain::{Explanation, Finding, Topic};
+use skep_model::service::UpdateState;
+use skep_model::task::{MountKind, Task, TaskState};
+use skep_model::task_error::OOM_KILLED;
+use skep_model::volume::mounts::is_node_scoped;
+
+use super::words::{count, hosts, span};
+use super::{ServiceContext, finding};
+use crate::claim::own_storage;
+
+/// Time for which repeated failures, or one for lack of memory, make a running service unwell.
+const RECENT: Duration = Duration::from_mins(5);
+/// Time for which a failure is still mentioned.
+const REMEMBERED: Duration = Duration::from_hours(24);
+
+fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+}
+
+impl ServiceContext<'_> {
+    pub(super) fn past(&self, explanation: &mut Explanation) {
+        explanation.findings.extend(self.rollback());
+        self.restarts(explanation);
+        self.data_left_behind(explanation);
+    }
+
+    fn rollback(&self) -> Option<Finding> {
+        let name = self.name();
+        let update = self.service.update_status.as_ref()?;
+        if update.state != UpdateState::RollbackCompleted {
+            return None;
+        }
+        let ago = span(self.now.since(update.completed_at.unwrap_or(update.started_at)));
+        let undone = self.tasks.iter().filter(|task| *task.spec != self.service.spec.task);
+        let newest_version = undone.clone().map(|task| task.spec_version).max();
+        let failed = undone.filter(|task| has_failed(task) && Some(task.spec_version) == newest_version);
+        let cause = failed.max_by_key(|task| task.status.at);
+        let cause = cause.map(|task| format!(", after {} had failed: {}", task.slot_name(), task.status.error));
+        Some(finding(
+            Topic::Update,
+            format!("The last update of {name} was rolled back {ago} ago{}.", cause.unwrap_or_default()),
+            format!("It runs the spec from before. `docker service logs {name}` has the output of both."),
+        ))
+    }
+
+    /// Reports failures in slots that run again. The other slots have a finding of their own.
+    fn restarts(&self, explanation: &mut Explanation) {
+        let running = self.with(|task| task.is_live() && task.status.state == TaskState::Running);
+        let slots = BTreeSet::from_iter(running.iter().map(|task| task.slot_name()));
+        let failed = self.with(|task| {
+            let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
+            is_current && has_failed(task) && self.now.since(task.status.at) < REMEMBERED
+        });
+        let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
+        let error = &last.status.error;
+        let says = format!(
+            "{} failed recently: {error} ({}, the last one {} ago). It runs again.",
+            last.slot_name(),
+            count(failed.len(), "known failure"),
+            span(self.now.since(last.status.at))
+        );
+        let recent = failed.iter().filter(|task| self.now.since(task.status.at) < RECENT).count();
+        if recent >= 2 || (recent == 1 && error.contains(OOM_KILLED)) {
+            explanation.findings.push(finding(Topic::Failing, says, self.failure_advice(Topic::Failing, error)));
+        } else {
+            explanation.past.push(says);
+        }
+    }
+
+    /// Reports tasks that have changed their host although a volume of theirs has no home, and so stayed behind.
+    fn data_left_behind(&self, explanation: &mut Explanation) {
+        let name = self.name();
+        let storage = own_storage(self.service, &self.service.spec.task);
+        let mut local = storage.filter(|storage| !storage.is_shared).map(|storage| storage.mount);
+        let Some(mount) = local.find(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty()) else {
+            return;
+        };
+        let labels = mount.volume.iter().map(|volume| &volume.labels);
+        let is_meant = labels.chain([&self.service.spec.labels]).any(is_node_scoped);
+        let runs = |task: &Task| task.is_live() && task.status.state == TaskState::Running;
+        let moved = self.with(|task| runs(task) && !self.follows_home(task));
+        let Some((task, earlier)) = moved.iter().find_map(|task| Some((task, self.ran_elsewhere(task)?))) else {
+            return;
+        };
+        let before = hosts(self.view, std::slice::from_ref(earlier));
+        let says = format!(
+            "{} runs on {} with an empty or older copy of the volume {}: it ran on {before} before, and the data \
+             stayed there.",
+            task.slot_name(),
+            hosts(self.view, std::slice::from_ref(task)),
+            mount.source
+        );
+        if is_meant {
+            explanation.past.push(says);
+        } else {
+            let advice = format!(
+                "Remove neither copy, since both may have writes. Stop further ones with `docker service scale \
+                 {name}=0`, compare the copies, and keep the service on the host with the right one."
+            );
+            explanation.findings.push(finding(Topic::Data, says, advice));
+        }
+    }
+
+    /// Returns the task that ran last in the slot before this one, if that was on another node.
+    fn ran_elsewhere(&self, task: &Task) -> Option<&Arc<Task>> {
+        let earlier = self.tasks.iter().filter(|other| {
+            let has_run = other.ran_since.is_some() && other.spec.container.mounts == task.spec.container.mounts;
+            has_run && other.id != task.id && other.slot.is_some() && other.slot == task.slot
+        });
+        earlier.max_by_key(|other| other.meta.created_at).filter(|other| other.node_id != task.node_id)
+    }
+}

@@ -1,0 +1,71 @@
+//! Reads the ports that a container listens on, from outside.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use skep_model::explain::Listener;
+
+/// Most listeners that are reported for one container.
+const MAX_LISTENERS: usize = 4096;
+/// Socket states from the kernel's `tcp_states.h`. A bound UDP socket without a peer counts as closed.
+const TCP_LISTEN: &str = "0A";
+const UDP_UNCONNECTED: &str = "07";
+/// Address of skep's own resolver in each container.
+const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+/// Returns the listeners in the network namespace of a process, or `None` if it has ended. Blocks.
+pub(super) fn of_process(pid: i32) -> Option<Vec<Listener>> {
+    let read = |table: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{table}"));
+    let mut listeners = BTreeSet::new();
+    for (table, is_udp) in [("tcp", false), ("udp", true)] {
+        listeners.extend(parse(&read(table).ok()?, is_udp));
+        // A kernel without IPv6 has no such table.
+        listeners.extend(parse(&read(&format!("{table}6")).unwrap_or_default(), is_udp));
+    }
+    Some(listeners.into_iter().take(MAX_LISTENERS).collect())
+}
+
+fn parse(table: &str, is_udp: bool) -> Vec<Listener> {
+    let wanted = if is_udp { UDP_UNCONNECTED } else { TCP_LISTEN };
+    let listener = |line: &str| {
+        let mut words = line.split_whitespace().skip(1);
+        let (address, port) = words.next()?.split_once(':')?;
+        let state = words.nth(1)?;
+        let address = parse_address(address)?;
+        let port = u16::from_str_radix(port, 16).ok()?;
+        (state == wanted && address != RESOLVER).then(|| Listener { port, is_udp, is_loopback: address.is_loopback() })
+    };
+    table.lines().filter_map(listener).collect()
+}
+
+/// The kernel prints an address as 32-bit words in the host's byte order.
+fn parse_address(hex: &str) -> Option<IpAddr> {
+    let mut bytes = Vec::new();
+    for start in (0..hex.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(hex.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(octets) => Some(Ipv4Addr::from(octets).into()),
+        Err(_) => Some(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_are_told_from_connections_and_from_the_resolver() {
+        let table = "  sl  local_address rem_address   st
+            0: 00000000:0050 00000000:0000 0A
+            1: 0100007F:0051 00000000:0000 0A
+            2: 0B00007F:0035 00000000:0000 0A
+            3: 0F02000A:0052 FE02000A:C001 01
+            4: 00000000000000000000000001000000:0053 00000000000000000000000000000000:0000 0A
+            5: 0000000000000000FFFF00000100007F:0054 00000000000000000000000000000000:0000 0A
+            6: 00000000000000000000000000000000:0055 00000000000000000000000000000000:0000 0A";
+        let found = Vec::from_iter(parse(table, false).iter().map(|listener| (listener.port, listener.is_loopback)));
+        assert_eq!(found, [(80, false), (81, true), (83, true), (84, true), (85, false)]);
+        assert_eq!(parse(table, true), []);
+    }
+}
