@@ -1,6 +1,7 @@
 //! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
 
 mod resources;
+mod services;
 mod stacks;
 mod volumes;
 
@@ -91,7 +92,7 @@ impl Page {
         for (kind, dropped) in [("entrypoint", &LABELS[1..3]), ("router", &LABELS[..1]), ("service", &LABELS[..2])] {
             let mut sums: BTreeMap<Vec<(&str, &str)>, Counts> = BTreeMap::new();
             for (row, status) in all.iter().zip(&statuses) {
-                let values = [row.entry_point.as_str(), &row.router, &row.service, status, row.method];
+                let values = [row.entry_point.as_str(), &row.router, &row.service, status, &row.method];
                 let labels = LABELS.into_iter().zip(values).filter(|(name, _)| !dropped.contains(name));
                 sums.entry(labels.chain([("protocol", "http")]).collect()).or_default().add(&row.counts);
             }
@@ -174,6 +175,7 @@ impl Page {
         self.gauge("swarm_manager_networks_total", &[], view.networks().count());
         self.gauge("swarm_manager_secrets_total", &[], view.secrets().count());
         self.gauge("swarm_manager_configs_total", &[], view.configs().count());
+        self.services(&view);
         self.stacks(&view);
         self.volumes(&view);
     }

@@ -1,0 +1,49 @@
+//! The metrics of services. Every manager reports all of them.
+
+use skep_model::STACK_LABEL;
+use skep_model::service::{Service, UpdateState};
+use skep_monitor::overview::task_counts;
+use skep_store::View;
+
+use super::Page;
+
+/// The states of an update, with the words of Docker's API.
+const UPDATE_STATES: [(UpdateState, &str); 6] = [
+    (UpdateState::Updating, "updating"),
+    (UpdateState::Paused, "paused"),
+    (UpdateState::Completed, "completed"),
+    (UpdateState::RollbackStarted, "rollback_started"),
+    (UpdateState::RollbackPaused, "rollback_paused"),
+    (UpdateState::RollbackCompleted, "rollback_completed"),
+];
+
+fn labels(service: &Service) -> [(&str, &str); 2] {
+    [("service", &service.spec.name), ("stack", service.spec.labels.get(STACK_LABEL).map_or("", String::as_str))]
+}
+
+impl Page {
+    pub(super) fn services(&mut self, view: &View) {
+        let lasting = view.services().filter(|service| !service.spec.mode.is_job());
+        let counted = Vec::from_iter(lasting.map(|service| (service, task_counts(view, service))));
+        self.declare("skep_service_desired_tasks", "gauge");
+        for (service, counts) in &counted {
+            self.sample("skep_service_desired_tasks", &labels(service), counts.desired);
+        }
+        self.declare("skep_service_running_tasks", "gauge");
+        for (service, counts) in &counted {
+            self.sample("skep_service_running_tasks", &labels(service), counts.running);
+        }
+        self.declare("skep_service_update_state", "gauge");
+        for (service, _) in &counted {
+            let Some(update) = &service.update_status else { continue };
+            let [name, stack] = labels(service);
+            for (state, word) in UPDATE_STATES {
+                self.sample(
+                    "skep_service_update_state",
+                    &[name, stack, ("state", word)],
+                    u8::from(state == update.state),
+                );
+            }
+        }
+    }
+}
