@@ -6,6 +6,7 @@ mod args;
 mod bench;
 mod bench_network;
 mod daemon;
+mod docker_hint;
 mod doctor;
 mod lab;
 mod manual;
@@ -33,13 +34,14 @@ fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
     match words.next().as_deref() {
         Some("supervisor") => return skep_engine::supervisor::main(words),
+        Some("companion") => return daemon::companions::main(words),
         Some("init") => return skep_engine::init::main(words),
         Some("backup-job") => return skep_backup::run(std::io::stdin(), std::io::stdout()),
         _ => {}
     }
     clap_complete::CompleteEnv::with_factory(Cli::command).var(COMPLETE).complete();
     let arguments = arguments(std::env::args_os());
-    let cli = match Cli::try_parse_from(&arguments) {
+    let cli = match Cli::try_parse_from(&arguments).map_err(|error| with_docker_hint(error, &arguments)) {
         Ok(cli) => cli,
         // clap exits with 2, by which `skep stack plan` reports changes.
         Err(error)
@@ -54,6 +56,15 @@ fn main() -> ExitCode {
         format!("skep: {error:#}").lines().for_each(|line| eprintln!("{}", skep_model::text::plain(line)));
         ExitCode::FAILURE
     })
+}
+
+/// Replaces the error about an unknown subcommand if the docker CLI has that command.
+fn with_docker_hint(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    let kind = clap::error::ErrorKind::InvalidSubcommand;
+    match docker_hint::hint(arguments).filter(|_| error.kind() == kind) {
+        Some(hint) => clap::Error::raw(kind, format!("{hint}\n")),
+        None => error,
+    }
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {

@@ -23,7 +23,7 @@ pub(crate) fn summary(image: &skep_image::ImageSummary, containers: i64, version
     }
     Summary {
         containers,
-        created: image.created.0.div_euclid(1_000_000_000),
+        created: listed_time(image),
         id: image.id.to_string(),
         labels: Some(image.labels.clone()).filter(|l| !l.is_empty()),
         parent_id: image.parent.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -106,4 +106,15 @@ pub(crate) fn distribution(found: &skep_image::Distribution) -> DistributionInsp
             })
             .collect(),
     }
+}
+
+/// Returns the time of creation that lists show, in seconds since 1970. The built-in image stores none, so that its id
+/// depends on the program alone. The time of the program's file stands in.
+fn listed_time(image: &skep_image::ImageSummary) -> i64 {
+    use std::os::unix::fs::MetadataExt;
+
+    if image.created.is_zero() && image.labels.contains_key("skep.builtin") {
+        return std::fs::metadata("/proc/self/exe").map_or(0, |program| program.mtime());
+    }
+    image.created.0.div_euclid(1_000_000_000)
 }

@@ -17,7 +17,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::options::DaemonConfig;
 
 /// Filter for other crates' messages that do not help an operator.
-const QUIET: &str = "openraft=warn,h2=warn,hyper=warn,tonic=warn,libcontainer=warn,libcgroups=warn,netlink_packet_route=error,netlink_proto=error";
+const QUIET: &str = "openraft=error,h2=warn,hyper=warn,tonic=warn,libcontainer=warn,libcgroups=warn,netlink_packet_route=error,netlink_proto=error";
 
 /// Changes the level of the running log.
 pub(super) type SetLogLevel = Box<dyn Fn(&DaemonConfig) + Send + Sync>;
@@ -37,6 +37,18 @@ pub(super) fn start(config: &DaemonConfig) -> SetLogLevel {
     Box::new(move |config| check(handle.reload(filter(config))))
 }
 
+/// Starts the log of a companion process, on the standard error of the daemon that started it.
+pub(super) fn start_for_companion(level: &str, format: &str) {
+    let filter = EnvFilter::try_from_env("SKEP_LOG").unwrap_or_else(|_| EnvFilter::new(format!("{level},{QUIET}")));
+    // The log's reader may have gone with that daemon, and reporting this would panic.
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).log_internal_errors(false);
+    if format == "json" {
+        log.event_format(Json).init();
+    } else {
+        log.with_ansi(false).with_target(false).init();
+    }
+}
+
 fn check(changed: Result<(), tracing_subscriber::reload::Error>) {
     if let Err(error) = changed {
         tracing::warn!(%error, "cannot change the log level");
@@ -48,7 +60,7 @@ fn filter(config: &DaemonConfig) -> EnvFilter {
     EnvFilter::try_from_env("SKEP_LOG").unwrap_or_else(|_| EnvFilter::new(format!("{},{QUIET}", level(config))))
 }
 
-fn level(config: &DaemonConfig) -> &'static str {
+pub(super) fn level(config: &DaemonConfig) -> &'static str {
     match config.log_level.to_ascii_lowercase().as_str() {
         "trace" => "trace",
         _ if config.debug => "debug",

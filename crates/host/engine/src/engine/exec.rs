@@ -34,6 +34,8 @@ pub(super) struct Exec {
     pub(super) id: String,
     pub(super) container_id: ContainerId,
     config: ExecConfig,
+    /// Height and width with which the terminal starts.
+    console_size: Mutex<[u16; 2]>,
     progress: watch::Sender<Progress>,
     pty: Mutex<Option<Arc<std::os::fd::OwnedFd>>>,
 }
@@ -55,6 +57,10 @@ impl Exec {
         progress.started && progress.exit_code.is_none()
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.progress.borrow().exit_code.is_some()
+    }
+
     /// Waits for the end of the process.
     pub(super) async fn exit_code(&self) -> i32 {
         let mut changes = self.progress.subscribe();
@@ -70,9 +76,7 @@ impl Exec {
 impl Engine {
     #[boxed]
     pub async fn exec_create(&self, key: &str, config: ExecConfig) -> Result<String> {
-        if config.cmd.is_empty() || config.cmd[0].is_empty() {
-            return Err(EngineError::Invalid("No exec command specified".to_owned()));
-        }
+        crate::rules::exec(&config)?;
         let container = self.find(key)?;
         check_running(&container.record())?;
         // Checked here, because a client that starts an exec can no longer read a status.
@@ -91,6 +95,7 @@ impl Engine {
         let exec = Exec {
             id: id.clone(),
             container_id: container.id.clone(),
+            console_size: Mutex::new(config.console_size.unwrap_or_default()),
             config,
             progress: watch::channel(Progress::default()).0,
             pty: Mutex::default(),
@@ -124,6 +129,13 @@ impl Engine {
         Ok(record)
     }
 
+    /// Sets the size with which the terminal of an exec starts.
+    pub fn exec_set_console_size(&self, exec_id: &str, size: [u16; 2]) -> Result<()> {
+        let exec = self.exec(exec_id)?;
+        *locked(&exec.console_size) = size;
+        Ok(())
+    }
+
     /// The output ends once the exit code is known.
     #[boxed]
     pub async fn exec_start_attached(&self, exec_id: &str) -> Result<Attached> {
@@ -147,6 +159,7 @@ impl Engine {
     #[boxed]
     pub async fn exec_resize(&self, exec_id: &str, height: u16, width: u16) -> Result<()> {
         let exec = self.exec(exec_id)?;
+        check_running(&self.find(exec.container_id.as_str())?.record())?;
         // Clients send the size while the exec is still starting.
         let started = async { exec.progress.subscribe().wait_for(|p| p.started).await.is_ok() };
         if tokio::time::timeout(Duration::from_secs(10), started).await != Ok(true) {
@@ -265,10 +278,7 @@ impl Engine {
         let user = super::start::resolve_user(&root, user_text, &host.group_add)?;
         // A linked container may have stopped meanwhile.
         let linked = self.linked(record).unwrap_or_default();
-        let mut env = super::start::environment(record, &user, &linked);
-        if config.tty && !env.iter().any(|e| e.starts_with("TERM=")) {
-            env.push("TERM=xterm".to_owned());
-        }
+        let mut env = super::start::environment(record, &user, &linked, config.tty);
         let name = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
         for variable in &config.env {
             env.retain(|e| name(e) != name(variable));
@@ -287,7 +297,7 @@ impl Engine {
             cwd: spec::working_dir(asked),
             user: &user,
             tty: config.tty,
-            console_size: config.console_size.unwrap_or_default(),
+            console_size: *locked(&exec.console_size),
             oom_score_adj: host.oom_score_adj,
         });
         let privileged = host.privileged || config.privileged;
@@ -325,7 +335,7 @@ impl Engine {
                 let pipe = asynchronous(pty.try_clone().map_err(failed)?, Interest::WRITABLE).map_err(failed)?;
                 stdin = Some(StdinWriter::own(Arc::new(pipe)));
             }
-            set_first_size(&pty, exec.config.console_size.unwrap_or_default());
+            set_first_size(&pty, *locked(&exec.console_size));
             *locked(&exec.pty) = Some(Arc::new(pty));
         }
         for (fd, stream) in [(stdio.stdout, StdStream::Stdout), (stdio.stderr, StdStream::Stderr)] {
@@ -435,6 +445,6 @@ impl Engine {
 }
 
 fn start_failed(why: &str, exit_code: i32) -> EngineError {
-    let message = format!("OCI runtime exec failed: exec failed: unable to start container process: {why}: unknown");
+    let message = format!("exec failed: unable to start container process: {why}");
     EngineError::StartFailed { message, exit_code }
 }

@@ -164,11 +164,7 @@ impl Engine {
         match launched? {
             Ok(launched) => Ok(launched),
             Err(failure) => Err(EngineError::StartFailed {
-                message: format!(
-                    "failed to create task for container: failed to create shim task: OCI runtime create failed: runc \
-                     create failed: unable to start container process: {}: unknown",
-                    failure.message
-                ),
+                message: format!("unable to start container process: {}", failure.message),
                 exit_code: failure.exit_code,
             }),
         }
@@ -224,9 +220,10 @@ impl Engine {
         let folder = self.bundle(&record.id).join(SUBPATHS);
         let name = record.mounts.iter().take_while(|other| other.destination != mount.destination).count().to_string();
         let subpath = mount.subpath.clone();
+        let links = if mount.kind == "volume" { rootfs::Links::Beneath } else { rootfs::Links::InRoot };
         try_blocking(move || {
             let shown = volume.join(&subpath);
-            rootfs::mount_subpath(&volume, &subpath, &folder, &name)
+            rootfs::mount_subpath(&volume, &subpath, links, &folder, &name)
                 .map_err(EngineError::file("cannot access path", shown))
         })
         .await
@@ -410,7 +407,7 @@ impl Preparation {
             self.mounts.push(SpecMount::bind("/sbin/docker-init", exe, "rprivate", true));
             args.splice(0..0, ["/sbin/docker-init", "init", "--"].map(str::to_owned));
         }
-        let mut env = environment(&record, &user, &self.linked);
+        let mut env = environment(&record, &user, &self.linked, record.config.tty);
         edits.set_variables(&mut env);
         let capabilities = spec::capabilities::resolve(&host.cap_add, &host.cap_drop, host.privileged)?;
         let mut security = self.security(capabilities)?;
@@ -418,7 +415,8 @@ impl Preparation {
         let parent = self.engine.cgroup_parent_of(&record);
         crate::cgroup::keep_parent(&self.engine.inner.features, &parent)
             .map_err(EngineError::file("failed to create the control group", &parent))?;
-        let cgroup_view = self.cgroup_view(&bundle)?;
+        let writable_cgroups = super::security::has_writable_cgroups(host)?;
+        let cgroup_view = self.cgroup_view(&bundle, writable_cgroups)?;
         crate::throttle::apply(&self.engine.cgroup(&record), None, host)?;
         let mut mounts = std::mem::take(&mut self.mounts);
         for mount in mounts.iter_mut().filter(|mount| mount.is_bind()) {
@@ -439,6 +437,7 @@ impl Preparation {
             user,
             cgroup: self.engine.cgroup_path(&record),
             cgroup_view,
+            writable_cgroups,
             network: self.namespaces.network.clone(),
             pid: self.namespaces.pid.clone(),
             ipc: self.namespaces.ipc.clone(),
@@ -464,6 +463,7 @@ impl Preparation {
             output: true,
             keep: true,
             device_cgroup: self.engine.cgroup(&record).v2_directory().to_string_lossy().into_owned(),
+            oom_control: self.oom_control().unwrap_or_default().to_string_lossy().into_owned(),
             security,
             ..Launch::default()
         })
@@ -478,15 +478,20 @@ impl Preparation {
         )
     }
 
-    fn cgroup_view(&self, bundle: &Path) -> Result<Option<PathBuf>> {
+    /// File that switches off the OOM killer, if the container asks for that and the kernel has it.
+    fn oom_control(&self) -> Option<PathBuf> {
+        let is_wanted = self.record.host_config.oom_kill_disable == Some(true)
+            && self.engine.limits().contains(&spec::support::Limit::OomKillDisable);
+        self.engine.cgroup(&self.record).path("memory", "memory.oom_control").filter(|_| is_wanted)
+    }
+
+    fn cgroup_view(&self, bundle: &Path, writable: bool) -> Result<Option<PathBuf>> {
         let cgroup = self.engine.cgroup(&self.record);
         if cgroup.is_v2() {
             return Ok(None);
         }
         let view = bundle.join(CGROUP_VIEW);
-        cgroup
-            .mount_view(&view, self.record.host_config.privileged)
-            .map_err(EngineError::file("failed to mount the cgroup view", &view))?;
+        cgroup.mount_view(&view, writable).map_err(EngineError::file("failed to mount the cgroup view", &view))?;
         Ok(Some(view))
     }
 
@@ -528,7 +533,7 @@ const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/b
 
 /// Environment of a process: PATH, HOSTNAME, TERM and HOME as Docker sets them, those of linked containers, then the
 /// container's own variables.
-pub(super) fn environment(record: &ContainerRecord, user: &ResolvedUser, linked: &[Linked]) -> Vec<String> {
+pub(super) fn environment(record: &ContainerRecord, user: &ResolvedUser, linked: &[Linked], tty: bool) -> Vec<String> {
     let own = &record.config.env;
     let has = |name: &str| own.iter().any(|e| e.split('=').next() == Some(name));
     let mut env = Vec::new();
@@ -538,7 +543,7 @@ pub(super) fn environment(record: &ContainerRecord, user: &ResolvedUser, linked:
     if !has("HOSTNAME") {
         env.push(format!("HOSTNAME={}", record.config.hostname));
     }
-    if record.config.tty && !has("TERM") {
+    if tty && !has("TERM") {
         env.push("TERM=xterm".to_owned());
     }
     let of_links = linked.iter().flat_map(Linked::environment);

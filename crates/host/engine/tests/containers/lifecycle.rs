@@ -149,7 +149,7 @@ async fn exec_runs_another_command_in_the_container() {
     let error = host.engine.exec_start_attached(&exec).await.err().unwrap();
     assert_eq!(
         error.to_string(),
-        "OCI runtime exec failed: exec failed: unable to start container process: exec: \"nope\": executable file not found in $PATH: unknown"
+        "exec failed: unable to start container process: exec: \"nope\": executable file not found in $PATH"
     );
     assert_eq!(host.engine.exec_inspect(&exec).unwrap().exit_code, Some(127));
     let detached = ExecConfig { cmd: vec!["touch".into(), "/tmp/made".into()], ..ExecConfig::default() };

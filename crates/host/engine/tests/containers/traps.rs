@@ -83,14 +83,13 @@ async fn trap_4_an_entry_point_only_for_root_runs_as_root() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_5_an_invalid_command_is_reported_at_start() {
     let host = Host::new().await;
-    let prefix = "failed to create task for container: failed to create shim task: OCI runtime create failed: runc create \
-                  failed: unable to start container process: ";
+    let prefix = "unable to start container process: ";
     let cases = [
-        ("nope", 127, "exec: \"nope\": executable file not found in $PATH: unknown"),
-        ("/nope", 127, "exec: \"/nope\": stat /nope: no such file or directory: unknown"),
-        ("/etc/passwd", 126, "exec: \"/etc/passwd\": permission denied: unknown"),
-        ("/etc", 126, "exec: \"/etc\": is a directory: unknown"),
-        ("/bin/broken", 126, "exec /bin/broken: exec format error: unknown"),
+        ("nope", 127, "exec: \"nope\": executable file not found in $PATH"),
+        ("/nope", 127, "exec: \"/nope\": stat /nope: no such file or directory"),
+        ("/etc/passwd", 126, "exec: \"/etc/passwd\": permission denied"),
+        ("/etc", 126, "exec: \"/etc\": is a directory"),
+        ("/bin/broken", 126, "exec /bin/broken: exec format error"),
     ];
     for (command, code, text) in cases {
         let id = host.create(&[command], |_, _| {}).await;

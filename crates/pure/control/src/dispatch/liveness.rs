@@ -234,7 +234,9 @@ impl Liveness {
         for node in view.nodes().filter(|node| self.is_watched(view, node)) {
             let waits_for = self.deadline(&node.id);
             if waits_for <= now {
-                changes.extend(membership::down(view, &node.id, why(node), now));
+                let has_stopped = self.nodes.get(&node.id).is_some_and(|health| health.restarts);
+                let why = if has_stopped { "its daemon was stopped and has not come back" } else { why(node) };
+                changes.extend(membership::down(view, &node.id, why, now));
             } else {
                 next = Some(next.map_or(waits_for, |n| n.min(waits_for)));
             }

@@ -292,6 +292,18 @@ fn a_host_that_somebody_reaches_gets_more_time() {
 }
 
 #[test]
+fn a_daemon_that_was_stopped_in_order_is_not_called_a_heartbeat_failure() {
+    let mut watch = Watch::new();
+    watch.liveness.restarts(&node_id("n1"), watch.silent_since);
+    let (changes, _) = watch.liveness.expire(watch.world.view(), watch.silent_since.plus(MS(30_000)));
+    let has_reason = |change: &Change| {
+        matches!(change, Change::SetNodeStatus { node_id: id, status }
+            if *id == node_id("n1") && status.message == "its daemon was stopped and has not come back")
+    };
+    assert!(changes.iter().any(has_reason), "{changes:?}");
+}
+
+#[test]
 fn a_daemon_that_restarts_in_order_gets_time_unless_its_host_dies() {
     let lost = [("n1", LOST), ("n2", Gossip::Reached)];
     let restarting = || {
