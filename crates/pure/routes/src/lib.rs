@@ -7,20 +7,27 @@
 //! Read first: [`config`] (the result), then [`compile()`].
 #![forbid(unsafe_code)]
 
+pub mod access_log;
 pub mod certificates;
 pub mod config;
+pub mod containers;
 pub mod header;
 pub mod middleware;
 pub mod path;
+pub mod regexp;
+pub mod resolver;
 pub mod rule;
 pub mod selection;
 pub mod service;
 pub mod settings;
+pub mod unneeded;
 
 mod compile;
 pub mod dashboard;
+mod default_rule;
 mod dialect;
 mod expression;
+mod harmless;
 mod options;
 
 pub use compile::{check_labels, compile};

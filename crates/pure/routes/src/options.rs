@@ -87,6 +87,15 @@ impl Options {
         self.values.insert(key.to_owned(), value.to_string());
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &String> {
+        self.values.keys()
+    }
+
+    /// Returns an option's value, and leaves it unread.
+    pub(crate) fn peek(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(String::as_str)
+    }
+
     pub(crate) fn contains(&self, key: &str) -> bool {
         self.values.contains_key(key)
     }
@@ -153,7 +162,8 @@ impl Options {
     /// of each path is a secret's name.
     pub(crate) fn files(&mut self, key: &str, files: &Files) -> Result<String> {
         let paths = self.words(key);
-        let contents = paths.iter().filter_map(|path| path.rsplit('/').next()).map(|name| {
+        let contents = paths.iter().map(|path| {
+            let name = if files.contains_key(path) { path } else { path.rsplit('/').next().unwrap_or(path) };
             let missing = || self.invalid(key, format!("there is no secret {name} with the label skep.proxy=file"));
             files.get(name).map(|content| format!("{}\n", content.trim_start_matches('\u{feff}'))).ok_or_else(missing)
         });

@@ -64,7 +64,8 @@ pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
             _ => segments.push(segment),
         }
     }
-    segments.extend(path.ends_with('/').then_some(""));
+    // A last segment `.` or `..` names a folder (RFC 3986, section 5.2.4).
+    segments.extend(matches!(path.rsplit('/').next(), Some("" | "." | "..")).then_some(""));
     Some(format!("/{}", segments.join("/")).into())
 }
 
@@ -110,6 +111,13 @@ mod tests {
             assert_eq!(new.to_string(), format!("/a{expected}?q=1"));
         }
         assert_eq!(replace(&old, "/ü").unwrap(), "/%C3%BC?q=1");
+    }
+
+    #[test]
+    fn a_path_that_ends_in_dots_names_a_folder() {
+        for (path, normal) in [("/a/b/.", "/a/b/"), ("/a/b/..", "/a/"), ("/a/%2e%2e", "/"), ("/a/.b", "/a/.b")] {
+            assert_eq!(normalize(path).unwrap(), normal);
+        }
     }
 
     #[test]

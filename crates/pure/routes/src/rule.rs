@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use http::HeaderName;
 use http::request::Parts;
 use ipnet::IpNet;
-use regex::Regex;
 
 use crate::Result;
 use crate::expression::{Call, Expression};
 use crate::options::network;
+use crate::regexp::Regex;
 
 pub struct Rule(Expression<Matcher>);
 
@@ -61,7 +61,7 @@ enum Pattern {
 
 impl Pattern {
     fn regex(text: &str) -> Result<Self> {
-        Regex::new(text).map(Self::Regex).map_err(|error| error.to_string())
+        Regex::new(text).map(Self::Regex)
     }
 
     fn matches(&self, text: &str) -> bool {
@@ -105,6 +105,11 @@ impl Rule {
                 form_urlencoded::parse(query.as_bytes()).any(|(key, value)| key == *name && pattern.matches(&value))
             }
         })
+    }
+
+    /// Returns the host names in the text of an HTTP router's rule, and none if it is invalid.
+    pub fn hosts_in(text: &str) -> Vec<String> {
+        Self::parse(text, Scope::Http).map(|rule| rule.hosts().cloned().collect()).unwrap_or_default()
     }
 
     /// The names that a certificate for this rule needs.

@@ -70,6 +70,8 @@ pub struct Transport {
     pub server_name: Option<String>,
     /// Trusted root certificates as PEM; empty for those of the host.
     pub roots: String,
+    /// Time limit for a TCP connection to open; `None` for the proxy's own.
+    pub dial_timeout: Option<Duration>,
     /// Time limit for the head of a response.
     pub response_timeout: Option<Duration>,
     /// Version of the PROXY header that TCP servers get.

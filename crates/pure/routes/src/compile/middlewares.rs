@@ -41,6 +41,8 @@ impl<'a> Compiler<'a> {
             }
             let chain = options.switched(kind, |options| match kind.as_str() {
                 "chain" => compiler.chain(key.protocol, &options.words("middlewares"), owner),
+                // `harmless` has warned that they do nothing.
+                "contenttype" | "grpcweb" => Ok(Vec::new()),
                 _ => Ok(vec![Arc::new(Middleware::read(kind, options, &mut (compiler, owner))?)]),
             });
             chain.map(Option::unwrap_or_default)
@@ -63,5 +65,9 @@ impl<'a> References for (&mut Compiler<'a>, Owner<'a>) {
 
     fn files(&self) -> &Files {
         self.0.files
+    }
+
+    fn warn(&mut self, text: String) {
+        self.0.report(self.1, [text]);
     }
 }

@@ -24,17 +24,15 @@ pub(super) fn tasks_of(
     scheme: Scheme,
     transport: Arc<Transport>,
 ) -> Result<Server> {
-    if service.network.is_none() {
+    if service.network.is_none() && service.container.is_none() {
         return Err(format!("the proxy cannot reach {}, which is on no overlay network", service.name));
     }
-    Ok(Server {
-        location: Location::Pool(service.name.clone()),
-        port,
-        weight: 1,
-        scheme,
-        transport,
-        health_check: None,
-    })
+    let on_this_host = service.container.filter(|_| service.network.is_none());
+    let location = on_this_host.map_or_else(
+        || Location::Pool(service.name.clone()),
+        |container| Location::Host(container.address.to_string()),
+    );
+    Ok(Server { location, port, weight: 1, scheme, transport, health_check: None })
 }
 
 impl<'a> Compiler<'a> {
@@ -123,7 +121,6 @@ impl<'a> Compiler<'a> {
         } else {
             // Responses are never held back.
             options.text("responseforwarding.flushinterval");
-            options.choice("strategy", &[("wrr", ())])?;
             balancer.replaces_host = !options.flag_or("passhostheader", true)?;
             balancer.sticky = sticky(key, options)?;
             check = options.switched("healthcheck", health_check)?;
@@ -180,7 +177,8 @@ impl<'a> Compiler<'a> {
 
     /// Finds a swarm service by its alias in the same stack, by its name, or by an alias that an admin has given.
     pub(super) fn swarm_service(&self, name: &str, from: Owner<'a>) -> Result<Option<&'a RoutedService>> {
-        let all = || self.routed.iter().copied();
+        let all =
+            || self.routed.iter().copied().filter(|service| super::is_guest(from) || !super::is_guest(Some(*service)));
         let is_meant = |alias: &String| alias.eq_ignore_ascii_case(name);
         let aliased = || all().filter(|service| service.aliases.iter().any(is_meant));
         let near = aliased().find(|service| from.is_some_and(|from| from.stack == service.stack));

@@ -67,6 +67,8 @@ fn dialects_route_as_their_proxies_do() {
     let v1 = "traefik.port=81 traefik.backend=x traefik.frontend.rule=Host:a,b;PathPrefixStrip:/api";
     let segments = "traefik.port=81 traefik.frontend.auth.basic=a:{SHA}x traefik.x.frontend.rule=Host:x \
         traefik.y.frontend.rule=Host:y traefik.y.port=82 traefik.y.frontend.auth.basic=";
+    let multiports =
+        r#"VIRTUAL_HOST=old VIRTUAL_PORT=9 VIRTUAL_HOST_MULTIPORTS={"a":{},"b":{"/api":{"port":81,"dest":"/"}}}"#;
     for (labels, url, expected) in [
         ("skep.http=a,b/x", "https://b/x/y", "s0:8000/x/y"),
         ("skep.http=a,b/x", "http://b/", "404"),
@@ -88,6 +90,17 @@ fn dialects_route_as_their_proxies_do() {
         ("VIRTUAL_HOST=a LETSENCRYPT_HOST=a", "http://a/", "https://a/"),
         ("VIRTUAL_HOST=a LETSENCRYPT_HOST=a HTTPS_METHOD=noredirect", "http://a/", "s0:8000/"),
         ("VIRTUAL_HOST=~^a[0-9]$ VIRTUAL_PATH=/x/ VIRTUAL_DEST=/", "http://a1/x/y", "s0:8000/y"),
+        ("VIRTUAL_HOST=a VIRTUAL_PATH=/shop/api VIRTUAL_DEST=/api", "http://a/shop/api/x", "s0:8000/api/x"),
+        ("VIRTUAL_HOST=a VIRTUAL_PATH=/x VIRTUAL_DEST=/", "http://a/x/y", "s0:8000/y"),
+        ("VIRTUAL_HOST=a VIRTUAL_PATH=~^/(x|y)/", "http://a/y/z", "s0:8000/y/z"),
+        ("VIRTUAL_HOST=a VIRTUAL_PATH=~^/(x|y)/", "http://a/Y/z", "404"),
+        ("VIRTUAL_HOST=a VIRTUAL_PATH=~*^/(x|y)/", "http://a/Y/z", "s0:8000/Y/z"),
+        ("VIRTUAL_HOST=a VIRTUAL_PATH==/x", "http://a/x/y", "404"),
+        (multiports, "http://a/x", "s0:8000/x"),
+        (multiports, "http://b/api/x", "s0:81/x"),
+        (multiports, "http://old/", "404"),
+        ("traefik.frontend.rule=Host:a traefik.protocol=ws", "http://a/", "s0:8000/"),
+        (r"R.x.rule=PathRegexp(`^/[\w-.]+$`)", "http://a/b-c.d", "s0:8000/b-c.d"),
         ("VIRTUAL_HOST=a NETWORK_ACCESS=internal", "http://a/", "403"),
         ("SERVICE_PORTS=81", "http://any/", "s0:81/"),
         ("SERVICE_PORTS=81 VIRTUAL_HOST=*/api/*", "http://any/api/x", "s0:81/api/x"),
@@ -116,6 +129,7 @@ fn a_problem_is_named_and_closes_its_route_only() {
         ("R.x.middlewares=m M.m.compress=true M.m.retry.attempts=1", "has one type"),
         ("R.x.service=api@internal", "api@internal is not supported"),
         ("traefik.http.router.x.middlewares=m", "traefik.http.router.x.middlewares: unknown"),
+        ("R.x.middlewares=m M.m.forwardauth.address=http://b M.m.forwardauth.forwardbody=true", "forwardbody"),
         ("R.x.priority=high", "priority: invalid digit"),
         ("S.x.loadbalancer.server.port=70000", "port: number too large"),
         ("S.x.weighted.services[0].name=x", "refers to itself"),
@@ -139,6 +153,32 @@ fn a_problem_is_named_and_closes_its_route_only() {
         let config = compile("", services);
         assert!(config.problems.iter().any(|it| it.text.contains(problem)), "{:?}", config.problems);
         assert_eq!(follow(&config, "http://a/"), "404");
+    }
+}
+
+#[test]
+fn an_option_that_protects_nothing_is_named_and_its_router_is_served() {
+    let balancer = "S.x.loadbalancer";
+    let check = "S.x.loadbalancer.healthcheck";
+    let with_middleware = |options: &str| format!("R.x.middlewares=m M.m.{options}");
+    for (more, warning, answer) in [
+        ("R.x.observability.accessLogs=false".to_owned(), "observability.accesslogs", "s0:8000/"),
+        ("R.x.observability.accessLogs=true R.x.observability.tracing=false".to_owned(), "", "s0:8000/"),
+        (format!("{balancer}.server.port=8000 {balancer}.strategy=p2c"), "strategy", "s0:8000/"),
+        (format!("{check}.port=81 {check}.mode=grpc {balancer}.server.scheme=h2c"), "healthcheck.mode", "s0:8000/"),
+        (format!("{check}.path=/ {check}.scheme=https {balancer}.server.scheme=https"), "", "s0:8000/"),
+        (with_middleware("buffering.retryExpression=IsNetworkError()"), "retryexpression", "s0:8000/"),
+        (with_middleware("contentType=true"), "contenttype", "s0:8000/"),
+        (with_middleware("contentType.autoDetect=false"), "", "s0:8000/"),
+        (with_middleware("grpcWeb.allowOrigins=*"), "grpcweb", "s0:8000/"),
+        (with_middleware("compress.encodings=br"), "encodings", "s0:8000/"),
+        (with_middleware("forwardAuth.address=http://b M.m.forwardAuth.maxBodySize=9"), "", "s0:8000/"),
+        (with_middleware("basicAuth.users=ann:{SHA}x,bob:plain"), "user number 2", "401"),
+    ] {
+        let config = compile("", &[&format!("R.x.rule=Host(`a`) {more}")]);
+        let warnings = Vec::from_iter(config.problems.iter().map(|problem| problem.text.contains(warning)));
+        assert_eq!(warnings, vec![true; usize::from(!warning.is_empty())], "{more}: {:?}", config.problems);
+        assert_eq!(follow(&config, "http://a/"), answer, "{more}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Other ways to ask for a route. Each is translated to the labels of Traefik v3.
 
+mod multiports;
 mod site;
 mod traefik_v1;
 mod variables;

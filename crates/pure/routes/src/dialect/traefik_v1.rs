@@ -53,6 +53,8 @@ pub(super) fn sites(service: &RoutedService, labels: &mut Options) -> Vec<Result
         labels.map(&format!("{prefix}frontend")).into_iter().for_each(|(key, value)| frontend.set(&key, value));
         for (old, new, inherited) in [("port", "server.port", &port), ("protocol", "server.scheme", &protocol)] {
             let value = labels.text(&format!("{prefix}{old}")).or(inherited.clone());
+            // WebSockets need no scheme of their own.
+            let value = value.map(|value| value.strip_prefix("ws").map_or(value.clone(), |tls| format!("http{tls}")));
             site.balancer.extend(value.map(|value| (new, value)));
         }
         frontend.read(|frontend| read_frontend(frontend, &mut site)).map(|()| site)

@@ -1,26 +1,42 @@
 //! The environment variables of nginx-proxy (`VIRTUAL_HOST`) and dockercloud/haproxy (`SERVICE_PORTS`).
 
+use skep_model::Labels;
 use skep_model::proxy::RoutedService;
 
+use super::multiports;
 use super::site::{Site, any_of};
 use crate::Result;
 use crate::options::Options;
 use crate::settings::DEFAULT;
 
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,::1,fc00::/7";
+/// Priority that is higher than the length of any rule with a host and a prefix.
+const ABOVE_PREFIXES: usize = 10_000;
 
 pub(super) fn sites(service: &RoutedService, variables: &mut Options) -> Vec<Result<Site>> {
     let mut hosts = variables.words("virtual_host");
     if hosts.is_empty() && variables.contains("service_ports") {
         hosts.push("*".to_owned());
     }
+    let mut targets: Vec<_> = hosts.into_iter().map(|host| (host, Labels::new())).collect();
+    if let Some(text) = variables.text("virtual_host_multiports") {
+        // nginx-proxy ignores the other variables beside this one.
+        for name in ["virtual_port", "virtual_proto", "virtual_path", "virtual_dest"] {
+            variables.text(name);
+        }
+        targets = match multiports::read(&text) {
+            Ok(targets) => targets,
+            Err(problem) => return vec![Err(format!("VIRTUAL_HOST_MULTIPORTS: {problem}"))],
+        };
+    }
     let certified = variables.words("letsencrypt_host");
     let mut unread = variables.clone();
-    let site = |host: &String| {
+    let site = |(host, own): &(String, Labels)| {
         unread = variables.clone();
+        own.iter().for_each(|(name, value)| unread.set(name, value));
         site(service, host, certified.contains(host), &mut unread)
     };
-    let sites = hosts.iter().map(site).collect();
+    let sites = targets.iter().map(site).collect();
     *variables = unread;
     sites
 }
@@ -62,11 +78,33 @@ fn site(service: &RoutedService, url: &str, is_certified: bool, variables: &mut 
     // Exact names win over patterns, although their rules are shorter.
     site.priority = host.contains(['*', '~']).then(|| (rest.len() + prefix.len()).to_string());
     if !prefix.is_empty() {
-        site.conditions.push(any_of("PathPrefix", [&*prefix]));
-        if let Some(destination) = variables.text("virtual_dest") {
-            site.add("replacepathregex.regex", &format!("^{}/?", regex::escape(&prefix)));
-            site.add("replacepathregex.replacement", &destination);
-        }
+        locate(&mut site, &prefix, variables.text("virtual_dest"))?;
     }
     Ok(site)
+}
+
+/// Applies `VIRTUAL_PATH`, which is a `location` of nginx, and `VIRTUAL_DEST`, which takes the path's place.
+fn locate(site: &mut Site, location: &str, destination: Option<String>) -> Result<()> {
+    let operator = ["~*", "~", "^~", "="].into_iter().find(|operator| location.starts_with(operator)).unwrap_or("");
+    let path = location[operator.len()..].trim();
+    site.conditions.push(match operator {
+        "~" | "~*" if destination.is_some() => {
+            return Err("VIRTUAL_DEST needs a VIRTUAL_PATH that is no regular expression".to_owned());
+        }
+        "~" => any_of("PathRegexp", [path]),
+        "~*" => any_of("PathRegexp", [&*format!("(?i){path}")]),
+        "=" => any_of("Path", [path]),
+        _ => any_of("PathPrefix", [path]),
+    });
+    // nginx prefers an exact path to a regular expression, and that to a prefix.
+    if let Some(rank) = ["~*", "~", "="].iter().position(|own| *own == operator) {
+        site.priority.get_or_insert((ABOVE_PREFIXES + rank).to_string());
+    }
+    if let Some(destination) = destination {
+        // nginx would send two slashes in a row.
+        let doubled_slash = if destination.ends_with('/') { "/?" } else { "" };
+        site.add("replacepathregex.regex", &format!("^{}{doubled_slash}", regex::escape(path)));
+        site.add("replacepathregex.replacement", &destination.replace('$', "$$"));
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 use http::HeaderMap;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE};
 
+use super::References;
 use crate::options::Options;
 use crate::{Result, header};
 
@@ -27,12 +28,12 @@ pub struct Compress {
 }
 
 impl Compress {
-    pub(super) fn read(options: &mut Options) -> Result<Self> {
+    pub(super) fn read(options: &mut Options, references: &mut dyn References) -> Result<Self> {
         let wanted = options.text("encodings").unwrap_or_else(|| "gzip,zstd".to_owned());
         let supported = |name: &str| ["gzip", "zstd"].into_iter().find(|known| *known == name.trim());
         let encodings: Vec<_> = wanted.split(',').filter_map(supported).collect();
         if encodings.is_empty() {
-            return Err(options.invalid("encodings", "must include gzip or zstd"));
+            references.warn(options.invalid("encodings", "nothing is compressed; add gzip or zstd"));
         }
         Ok(Self {
             encodings,

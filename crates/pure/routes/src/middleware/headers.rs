@@ -5,9 +5,9 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use regex::Regex;
 
 use crate::options::Options;
+use crate::regexp::Regex;
 use crate::{Result, header};
 
 /// Boolean options, each with the name and value of the response header that it switches on.
@@ -165,6 +165,11 @@ impl Headers {
             extra.insert(STRICT_TRANSPORT_SECURITY, hsts.clone());
         }
         Verdict::Pass(extra)
+    }
+
+    /// Whether `X-Forwarded-For` is emptied, which also keeps the proxy from adding the client's address.
+    pub fn hides_client(&self) -> bool {
+        self.request.get(header::FORWARDED_FOR).is_some_and(HeaderValue::is_empty)
     }
 
     pub fn change_response(&self, headers: &mut HeaderMap, extra: HeaderMap) {

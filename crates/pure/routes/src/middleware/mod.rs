@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use http::{HeaderName, StatusCode, Uri};
 use ipnet::IpNet;
-use regex::{Regex, RegexBuilder};
 
 use self::breaker::Breaker;
 use self::compress::Compress;
@@ -20,11 +19,23 @@ use self::headers::Headers;
 use self::limits::{ClientAddress, Rate, Source};
 use self::rewrite::{Redirect, Rewrite};
 use crate::options::Options;
+use crate::regexp::Regex;
 use crate::service::Transport;
 use crate::{Files, Result};
 
 /// Limit of a body that is held in memory.
 pub(crate) const MAX_BUFFER_BYTES: u64 = 1 << 20;
+
+/// Options of `encodedCharacters`, each with the escape that it allows in paths.
+const ESCAPES: [(&str, &str); 7] = [
+    ("allowencodedslash", "%2F"),
+    ("allowencodedbackslash", "%5C"),
+    ("allowencodednullcharacter", "%00"),
+    ("allowencodedsemicolon", "%3B"),
+    ("allowencodedpercent", "%25"),
+    ("allowencodedquestionmark", "%3F"),
+    ("allowencodedhash", "%23"),
+];
 
 pub enum Middleware {
     Rewrite(Rewrite),
@@ -55,6 +66,8 @@ pub enum Middleware {
         query: String,
     },
     PassClientCertificate,
+    /// Refuses paths that have one of these escapes, in the upper case of [`crate::path::normalize`].
+    RefuseEscapes(Vec<&'static str>),
 }
 
 #[derive(Clone, Copy)]
@@ -80,6 +93,10 @@ pub struct ForwardAuth {
     pub keeps_location: bool,
     /// Size limit of the body of the server's refusal, which is passed to the client; 0 means no limit.
     pub max_body_bytes: u64,
+    /// Header of the server's response that has the user's name, for the access log.
+    pub user_header: Option<HeaderName>,
+    /// URL to which the client is redirected if the server answers 401.
+    pub sign_in_url: Option<String>,
     /// Request headers that are sent to the authentication server; all if empty.
     pub request_headers: Vec<HeaderName>,
     /// Headers that are copied from the authentication server's response into the request to the application.
@@ -94,6 +111,8 @@ pub(crate) trait References {
     fn service(&mut self, name: &str) -> Result<usize>;
     fn service_at(&mut self, url: &Uri, transport: Transport) -> Result<usize>;
     fn files(&self) -> &Files;
+    /// Reports a problem that leaves the middleware in force.
+    fn warn(&mut self, text: String);
 }
 
 impl Middleware {
@@ -118,8 +137,8 @@ impl Middleware {
             )),
             "redirectregex" => Self::Redirect(Redirect::by_regex(options)?),
             "headers" => Self::Headers(Box::new(Headers::read(options)?)),
-            "basicauth" => Self::BasicAuth(Users::read(options, references.files(), false)?),
-            "digestauth" => Self::DigestAuth(Users::read(options, references.files(), true)?),
+            "basicauth" => Self::BasicAuth(Users::read(options, references, false)?),
+            "digestauth" => Self::DigestAuth(Users::read(options, references, true)?),
             "forwardauth" => Self::ForwardAuth(Box::new(ForwardAuth::read(options, references)?)),
             "ipallowlist" | "ipwhitelist" => Self::AllowList {
                 networks: options.networks("sourcerange")?,
@@ -134,7 +153,7 @@ impl Middleware {
                 options.required("amount")?,
                 Source::read(options)?.unwrap_or(Source::Header(http::header::HOST)),
             ),
-            "compress" => Self::Compress(Compress::read(options)?),
+            "compress" => Self::Compress(Compress::read(options, references)?),
             "retry" => Self::Retry(Retry {
                 attempts: options.required("attempts")?,
                 interval: options.duration("initialinterval")?.unwrap_or_default(),
@@ -155,6 +174,13 @@ impl Middleware {
                 service: references.service(&options.required::<String>("service")?)?,
                 query: options.text("query").unwrap_or_default(),
             },
+            "encodedcharacters" => {
+                let mut refused = Vec::new();
+                for (key, escape) in ESCAPES {
+                    refused.extend((!options.flag(key)?).then_some(escape));
+                }
+                Self::RefuseEscapes(refused)
+            }
             "passtlsclientcert" if options.flag("pem")? => Self::PassClientCertificate,
             _ => return Err(options.invalid("", "unknown or unsupported middleware")),
         })
@@ -167,9 +193,9 @@ fn status_range(text: &str) -> std::result::Result<RangeInclusive<u16>, std::num
 }
 
 impl Users {
-    fn read(options: &mut Options, files: &Files, is_digest: bool) -> Result<Self> {
+    fn read(options: &mut Options, references: &mut dyn References, is_digest: bool) -> Result<Self> {
         let realm = options.text("realm").unwrap_or_else(|| "traefik".to_owned());
-        let lines = options.files("usersfile", files)? + &options.words("users").join("\n");
+        let lines = options.files("usersfile", references.files())? + &options.words("users").join("\n");
         let is_known = |hash: &str| ["$apr1$", "$1$", "$2", "{SHA}"].iter().any(|start| hash.starts_with(start));
         let user = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
             [name, hash] if !is_digest && is_known(hash) => Ok((name.to_owned(), hash.to_owned())),
@@ -181,8 +207,23 @@ impl Users {
             )),
         };
         let lines = lines.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let mut hashes = BTreeMap::new();
+        let mut unreadable = Vec::new();
+        for (line, number) in lines.zip(1..) {
+            match user(line) {
+                Ok((name, hash)) => drop(hashes.insert(name, hash)),
+                // The entry may be a password, so only its position is shown.
+                Err(problem) => unreadable.push((problem, number)),
+            }
+        }
+        for (problem, number) in unreadable {
+            if hashes.is_empty() {
+                return Err(problem);
+            }
+            references.warn(format!("{problem}; user number {number} cannot sign in"));
+        }
         Ok(Self {
-            hashes: lines.map(user).collect::<Result<_>>()?,
+            hashes,
             realm,
             header: options.get("headerfield")?,
             removes_authorization: options.flag("removeheader")?,
@@ -199,7 +240,12 @@ impl ForwardAuth {
             response_timeout: Some(Duration::from_secs(30)),
             ..Transport::default()
         };
+        // The limit applies only to a body that the server gets, and it gets none.
+        options.get::<i64>("maxbodysize")?;
+        options.choice("forwardbody", &[("false", ())])?;
         Ok(Self {
+            user_header: options.get("headerfield")?,
+            sign_in_url: options.text("authsigninurl"),
             service: references.service_at(&url, transport)?,
             url,
             trusts_forwarded: options.flag("trustforwardheader")?,
@@ -208,8 +254,7 @@ impl ForwardAuth {
             keeps_location: options.flag("preservelocationheader")?,
             request_headers: options.list("authrequestheaders")?,
             response_headers: options.list("authresponseheaders")?,
-            response_pattern: options
-                .with("authresponseheadersregex", |text| RegexBuilder::new(text).case_insensitive(true).build())?,
+            response_pattern: options.with("authresponseheadersregex", |text| Regex::new(&format!("(?i){text}")))?,
             cookies: options.words("addauthcookiestoresponse"),
         })
     }

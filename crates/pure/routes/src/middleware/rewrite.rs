@@ -3,9 +3,9 @@
 use http::header::HOST;
 use http::request::Parts;
 use http::{Method, StatusCode};
-use regex::Regex;
 
 use crate::options::Options;
+use crate::regexp::Regex;
 use crate::{Result, header, path};
 
 pub enum Rewrite {
@@ -30,7 +30,7 @@ impl Rewrite {
             }
             Self::StripRegex(patterns) => {
                 let mut matches = patterns.iter().filter_map(|pattern| pattern.find(&old));
-                matches.find(|found| found.start() == 0 && !found.is_empty()).map(|prefix| strip(prefix.end()))
+                matches.find(|found| found.start == 0 && !found.is_empty()).map(|prefix| strip(prefix.end))
             }
             Self::Replace(new) => Some(replace(new.clone())),
             Self::ReplaceRegex(pattern, new) => {
