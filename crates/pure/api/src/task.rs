@@ -199,7 +199,7 @@ mod tests {
                 state: model::TaskState::Running,
                 at: Timestamp::from_secs(3),
                 message: "started".into(),
-                container: Some(model::ContainerStatus { container_id: "c1".into(), pid: 42, exit_code: 0 }),
+                container: Some(model::ContainerStatus { container_id: "c1".into(), pid: 42, ..Default::default() }),
                 ..Default::default()
             },
             networks: vec![model::NetworkAttachment {

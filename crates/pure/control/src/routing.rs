@@ -1,5 +1,7 @@
 //! Decides for the hosts' proxies which services are routed, on which networks, and on which ports.
 
+pub mod containers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
@@ -8,13 +10,14 @@ use skep_model::network::Network;
 use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
+use skep_model::take_over::Stage;
 use skep_model::task::TaskState;
-use skep_model::{Labels, NetworkId, STACK_LABEL, ServiceId};
+use skep_model::{Labels, NetworkId, NodeId, STACK_LABEL, ServiceId};
 use skep_routes::certificates::{self, Issuer};
 use skep_routes::config::Config;
 use skep_routes::settings::Settings;
 use skep_routes::{Files, selection};
-use skep_store::{Event, View};
+use skep_store::{Event, Object, View};
 
 #[derive(Default)]
 pub struct Routing {
@@ -24,8 +27,14 @@ pub struct Routing {
     pub ports: BTreeMap<u16, Option<String>>,
     /// See [`skep_model::assignment::AssignmentSet::dashboard`].
     pub dashboard: BTreeMap<u16, String>,
+    /// Plain containers by their node, whose proxy alone routes to them.
+    pub containers: BTreeMap<NodeId, containers::OfNode>,
+    /// True if only containers have routes, so that only their nodes open the ports.
+    is_only_for_containers: bool,
     /// Every host has an address on these.
     pub(crate) networks: BTreeSet<NetworkId>,
+    /// True while the proxies get their routes and certificates, and the proxy that they replace has the ports.
+    is_prepared: bool,
     config: OnceLock<Config>,
 }
 
@@ -39,15 +48,21 @@ impl Routing {
     pub fn with_settings(view: &View, settings: Labels) -> Self {
         let mut routing = Self { settings, dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
         let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
-        if !candidates.is_empty() || !routing.settings.is_empty() {
+        let has_containers = view.nodes().any(|node| !node.description.containers.is_empty());
+        if !candidates.is_empty() || !routing.settings.is_empty() || has_containers {
             routing.select(view, &candidates);
         }
         routing
     }
 
-    /// Whether the event is about a resource that routing is computed from.
+    /// Whether the event is about a resource or a plain container that routing is computed from.
     pub(crate) fn depends_on(event: &Event) -> bool {
-        event.is_about::<ProxySettings>()
+        let reported = |node: &Option<Arc<skep_model::node::Node>>| {
+            let node = node.as_ref().filter(|node| !node.description.containers.is_empty())?;
+            Some((node.description.containers.clone(), node.manager.is_some()))
+        };
+        matches!(&event.object, Object::Node(old, new) if reported(old) != reported(new))
+            || event.is_about::<ProxySettings>()
             || event.is_about::<settings::Settings>()
             || event.is_about::<Account>()
             || event.is_about::<Token>()
@@ -55,16 +70,30 @@ impl Routing {
 
     fn select(&mut self, view: &View, candidates: &[&Arc<Service>]) {
         let settings = Settings::parse(&self.settings, &Files::new());
-        let public: Vec<Labels> =
-            candidates.iter().map(|service| selection::public_labels(&service.spec, &settings)).collect();
+        let take_over = Stage::of(&self.settings);
+        // The labels of a replaced proxy have become settings.
+        let labels_of = |service: &&Arc<Service>| match take_over {
+            Some((replaced, _)) if replaced == service.spec.name => Labels::new(),
+            _ => selection::public_labels(&service.spec, &settings),
+        };
+        let public: Vec<Labels> = candidates.iter().map(labels_of).collect();
         let has_routers =
             public.iter().any(|labels| !labels.is_empty()) || self.settings.keys().any(|key| key.contains(".routers."));
-        if settings.enabled.unwrap_or(has_routers) {
+        let containers = containers::select(view, &settings, take_over.map(|(replaced, _)| replaced));
+        if let Some((replaced, stage)) = take_over.filter(|_| settings.enabled != Some(false)) {
+            self.ports = ports_in_take_over(view, &settings, replaced, stage);
+            self.is_prepared = stage == Stage::Prepared;
+        } else if settings.enabled.unwrap_or(has_routers || !containers.is_empty()) {
+            self.is_only_for_containers = settings.enabled.is_none() && !has_routers;
             let is_asked_for = !self.settings.is_empty() || public.iter().any(|labels| labels.contains_key(HTTP_LABEL));
             self.ports = ports(view, &settings, is_asked_for);
         }
+        if self.has_public_routes() {
+            self.networks.extend(containers.values().flatten().filter_map(|(_, routed)| routed.network.clone()));
+            self.containers = containers;
+        }
         for (service, mut labels) in candidates.iter().zip(public) {
-            if !self.is_public() {
+            if !self.has_public_routes() {
                 labels.clear();
             }
             labels.extend(selection::east_west_labels(&service.spec));
@@ -116,9 +145,13 @@ impl Routing {
                 .flat_map(|it| &it.ports)
                 .filter(|it| it.protocol == Protocol::Tcp)
                 .map(|it| it.target_port)
-                .min(),
+                .min()
+                .or_else(|| {
+                    exposed_port(view, service).filter(|_| labels.keys().any(|key| key.starts_with("VIRTUAL_HOST")))
+                }),
             virtual_ips: vips.map(|vip| (vip.network_id.clone(), vip.ip())).collect(),
             labels,
+            container: None,
         };
         self.networks.extend(routed.network.iter().chain(routed.virtual_ips.keys()).cloned());
         self.services.insert(service.id.clone(), Arc::new(routed));
@@ -129,8 +162,13 @@ impl Routing {
         self.ports.values().any(Option::is_none)
     }
 
+    /// Whether the proxies need the routes and certificates for requests from outside, now or after a take-over.
+    pub(crate) fn has_public_routes(&self) -> bool {
+        self.is_public() || self.is_prepared
+    }
+
     pub(crate) fn is_on(&self) -> bool {
-        self.is_public() || !self.services.is_empty()
+        self.has_public_routes() || !self.services.is_empty()
     }
 
     /// Returns the compiled routes, which are kept for as long as this routing is. `view` is the one that it is of.
@@ -138,13 +176,26 @@ impl Routing {
         self.config.get_or_init(|| self.compile(view))
     }
 
+    /// Compiles the routes that all hosts have.
     pub fn compile(&self, view: &View) -> Config {
-        skep_routes::compile(
-            &self.settings,
-            self.services.values().map(|it| &**it),
-            &proxy::files(view.secrets().map(|it| &**it)),
-        )
-        .with_dashboard(&self.dashboard)
+        self.compile_with(&containers::OfNode::new(), &proxy::files(view.secrets().map(|secret| &**secret)))
+    }
+
+    /// Compiles the routes of a node with these containers.
+    pub fn compile_with(&self, containers: &containers::OfNode, files: &Files) -> Config {
+        let routed = self.services.values().chain(containers.values()).map(|routed| &**routed);
+        skep_routes::compile(&self.settings, routed, files).with_dashboard(&self.dashboard)
+    }
+
+    /// Returns the ports that the proxies of all hosts open.
+    pub(crate) fn ports_of_all_hosts<Ports: FromIterator<u16>>(&self) -> Ports {
+        let open = self.ports.iter().filter(|(_, other)| other.is_none() && !self.is_only_for_containers);
+        open.map(|(port, _)| *port).collect()
+    }
+
+    /// Whether the node's proxy opens [`Self::ports`].
+    pub(crate) fn concerns(&self, node_id: &NodeId) -> bool {
+        !self.is_only_for_containers || self.containers.contains_key(node_id)
     }
 
     pub(crate) fn is_dashboard_domain(&self, name: &str) -> bool {
@@ -159,9 +210,16 @@ impl Routing {
             .services()
             .filter(|it| !networks.is_empty() && overlays(view, &it.spec).any(|own| networks.contains(&own.id)));
         let identities = callers.map(|service| (identity_name(&service.spec.name), Issuer::EastWest));
-        certificates::wanted(config)
-            .into_iter()
-            .filter(|(name, _)| self.is_public() || self.is_dashboard_domain(name))
+        // Until a take-over is done, the other proxy would get the challenges.
+        let answers_challenges =
+            self.is_public() && Stage::of(&self.settings).is_none_or(|(_, stage)| stage == Stage::Done);
+        let files = || proxy::files(view.secrets().map(|secret| &**secret));
+        let of_containers =
+            self.containers.values().flat_map(|own| certificates::wanted(&self.compile_with(own, &files())));
+        // A name that a service has, too, keeps the service's issuer.
+        of_containers
+            .chain(certificates::wanted(config))
+            .filter(|(name, _)| answers_challenges || self.is_dashboard_domain(name))
             .chain(identities)
             .collect()
     }
@@ -187,6 +245,29 @@ fn ports(view: &View, settings: &Settings, is_asked_for: bool) -> BTreeMap<u16, 
     let known = view.services().find(|service| settings.enabled.is_none() && selection::is_other_proxy(&service.spec));
     let other = known.or_else(|| ports.clone().filter(|_| !is_asked_for).find_map(publisher));
     ports.map(|port| (port, publisher(port).or(other).map(|service| service.spec.name.clone()))).collect()
+}
+
+fn ports_in_take_over(view: &View, settings: &Settings, replaced: &str, stage: Stage) -> BTreeMap<u16, Option<String>> {
+    let owner = |port: u16| {
+        let publisher = publisher(view, port).map(|service| service.spec.name.as_str());
+        match stage {
+            // A proxy that was switched on beside the other one keeps its ports.
+            Stage::Prepared if settings.enabled == Some(true) => publisher,
+            Stage::Prepared => publisher.or(Some(replaced)),
+            Stage::Listening | Stage::Done => publisher.filter(|name| *name != replaced),
+        }
+    };
+    let ports = settings.entry_points.values().map(|listen| listen.address.port());
+    ports.map(|port| (port, owner(port).map(str::to_owned))).collect()
+}
+
+/// Returns the only port that the image exposes, as the newest task that has run reports it.
+fn exposed_port(view: &View, service: &Service) -> Option<u16> {
+    let started = view.tasks_of_service(&service.id).filter_map(|task| {
+        let container = task.status.container.as_ref().filter(|container| container.exposed_port.is_some())?;
+        Some((task.status.state == TaskState::Running, task.meta.created_at, container.exposed_port))
+    });
+    started.max()?.2
 }
 
 fn publisher(view: &View, port: u16) -> Option<&Arc<Service>> {

@@ -131,7 +131,8 @@ impl<T> Writer<T> {
     }
 
     fn gather(&mut self, view: &View, ctx: &Ctx) {
-        let (mut changes, mut reports) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut reports: Vec<TaskReport> = Vec::new();
         for input in self.inbox.drain(..) {
             match input {
                 Input::Changes(more) => changes.extend(more),
@@ -156,6 +157,10 @@ impl<T> Writer<T> {
                 changes.chain(reported.filter_map(|(node, report)| images::record_report(view, &node, *report)));
             let batches = split(changes.collect(), ctx.now, self.term).into_iter();
             self.queue.extend(batches.map(|batch| (Kind::Together, batch)));
+        }
+        // A manager of an older release cannot store the port, and the report must not wait for its upgrade.
+        for report in reports.iter_mut().filter(|_| !view.is_migrated()) {
+            report.status.container.iter_mut().for_each(|container| container.exposed_port = None);
         }
         if !reports.is_empty() {
             self.queue.push_back((Kind::Reports, batch(vec![Change::SetTaskStatus(reports)])));

@@ -183,6 +183,9 @@ pub struct ContainerStatus {
     pub container_id: String,
     pub pid: i64,
     pub exit_code: i64,
+    /// The container's only exposed TCP port. It is reported only for a service with nginx-proxy's variables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exposed_port: Option<u16>,
 }
 
 /// A task's address on one network.
@@ -253,9 +256,21 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
-    /// The images that a node needs for the container: its own, then those with its shipped files.
+    /// The images that a node needs for the container: the named ones, then those with its shipped files.
     pub fn images(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(self.image.as_str()).chain(self.shipped.iter().filter_map(crate::shipped::Shipped::image))
+        self.named_images().chain(self.shipped.iter().filter_map(crate::shipped::Shipped::image))
+    }
+
+    /// The images that a user names: the container's own, then those that it mounts.
+    pub fn named_images(&self) -> impl Iterator<Item = &str> {
+        let mounted = self.mounts.iter().filter(|mount| mount.kind == MountKind::Image);
+        std::iter::once(self.image.as_str()).chain(mounted.map(|mount| mount.source.as_str()))
+    }
+
+    /// Same as [`Self::named_images`], each with its mount's target. The container's own image has an empty one.
+    pub fn named_images_mut(&mut self) -> impl Iterator<Item = (&str, &mut String)> {
+        let mounted = self.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Image);
+        std::iter::once(("", &mut self.image)).chain(mounted.map(|mount| (mount.target.as_str(), &mut mount.source)))
     }
 }
 
@@ -319,6 +334,8 @@ pub enum MountKind {
     #[default]
     Volume,
     Tmpfs,
+    /// The files of an image, always read-only.
+    Image,
 }
 
 /// A mount in the spec of a service or container (Docker's `Mount`).
@@ -326,7 +343,7 @@ pub enum MountKind {
 #[serde(default)]
 pub struct Mount {
     pub kind: MountKind,
-    /// Host path, or volume name; empty makes an anonymous volume.
+    /// Host path, image, or volume name; empty makes an anonymous volume.
     pub source: String,
     pub target: String,
     pub read_only: bool,
@@ -334,6 +351,9 @@ pub struct Mount {
     pub bind: Option<BindOptions>,
     pub volume: Option<VolumeOptions>,
     pub tmpfs: Option<TmpfsOptions>,
+    /// Folder of a mounted image; empty for its root.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub image_subpath: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

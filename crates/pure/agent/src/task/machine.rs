@@ -227,7 +227,7 @@ impl TaskMachine {
         self.phase = Phase::Starting;
         // A task with a health check stays in this state, and users look for its container.
         self.task.status.container =
-            Some(ContainerStatus { container_id: self.container_id.clone(), pid: 0, exit_code: 0 });
+            Some(ContainerStatus { container_id: self.container_id.clone(), ..ContainerStatus::default() });
         self.report(TaskState::Starting, "starting", "", now, out);
         out.push(Effect::Start);
     }
@@ -273,7 +273,9 @@ impl TaskMachine {
                     ContainerFacts::Running { pid, health, host_ports, addresses } => {
                         out.push(Effect::Wait);
                         let checked = health.is_some_and(|h| h != Health::Healthy);
-                        self.up(Started { pid, has_health_check: checked, host_ports, addresses }, now, out);
+                        let started =
+                            Started { pid, has_health_check: checked, host_ports, addresses, ..Started::default() };
+                        self.up(started, now, out);
                     }
                     ContainerFacts::Exited(exit) => {
                         self.phase = Phase::Up;
@@ -349,10 +351,20 @@ impl TaskMachine {
         }
     }
 
+    /// Returns the port that nginx-proxy would choose among `exposed`, or else the one that was reported before.
+    fn exposed_port(&self, exposed: &[String]) -> Option<u16> {
+        let is_routed = self.task.spec.container.env.iter().any(|variable| variable.starts_with("VIRTUAL_HOST"));
+        let mut ports = exposed.iter().filter_map(|port| port.strip_suffix("/tcp")?.parse().ok());
+        let only = ports.next().filter(|_| is_routed && ports.next().is_none());
+        only.or(self.task.status.container.as_ref().and_then(|container| container.exposed_port))
+    }
+
     fn up(&mut self, started: Started, now: Timestamp, out: &mut Vec<Effect>) {
         self.phase = Phase::Up;
+        let container_id = self.container_id.clone();
+        let exposed_port = self.exposed_port(&started.exposed_ports);
         self.task.status.container =
-            Some(ContainerStatus { container_id: self.container_id.clone(), pid: started.pid, exit_code: 0 });
+            Some(ContainerStatus { container_id, pid: started.pid, exit_code: 0, exposed_port });
         self.task.status.host_ports = host_ports(started.host_ports);
         self.task.status.addresses = started.addresses;
         if started.has_health_check {
@@ -396,7 +408,8 @@ impl TaskMachine {
         }
         let pid = self.task.status.container.as_ref().map_or(0, |c| c.pid);
         let container_id = self.container_id.clone();
-        self.task.status.container = Some(ContainerStatus { container_id, pid, exit_code: exit.code });
+        let exposed_port = self.exposed_port(&[]);
+        self.task.status.container = Some(ContainerStatus { container_id, pid, exit_code: exit.code, exposed_port });
         let message = "started";
         if self.must_stop() && !self.unhealthy {
             let reason = self.eviction.map_or("", |eviction| eviction.reason);

@@ -75,6 +75,8 @@ pub struct Started {
     pub host_ports: Vec<PortConfig>,
     /// Addresses on node-local networks.
     pub addresses: BTreeMap<NetworkId, Ipv4Addr>,
+    /// Ports that the image or the service exposes, such as `80/tcp`.
+    pub exposed_ports: Vec<String>,
 }
 
 /// An event of a task. Errors are texts for the user, in Docker's words (`No such image: x:latest`).

@@ -75,7 +75,7 @@ fn known(state: ContainerFacts) -> TaskEvent {
 }
 
 fn started(has_health_check: bool) -> TaskEvent {
-    TaskEvent::Started(Ok(Started { pid: 7, has_health_check, host_ports: Vec::new(), addresses: BTreeMap::new() }))
+    TaskEvent::Started(Ok(Started { pid: 7, has_health_check, ..Started::default() }))
 }
 
 fn exited(code: i64) -> TaskEvent {
@@ -95,6 +95,23 @@ fn from_assigned_to_removed() {
         .check(exited(143), "shutdown:shutdown")
         .check(TaskEvent::Withdrawn, "remove")
         .check(TaskEvent::Removed(Ok(())), "forget");
+}
+
+#[test]
+fn the_only_exposed_port_is_reported_for_nginx_proxy_and_outlasts_the_container() {
+    for (variable, exposed, reported) in [
+        ("VIRTUAL_HOST=a", "3000/tcp 53/udp", Some(3000)),
+        ("VIRTUAL_HOST=a", "3000/tcp 3001/tcp", None),
+        ("HOST=a", "3000/tcp", None),
+    ] {
+        let mut stage = stage(|task| Arc::make_mut(&mut task.spec).container.env.push(variable.into()));
+        let exposed_ports = exposed.split(' ').map(str::to_owned).collect();
+        stage
+            .check(known(ContainerFacts::Created), "ready:prepared, starting:starting, start")
+            .check(TaskEvent::Started(Ok(Started { exposed_ports, ..Started::default() })), "running:started")
+            .check(exited(0), "complete:finished");
+        assert_eq!(stage.machine.task().status.container.as_ref().unwrap().exposed_port, reported);
+    }
 }
 
 #[test]

@@ -41,7 +41,7 @@ use super::shipped;
 use crate::config::NodeConfig;
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
-use crate::proxy::HostProxy;
+use crate::proxy::{HostProxy, containers};
 
 /// In uname's spelling, as Docker shows it (`x86_64`).
 pub(crate) const ARCHITECTURE: &str = std::env::consts::ARCH;
@@ -51,6 +51,8 @@ pub(crate) struct EngineExecutor {
     net: Net,
     disk: Arc<DiskReport>,
     pub(crate) proxy: Arc<HostProxy>,
+    containers_for_leader: containers::Watch,
+    containers_for_proxy: containers::Watch,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
     generic_resources: Vec<GenericResource>,
@@ -71,6 +73,8 @@ impl EngineExecutor {
     ) -> Self {
         Self {
             proxy: HostProxy::new(net.proxy_sockets(), config.hostname.clone()),
+            containers_for_leader: containers::Watch::new(&engine),
+            containers_for_proxy: containers::Watch::new(&engine),
             engine,
             net,
             disk,
@@ -97,11 +101,11 @@ impl EngineExecutor {
     }
 
     /// Uses an image that is present without asking the registry: the tag was resolved to a digest when the service was
-    /// created, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
+    /// written, and a digest cannot change. (moby pulls anyway, unless `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` is set.)
     pub(crate) async fn get_image(&self, request: &PullRequest) -> Result<(), ImageError> {
         let images = self.engine.images();
         if images.resolve(&request.image).is_ok() {
-            return Ok(());
+            return images.renew_borrowed(&request.image).await;
         }
         let turn = self.pull_turn(&request.image);
         let _turn = turn.lock().await;
@@ -235,6 +239,7 @@ impl Executor for EngineExecutor {
         let inventory = skep_os::blocking(move || super::inventory::read(&engine, &net)).await;
         NodeDescription {
             inventory,
+            containers: self.routed_containers(),
             hostname: self.hostname.get(),
             os: "linux".into(),
             architecture: ARCHITECTURE.into(),
@@ -264,7 +269,18 @@ impl Executor for EngineExecutor {
     }
 
     async fn description_changed(&self) {
-        self.disk.changed().await;
+        tokio::select! {
+            _ = self.disk.changed() => {}
+            () = self.containers_for_leader.changed() => {}
+        }
+    }
+
+    fn routed_containers(&self) -> Vec<skep_model::proxy::RoutedContainer> {
+        containers::list(&self.engine)
+    }
+
+    async fn routed_containers_changed(&self) {
+        self.containers_for_proxy.changed().await;
     }
 
     async fn observe(&self, task: &Task) -> Observation {
@@ -278,6 +294,9 @@ impl Executor for EngineExecutor {
         for image in task.spec.container.shipped.iter().filter_map(|shipped| shipped.image()) {
             let pulled = self.pull_image(&PullRequest { image: image.to_owned(), auth: None }).await;
             pulled.map_err(|reason| format!("cannot get shipped files from another node: {reason}"))?;
+        }
+        for request in spec::mounted_images(task) {
+            self.pull_image(&request).await?;
         }
         self.pull_image(&spec::pull(task)).await
     }
@@ -349,6 +368,7 @@ impl Executor for EngineExecutor {
             has_health_check: record.state.health.as_ref().is_some_and(|h| h.status != HealthStatus::Healthy),
             host_ports: host_ports(&record),
             addresses: addresses(&record),
+            exposed_ports: record.config.exposed_ports.keys().cloned().collect(),
         })
     }
 
@@ -488,6 +508,7 @@ impl Executor for EngineExecutor {
                     stderr: line.stream == StdStream::Stderr,
                     at: line.time,
                     data: line.data,
+                    attributes: line.attributes,
                 })
                 .map_err(|error| error.to_string())
             })

@@ -119,7 +119,7 @@ impl Executor for FakeHost {
         let containers = self.containers.lock().unwrap();
         let container = containers.get(container_id).ok_or("No such container")?;
         container.running.send_replace(Some(true));
-        Ok(Started { pid: 1, has_health_check: false, host_ports: Vec::new(), addresses: BTreeMap::new() })
+        Ok(Started { pid: 1, ..Started::default() })
     }
 
     async fn listening(&self, _container_id: &str, _ports: &[u16], _at_most: Duration) {}
@@ -203,6 +203,7 @@ impl Executor for FakeHost {
             stderr: false,
             at: crate::clock::now(),
             data: Bytes::from(format!("hello from {}\n", container.name)),
+            attributes: skep_model::Labels::new(),
         };
         Ok(futures_util::stream::iter([Ok(line)]).boxed())
     }
