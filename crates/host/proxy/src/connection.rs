@@ -24,10 +24,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ConnectionError;
 use crate::exchange::{Client, Session, parse_callee};
+use crate::share::Share;
 use crate::table::{self, LiveTable, Table};
 use crate::tls::pem;
 use crate::tls::server::{ACME_PROTOCOL, for_challenge};
 use crate::upstream::balancer::Balancer;
+use crate::wire::{MAX_HEADERS, Outbox, Wire};
 use crate::{request, tcp};
 
 /// Time limit for the handshake, and again for the head of the first request.
@@ -56,6 +58,10 @@ pub(crate) async fn serve(
 ) -> Result<(), ConnectionError> {
     let table = live.load_full();
     let entry = table.plan.config.entry_points.get(&entry_point).ok_or(ConnectionError::EntryPointRemoved)?;
+    if let Some(limit) = entry.listen.write_timeout {
+        let millis = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX).unsigned_abs();
+        rustix::net::sockopt::set_tcp_user_timeout(&stream, millis).map_err(std::io::Error::from)?;
+    }
     let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
     let address = canonical(stream.peer_addr()?);
     let destination = canonical(stream.local_addr()?);
@@ -81,7 +87,7 @@ pub(crate) async fn serve(
         requests_begun: 0.into(),
         requests_ended: 0.into(),
         closing,
-        _slot: slot,
+        share: Share::claim(slot, address.ip())?,
     };
     let opened = timeout(OPENING_TIMEOUT, Box::pin(open(stream, &mut client, &table, entry))).await??;
     let Listen { max_header_bytes, idle_timeout, .. } = entry.listen;
@@ -105,6 +111,7 @@ async fn open(
     {
         (client.address, client.destination) = addresses;
         client.ip = client.address.ip().to_string().parse()?;
+        client.share.pass_to(client.address.ip())?;
     }
     let plain = table.plan.config.route(entry, Traffic::Tcp, &Subject::new("", client.address.ip()));
     // In some protocols the server speaks first, so the proxy waits for the client only if the first byte matters.
@@ -244,10 +251,11 @@ async fn http(
     idle_timeout: Duration,
 ) -> Result<(), ConnectionError> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().title_case_headers(true).max_buf_size(max_header_bytes);
+    builder.http1().title_case_headers(true).max_headers(MAX_HEADERS).max_buf_size(max_header_bytes);
     builder.http2().max_header_list_size(max_header_bytes as u32);
+    let (stream, outbox) = Wire::new(stream, max_header_bytes);
     // hyper would copy the large future several times.
-    let service = hyper::service::service_fn(|request| Box::pin(request::serve(client.clone(), request)));
+    let service = hyper::service::service_fn(|request| Box::pin(answer(client.clone(), outbox.clone(), request)));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     // In a task of its own, the timer and the token are not polled for every request.
     let watch =
@@ -262,6 +270,20 @@ async fn http(
         ended = connection => ended.map_err(failed),
         () = idleness(client.clone(), CLOSING_TIMEOUT, CLOSING_TIMEOUT) => Ok(()),
     }
+}
+
+/// Answers a request. A retiring proxy asks an HTTP/1 client to send the next one on a new connection.
+async fn answer(
+    client: Arc<Client>,
+    outbox: Arc<Outbox>,
+    request: http::Request<hyper::body::Incoming>,
+) -> std::io::Result<http::Response<request::Recorded>> {
+    let is_last = request.version() < http::Version::HTTP_2 && client.live.load().is_retiring.load(Relaxed);
+    let mut response = request::serve(client, outbox, request).await?;
+    if is_last && response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
+    }
+    Ok(response)
 }
 
 /// Returns when the connection has been idle for a whole period. A client that has sent only a part of a request's head

@@ -14,11 +14,12 @@ use skep_routes::header::{
 use skep_routes::middleware::Retry;
 use skep_routes::path::split_host;
 use skep_routes::settings::{Listen, Side, TlsOptions};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
+use crate::share::Share;
 use crate::table::{LiveTable, Table};
 use crate::upstream::backend::Backend;
+use crate::wire::Interim;
 
 /// Header of an east-west request that has the name of the calling service.
 const CALLER: &str = "x-skep-caller";
@@ -57,7 +58,7 @@ pub(crate) struct Client {
     pub(crate) requests_ended: AtomicU64,
     /// Cancelling this closes an HTTP connection once its current requests are answered.
     pub(crate) closing: CancellationToken,
-    pub(crate) _slot: OwnedSemaphorePermit,
+    pub(crate) share: Share,
 }
 
 /// The result of a TLS handshake with a client.
@@ -106,6 +107,8 @@ pub(crate) struct Exchange<'a> {
     pub(crate) user: String,
     /// Slots that the request holds in `inflightreq` limits. Dropping them frees them.
     pub(crate) slots: Vec<Arc<()>>,
+    /// The way to the client for responses with a status of 1xx. Requests that the proxy makes itself have none.
+    pub(crate) interim: Option<Arc<Interim>>,
 }
 
 impl<'a> Exchange<'a> {
@@ -119,6 +122,7 @@ impl<'a> Exchange<'a> {
             is_unanswered: false,
             user: String::new(),
             slots: Vec::new(),
+            interim: None,
         }
     }
 

@@ -11,6 +11,8 @@ use skep_routes::{header, path};
 
 use crate::body::{Body, Request};
 
+const CONTINUE: &str = "100-continue";
+
 fn is_hop_by_hop(name: &str) -> bool {
     matches!(
         name,
@@ -86,7 +88,10 @@ fn start_next_hop(headers: &mut HeaderMap) -> Option<()> {
     let upgrade = headers.get(UPGRADE).filter(|_| has(CONNECTION, "upgrade") && !has(UPGRADE, "h2c")).cloned();
     let takes_trailers = has(TE, "trailers");
     remove_hop_by_hop(headers);
-    headers.remove(EXPECT);
+    // A backend may misread another spelling, and then take the body for the next request.
+    if headers.remove(EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(CONTINUE.as_bytes())) {
+        headers.insert(EXPECT, HeaderValue::from_static(CONTINUE));
+    }
     if let Some(protocol) = upgrade {
         headers.extend([(CONNECTION, HeaderValue::from_static("Upgrade")), (UPGRADE, protocol)]);
     }

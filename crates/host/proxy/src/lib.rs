@@ -16,24 +16,28 @@ mod connection;
 mod dashboard;
 mod error;
 mod exchange;
+mod expect;
 mod forward;
 mod head;
 mod listener;
 mod metrics;
 mod middleware;
+pub mod probe;
 mod proxy;
 mod request;
+mod share;
 mod table;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod tls;
 mod upstream;
+mod wire;
 mod workers;
 
 use async_recursion::async_recursion as boxed;
 
-pub use dashboard::{Dashboard, DashboardBody, DashboardSlot};
+pub use dashboard::{CLIENT_HEADER, DashboardSlot};
 pub use error::Error;
 pub use metrics::{BUCKETS, Counts, RouterCounts};
 pub use proxy::Proxy;

@@ -26,6 +26,7 @@ use crate::exchange::{Client, Exchange};
 use crate::metrics::{Counts, method_label};
 use crate::table::{self, Plan, RouterState};
 use crate::tls::acme::CHALLENGE_PATH;
+use crate::wire::{Interim, Outbox};
 use crate::{forward, head, middleware};
 
 /// nginx's status for a client that left before the response.
@@ -34,6 +35,7 @@ const CLIENT_CLOSED: u16 = 499;
 /// Answers one request. An error closes the connection without a response.
 pub(crate) async fn serve(
     client: Arc<Client>,
+    outbox: Arc<Outbox>,
     request: http::Request<Incoming>,
 ) -> io::Result<http::Response<Recorded>> {
     let table = client.live.load_full();
@@ -43,7 +45,9 @@ pub(crate) async fn serve(
     let mut record = Recorded::begin(&client, &head);
     let mut exchange = Exchange::new(&table, &client);
     let entry = config.entry_points.get(&client.entry_point).ok_or(io::ErrorKind::ConnectionAborted)?;
-    let is_valid = head::normalize(&mut head).is_some();
+    let interim = Interim::of(outbox, &mut head).map(Arc::new);
+    let is_valid = interim.is_some() && head::normalize(&mut head).is_some();
+    exchange.interim = interim;
     exchange.describe(&mut head.headers, &entry.listen);
     let request_id = config.settings.request_id.then(|| head.headers.get(header::REQUEST_ID).cloned()).flatten();
     let is_dashboard = config.dashboard.is_some() && is_for_dashboard(&exchange, &head);
@@ -77,6 +81,9 @@ pub(crate) async fn serve(
             Err(status) => body::status(status),
         }
     };
+    if let Some(interim) = exchange.interim.take() {
+        interim.finish(&mut response).await;
+    }
     record.answered(&mut exchange, &response);
     // The calling proxy would pass a 502 on. After a closed connection, it tries another task.
     if client.side == Side::Peers && exchange.is_unanswered {

@@ -109,6 +109,7 @@ pub(super) async fn send(
         }
         let spare = if deliveries > 1 && request.method().is_idempotent() { copy(request) } else { None };
         crate::head::convert(request, wanted.is_http2, backend.server.scheme);
+        crate::expect::prepare(request, exchange.interim.as_ref(), wanted.is_http2);
         let can_repeat = spare.is_some();
         let sent = pin!(connection.send(std::mem::take(request)));
         let pending = pin!(backend.while_alive(sent, || can_repeat && balancer.has_backend_up()));
@@ -125,6 +126,11 @@ pub(super) async fn send(
             // The client's body was broken or too slow.
             Ok(Some(Err(error))) if error.error().is_user() && !can_repeat => {
                 return body::status(StatusCode::BAD_REQUEST);
+            }
+            // The backend has answered, and would send the same invalid response again.
+            Ok(Some(Err(error))) if error.error().is_parse() => {
+                exchange.is_unanswered = false;
+                return body::status(StatusCode::BAD_GATEWAY);
             }
             Ok(Some(Err(mut error))) => error.take_message().filter(|_| failed.is_none()),
             Ok(None) => None,

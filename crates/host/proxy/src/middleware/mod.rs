@@ -61,16 +61,20 @@ pub(crate) async fn run(
 ) -> Response {
     let table = exchange.table;
     let mut pending = Vec::new();
+    let mut hides_client = false;
     let mut response = 'answer: {
         for (position, middleware) in table.plan.config.routers[router].middlewares.iter().enumerate() {
             let state = State { router: &table.routers[router], position };
+            hides_client |= matches!(&**middleware, Middleware::Headers(headers) if headers.hides_client());
             match on_request(exchange, middleware, state, &mut head, &mut body).await {
                 Continue(Later::Nothing) => {}
                 Continue(later) => pending.push((later, state)),
                 Break(response) => break 'answer response,
             }
         }
-        exchange.client.append_address(&mut head.headers);
+        if !hides_client || head.headers.contains_key(header::FORWARDED_FOR) {
+            exchange.client.append_address(&mut head.headers);
+        }
         forward::send(exchange, service, Request::from_parts(head, body)).await
     };
     for (later, state) in pending.into_iter().rev() {
@@ -167,6 +171,13 @@ async fn on_request<'a>(
         }
         Middleware::Errors { statuses, service, query } => {
             return Continue(Later::ErrorPage { statuses, service: *service, query, request: Box::new(head.clone()) });
+        }
+        Middleware::RefuseEscapes(escapes) => {
+            // Traefik escapes a plain backslash before it looks.
+            let path = head.uri.path().replace('\\', "%5C");
+            if escapes.iter().any(|escape| path.contains(escape)) {
+                return Break(body::answer(StatusCode::BAD_REQUEST, ""));
+            }
         }
         Middleware::PassClientCertificate => {
             let chain: Vec<String> =

@@ -59,7 +59,7 @@ fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Req
 /// Asks the authentication server. Returns `Continue` with the cookies to set for the client, or `Break` with the
 /// server's refusal.
 pub(super) async fn authorize(
-    exchange: &Exchange<'_>,
+    exchange: &mut Exchange<'_>,
     options: &ForwardAuth,
     head: &mut Parts,
 ) -> ControlFlow<Response, Vec<HeaderValue>> {
@@ -67,6 +67,11 @@ pub(super) async fn authorize(
     let mut response = forward::send(&mut own, options.service, question(exchange, options, head)).await;
     if own.is_unanswered {
         return Break(body::answer(StatusCode::INTERNAL_SERVER_ERROR, ""));
+    }
+    if let Some(url) = options.sign_in_url.as_ref().filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+        let mut redirect = body::status(StatusCode::FOUND);
+        header::set(redirect.headers_mut(), LOCATION, url);
+        return Break(redirect);
     }
     if !response.status().is_success() {
         let location = header::text(response.headers(), LOCATION);
@@ -82,6 +87,9 @@ pub(super) async fn authorize(
             return Break(body::status(StatusCode::UNAUTHORIZED));
         }
         return Break(Response::from_parts(refusal, content));
+    }
+    if let Some(name) = &options.user_header {
+        header::text(response.headers(), name).clone_into(&mut exchange.user);
     }
     let is_passed = |name: &str| {
         let name = name.replace('_', "-");

@@ -108,7 +108,8 @@ async fn closing_the_proxy_lets_a_current_request_finish() {
     let host = Host::serving(APP, &[&task]);
     let close = async {
         until("the request is in flight", async || task.request_count() == 1).await;
-        tokio::join!(biased; host.proxy.close(), async { task.state.release.cancel() });
+        host.proxy.close();
+        task.state.release.cancel();
     };
     assert_eq!(tokio::join!(host.get("app/hold"), close).0.text(), "a");
     assert_eq!(host.proxy.listeners(), []);

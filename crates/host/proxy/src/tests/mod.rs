@@ -5,8 +5,11 @@ mod backends;
 mod certificates;
 mod limits;
 mod middlewares;
+mod raw;
 mod routing;
 mod server;
+mod traefik;
+mod wire;
 
 use std::collections::BTreeMap;
 use std::io;

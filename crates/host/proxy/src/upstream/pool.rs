@@ -10,6 +10,7 @@ use skep_os::locked;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::body::{Body, Request};
+use crate::wire::MAX_HEADERS;
 use crate::workers;
 
 /// Requirements of a request for the connection that carries it.
@@ -42,8 +43,12 @@ impl Connection {
             tokio::spawn(driver);
             Sender::Http2(sender)
         } else {
-            let (sender, driver) =
-                http1::Builder::new().title_case_headers(true).writev(false).handshake(TokioIo::new(stream)).await?;
+            let mut builder = http1::Builder::new();
+            builder.title_case_headers(true).writev(false).max_headers(MAX_HEADERS);
+            // The client gets such headers in their correct form (RFC 9112, sections 5.1 and 5.2).
+            builder.allow_spaces_after_header_name_in_responses(true);
+            builder.allow_obsolete_multiline_headers_in_responses(true);
+            let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
             tokio::spawn(driver.with_upgrades());
             Sender::Http1(sender)
         };
