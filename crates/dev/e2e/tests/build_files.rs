@@ -1,6 +1,8 @@
 //! Files in builds: which ones get into the image, and with which modes and capabilities.
 
 use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 
 use rustix::fs::XattrFlags;
 use skep_e2e::build::{Context, Protocol, by_both_protocols};
@@ -95,5 +97,33 @@ fn a_directory_of_the_context_has_its_mode_and_time_where_run_mounts_it() {
         let mounts = "--mount=source=d,target=/d,rw --mount=source=d/s,target=/s --mount=target=/all";
         context.on_busybox(&format!("RUN {mounts} (stat -c %a /d /s /all; stat -c %Y /d) >/seen"), "").ok();
         assert_eq!(context.run("cat /seen"), "777 700 755 1000000000");
+    });
+}
+
+#[test]
+fn copy_with_link_leaves_the_links_and_modes_of_the_base_alone() {
+    by_both_protocols(|context| {
+        let steps = "RUN mkdir -m 1777 /real; ln -s real /linked\nCOPY --link f /real/g\nCOPY --link f /linked/";
+        context.on_busybox(steps, "").ok();
+        assert_eq!(context.run("stat -c %A /linked /real; ls /real"), "lrwxrwxrwx drwxrwxrwt f g");
+    });
+}
+
+#[test]
+fn a_download_has_its_decoded_name_and_content() {
+    by_both_protocols(|context| {
+        context.shell("gzip -k f");
+        let packed = std::fs::read(context.path("f.gz")).unwrap();
+        let server = TcpListener::bind((context.lab.machine_address(), 0)).unwrap();
+        let address = server.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for mut stream in server.incoming().flatten() {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                let head = "HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nConnection: close\r\n\r\n";
+                let _ = stream.write_all(&[head.as_bytes(), &packed].concat());
+            }
+        });
+        context.on_busybox(&format!("ADD http://{address}/jdk-21%2B35.txt /in/"), "").ok();
+        assert_eq!(context.run("cat /in/jdk-21+35.txt"), "text of f");
     });
 }

@@ -1,6 +1,7 @@
 //! The Dockerfile language, by both protocols.
 
-use skep_e2e::build::{Protocol, by_both_protocols};
+use skep_e2e::Lab;
+use skep_e2e::build::{Context, Protocol, by_both_protocols};
 
 #[test]
 fn errors_name_the_line_and_the_cause() {
@@ -141,4 +142,52 @@ fn an_image_that_has_a_layer_twice_runs() {
         context.on_busybox("COPY f /\nRUN true\nRUN rm /f\nRUN true\nCOPY f /", "").ok();
         assert_eq!(context.run("cat /f"), "text of f");
     });
+}
+
+#[test]
+fn the_classic_builder_keeps_the_rules_that_buildkit_dropped() {
+    let lab = Lab::host(&[]);
+    let context = Context::new(&lab, Protocol::Classic);
+    // conformance: works | DOCKER_BUILDKIT=0 docker build with VOLUME, RUN [], unused build arguments
+    let steps = "VOLUME /data\nRUN chown 1000 /data && env | grep ^HOSTNAME=";
+    let said = context.on_busybox(steps, "--build-arg z=1 --build-arg a=2 --build-arg http_proxy=3").ok();
+    assert!(said.contains("[Warning] One or more build-args [a z] were not consumed"), "{said}");
+    context.on_busybox("VOLUME /etc/group", "").fails("cannot mount volume over existing file");
+    context.build("FROM scratch", "").fails("No image was generated");
+    let said = context.build("# nothing", "").fails("file with no instructions");
+    assert!(said.contains("Error response from daemon"), "{said}");
+    context.on_busybox("", "--platform foobar").fails("unknown operating system or architecture");
+
+    let created = |steps: &str| {
+        context.on_busybox(steps, "").ok();
+        context.inspect("{{.Created}}")
+    };
+    let first = created("ENV a=1");
+    assert_ne!(first, context.docker("image inspect -f {{.Created}} busybox").ok());
+    assert_eq!(first, created("ENV a=1"), "a cached build has the same time");
+
+    // conformance: works | docker commit --change ONBUILD
+    lab.docker(1, "create --name box busybox touch /own").ok();
+    lab.docker_words(1, &["commit", "--change", "ONBUILD RUN touch /triggered", "box", "base"]).ok();
+    context.build("FROM base", "").ok();
+    assert_eq!(context.run("ls /triggered"), "/triggered");
+    lab.docker(1, "commit box plain").ok();
+    context.build("FROM plain\nRUN []", "").ok();
+    assert_eq!(context.run("ls /own"), "/own");
+}
+
+#[test]
+fn buildkit_clients_get_its_environment_and_its_checks() {
+    let lab = Lab::host(&[]);
+    let Some(context) = Context::buildkit(&lab) else { return };
+    let file = "# check=error=true\nFROM busybox\nEXPOSE $PORT 82/\nWORKDIR /a/\n\
+        RUN cat >/conf << 'END-CONF'\nlisten 80\nEND-CONF\nRUN [\"sh\", \"-c\", \"! grep HOSTNAME /proc/1/environ\"]";
+    context.build(file, "").ok();
+    assert_eq!(context.run("cat /conf"), "listen 80");
+    assert_eq!(context.inspect("{{.Config.WorkingDir}} {{.Config.ExposedPorts}}"), "/a/ map[82/tcp:{}]");
+
+    let said = context.build("FROM busybox AS unused\nENV a=$b\nFROM busybox", "--check");
+    assert!(said.code != 0 && said.stdout.contains("UndefinedVar"), "{}", said.stdout);
+    let said = context.build("ARG BUILD_FROM\nFROM $BUILD_FROM", "--check").stdout;
+    assert!(said.contains("InvalidDefaultArgInFrom") && said.contains("should not be blank"), "{said}");
 }

@@ -106,6 +106,7 @@ impl Request {
                 "default" | "sandbox" | "bridge" => String::new(),
                 network => network.to_owned(),
             },
+            is_classic: self.is_classic,
             ..Options::default()
         };
         if self.list("platform").next().is_none() {

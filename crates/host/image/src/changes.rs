@@ -58,6 +58,14 @@ mod tests {
     }
 
     #[test]
+    fn triggers_are_added_and_an_entrypoint_drops_the_earlier_command() {
+        let mut config = changed(&["CMD old"]).unwrap();
+        apply(&mut config, &["ONBUILD RUN a", "ONBUILD COPY . /", "ENTRYPOINT new"].map(str::to_owned)).unwrap();
+        assert_eq!(config.on_build, ["RUN a", "COPY . /"]);
+        assert_eq!(config.cmd, None);
+    }
+
+    #[test]
     fn bad_instructions_are_refused() {
         for (change, text) in [
             ("RUN x", "run is not a valid change command"),

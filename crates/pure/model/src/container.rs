@@ -55,6 +55,7 @@ pub struct ContainerConfig {
     #[serde(deserialize_with = "or_default")]
     pub env: Vec<String>,
     pub cmd: Option<StringOrList>,
+    #[serde(serialize_with = "without_zeros")]
     pub healthcheck: Option<HealthConfig>,
     /// No effect: only Windows escapes arguments.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,6 +70,9 @@ pub struct ContainerConfig {
     pub network_disabled: Option<bool>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub mac_address: String,
+    /// Instructions that a build runs when it uses the image as its base.
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
+    pub on_build: Vec<String>,
     #[serde(deserialize_with = "or_default")]
     pub labels: Labels,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
@@ -112,6 +116,26 @@ pub struct HealthConfig {
     pub start_period: i64,
     pub start_interval: i64,
     pub retries: i64,
+}
+
+/// Docker leaves out the unset numbers of a container's health check, and clients compare it with what they sent.
+fn without_zeros<S: Serializer>(health: &Option<HealthConfig>, serializer: S) -> Result<S::Ok, S::Error> {
+    use serde::ser::SerializeMap as _;
+    let Some(health) = health else { return serializer.serialize_none() };
+    let numbers = [
+        ("Interval", health.interval),
+        ("Timeout", health.timeout),
+        ("StartPeriod", health.start_period),
+        ("StartInterval", health.start_interval),
+        ("Retries", health.retries),
+    ];
+    let set = Vec::from_iter(numbers.into_iter().filter(|(_, number)| *number != 0));
+    let mut map = serializer.serialize_map(Some(set.len() + 1))?;
+    map.serialize_entry("Test", &health.test)?;
+    for (name, number) in set {
+        map.serialize_entry(name, &number)?;
+    }
+    map.end()
 }
 
 /// Go writes a list that was never set as `null`, and bollard expects that.
@@ -230,6 +254,7 @@ pub struct HostConfig {
     /// `--gpus` and CDI devices.
     pub device_requests: Option<Vec<DeviceRequest>>,
     // In an update, `None` keeps these limits and an empty list removes them.
+    pub blkio_weight_device: Option<Vec<WeightDevice>>,
     pub blkio_device_read_bps: Option<Vec<ThrottleDevice>>,
     pub blkio_device_write_bps: Option<Vec<ThrottleDevice>>,
     #[serde(rename = "BlkioDeviceReadIOps")]
@@ -328,6 +353,14 @@ pub struct DeviceRequest {
     pub capabilities: Vec<Vec<String>>,
     /// No effect: neither CDI nor Docker's GPU drivers have options.
     pub options: BTreeMap<String, String>,
+}
+
+/// Share of one block device's time, from 10 to 1000. 0 leaves it to the container's own weight.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct WeightDevice {
+    pub path: String,
+    pub weight: u16,
 }
 
 /// Limit for one block device, in bytes or operations per second.

@@ -40,6 +40,8 @@ impl Cache {
         let Some(entry) = slot.entry() else { return false };
         match &entry.record {
             Some(record) => self.images.layer_bytes(&record.layer).is_some(),
+            // This kind has no files.
+            None if entry.kind == super::CONFIG => true,
             None => !has_rebooted || (entry.kind == MOUNT && !slot.is_unsynced()),
         }
     }

@@ -31,6 +31,7 @@ pub(crate) const STEP: &str = "regular";
 pub(crate) const MOUNT: &str = "exec.cachemount";
 pub(crate) const CONTEXT: &str = "source.local";
 pub(crate) const DOWNLOAD: &str = "source.http";
+pub(crate) const CONFIG: &str = "internal";
 
 const ENTRY: &str = "entry.json";
 /// File with the id of the boot during which the cache was last written.
@@ -171,6 +172,18 @@ impl Cache {
             slot.mark_unsynced()?;
         }
         self.keep(slot, kind, description, None)
+    }
+
+    /// Returns the time at which an image config was first built, so that building it again gives the same id. With
+    /// `is_anew`, that time is now. Blocks.
+    pub(crate) fn first_use(&self, key: &str, is_anew: bool) -> Result<Timestamp> {
+        let slot = self.slot(key);
+        let _alone = slot.lock.blocking_write();
+        if is_anew {
+            slot.remove();
+        }
+        self.keep_directory(&slot, CONFIG, "time of an image config", &|| Ok(()))?;
+        Ok(slot.entry().map_or_else(now, |entry| entry.created))
     }
 
     fn keep(&self, slot: &Slot, kind: &str, description: &str, record: Option<&Record>) -> Result<()> {

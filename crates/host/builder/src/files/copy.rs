@@ -58,7 +58,10 @@ impl Destination<'_> {
             done.push(name);
             match self.tree.entry(&done)?.map(|entry| entry.kind) {
                 Some(Kind::Directory) => {}
-                Some(_) => return Err(io::Error::other(format!("/{} is not a directory", done.display()))),
+                Some(_) => {
+                    let text = format!("/{} is not a directory", done.display());
+                    return Err(io::Error::new(io::ErrorKind::NotADirectory, text));
+                }
                 None => {
                     let path = self.tree.location(&done);
                     let (uid, gid) = self.owner.unzip();

@@ -46,8 +46,9 @@ impl Service {
     /// Returns the result to export. If the request names a frontend, this runs the build. buildx names none: it builds
     /// through `LLBBridge/Solve`, and this waits for its `LLBBridge/Return`.
     async fn outcome(&self, solve: &Solve, request: proto::SolveRequest) -> Result<proto::Outcome, Status> {
-        let proto::SolveRequest { frontend, definition, attributes, .. } = request;
-        if definition.is_some_and(|definition| !definition.operations.is_empty()) {
+        let builds_graph = request.builds_graph();
+        let proto::SolveRequest { frontend, attributes, .. } = request;
+        if builds_graph {
             return Err(unsupported("building from LLB instead of a Dockerfile").into());
         } else if !frontend.is_empty() {
             return self.build(solve, proto::FrontendRequest { frontend, attributes, ..Default::default() }).await;

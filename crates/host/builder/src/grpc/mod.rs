@@ -180,6 +180,11 @@ impl From<BuildError> for Status {
 }
 
 impl proto::SolveRequest {
+    /// Returns whether the client asks for a graph in LLB. An empty one counts, too: no `LLBBridge/Return` follows it.
+    fn builds_graph(&self) -> bool {
+        self.definition.as_ref().is_some_and(|graph| !graph.operations.is_empty() || self.frontend.is_empty())
+    }
+
     fn outputs(&self) -> Outputs {
         let mut results = self.outputs.clone();
         if results.is_empty() && !self.output_kind.is_empty() {

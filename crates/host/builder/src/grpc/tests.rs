@@ -44,6 +44,14 @@ fn any_other_graph_is_refused() {
 }
 
 #[test]
+fn an_empty_graph_is_refused_instead_of_waited_for() {
+    let request =
+        |definition| decode::<proto::SolveRequest>(encode(&proto::SolveRequest { definition, ..Default::default() }));
+    assert!(request(Some(proto::Definition::default())).unwrap().builds_graph());
+    assert!(!request(None).unwrap().builds_graph(), "buildx sends none");
+}
+
+#[test]
 fn an_older_clients_single_output_counts_only_without_a_list() {
     let mut request = proto::SolveRequest { output_kind: "moby".to_owned(), ..Default::default() };
     let kinds =

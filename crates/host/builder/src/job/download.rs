@@ -1,12 +1,13 @@
 //! Downloads a file for `ADD` or as a context. The cache keeps it, and the server is asked whether it has changed.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use flate2::write::MultiGzDecoder;
 use http::{StatusCode, header};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -23,6 +24,8 @@ use crate::progress::{Change, Task};
 /// A server that sends nothing for this long counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const PROGRESS_STEP_BYTES: u64 = 1 << 20;
+/// Compressed bytes that are decoded at once. They expand to at most 4 MiB.
+const DECODING_STEP_BYTES: usize = 4 << 10;
 const CONTENT: &str = "content";
 /// File with the digest and the ETag of the content. It is written last, so it marks the download as complete.
 const VERSION: &str = "version.json";
@@ -42,7 +45,8 @@ impl Job {
             checksum.parse::<skep_image::Digest>().map_err(invalid)?;
         }
         let shown = without_credentials(url.split('?').next().unwrap_or(url));
-        let slot = self.host.cache.slot(&skep_build::key::hash(&(cache::DOWNLOAD, url)));
+        // Earlier releases stored the content with its encoding, under a key without the last word.
+        let slot = self.host.cache.slot(&skep_build::key::hash(&(cache::DOWNLOAD, url, "decoded")));
         let _alone = slot.lock.write().await;
         let kept = slot.clone();
         let description = format!("download of {shown}");
@@ -81,17 +85,29 @@ impl Job {
         [VERSION, CONTENT].iter().for_each(|name| _ = fs::remove_file(directory.join(name)));
         let mut file = tokio::fs::File::create_new(directory.join(CONTENT)).await?;
         let mut hasher = Sha256::new();
+        let encoding = response.headers().get(header::CONTENT_ENCODING);
+        let is_gzip = encoding.is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip"));
+        let mut decoder = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
         let mut bytes = 0;
         let report = |bytes, is_done| task.report(Change::Transfer { name: "downloading".to_owned(), bytes, is_done });
         while let Some(chunk) =
             timeout(READ_TIMEOUT, response.chunk()).await.map_err(io::Error::from)?.map_err(io::Error::other)?
         {
-            hasher.update(&chunk);
-            file.write_all(&chunk).await?;
+            if let Some(decoder) = &mut decoder {
+                for part in chunk.chunks(DECODING_STEP_BYTES) {
+                    decoder.write_all(part)?;
+                    store(&std::mem::take(decoder.get_mut()), &mut file, &mut hasher).await?;
+                }
+            } else {
+                store(&chunk, &mut file, &mut hasher).await?;
+            }
             bytes += chunk.len() as u64;
             if bytes % PROGRESS_STEP_BYTES < chunk.len() as u64 {
                 report(bytes, false);
             }
+        }
+        if let Some(decoder) = decoder.filter(|_| bytes > 0) {
+            store(&decoder.finish()?, &mut file, &mut hasher).await?;
         }
         file.flush().await?;
         report(bytes, true);
@@ -107,4 +123,9 @@ impl Job {
         fs::write(directory.join(VERSION), serde_json::json!(version).to_string())?;
         Ok(version)
     }
+}
+
+async fn store(data: &[u8], file: &mut tokio::fs::File, hasher: &mut Sha256) -> io::Result<()> {
+    hasher.update(data);
+    file.write_all(data).await
 }

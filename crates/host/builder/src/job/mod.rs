@@ -214,6 +214,10 @@ impl Job {
         })?;
         let file = Arc::new(SourceFile { name: name.to_owned(), text });
         let parsed = text::parse(&file.text).map_err(|error| BuildError::in_file(error, &file))?;
+        // Classic clients expect an error status for these, which is impossible once progress has been sent.
+        if self.request.is_classic {
+            skep_build::plan::check_stages(&parsed, self.request.get("target")).map_err(invalid)?;
+        }
         Ok(Definition { file, parsed, options, task })
     }
 
@@ -256,6 +260,13 @@ impl Job {
         self.blocking(Self::empty_cache_mounts).await?;
         let label = |options: &Options| if plans.len() > 1 { format!("{} ", options.platform) } else { String::new() };
         let platforms = plans.iter().zip(&definition.options);
-        try_join_all(platforms.map(|(plan, options)| self.run_stages(plan, &definition.file, label(options)))).await
+        let builds = platforms.map(|(plan, options)| self.run_stages(plan, &definition.file, label(options)));
+        let images = try_join_all(builds).await?;
+        let unused: Vec<_> = plans.iter().take(1).flat_map(|plan| &plan.unused_arguments).map(String::as_str).collect();
+        if self.request.is_classic && !unused.is_empty() {
+            let warning = format!("[Warning] One or more build-args [{}] were not consumed\n", unused.join(" "));
+            definition.task.output(warning.as_bytes(), false);
+        }
+        Ok(images)
     }
 }

@@ -27,6 +27,8 @@ use crate::session::Agent;
 struct Setup {
     step: BuildStep,
     environment: BTreeMap<String, String>,
+    /// Directories that must exist in the step, and get into its layer only if it changes them.
+    volumes: Vec<String>,
     /// Directories, locks and sockets that must outlive the process.
     held: Vec<Box<dyn Send + Sync>>,
 }
@@ -83,7 +85,7 @@ impl Job {
     }
 
     async fn set_up(self: &Arc<Self>, run: &Run, inputs: Vec<(Content, Selected)>) -> Result<Setup> {
-        let mut setup = Setup { environment: run.proxies.clone(), ..Setup::default() };
+        let mut setup = Setup { environment: run.proxies.clone(), volumes: run.volumes.clone(), ..Setup::default() };
         setup.environment.extend(run.environment.clone());
         setup.step.host_config = self.request.host_config()?;
         let mut inputs = inputs.into_iter();
@@ -113,6 +115,10 @@ impl Job {
         let BuildStep { config, host_config, .. } = &mut setup.step;
         config.cmd = Some(StringOrList(run.command.clone()));
         config.env = setup.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        if !setup.environment.contains_key("HOSTNAME") {
+            // A name without a value keeps the engine from adding the variable.
+            config.env.push("HOSTNAME".to_owned());
+        }
         config.user = run.user.clone();
         config.working_dir = run.directory.clone();
         config.hostname = run.hostname.clone();
@@ -146,7 +152,8 @@ impl Job {
         let points = self.mount(&below)?;
         let step = &setup.step;
         let destination = Destination::new(points.root());
-        for path in ["/dev", "/proc", "/sys"].into_iter().chain(step.host_config.tmpfs.keys().map(String::as_str)) {
+        let directories = step.host_config.tmpfs.keys().chain(&setup.volumes).map(String::as_str);
+        for path in ["/dev", "/proc", "/sys"].into_iter().chain(directories) {
             destination.make_mount_point(path, true)?;
         }
         for bind in &step.binds {

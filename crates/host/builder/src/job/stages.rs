@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use skep_build::key;
 use skep_build::plan::Plan;
 use skep_build::source::Source;
-use skep_build::step::{Stage, Step};
 use skep_model::Timestamp;
 use tokio::sync::SetOnce;
 
 use super::{Content, Job, Snapshot};
+use crate::cache;
 use crate::error::{Result, SourceFile, invalid};
 use crate::progress::{Change, Task};
 
@@ -22,6 +22,32 @@ struct Stages<'a> {
     /// Prefix of the steps' titles: the platform, if the build has several.
     label: String,
     results: Vec<SetOnce<Snapshot>>,
+    numbers: Numbers,
+}
+
+/// Step numbers for the progress, counted once for the whole plan.
+struct Numbers {
+    /// For each stage, the number of steps before it.
+    offsets: Vec<usize>,
+    total: usize,
+    /// For each stage and step, the number of steps up to it that BuildKit's clients show. Step 0 is `FROM`.
+    shown: Vec<Vec<usize>>,
+}
+
+impl Numbers {
+    fn of(plan: &Plan) -> Self {
+        let mut numbers = Self { offsets: Vec::new(), total: 0, shown: Vec::new() };
+        for stage in &plan.stages {
+            numbers.offsets.push(numbers.total);
+            numbers.total += 1 + stage.steps.len();
+            let mut shown = vec![1];
+            for step in &stage.steps {
+                shown.push(shown[shown.len() - 1] + usize::from(step.action.is_some()));
+            }
+            numbers.shown.push(shown);
+        }
+        numbers
+    }
 }
 
 impl Job {
@@ -31,7 +57,8 @@ impl Job {
         file: &Arc<SourceFile>,
         label: String,
     ) -> Result<Snapshot> {
-        let stages = Stages { job: self, plan, file, label, results: vec![SetOnce::new(); plan.stages.len()] };
+        let results = vec![SetOnce::new(); plan.stages.len()];
+        let stages = Stages { job: self, plan, file, label, results, numbers: Numbers::of(plan) };
         let mut results = try_join_all((0..plan.stages.len()).map(|index| stages.run(index))).await?;
         results.pop().ok_or_else(|| invalid("the plan has no stage"))
     }
@@ -48,14 +75,13 @@ impl Stages<'_> {
     /// Starts the progress entry of a stage's step. Step 0 is `FROM`.
     fn start(&self, index: usize, step: usize) -> Task {
         let stage = &self.plan.stages[index];
-        let count = |stages: &[Stage]| stages.iter().map(|stage| 1 + stage.steps.len()).sum::<usize>();
-        let shown = |steps: &[Step]| 1 + steps.iter().filter(|step| step.action.is_some()).count();
+        let shown = &self.numbers.shown[index];
         let (text, is_shown) =
             stage.steps[..step].last().map_or((&stage.text, true), |step| (&step.text, step.action.is_some()));
         let name = if self.plan.stages.len() > 1 { format!("{} ", stage.name) } else { String::new() };
-        let title = format!("[{}{name}{}/{}] {text}", self.label, shown(&stage.steps[..step]), shown(&stage.steps));
-        let number = count(&self.plan.stages[..index]) + step + 1;
-        let line = format!("Step {number}/{} : {text}", count(&self.plan.stages));
+        let title = format!("[{}{name}{}/{}] {text}", self.label, shown[step], shown[stage.steps.len()]);
+        let number = self.numbers.offsets[index] + step + 1;
+        let line = format!("Step {number}/{} : {text}", self.numbers.total);
         self.job.progress.start(if is_shown { title } else { String::new() }, Some((number, line)))
     }
 
@@ -92,6 +118,15 @@ impl Stages<'_> {
             task.report(Change::Finished { is_cached, error: String::new() });
             entry["created"] = created.clone();
             history.push(entry);
+        }
+        if stage.has_own_time && epoch.is_none() {
+            let key = job.host.scoped(key::hash(&(cache::CONFIG, &snapshot.chain, &stage.image, &history)));
+            let is_anew = stage.ignores_cache;
+            created = time(job.blocking(move |job| job.host.cache.first_use(&key, is_anew)).await?);
+            let last_steps = history.iter_mut().rev().take(stage.steps.len());
+            for entry in last_steps.take_while(|entry| entry["empty_layer"] == true) {
+                entry["created"] = created.clone();
+            }
         }
         snapshot.image = stage.image.clone();
         snapshot.image["created"] = created;

@@ -91,9 +91,9 @@ impl Job {
         Ok((selected, digest))
     }
 
-    /// Performs a `COPY`, `ADD` or `WORKDIR`, and returns its layer. Blocks.
+    /// Performs a `COPY`, `ADD`, `WORKDIR` or `VOLUME`, and returns its layer. Blocks.
     fn write_files(&self, action: &Action, below: &Lease, selected: &[Selected]) -> Result<Lease> {
-        let workspace = if action.is_independent() { self.scratch()? } else { self.mount(below)? };
+        let workspace = self.mount(below)?;
         let mut destination = Destination::new(workspace.root());
         let owner = |name: &str| (!name.is_empty()).then(|| workspace.owner(name)).transpose();
         if let Action::Copy(copy) = action {
@@ -104,6 +104,15 @@ impl Job {
             // `USER` may name a user that a later step creates.
             destination.owner = owner(user).unwrap_or_default();
             destination.make_directory(Path::new(path))?;
+        } else if let Action::MakeVolumes(paths) = action {
+            for path in paths {
+                destination.make_directory(Path::new(path)).map_err(|error| match error.kind() {
+                    std::io::ErrorKind::NotADirectory => {
+                        crate::error::invalid(format!("cannot mount volume over existing file, file exists {path}"))
+                    }
+                    _ => error.into(),
+                })?;
+            }
         }
         Ok(self.images().adopt_layer(workspace.unmount())?)
     }

@@ -70,7 +70,7 @@ impl Engine {
     #[boxed]
     pub async fn file_stat(&self, key: &str, path: &str) -> Result<FileStat> {
         let container = self.find(key)?;
-        let (name, path) = (container.name(), path.to_owned());
+        let (name, path) = (key.to_owned(), path.to_owned());
         let scope = Scope::to_read(&path);
         let look =
             move |root: &RootDir| Place::find(root, &path).map(|place| place.stat).map_err(missing(&path, &name));
@@ -81,7 +81,7 @@ impl Engine {
     #[boxed]
     pub async fn archive(&self, key: &str, path: &str) -> Result<(FileStat, ByteStream)> {
         let container = self.find(key)?;
-        let (name, path) = (container.name(), path.to_owned());
+        let (name, path) = (key.to_owned(), path.to_owned());
         let is_running_root = clean(&path) == "/" && has_processes(&container.record());
         let emptied = if is_running_root { KERNEL_MOUNTS } else { &[] };
         let stream = self.packed(&container, Scope::to_read(&path), move |root| {
@@ -113,7 +113,7 @@ impl Engine {
     pub async fn extract(&self, key: &str, path: &str, input: ByteStream, options: ExtractOptions) -> Result<()> {
         let container = self.find(key)?;
         let record = container.record();
-        let path = path.to_owned();
+        let (name, path) = (key.to_owned(), path.to_owned());
         let input = BodyReader::new(input);
         let unpack = move |root: &RootDir| {
             let directory = resolved(root, &clean(&path));
@@ -121,7 +121,7 @@ impl Engine {
                 std::io::ErrorKind::NotADirectory => {
                     EngineError::Invalid("extraction point is not a directory".to_owned())
                 }
-                _ => missing(&path, &record.name)(error),
+                _ => missing(&path, &name)(error),
             })?;
             if let Some(refusal) = read_only(&record, &directory) {
                 return Err(EngineError::Invalid(refusal.to_owned()));
