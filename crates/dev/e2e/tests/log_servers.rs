@@ -1,11 +1,72 @@
-//! The log drivers gelf and fluentd, with the test as the server.
+//! The log drivers gelf and fluentd, and TLS, with the test as the server.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::net::UnixListener;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use skep_e2e::{Lab, SOON};
+
+/// Prints its port, and then the content of two connections that show a client certificate, a line for each.
+const TLS_SERVER: &str = "
+import socket, ssl, sys
+socket.setdefaulttimeout(60)
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+context.load_cert_chain('cert.pem', 'key.pem')
+context.load_verify_locations('cert.pem')
+context.verify_mode = ssl.CERT_REQUIRED
+server = socket.create_server((sys.argv[1], 0))
+print(server.getsockname()[1], flush=True)
+served = 0
+while served < 2:
+    connection = server.accept()[0]
+    try:
+        with context.wrap_socket(connection, server_side=True) as stream:
+            print(stream.recv(4096).decode(), end='', flush=True)
+            served += 1
+    except OSError:
+        pass
+";
+
+// conformance: works | docker run --log-opt syslog-address=tcp+tls://…, fluentd-address=tls://…
+#[test]
+fn lines_go_over_tls_only_to_a_trusted_server() {
+    let lab = Lab::host(&[]);
+    let (address, folder) = (lab.machine_address().to_string(), tempfile::tempdir().expect("a folder"));
+    let request = format!(
+        "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=logs \
+         -addext subjectAltName=IP:{address} -keyout key.pem -out cert.pem"
+    );
+    let made = Command::new("openssl").args(request.split(' ')).current_dir(&folder).output().expect("openssl runs");
+    assert!(made.status.success(), "{made:?}");
+    let mut python = Command::new("python3");
+    python.args(["-c", TLS_SERVER, &address]).current_dir(&folder).stdout(Stdio::piped());
+    let mut server = python.spawn().expect("python3 runs");
+    let mut lines = BufReader::new(server.stdout.take().expect("a pipe")).lines();
+    let mut next_line = || lines.next().expect("a line").expect("text");
+    let port = next_line();
+
+    let [certificate, key] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name).display().to_string());
+    let syslog = |options: &str| {
+        let client = format!("--log-opt syslog-tls-cert={certificate} --log-opt syslog-tls-key={key}");
+        let server = format!("--log-opt syslog-address=tcp+tls://{address}:{port}");
+        lab.docker(1, &format!("run --log-driver syslog {server} {client} --log-opt {options} busybox echo sealed"))
+    };
+    syslog("tag=untrusted").fails("certificate");
+    let fluentd = format!("run --log-driver fluentd --log-opt fluentd-address=tls://{address}:{port} busybox true");
+    lab.docker(1, &fluentd).fails("certificate");
+
+    syslog(&format!("syslog-tls-ca-cert={certificate} --log-opt syslog-format=rfc5424")).ok();
+    let line = next_line();
+    let (length, message) = line.split_once(' ').expect("a length");
+    assert!(message.starts_with("<30>1 ") && message.ends_with(" - sealed"), "{line}");
+    assert_eq!(length, (message.len() + 1).to_string());
+    syslog("syslog-tls-skip-verify=true").ok();
+    let line = next_line();
+    assert!(line.starts_with("<30>") && line.ends_with(": sealed"), "{line}");
+    assert!(server.wait().expect("it ends").success());
+}
 
 // conformance: works | docker run --log-driver gelf
 #[test]

@@ -252,7 +252,7 @@ fn logs_go_to_syslog_and_the_journal() {
     if lab.is_dockerd() {
         return;
     }
-    // conformance: absent | docker run --log-opt syslog-address=tcp+tls://… | 501
-    lab.docker(1, "create --log-driver syslog --log-opt syslog-address=tcp+tls://127.0.0.1:1 busybox")
-        .fails("syslog over TLS is not supported yet");
+    // conformance: differs | docker run --log-opt syslog-tls-… without tcp+tls:// | refused; Docker sends clear text
+    let options = "--log-opt syslog-address=tcp://127.0.0.1:1 --log-opt syslog-tls-ca-cert=/ca.pem";
+    lab.docker(1, &format!("create --log-driver syslog {options} busybox")).fails("begins with tcp+tls://");
 }

@@ -8,6 +8,7 @@ use skep_model::time::parse_go_duration;
 
 use super::parse_bool;
 use super::server::{ACK_BYTES, Address, Delivery};
+use super::tls::Tls;
 use crate::container::{ContainerRecord, StdStream};
 
 pub(super) const OPTIONS: [&str; 11] = [
@@ -69,14 +70,15 @@ fn address(text: &str) -> Result<Address, String> {
     match text.split_once("://").unwrap_or(("tcp", text)) {
         ("unix", "" | "/") => invalid("path is empty"),
         ("unix", path) => Ok(Address::Unix(path.into())),
-        ("tcp", rest) => {
+        (scheme @ ("tcp" | "tls"), rest) => {
             let (host, port) = rest.rsplit_once(':').filter(|_| !rest.ends_with(']')).unwrap_or((rest, "24224"));
             if port.parse::<u16>().is_err() {
                 return invalid("invalid port");
             }
-            Ok(Address::Tcp(format!("{}:{port}", if host.is_empty() { "127.0.0.1" } else { host })))
+            let address = format!("{}:{port}", if host.is_empty() { "127.0.0.1" } else { host });
+            Ok(if scheme == "tls" { Address::Tls(address, Tls::default()) } else { Address::Tcp(address) })
         }
-        (scheme, _) => invalid(&format!("unsupported scheme: '{scheme}': use tcp or unix")),
+        (scheme, _) => invalid(&format!("unsupported scheme: '{scheme}': use tcp, tls or unix")),
     }
 }
 

@@ -16,6 +16,7 @@ mod server;
 mod spool;
 mod syslog;
 mod tag;
+mod tls;
 mod writer;
 
 pub(crate) use default_rotation::limit_by_default;

@@ -37,7 +37,6 @@ pub(super) const FILE: [&str; 3] = ["max-size", "max-file", "compress"];
 /// Options that add attributes to every line.
 const ATTRIBUTES: [&str; 5] = ["labels", "labels-regex", "env", "env-regex", "tag"];
 const SYSLOG: [&str; 3] = ["syslog-address", "syslog-facility", "syslog-format"];
-/// Options that Docker has and skep does not support.
 const SYSLOG_TLS: [&str; 4] = ["syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify"];
 /// moby `defaultRingMaxSize`.
 const BUFFER_BYTES: usize = 1_000_000;
@@ -74,7 +73,7 @@ impl Driver {
         match self {
             Self::JsonFile => FILE.contains(&option) || ATTRIBUTES.contains(&option),
             Self::Local => FILE.contains(&option),
-            Self::Syslog => SYSLOG.contains(&option) || ATTRIBUTES.contains(&option),
+            Self::Syslog => SYSLOG.contains(&option) || SYSLOG_TLS.contains(&option) || ATTRIBUTES.contains(&option),
             Self::Journald => ATTRIBUTES.contains(&option),
             Self::Gelf => gelf::OPTIONS.contains(&option) || ATTRIBUTES.contains(&option),
             Self::Fluentd => fluentd::OPTIONS.contains(&option) || ATTRIBUTES.contains(&option),
@@ -107,13 +106,6 @@ pub(crate) fn check(config: &LogConfig) -> Result<()> {
         }
     }
     let driver = Driver::named(&config.driver)?;
-    if driver == Driver::Syslog
-        && (options.keys().any(|key| SYSLOG_TLS.contains(&key.as_str()))
-            || options.get("syslog-address").is_some_and(|address| address.starts_with("tcp+tls://")))
-    {
-        let text = "syslog over TLS is not supported yet: use tcp, udp, unix or unixgram";
-        return Err(EngineError::NotImplemented(text.to_owned()));
-    }
     if let Some(unknown) = options.keys().find(|key| !SHARED.contains(&key.as_str()) && !driver.takes(key)) {
         return invalid(match driver {
             Driver::Local => format!("unknown log opt '{unknown}' for log driver local"),
@@ -195,7 +187,8 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
             Driver::Syslog => {
                 let (address, facility, style) = syslog(options)?;
                 let hostname = nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned()).unwrap_or_default();
-                (address, Format::Syslog(Syslog { facility, style, tag: remote_tag.to_owned(), hostname }))
+                let is_tls = matches!(address, Address::Tls(..));
+                (address, Format::Syslog(Syslog { facility, style, tag: remote_tag.to_owned(), hostname, is_tls }))
             }
             Driver::Journald => (Address::Journal, Format::Journald(Journald::new(record, remote_tag, &attributes))),
             Driver::JsonFile | Driver::Local | Driver::None => {
@@ -221,7 +214,7 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
 
 fn syslog(options: &BTreeMap<String, String>) -> std::result::Result<(Address, u8, syslog::Style), String> {
     let option = |name: &str| options.get(name).map_or("", String::as_str);
-    let address = syslog::address(option("syslog-address"))?;
+    let address = syslog::server(options)?;
     Ok((address, syslog::facility(option("syslog-facility"))?, syslog::style(option("syslog-format"))?))
 }
 
@@ -340,7 +333,7 @@ mod tests {
         fn options_are_parsed_without_a_panic(
             driver in proptest::sample::select(&skep_model::container::LOG_DRIVERS[..]),
             key in proptest::sample::select(
-                [&SHARED[..], &FILE, &ATTRIBUTES, &SYSLOG, &gelf::OPTIONS, &fluentd::OPTIONS].concat(),
+                [&SHARED[..], &FILE, &ATTRIBUTES, &SYSLOG, &SYSLOG_TLS, &gelf::OPTIONS, &fluentd::OPTIONS].concat(),
             ),
             value in r"(tcp://|unix://|\{\{|\}\}|\.Name|-?[0-9]{1,20}|[.:\[\]éphs\n]){0,5}",
         ) {

@@ -24,6 +24,7 @@ use super::gelf::Gelf;
 use super::journald::{self, Journald};
 use super::server::{ACK_BYTES, Address, Delivery, error_text};
 use super::syslog::Syslog;
+use super::tls;
 use crate::container::StdStream;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,6 +65,7 @@ impl Target {
 #[derive(Debug)]
 pub(crate) enum Wire {
     Tcp(TcpStream),
+    Tls(Box<tls::Stream>),
     Udp(UdpSocket),
     Unix(UnixStream),
     Unixgram(UnixDatagram),
@@ -160,7 +162,8 @@ async fn forward(
         let mut dialled = Instant::now();
         while let Some(line) = lines.recv().await {
             if delivery.redial.is_some_and(|age| dialled.elapsed() > age) {
-                (wire, dialled) = (None, Instant::now());
+                close(wire.take()).await;
+                dialled = Instant::now();
             }
             let mut sent = delivery.attempt(&address, &mut wire, &line).await;
             for _ in 0..delivery.retries {
@@ -190,6 +193,7 @@ async fn forward(
             backlog.bytes.fetch_sub(line.len(), Ordering::AcqRel);
             backlog.decreased.notify_waiters();
         }
+        close(wire.take()).await;
     };
     let end = async {
         closing.cancelled().await;
@@ -201,12 +205,19 @@ async fn forward(
     }
 }
 
+async fn close(wire: Option<Wire>) {
+    if let Some(Wire::Tls(mut stream)) = wire {
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, tls::close(&mut stream)).await;
+    }
+}
+
 impl Delivery {
     async fn attempt(self, address: &Address, wire: &mut Option<Wire>, line: &[u8]) -> Result<(), String> {
         let send = async {
             deliver(address, wire, line).await?;
             match wire.as_mut().filter(|_| self.acknowledged) {
                 Some(Wire::Tcp(stream)) => read_acknowledgement(stream, line).await,
+                Some(Wire::Tls(stream)) => read_acknowledgement(stream, line).await,
                 Some(Wire::Unix(stream)) => read_acknowledgement(stream, line).await,
                 _ => Ok(()),
             }
@@ -268,8 +279,13 @@ impl Address {
                 .await
                 .map(Wire::Unix)
                 .map_err(|e| format!("dial unix {}: connect: {}", path.display(), error_text(&e))),
-            Self::Tcp(address) => {
-                network("tcp", address, |at| async move { TcpStream::connect(at).await.map(Wire::Tcp) }).await
+            Self::Tcp(address) => network("tcp", address, TcpStream::connect).await.map(Wire::Tcp),
+            Self::Tls(address, settings) => {
+                let stream = network("tcp", address, TcpStream::connect).await?;
+                match tokio::time::timeout(DIAL_TIMEOUT, settings.connect(address, stream)).await {
+                    Ok(connected) => Ok(Wire::Tls(Box::new(connected?))),
+                    Err(_) => Err(format!("tls: {address} did not answer the handshake: check that it serves TLS")),
+                }
             }
             Self::Udp(address) => {
                 network("udp", address, |at| async move {
@@ -290,11 +306,11 @@ fn unixgram(path: impl AsRef<std::path::Path>) -> std::io::Result<Wire> {
     Ok(Wire::Unixgram(socket))
 }
 
-async fn network<F: Future<Output = std::io::Result<Wire>>>(
+async fn network<T, F: Future<Output = std::io::Result<T>>>(
     kind: &str,
     address: &str,
     connect: impl FnOnce(std::net::SocketAddr) -> F,
-) -> Result<Wire, String> {
+) -> Result<T, String> {
     let found = tokio::net::lookup_host(address).await.map(|mut all| all.next());
     let at = match found {
         Ok(Some(at)) => at,
@@ -313,6 +329,12 @@ impl Wire {
             Self::Tcp(stream) => {
                 check_connected(&stream)?;
                 stream.write_all(line).await
+            }
+            Self::Tls(stream) => {
+                tls::check_open(stream)?;
+                check_connected(stream.get_ref().0)?;
+                stream.write_all(line).await?;
+                stream.flush().await
             }
             Self::Unix(stream) => {
                 check_connected(&stream)?;
@@ -340,7 +362,7 @@ mod tests {
     use crate::logs::syslog::Style;
 
     fn target(address: Address, drops: bool) -> Target {
-        let syslog = Syslog { facility: 3, style: Style::Unix, tag: "t".into(), hostname: "h".into() };
+        let syslog = Syslog { facility: 3, style: Style::Unix, tag: "t".into(), hostname: "h".into(), is_tls: false };
         Target { delivery: Delivery::default(), address, format: Format::Syslog(syslog), limit_bytes: 500, drops }
     }
 

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::tls::Tls;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
     /// The host's own syslog.
@@ -10,6 +12,7 @@ pub(crate) enum Address {
     Journal,
     /// `host:port`.
     Tcp(String),
+    Tls(String, Tls),
     Udp(String),
     Unix(PathBuf),
     Unixgram(PathBuf),

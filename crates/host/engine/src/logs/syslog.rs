@@ -1,12 +1,14 @@
 //! Log lines as syslog messages: RFC 3164, RFC 5424, and the format of Go's `log/syslog` for the local host, which is
 //! Docker's default. The layout is that of moby 20.10 with `srslog`. A message ends with a newline on streams as well
-//! (RFC 6587, non-transparent framing).
+//! (RFC 6587, non-transparent framing). Over TLS, a message of RFC 5424 begins with its length (RFC 5425).
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use skep_model::Timestamp;
 
 use super::server::Address;
+use super::tls::Tls;
 use crate::container::StdStream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,7 @@ pub(crate) struct Syslog {
     pub(super) style: Style,
     pub(super) tag: String,
     pub(super) hostname: String,
+    pub(super) is_tls: bool,
 }
 
 const FACILITIES: [&str; 24] = [
@@ -60,7 +63,9 @@ impl Syslog {
                 format!("<{priority}>1 {date}T{time}.{micros:06}{zone} {hostname} {tag} {pid} {tag} - ")
             }
         };
-        [head.as_bytes(), line, b"\n"].concat()
+        let is_counted = self.is_tls && matches!(self.style, Style::Rfc5424 | Style::Rfc5424Micro);
+        let length = if is_counted { format!("{} ", head.len() + line.len() + 1) } else { String::new() };
+        [length.as_bytes(), head.as_bytes(), line, b"\n"].concat()
     }
 }
 
@@ -93,7 +98,33 @@ pub(super) fn style(text: &str) -> Result<Style, String> {
     }
 }
 
-pub(super) fn address(text: &str) -> Result<Address, String> {
+/// Returns the server that the options name, with its TLS settings.
+pub(super) fn server(options: &BTreeMap<String, String>) -> Result<Address, String> {
+    let option = |name: &str| options.get(name).cloned().unwrap_or_default();
+    let mut address = address(&option("syslog-address"))?;
+    let Address::Tls(_, tls) = &mut address else {
+        // Docker ignores these options and sends clear text.
+        return match options.keys().find(|name| name.starts_with("syslog-tls-")) {
+            Some(name) => Err(format!("{name} needs a syslog-address that begins with tcp+tls://")),
+            None => Ok(address),
+        };
+    };
+    *tls = Tls {
+        authorities: option("syslog-tls-ca-cert"),
+        certificate: option("syslog-tls-cert"),
+        key: option("syslog-tls-key"),
+        skips_verification: match options.get("syslog-tls-skip-verify") {
+            Some(text) => text.is_empty() || super::parse_bool(text)?,
+            None => false,
+        },
+    };
+    if tls.certificate.is_empty() != tls.key.is_empty() {
+        return Err("syslog-tls-cert and syslog-tls-key must be given together".to_owned());
+    }
+    Ok(address)
+}
+
+fn address(text: &str) -> Result<Address, String> {
     if text.is_empty() {
         return Ok(Address::Syslog);
     }
@@ -107,6 +138,7 @@ pub(super) fn address(text: &str) -> Result<Address, String> {
         "unix" => path().map(Address::Unix),
         "unixgram" => path().map(Address::Unixgram),
         "tcp" => with_port(text, rest).map(Address::Tcp),
+        "tcp+tls" => with_port(text, rest).map(|address| Address::Tls(address, Tls::default())),
         "udp" => with_port(text, rest).map(Address::Udp),
         _ => Err(form()),
     }
@@ -131,7 +163,7 @@ mod tests {
         let at = Timestamp(1_793_734_089_123_456_789);
         let pid = std::process::id();
         let message = |style, facility, stream, offset| {
-            let syslog = Syslog { facility, style, tag: "box".into(), hostname: "node1".into() };
+            let syslog = Syslog { facility, style, tag: "box".into(), hostname: "node1".into(), is_tls: false };
             String::from_utf8(syslog.message(stream, b"hi", at, offset)).unwrap()
         };
         let (out, err) = (StdStream::Stdout, StdStream::Stderr);

@@ -112,6 +112,14 @@ pub(super) fn client_config(roots: &Roots, host: Option<HostCertificates>) -> Re
     }
 }
 
+/// Creates a TLS configuration that trusts the host's roots and `trusted`, by Go's rules. Blocks.
+pub fn tls_client_config(
+    trusted: Vec<CertificateDer<'static>>,
+    client: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+) -> Result<ClientConfig> {
+    client_config(&Roots::of_host(), Some(HostCertificates { trusted, client }))
+}
+
 /// Accepts a chain to a trusted root, and also a trusted certificate itself.
 ///
 /// The usual instructions for registries create a self-signed certificate with `openssl req -x509`. That is a CA
