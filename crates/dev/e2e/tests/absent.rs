@@ -14,7 +14,7 @@ fn missing_features_are_reported() {
     // conformance: absent | docker search | 501
     // conformance: absent | docker service create --log-driver awslogs, splunk, … | 501
     // conformance: absent | docker secret create --driver | 501
-    // conformance: absent | docker network create --driver overlay with two IPv4 subnets, --config-from, --ipam-driver, --ipam-opt | 501
+    // conformance: absent | docker network create --driver overlay with two IPv4 subnets, --config-from, --ipam-driver | 501
     for line in [
         "search anything",
         "service create --detach --name sys --log-driver splunk busybox",
@@ -22,7 +22,6 @@ fn missing_features_are_reported() {
         "network create --driver overlay --subnet 10.51.0.0/24 --subnet 10.52.0.0/24 two",
         "network create --driver overlay --config-from plan from",
         "network create --driver overlay --ipam-driver mine driven",
-        "network create --driver overlay --ipam-opt a=b opted",
     ] {
         let ran = lab.docker(1, line);
         assert!(ran.code != 0, "{line} succeeded: {}", ran.stdout);

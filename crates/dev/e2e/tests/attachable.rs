@@ -144,3 +144,32 @@ fn a_container_keeps_its_address_over_quick_restarts() {
         eventually(SOON, "the other is reached", || lab.docker(2, "exec fixed ping -c 1 -W 1 10.78.0.10").code == 0);
     }
 }
+
+#[test]
+fn a_container_is_disconnected_when_its_host_leaves_the_swarm_and_starts_again() {
+    let lab = Lab::swarm(1, 0);
+    lab.give_busybox();
+    // conformance: works | docker network create --driver overlay with --ipam-opt, and with a VXLAN id below 4096
+    let options = "--ipam-opt k=v --opt com.docker.network.driver.overlay.vxlanid_list=257";
+    lab.docker(1, &format!("network create --driver overlay --attachable {options} shared")).ok();
+    lab.docker(1, "run -d --name box --network shared busybox sleep 1000").ok();
+    let shown = lab.docker(1, "network inspect -f {{.IPAM.Options.k}},{{.Options}} shared").ok();
+    assert!(shown.starts_with("v,") && shown.contains("vxlanid_list:257"), "{shown}");
+    let interfaces = || {
+        let names = lab.docker(1, "exec box ls /sys/class/net").ok();
+        names.split_whitespace().filter(|name| name.starts_with("eth")).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(interfaces(), "eth0 eth1");
+
+    lab.docker(1, "swarm leave --force").ok();
+    eventually(SOON, "the container has no interface", || interfaces().is_empty());
+    assert_eq!(lab.docker(1, "inspect -f {{.NetworkSettings.Networks}} box").ok(), "map[]");
+    lab.docker(1, "restart -t 0 box").ok();
+
+    // conformance: works | docker network create --opt com.docker.network.enable_ipv6=true
+    lab.docker(1, "network create --opt com.docker.network.enable_ipv6=true --subnet fd00:31::/64 six").ok();
+    lab.docker(1, "run -d --name moved busybox sleep 1000").ok();
+    lab.docker(1, "network disconnect bridge moved").ok();
+    lab.docker(1, "network connect six moved").ok();
+    assert!(lab.docker(1, "exec moved ip address show eth0").ok().contains("fd00:31::"), "the first free name");
+}

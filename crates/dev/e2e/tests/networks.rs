@@ -236,7 +236,7 @@ fn options_of_networks_are_obeyed_or_refused() {
         ("driver.mtu=abc", "failed to parse com.docker.network.driver.mtu value: abc"),
         ("driver.mtu=60", "it is a number from 68 to 65535"),
         ("driver.overlay.vxlanid_list=5001,x", "invalid vxlan id value \"x\" passed"),
-        ("driver.overlay.vxlanid_list=300", "vxlan id 300 is not in the range from 4096 to 16777215"),
+        ("driver.overlay.vxlanid_list=16777216", "vxlan id 16777216 is not in the range from 0 to 16777215"),
     ] {
         lab.docker(1, &format!("network create -d overlay --opt com.docker.network.{option} bad")).fails(why);
     }

@@ -232,7 +232,11 @@ impl From<&model::Network> for NetworkResource {
             driver: network.spec.driver.clone(),
             enable_ipv4: true,
             enable_ipv6: network.spec.ipv6,
-            ipam: Ipam { driver: ipam_driver(&network.spec), options: None, config: ipam_configs(network) },
+            ipam: Ipam {
+                driver: ipam_driver(&network.spec),
+                options: Some(network.spec.ipam_options.clone()).filter(|options| !options.is_empty()),
+                config: ipam_configs(network),
+            },
             internal: network.spec.internal,
             attachable: network.spec.attachable,
             ingress: network.spec.ingress,
@@ -310,7 +314,7 @@ fn texts(auxiliary: &BTreeMap<String, impl Display>) -> BTreeMap<String, String>
 impl From<&model::Network> for SwarmNetwork {
     fn from(network: &model::Network) -> Self {
         let resource = NetworkResource::from(network);
-        let default_ipam = VolumeDriver { name: "default".into(), ..Default::default() };
+        let default_ipam = VolumeDriver { name: "default".into(), options: network.spec.ipam_options.clone() };
         Self {
             id: network.id.to_string(),
             version: ObjectVersion { index: network.meta.version },
@@ -333,7 +337,7 @@ impl From<&model::Network> for SwarmNetwork {
             },
             driver_state: VolumeDriver { name: resource.driver, options: resource.options },
             ipam_options: Some(IpamOptions {
-                driver: VolumeDriver { name: resource.ipam.driver, ..Default::default() },
+                driver: VolumeDriver { name: resource.ipam.driver, options: network.spec.ipam_options.clone() },
                 configs: resource.ipam.config,
             }),
         }
@@ -406,6 +410,44 @@ mod tests {
         assert_eq!((pool6.subnet, pool6.gateway), ("fd00::/64".parse().unwrap(), Some("fd00::9".parse().unwrap())));
         let body = br#"{"Name":"b","Driver":"bridge","IPAM":{"Driver":"default","Config":[]}}"#;
         assert!(matches!(go_json::decode::<CreateRequest>(body).unwrap().into_spec(), Ok(CreateSpec::Local(_))));
+    }
+
+    #[test]
+    fn driver_options_and_the_daemons_defaults_choose_the_ip_versions_that_a_request_leaves_open() {
+        let on = r#""Options":{"com.docker.network.enable_ipv6":"true"}"#;
+        let subnet = r#""IPAM":{"Config":[{"Subnet":"fd00::/64"}]}"#;
+        let defaults = [("macvlan".into(), [("com.docker.network.enable_ipv6".into(), "1".into())].into())].into();
+        let versions = |members: &str| {
+            let request: CreateRequest = go_json::decode(format!(r#"{{"Name":"a",{members}}}"#).as_bytes()).unwrap();
+            match request.with_ip_versions(&defaults).and_then(CreateRequest::into_spec) {
+                Ok(CreateSpec::Local(spec)) => Some((!spec.without_ipv4, spec.ipv6)),
+                _ => None,
+            }
+        };
+        for (members, expected) in [
+            (format!("{on},{subnet}"), Some((true, true))),
+            (format!(r#"{on},{subnet},"EnableIPv6":false"#), Some((true, true))),
+            (format!(r#"{on},"EnableIPv6":false"#), Some((true, false))),
+            (format!(r#"{},"EnableIPv6":true"#, on.replace("v6", "v4").replace("true", "0")), Some((false, true))),
+            (r#""Driver":"macvlan""#.to_owned(), Some((true, true))),
+            (r#""Driver":"bridge""#.to_owned(), Some((true, false))),
+            (on.replace("true", "maybe"), None),
+        ] {
+            assert_eq!(versions(&members), expected, "{members}");
+        }
+    }
+
+    #[test]
+    fn an_overlay_shows_its_ipam_options_also_in_a_task() {
+        let body = br#"{"Name":"a","Driver":"overlay","IPAM":{"Options":{"k":"v"}}}"#;
+        let CreateSpec::Swarm(spec) = go_json::decode::<CreateRequest>(body).unwrap().into_spec().unwrap() else {
+            panic!()
+        };
+        let network = model::Network::new("n".parse().unwrap(), spec);
+        assert_eq!(NetworkResource::from(&network).ipam.options.unwrap()["k"], "v");
+        let in_task = SwarmNetwork::from(&network);
+        assert_eq!(in_task.spec.ipam_options.driver.options["k"], "v");
+        assert_eq!(in_task.ipam_options.unwrap().driver.options["k"], "v");
     }
 
     #[test]

@@ -64,6 +64,9 @@ pub struct NetworkSpec {
     /// For a node-local network: name of the configuration network on each host that options and addresses come from;
     /// empty for none.
     pub config_from: String,
+    /// `--ipam-opt`. They are stored and shown; the swarm's allocator reads none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ipam_options: BTreeMap<String, String>,
 }
 
 /// The IPv6 subnet a user chose for a network.
@@ -171,8 +174,8 @@ impl NetworkSpec {
         let mut first = None;
         for word in list.split(',') {
             let id = word.parse().map_err(|_| format!("invalid vxlan id value {word:?} passed"))?;
-            if !(VNI_START..=VNI_LAST).contains(&id) {
-                return Err(format!("vxlan id {id} is not in the range from {VNI_START} to {VNI_LAST}"));
+            if id > VNI_LAST {
+                return Err(format!("vxlan id {id} is not in the range from 0 to {VNI_LAST}"));
             }
             first = first.or(Some(id));
         }

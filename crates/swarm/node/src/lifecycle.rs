@@ -164,6 +164,11 @@ impl Inner {
         self.host.as_ref().map(|host| host.sandboxes.net())
     }
 
+    /// `None` in this crate's tests, which start without a host.
+    pub(crate) fn sharing_if_any(&self) -> Option<&crate::sharing::Sharing> {
+        self.host.as_ref().map(|host| &*host.sharing)
+    }
+
     pub(crate) fn engine(&self) -> &Engine {
         &self.host().engine
     }
@@ -327,9 +332,18 @@ impl Inner {
 
     pub(crate) async fn leave(self: &Arc<Self>, force: bool) -> Result<()> {
         let _guard = self.transition.lock().await;
+        self.end_membership(force).await?;
+        if let Some(host) = &self.host {
+            host.sandboxes.disconnect_from_swarm(&host.engine).await;
+        }
+        Ok(())
+    }
+
+    async fn end_membership(self: &Arc<Self>, force: bool) -> Result<()> {
         let member = match self.get() {
             Membership::Inside(member) => member,
             Membership::Broken(_) if force => {
+                crate::member::take_away(self.executor.as_ref()).await;
                 self.forget()?;
                 self.set(Membership::Outside);
                 return Ok(());

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use async_trait::async_trait;
 use skep_cluster::NodeError;
 use skep_cluster::message::AttachCall;
-use skep_engine::{EngineError, SandboxDriver};
+use skep_engine::{Engine, EngineError, EventKind, SandboxDriver};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, Sandbox, SandboxRequest};
 use skep_model::{ContainerId, ErrorKind, NetworkId};
 use skep_net::Net;
@@ -62,6 +62,22 @@ impl NetSandboxes {
         attached
             .filter_map(|(container, at)| Some(((at.network_id, container), (at.address?.addr(), at.dns_names))))
             .collect()
+    }
+
+    /// Disconnects the running containers that are not tasks from the networks of a swarm that this host has left.
+    /// They could not be started again otherwise.
+    pub(crate) async fn disconnect_from_swarm(&self, engine: &Engine) {
+        for (container, endpoint) in self.net.attached() {
+            let network = endpoint.network_id.as_str();
+            if let Err(error) = engine.disconnect(container.as_str(), network, true).await {
+                tracing::warn!(container.id = %container, network, %error, "cannot disconnect from a swarm network");
+                continue;
+            }
+            let attributes =
+                [("container", container.to_string()), ("name", endpoint.network_name), ("type", endpoint.driver)];
+            let attributes = attributes.map(|(name, value)| (name.to_owned(), value));
+            engine.events().emit(EventKind::Network, "disconnect", network, attributes.into());
+        }
     }
 
     /// Returns when `attached` may have changed.

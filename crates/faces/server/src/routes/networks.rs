@@ -262,7 +262,7 @@ async fn create(
     door: Door,
     GoJson(body): GoJson<CreateRequest>,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
-    let id = match body.into_spec()? {
+    let id = match body.with_ip_versions(&state.about().default_network_options)?.into_spec()? {
         CreateSpec::Local(_) if !door.is_admin() => {
             return Err(door.refusal("only an admin may create a network of one host"));
         }

@@ -14,7 +14,7 @@
 //! label
 //!     oifname ing ct status dnat fib saddr type local masquerade }        # 127.0.0.1 means nothing to a task
 //! chain refuse { type filter hook input priority 0; meta l4proto udp th dport @published-udp goto rejected }   # no
-//! backend chain guard { type filter hook prerouting priority -150; iifname ing ct state new drop }
+//! backend chain guard { type filter hook prerouting priority -150; iifname ing ct state invalid,new drop }
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,8 +147,9 @@ impl MeshRules {
         table.chain("prerouting", Chain::base(nat(HookPoint::Prerouting, -100), from_outside));
         table.chain("output", Chain::base(nat(HookPoint::Output, -100), from_host));
         table.chain("postrouting", Chain::base(nat(HookPoint::Postrouting, 100), source_rules(leg, address, mode)));
-        // Tasks only answer through the leg. Without this rule, they could connect to the host's 127.0.0.1.
-        let guard = vec![Rule::new().input(leg).state_new().verdict(Verdict::Drop)];
+        // Tasks only answer through the leg. Without this rule, they could connect to the host's 127.0.0.1. A packet
+        // of a connection that is no longer tracked is not translated back, and would leave with its alias as source.
+        let guard = vec![Rule::new().input(leg).state_new_or_invalid().verdict(Verdict::Drop)];
         table.chain("guard", Chain::base(Hook::new(ChainType::Filter, HookPoint::Prerouting, -150), guard));
     }
 

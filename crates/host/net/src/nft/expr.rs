@@ -240,6 +240,7 @@ const LOCAL: u32 = 2;
 const DST_NAT: u32 = 32;
 /// `NF_CT_STATE_BIT(IP_CT_NEW)`.
 const STATE_NEW: u32 = 8;
+const STATE_INVALID: u32 = 1;
 
 /// Interface name, padded as the kernel compares it.
 fn name_bytes(name: &str) -> Vec<u8> {
@@ -323,6 +324,11 @@ impl Rule {
     /// `ct state new`
     pub fn state_new(self) -> Self {
         self.ct_bit(CtKey::State, STATE_NEW)
+    }
+
+    /// `ct state invalid,new`
+    pub fn state_new_or_invalid(self) -> Self {
+        self.ct_bit(CtKey::State, STATE_NEW | STATE_INVALID)
     }
 
     fn ct_bit(self, key: CtKey, bit: u32) -> Self {

@@ -25,15 +25,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use skep_model::network::{DualStack, OVERLAY_MTU, mac_of};
+use skep_model::network::{DualStack, OVERLAY_MTU, VXLAN_ID_OPTION, mac_of};
 use skep_model::plan::OverlayPlan;
 
 use crate::link::{LinkInfo, Namespace, Vxlan};
 use crate::sorted::{differences, entries};
-use crate::tunnel::Tap;
+use crate::tunnel::{Device, TAP_NAME as SEALED, Tap};
 
 pub use endpoint::Endpoint;
 pub use members::MemberFilter;
@@ -41,7 +40,6 @@ pub(crate) use neighbour_limits::raise_neighbour_limits;
 
 const BRIDGE: &str = "br0";
 const VXLAN_PREFIX: &str = "vx-";
-const SEALED: &str = "sealed";
 /// Registered with IANA, and used by Swarm.
 const VXLAN_PORT: u16 = 4789;
 
@@ -77,7 +75,7 @@ pub struct Overlay {
     vxlan_name: String,
     vxlan: u32,
     /// Exists for an encrypted overlay, which has no VXLAN link.
-    tap: Option<Arc<Tap>>,
+    tap: Option<Device>,
     /// Remote endpoints and their hosts: entries of the VXLAN link, or data for the tunnel.
     remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// Endpoints in `remote` that the plan no longer has.
@@ -168,7 +166,12 @@ impl Overlay {
             links.delete(&link.name)?;
         }
         let found = links.find(SEALED)?;
-        let tap = Tap::open(&self.namespace, SEALED)?;
+        // This only creates the interface. The tunnel opens it, and may have it open since before a restart.
+        if let Err(error) = Tap::open(&self.namespace, SEALED)
+            && error.kind() != io::ErrorKind::ResourceBusy
+        {
+            return Err(error);
+        }
         let index = links.index(SEALED)?;
         if !found.is_some_and(|link| link.up && link.master == Some(self.bridge) && link.mtu == self.mtu) {
             changes += 1;
@@ -178,12 +181,13 @@ impl Overlay {
         }
         // The query makes the kernel tell the bridge that the device has a carrier.
         links.index(SEALED)?;
-        self.tap = Some(Arc::new(tap));
+        let inode = rustix::fs::fstat(self.namespace.fd())?.st_ino;
+        self.tap = Some(Device { namespace: self.path.clone(), inode, index });
         Ok(changes)
     }
 
     /// The TAP interface of an encrypted overlay, and the hosts of its remote endpoints.
-    pub(crate) fn sealed(&self) -> Option<(&Arc<Tap>, &BTreeMap<Ipv4Addr, Ipv4Addr>)> {
+    pub(crate) fn sealed(&self) -> Option<(&Device, &BTreeMap<Ipv4Addr, Ipv4Addr>)> {
         self.tap.as_ref().map(|tap| (tap, &self.remote))
     }
 
@@ -217,7 +221,7 @@ impl Overlay {
             };
             // A daemon that was killed between creating and moving the link has left it here.
             host.links().delete(&name)?;
-            host.links().add_vxlan(&vxlan)?;
+            host.links().add_vxlan(&vxlan).map_err(|error| explain_conflict(error, vni, underlay))?;
             changes += 1;
             if self.dual_stack.is_some() {
                 self.answer_for_ipv6(&name)?;
@@ -228,7 +232,7 @@ impl Overlay {
             None => {
                 let index = links.index(&name)?;
                 links.set_master(index, self.bridge)?;
-                links.set_up(index)?;
+                links.set_up(index).map_err(|error| explain_conflict(error, vni, underlay))?;
                 index
             }
         };
@@ -350,6 +354,25 @@ pub fn remove_stale(path: &Path) -> io::Result<()> {
         }
     }
     Namespace::delete(path)
+}
+
+/// Says what is in the way of a VXLAN link. The other link is usually in a namespace of its own, where `ip link` does
+/// not show it.
+fn explain_conflict(error: io::Error, vni: u32, underlay: Underlay) -> io::Error {
+    let port = underlay.vxlan_port();
+    let text = match error.kind() {
+        io::ErrorKind::AlreadyExists => format!(
+            "another VXLAN link has the id {vni} on UDP port {port}, probably one of dockerd or of another skep, also \
+             a stopped one: remove it (for skep, `skep teardown` with that daemon's options), or give this network \
+             another id with --opt {VXLAN_ID_OPTION}=ID"
+        ),
+        io::ErrorKind::AddrInUse => format!(
+            "UDP port {port} is in use by another program or another kind of VXLAN link: end that, or create the \
+             swarm with another --data-path-port"
+        ),
+        _ => return error,
+    };
+    io::Error::new(error.kind(), text)
 }
 
 /// Hash (FNV-1a) of everything that makes two links interchangeable.

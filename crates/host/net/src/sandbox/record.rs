@@ -9,8 +9,8 @@ use skep_model::sandbox::{EndpointInfo, EndpointRequest, PublishedPort, SandboxR
 use skep_model::{ContainerId, NetworkId};
 use skep_os::file::Durability;
 
+use crate::bridge::DEFAULT_NETWORK;
 use crate::bridge::driver::Port;
-use crate::bridge::{DEFAULT_NETWORK, INTERFACE_PREFIX};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
@@ -22,8 +22,8 @@ pub(crate) struct Record {
     /// Network of the IPv6 default route.
     #[serde(default)]
     pub(crate) gateway6: Option<NetworkId>,
-    /// Number of the next `eth` interface.
-    pub(crate) next_interface: u32,
+    /// Always 0. Earlier releases cannot read a record without it.
+    next_interface: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -100,15 +100,14 @@ impl Record {
         &self.request.container_id
     }
 
-    pub(crate) fn next_interface_name(&mut self, prefix: &str, request: &EndpointRequest) -> String {
+    /// Returns the name that the request asks for, or else the first free one.
+    pub(crate) fn next_interface_name(&self, prefix: &str, request: &EndpointRequest) -> String {
         let is_chosen = |name: &str| self.request.endpoints.iter().any(|e| e.interface_name() == Ok(Some(name)));
         let is_free = |name: &String| !is_chosen(name) && self.endpoints.iter().all(|endpoint| endpoint.name != *name);
         if let Ok(Some(name)) = request.interface_name() {
             return name.to_owned();
         }
-        let first = if prefix == INTERFACE_PREFIX { self.next_interface } else { 0 };
-        self.next_interface += u32::from(prefix == INTERFACE_PREFIX);
-        (first..).map(|number: u32| format!("{prefix}{number}")).find(is_free).unwrap_or_default()
+        (0..).map(|number: u32| format!("{prefix}{number}")).find(is_free).unwrap_or_default()
     }
 
     /// Endpoints that users see.

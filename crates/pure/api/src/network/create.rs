@@ -10,6 +10,10 @@ use skep_model::sandbox::LocalNetworkSpec;
 use super::{CreateRequest, IpamConfig};
 use crate::ConvertError;
 
+/// Driver options that stand for `EnableIPv4` and `EnableIPv6`, as older Compose files have them.
+const IPV4_OPTION: &str = "com.docker.network.enable_ipv4";
+const IPV6_OPTION: &str = "com.docker.network.enable_ipv6";
+
 /// Spec of a network to create, by scope.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CreateSpec {
@@ -59,6 +63,32 @@ impl IpamConfig {
 }
 
 impl CreateRequest {
+    /// Takes the IP versions that the request leaves open from its driver options, and else from the daemon's
+    /// `default-network-opts`, which are by driver. As in Docker, this applies only to networks of one host.
+    pub fn with_ip_versions(
+        mut self,
+        defaults: &BTreeMap<String, BTreeMap<String, String>>,
+    ) -> Result<Self, ConvertError> {
+        if self.driver == "overlay" || self.scope == "swarm" {
+            return Ok(self);
+        }
+        let has_configuration = self.config_from.as_ref().is_some_and(|from| !from.network.is_empty());
+        let driver = if self.driver.is_empty() { "bridge" } else { &self.driver };
+        let defaults = defaults.get(driver).filter(|_| !has_configuration);
+        // Clients before API 1.47 send `false` when the user said nothing.
+        let has_ipv6_subnet = self.ipam.iter().flat_map(|ipam| &ipam.config).any(IpamConfig::is_ipv6);
+        self.enable_ipv6.take_if(|is_enabled| !*is_enabled && has_ipv6_subnet);
+        for (field, name) in [(&mut self.enable_ipv4, IPV4_OPTION), (&mut self.enable_ipv6, IPV6_OPTION)] {
+            if field.is_some() {
+                self.options.remove(name);
+            } else if let Some(text) = self.options.get(name).or_else(|| defaults?.get(name)) {
+                let invalid = || ConvertError::Invalid(format!("driver-opt {name:?} is not a valid bool"));
+                *field = Some(skep_model::text::parse_go_bool(text).ok_or_else(invalid)?);
+            }
+        }
+        Ok(self)
+    }
+
     /// Returns the name of the configuration network that this one uses, empty for none. Refuses combinations that
     /// libnetwork refuses, with its texts.
     fn check_configuration(&self) -> Result<String, ConvertError> {
@@ -108,9 +138,6 @@ impl CreateRequest {
             return ConvertError::unserved(format!("IPAM driver {:?}", ipam.driver));
         }
         let ipam_options = ipam.options.unwrap_or_default();
-        if of_swarm && !ipam_options.is_empty() {
-            return ConvertError::unserved("an IPAM option on a swarm network");
-        }
         let ipv6 = self.enable_ipv6 == Some(true);
         let asked_addresses = !ipam.config.is_empty();
         let (six, four): (Vec<_>, Vec<_>) = ipam.config.into_iter().partition(IpamConfig::is_ipv6);
@@ -154,7 +181,7 @@ impl CreateRequest {
             return ConvertError::invalid(format!("invalid network scope {:?}: use swarm or local", self.scope));
         }
         // Docker drops these settings on the way to the nodes.
-        let has_own = !self.options.is_empty() || asked_addresses;
+        let has_own = !self.options.is_empty() || asked_addresses || !ipam_options.is_empty();
         match self.driver.as_str() {
             "overlay" if !config_from.is_empty() => ConvertError::unserved("an overlay with --config-from"),
             "overlay" if self.scope == "local" => {
@@ -196,6 +223,7 @@ impl CreateRequest {
                 auxiliary,
                 pool6,
                 config_from,
+                ipam_options,
             })),
             driver if self.config_only || !(of_swarm || self.ingress || matches!(driver, "host" | "null")) => {
                 Ok(CreateSpec::Local(LocalNetworkSpec {
@@ -223,7 +251,7 @@ impl CreateRequest {
                 }))
             }
             "host" | "null" => {
-                ConvertError::invalid(format!("only one instance of \"{}\" network is allowed", self.driver))
+                ConvertError::forbidden(format!("only one instance of \"{}\" network is allowed", self.driver))
             }
             other => ConvertError::unserved(format!("a swarm network of a plugin ({other})")),
         }

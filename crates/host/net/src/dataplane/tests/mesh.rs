@@ -343,6 +343,31 @@ fn a_new_daemon_adopts_the_mesh_or_removes_it() {
 }
 
 #[test]
+fn no_packet_leaves_with_an_alias_as_source_after_its_connection_was_forgotten() {
+    use rustix::net::{AddressFamily, RecvFlags, SocketType, ipproto, recv, socket};
+    let world = World::new();
+    let hosts = with_a_task_on_the_third(&world);
+    let (outside, task) = (world.outside(9), world.task(&hosts[2], 31));
+    outside.write_sysctls(&[("ipv4/conf/all/rp_filter", "0"), ("ipv4/conf/eth0/rp_filter", "0")]).unwrap();
+    let capture = outside.run(|| socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::TCP))).unwrap().unwrap();
+    let listener = task.namespace.run(|| TcpListener::bind("0.0.0.0:80")).unwrap().unwrap();
+    let _client = open(&outside, hosts[2].underlay, 8080).unwrap();
+    let accepted = listener.accept().unwrap();
+    let alias = crate::ingress::alias::of(task.address);
+    let conntrack = Conntrack::open(hosts[2].namespace.fd()).unwrap();
+    assert_eq!(conntrack.forget(&[alias].into(), |_| true).unwrap(), 1);
+    drop(accepted);
+    // The answer to this connection takes the same path as the FIN, after it.
+    open(&outside, hosts[2].underlay, 8080).unwrap();
+    let mut sources = BTreeSet::new();
+    let mut header = [0; 20];
+    while recv(&capture, &mut header[..], RecvFlags::DONTWAIT).is_ok() {
+        sources.insert(Ipv4Addr::new(header[12], header[13], header[14], header[15]));
+    }
+    assert_eq!(sources, [hosts[2].underlay].into());
+}
+
+#[test]
 fn vxlan_frames_are_not_tracked_as_connections() {
     let world = World::new();
     let hosts = with_a_task_on_the_third(&world);

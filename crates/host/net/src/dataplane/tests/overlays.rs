@@ -225,3 +225,19 @@ fn applying_again_does_nothing_and_a_new_daemon_adopts_without_breaking_traffic(
     assert!(!file.exists());
     assert!(world.path().exists());
 }
+
+#[test]
+fn the_error_names_the_vxlan_link_of_another_daemon_that_is_in_the_way() {
+    let world = World::new();
+    let host = world.host(1, SourceMode::Preserve);
+    let mut plan = plan(&[&host], 0, false);
+    let vni = overlay_of(&mut plan).vni;
+    let other =
+        crate::link::Vxlan { name: "other", vni, port: 4789, local: None, mtu: 1450, proxy: true, namespace: None };
+    host.namespace.links().add_vxlan(&other).unwrap();
+    let report = world.block_on(host.dataplane.apply(&std::sync::Arc::new(plan.clone())));
+    let expected = format!("another VXLAN link has the id {vni} on UDP port 4789");
+    assert!(format!("{report:?}").contains(&expected), "{report:?}");
+    host.namespace.links().delete("other").unwrap();
+    world.apply(&host, &plan);
+}

@@ -128,7 +128,7 @@ impl<'a> Uploads<'a> {
         #[rustfmt::skip]
         let NetworkSpec {
             name, labels, driver, driver_options, attachable, internal, ingress, ipv6, subnet, gateway, ip_range,
-            auxiliary, pool6, config_from,
+            auxiliary, pool6, config_from, ipam_options,
         } = wished;
         let is_default = |key: &String| key != ENCRYPTED_OPTION && defaults.contains_key(key);
         let has_same_options = driver_options.iter().all(|(key, value)| live.driver_options.get(key) == Some(value))
@@ -139,7 +139,7 @@ impl<'a> Uploads<'a> {
             ("driver_opts", has_same_options && *config_from == live.config_from),
             ("internal", *internal == live.internal),
             ("enable_ipv6", *ipv6 == live.ipv6),
-            ("ipam", (subnet, gateway, ip_range, auxiliary, pool6) == addresses),
+            ("ipam", (subnet, gateway, ip_range, auxiliary, pool6) == addresses && *ipam_options == live.ipam_options),
         ];
         if let Some((key, _)) = settings.iter().find(|(_, is_same)| !is_same) {
             return Err(conflict(format!(
