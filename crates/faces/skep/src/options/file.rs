@@ -137,6 +137,7 @@ mod tests {
              http://xxxxx:xxxxx@proxy:3128/, from file: http://xxxxx:xxxxx@other)",
         );
         refused(r#"{"debug": "yes"}"#, "debug: expected true or false, found \"yes\"");
+        refused(r#"{"mtu": 1450.0}"#, "mtu: expected a whole number, found 1450.0");
         assert!(parsed("{").is_err());
     }
 }

@@ -89,7 +89,14 @@ impl Options {
     fn new(flags: OptionFlags, values: Map<String, Value>, warnings: Vec<String>) -> anyhow::Result<Self> {
         let given = values.iter().filter(|(_, value)| !is_unset(value));
         let given = Value::Object(given.map(|(name, value)| (name.clone(), value.clone())).collect());
-        let config: DaemonConfig = serde_json::from_value(given).context("cannot read the configuration")?;
+        let config: DaemonConfig = serde_json::from_value(given.clone()).with_context(|| {
+            // The error does not say where it is, so each option is read alone.
+            let is_invalid = |(name, value): &(&String, &Value)| {
+                serde_json::from_value::<DaemonConfig>(serde_json::json!({ name.as_str(): value })).is_err()
+            };
+            let invalid = given.as_object().into_iter().flatten().find(is_invalid);
+            format!("cannot read {}", invalid.map_or("the configuration", |(name, _)| name.as_str()))
+        })?;
         config.check()?;
         Ok(Self { config, warnings, flags, values })
     }

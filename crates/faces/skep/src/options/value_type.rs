@@ -98,9 +98,9 @@ impl ValueType {
         };
         match (self, value) {
             (_, Value::Null) => Ok(Value::Null),
-            (Self::Switch, Value::Bool(_)) | (Self::Number, Value::Number(_)) | (Self::Text, Value::String(_)) => {
-                Ok(value.clone())
-            }
+            (Self::Switch, Value::Bool(_)) | (Self::Text, Value::String(_)) => Ok(value.clone()),
+            (Self::Number, Value::Number(number)) if number.is_i64() => Ok(value.clone()),
+            (Self::Number, Value::Number(_)) => Err("a whole number"),
             (Self::Switch, _) => Err("true or false"),
             (Self::Number, _) => Err("a number"),
             (Self::Text, _) => Err("a string"),
