@@ -33,7 +33,7 @@ impl Line {
 }
 
 /// A shell waits for it, and an error just means no names.
-fn ask(names: impl AsyncFnOnce(Api) -> anyhow::Result<Vec<String>>) -> Vec<CompletionCandidate> {
+pub(crate) fn ask(names: impl AsyncFnOnce(Api) -> anyhow::Result<Vec<String>>) -> Vec<CompletionCandidate> {
     let line = Line::current();
     let daemon = Daemon { host: line.flag(&["-H", "--host"]), context: line.flag(&["-c", "--context"]) };
     let found = block_on(async { tokio::time::timeout(Duration::from_secs(3), names(Api::of(&daemon)?)).await? });

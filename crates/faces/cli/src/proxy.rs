@@ -1,5 +1,8 @@
 //! `skep proxy …`: the routes, certificates and settings of the built-in proxy.
 
+mod installation;
+mod take_over;
+
 use std::io::Write;
 
 use anyhow::ensure;
@@ -36,6 +39,9 @@ pub enum ProxyCommand {
         #[arg(required = true, allow_hyphen_values = true, value_name = "KEY")]
         keys: Vec<String>,
     },
+    /// Take the routes, certificates and ports over from a running Traefik
+    #[command(long_about = take_over::ABOUT, after_help = take_over::EXAMPLES)]
+    TakeOver(take_over::TakeOver),
     /// Repeat failed orders of certificates now
     Retry,
     /// Print the root certificate of the authority for private names
@@ -58,6 +64,9 @@ struct SettingRow {
 }
 
 pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> {
+    if let ProxyCommand::TakeOver(command) = &command {
+        return Box::pin(command.run(api)).await;
+    }
     let status: ProxyStatus = match changes(&command) {
         Some(changes) => decode(&api.post("/skep/proxy/update", &changes).await?)?,
         None => api.get("/skep/proxy").await?,
@@ -87,7 +96,7 @@ pub(crate) async fn run(api: &Api, command: ProxyCommand) -> anyhow::Result<()> 
             );
             write!(std::io::stdout(), "{}", status.authority)?;
         }
-        ProxyCommand::Set { .. } | ProxyCommand::Unset { .. } | ProxyCommand::Retry => {}
+        ProxyCommand::Set { .. } | ProxyCommand::Unset { .. } | ProxyCommand::Retry | ProxyCommand::TakeOver(_) => {}
     }
     status.warnings.iter().for_each(|warning| eprintln!("WARNING: {}", plain(warning)));
     Ok(())

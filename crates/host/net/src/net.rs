@@ -13,6 +13,7 @@ use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, LocalNetw
 use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::blocking;
+use skep_os::companion::Keeper;
 use tokio::time::Instant;
 
 use crate::boxed;
@@ -47,6 +48,7 @@ impl Net {
     #[boxed]
     pub async fn open(config: NetConfig) -> Result<Self> {
         let host = Arc::new(blocking(move || Host::open(config)).await?);
+        host.state().ports.cede(&crate::publish::ceded::load(&host.config.exec_root));
         host.adopt().await?;
         let net = Self { host };
         let closing = net.host.closing.clone();
@@ -181,11 +183,18 @@ impl Net {
         self.host.proxy_sockets.clone()
     }
 
+    /// Returns the keeper of the sockets that stay open while the daemon restarts.
+    pub fn keeper(&self) -> &Keeper {
+        &self.host.keeper
+    }
+
     fn prepare_proxy_sockets(&self, plan: &HostPlan) {
         let sockets = &self.host.proxy_sockets;
         let ingress = plan.ingress.as_ref();
-        let published = ingress.iter().flat_map(|ingress| ingress.ports.keys());
-        published.filter(|(protocol, _)| *protocol == Protocol::Tcp).for_each(|(_, port)| sockets.reclaim(*port));
+        let published = ingress.iter().flat_map(|ingress| &ingress.ports);
+        let published = published.filter(|(_, port)| !port.is_ceded).map(|(key, _)| key);
+        let ports = published.filter(|(protocol, _)| *protocol == Protocol::Tcp).map(|(_, port)| *port);
+        sockets.reclaim(&ports.collect::<Vec<_>>());
         let path = |id| {
             (ingress.and_then(|ingress| ingress.network_id.as_ref()) != Some(id))
                 .then(|| overlay_path(&self.host.config.exec_root, id))
@@ -194,11 +203,24 @@ impl Net {
             .set_overlays(plan.overlays.iter().filter_map(|(id, overlay)| Some((overlay.subnet?, path(id)))).collect());
     }
 
+    /// Leaves published ports of containers to the proxy, or takes them back. Returns the failures in words.
+    fn cede_ports(&self, plan: &HostPlan) -> Vec<String> {
+        let mut state = self.host.state();
+        let Some(mut failures) = state.ports.cede(&plan.ceded) else { return Vec::new() };
+        failures.extend(state.sync_firewall(&self.host.config.tag).err().map(|error| error.to_string()));
+        let saved = crate::publish::ceded::save(&self.host.config.exec_root, &plan.ceded);
+        failures
+            .extend(saved.err().map(|error| format!("cannot store the ports that the proxy has taken over: {error}")));
+        failures
+    }
+
     /// Applies `plan` to the host's swarm networking, and connects the sandboxes that waited for one of its networks.
     #[boxed]
     pub async fn apply(&self, plan: &Arc<HostPlan>) -> ApplyReport {
-        self.prepare_proxy_sockets(plan);
+        let (net, wanted) = (self.clone(), plan.clone());
+        blocking(move || net.prepare_proxy_sockets(&wanted)).await;
         let mut report = self.host.dataplane.apply(plan).await;
+        report.failures.extend(self.cede_ports(plan));
         let overlays: BTreeMap<NetworkId, OverlayInfo> = plan
             .overlays
             .iter()
@@ -359,6 +381,20 @@ impl Net {
         let _lock = self.host.network_lock.lock().await;
         let host = Arc::clone(&self.host);
         blocking(move || host.ensure_gwbridge()).await.map(|stored| stored.network)
+    }
+
+    /// Ends the processes that would outlive the daemon. Called when all containers have stopped.
+    #[boxed]
+    pub async fn end_companions(&self) {
+        let host = Arc::clone(&self.host);
+        blocking(move || {
+            if let Some(proxy) = host.proxy_sockets.process() {
+                proxy.end();
+            }
+            host.keeper.release(&|_| true);
+        })
+        .await;
+        self.host.dataplane.end_tunnel().await;
     }
 
     /// Closes resolvers and held ports. Containers and their namespaces stay.

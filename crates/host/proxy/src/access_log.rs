@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::request::Parts;
+use skep_routes::access_log::Selection;
 use skep_routes::settings::AccessLog;
 use skep_routes::{header, path};
 
@@ -55,7 +56,11 @@ fn write(settings: &AccessLog, lines: &Receiver<Box<Line>>) {
     }
     while let Ok(first) = lines.recv() {
         let batch = std::iter::once(first).chain(lines.try_iter().take(QUEUE_LINES));
-        let text: String = batch.zip(&mut numbers).map(|(line, number)| format(&line, number) + "\n").collect();
+        let selection = &settings.selection;
+        let kept = batch
+            .zip(&mut numbers)
+            .filter(|(line, _)| selection.keeps_line(line.outcome.status, line.outcome.retries, line.outcome.duration));
+        let text: String = kept.map(|(line, number)| format(&line, number, selection) + "\n").collect();
         // The file is opened each time, so that logrotate needs no signal.
         let written = match &settings.path {
             Some(path) => File::options()
@@ -78,29 +83,44 @@ fn or_dash(text: &str) -> &str {
 }
 
 impl Line {
-    fn common(&self, number: u64) -> String {
+    fn common(&self, number: u64, selection: &Selection) -> String {
         let Self { request, outcome, .. } = self;
-        let Outcome { status, bytes, .. } = outcome;
-        let client = self.client.ip();
-        let user = or_dash(&outcome.user).escape_debug();
+        let field = |name: &str, value: &dyn std::fmt::Display| {
+            if selection.keeps_field(name) { value.to_string() } else { "-".to_owned() }
+        };
+        let status = field("DownstreamStatus", &outcome.status);
+        let bytes = field("DownstreamContentSize", &outcome.bytes);
+        let client = field("ClientHost", &self.client.ip());
+        let user = field("ClientUsername", &or_dash(&outcome.user).escape_debug());
         let time = self.began_at.strftime("%d/%b/%Y:%H:%M:%S +0000");
-        let first = format!("{} {} {:?}", request.method, request.uri, request.version);
-        let [referer, agent] = [REFERER, USER_AGENT].map(|name| or_dash(header::text(&request.headers, name)));
-        let router = or_dash(&outcome.router);
-        let backend = or_dash(&outcome.backend_url);
+        let first = format!(
+            "{} {} {:?}",
+            field("RequestMethod", &request.method),
+            field("RequestPath", &request.uri),
+            request.version
+        );
+        let [referer, agent] = [REFERER, USER_AGENT].map(|name| {
+            or_dash(
+                selection
+                    .header(name.as_str(), header::text(&request.headers, name.as_str()), true)
+                    .unwrap_or_default(),
+            )
+        });
+        let router = field("RouterName", &or_dash(&outcome.router));
+        let backend = field("ServiceURL", &or_dash(&outcome.backend_url));
         let millis = outcome.duration.as_millis();
         format!(
             "{client} - {user} [{time}] {first:?} {status} {bytes} {referer:?} {agent:?} {number} {router:?} {backend:?} {millis}ms"
         )
     }
 
-    fn json(&self, number: u64) -> String {
+    fn json(&self, number: u64, selection: &Selection) -> String {
         let Self { request, client, outcome, .. } = self;
         let address = header::text(&request.headers, HOST);
         let (host, port) = path::split_host(address);
         let first_forwarded = header::items(&request.headers, header::FORWARDED_FOR).next();
         let trace_id = header::text(&request.headers, "traceparent").split('-').nth(1).unwrap_or_default();
-        let line = serde_json::json!({
+        let mut line = serde_json::json!({
             "ClientAddr": client.to_string(),
             "ClientHost": first_forwarded.map_or_else(|| client.ip().to_string(), str::to_owned),
             "ClientPort": client.port().to_string(),
@@ -129,6 +149,20 @@ impl Line {
             "msg": "",
             "time": format!("{:.0}", self.began_at),
         });
+        if let Some(fields) = line.as_object_mut() {
+            fields.retain(|name, _| ["level", "msg", "time"].contains(&name.as_str()) || selection.keeps_field(name));
+            for name in request.headers.keys().map(http::HeaderName::as_str) {
+                if let Some(value) = selection.header(name, header::text(&request.headers, name), false) {
+                    fields.insert(format!("request_{}", capitalized(name)), value.into());
+                }
+            }
+        }
         line.to_string()
     }
+}
+
+/// Spells a header's name as Go does: `User-Agent`.
+fn capitalized(name: &str) -> String {
+    let words = name.split_inclusive('-').map(|word| word[..1].to_ascii_uppercase() + &word[1..]);
+    words.collect()
 }

@@ -80,6 +80,7 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
         }
         Intent::UpdateSettings(changes) => settings::update(request, changes),
         Intent::UpdateProxySettings(changes) => proxy::update(request, changes),
+        Intent::ImportProxy(import) => proxy::import(request, import),
     }
 }
 

@@ -98,6 +98,8 @@ pub enum Intent {
     UpdateSettings(BTreeMap<String, Option<String>>),
     /// `None` removes a setting and all below it. Failed orders of certificates are repeated.
     UpdateProxySettings(BTreeMap<String, Option<String>>),
+    /// Replaces the settings, also by ones with problems, and adds the certificates.
+    ImportProxy(Box<skep_model::take_over::Import>),
 }
 
 impl Intent {

@@ -44,13 +44,17 @@ pub use allowance::AuditAllowance;
 pub use audit::AuditLine;
 pub use caller::{Caller, CallerSession};
 pub use denied::Denied;
-pub use facts::{Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, NewJoinToken, SwarmKeys, TargetContent};
+pub use facts::{
+    Errand, Facts, FoundImage, ImageLookup, ImageQuery, Listing, Meaning, NameQuery, NewJoinToken, SwarmKeys,
+    TargetContent,
+};
 pub use images::ImageRights;
 pub use intent::{
     BlobKind, Deployment, Intent, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
 };
 pub use kinds::backup_target::NO_BACKUP_TARGET;
 pub use kinds::git;
+pub use kinds::proxy::with_credentials as proxy_settings_with_credentials;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::volumes::check_has_homes;

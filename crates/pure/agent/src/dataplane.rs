@@ -37,6 +37,7 @@ pub fn plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16) -> HostPla
         vxlan_port,
         members: members.into_iter().collect(),
         overlays,
+        ceded: proxy::ceded(set),
         ingress: set.networks.values().find(|n| n.spec.ingress).and_then(|n| ingress(set, self_node, n)),
         zones: set
             .networks
@@ -266,10 +267,16 @@ fn ingress(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Option
     let node_macs = set.nodes.values().filter_map(|n| Some((n.mesh_index?, mac_of(n.ingress_address?)))).collect();
     let serving = serving(set, &network.id);
     let mut ports = BTreeMap::new();
+    let ceded = proxy::ceded(set);
     for (id, record) in &set.services {
         let backends = serving.get(id).map(Vec::as_slice).unwrap_or_default();
         let backends = || backends.iter().filter(|one| !record.traffic.local || one.node == self_node);
         for port in record.ports.iter().filter(|p| p.mode == PublishMode::Ingress && p.published_port != 0) {
+            let is_ceded = port.protocol == skep_model::service::Protocol::Tcp
+                && ceded.includes(&record.name, port.published_port);
+            if is_ceded && !ceded.keeps_rules {
+                continue;
+            }
             let backend = |address| Backend { address, port: port.target_port };
             let ring = ring_of(backends(), record, (self_node, id), backend);
             let traffic = &record.traffic;
@@ -279,6 +286,7 @@ fn ingress(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Option
                 proxy_protocol: traffic.proxy_protocol,
                 // Only a loopback address is valid in ingress mode, and no other may open the port to all.
                 loopback_only: port.host_ip.is_some(),
+                is_ceded,
             };
             ports.insert((port.protocol, port.published_port), published);
         }

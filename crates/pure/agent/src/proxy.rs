@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use skep_model::assignment::AssignmentSet;
 use skep_model::proxy::{Endpoints, PoolMember, identity_domain};
+use skep_model::take_over::{CededPorts, Stage};
 use skep_model::{NetworkId, NodeId};
 
 /// The address of a node's proxy on an overlay. The ingress network has none: the proxy uses the host's own there.
@@ -16,6 +17,12 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
     let east_west: BTreeSet<&NetworkId> = set.routed.values().flat_map(|service| service.virtual_ips.keys()).collect();
     let own = east_west.iter().filter_map(|network| address(set, self_node, network)).collect();
     let mut all = Endpoints { own, ..Endpoints::default() };
+    for service in set.routed.values().filter(|service| service.network.is_some()) {
+        if let Some(container) = service.container {
+            let member = PoolMember { address: container.address, serving: true, is_local: true, proxy: None };
+            all.pools.insert(service.name.clone(), vec![member]);
+        }
+    }
     for ((network, _), task) in &set.endpoints {
         let is_local = task.node_id == *self_node;
         if let Some(service) =
@@ -36,4 +43,13 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
         }
     }
     all
+}
+
+/// Returns the ports that the proxy takes over from another one.
+pub(crate) fn ceded(set: &AssignmentSet) -> CededPorts {
+    let Some((owner, stage)) = Stage::of(&set.proxy_settings).filter(|(_, stage)| *stage != Stage::Prepared) else {
+        return CededPorts::default();
+    };
+    let ports = set.proxy_ports.iter().filter(|(_, other)| other.is_none()).map(|(port, _)| *port);
+    CededPorts { owner: owner.to_owned(), ports: ports.collect(), keeps_rules: stage == Stage::Listening }
 }

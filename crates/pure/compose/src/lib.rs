@@ -8,6 +8,7 @@
 mod consistency;
 mod convert;
 mod discover;
+mod document;
 mod dotenv;
 mod encoding;
 mod env_files;
@@ -35,6 +36,7 @@ pub mod units;
 mod variables;
 mod yaml;
 
+pub use document::{read_text, read_yaml};
 pub use files::{Entry, FileError, Files, Kind, MemoryFiles, follow_links};
 pub use load::{load, load_variables};
 pub use options::Options;

@@ -110,8 +110,7 @@ impl Needs {
             networks.entry(packet).or_default().push((spec.name.clone(), mtu));
         }
         let packet = networks.keys().next_back().copied().unwrap_or(0);
-        let proxy =
-            Routing::of(view).ports.iter().filter_map(|(port, other)| other.is_none().then_some(*port)).collect();
+        let proxy = Routing::of(view).ports_of_all_hosts();
         Self { proxy, udp, packet, networks, sealed, published: published(view) }
     }
 

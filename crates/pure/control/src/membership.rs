@@ -69,7 +69,9 @@ pub fn ready(
     if !view.is_migrated() {
         // An older manager would drop it.
         description.inventory = Inventory::default();
+        description.containers.clear();
     }
+    description.containers = skep_model::proxy::within_limits(std::mem::take(&mut description.containers));
     if node.description != *description {
         changes.push(Change::SetNodeDescription { node_id: node_id.clone(), description });
     }

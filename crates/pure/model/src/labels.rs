@@ -282,8 +282,8 @@ pub const ALL: &[Label] = &[
     by_skep(
         "skep.proxy.subject",
         Object::Secret,
-        "a name",
-        "Name that a hidden secret of the proxy is for, in state format 1",
+        "a name or a path",
+        "Path of Traefik's file that a secret stands for. In state format 1 also the name that a hidden secret is for",
     ),
     by_skep(
         "skep.proxy.detail",

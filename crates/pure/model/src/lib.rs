@@ -37,6 +37,7 @@ pub mod shipped;
 pub mod stack;
 mod stop_after;
 pub mod storage;
+pub mod take_over;
 pub mod task;
 pub mod task_error;
 mod task_extras;

@@ -80,6 +80,9 @@ pub struct NodeDescription {
     /// Empty until the swarm has state format 2.
     #[serde(skip_serializing_if = "Inventory::is_empty")]
     pub inventory: Inventory,
+    /// Empty until the swarm has state format 2.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub containers: Vec<crate::proxy::RoutedContainer>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

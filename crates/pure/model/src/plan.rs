@@ -11,6 +11,7 @@ use crate::NetworkId;
 use crate::dns::Zone;
 use crate::network::{DualStack, NetworkKeys};
 use crate::service::Protocol;
+use crate::take_over::CededPorts;
 
 /// The swarm's whole kernel state on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub struct HostPlan {
     pub ingress: Option<IngressPlan>,
     /// DNS names on node-local networks: only of containers that this host can reach.
     pub zones: BTreeMap<NetworkId, Zone>,
+    pub ceded: CededPorts,
 }
 
 /// One overlay network on this host: a bridge, and a VXLAN link or an encrypted tunnel, in a namespace of their own.
@@ -88,6 +90,8 @@ pub struct MeshPort {
     pub proxy_protocol: bool,
     /// Only this host's own processes can connect, at 127.0.0.0/8 and ::1.
     pub loopback_only: bool,
+    /// The proxy has the port's socket, so the mesh has only the rules.
+    pub is_ceded: bool,
 }
 
 /// Backends for new connections to one address, in balancing order: in turn or, with `by_client`, selected by a hash of

@@ -17,7 +17,8 @@ pub const EAST_WEST_LABEL: &str = "skep.east-west";
 pub const SETTING_PREFIX: &str = "skep.proxy.";
 /// Secret label: see [`Purpose`].
 pub const PURPOSE_LABEL: &str = "skep.proxy";
-/// Label of a secret that the swarm made: the name, token or server that it is for.
+/// Label of a secret that the swarm made: the name, token or server that it is for. On a file: the path that it
+/// stands for.
 pub const SUBJECT_LABEL: &str = "skep.proxy.subject";
 /// Port on overlays at which proxies take each other's east-west requests.
 pub const PEER_PORT: u16 = 15443;
@@ -48,10 +49,50 @@ pub struct RoutedService {
     pub port: Option<u16>,
     /// With [`EAST_WEST_LABEL`]: the addresses at which proxies answer in place of the kernel's balancers.
     pub virtual_ips: BTreeMap<NetworkId, Ipv4Addr>,
+    /// Set if this is a plain container. Only its own host is told of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<ContainerTarget>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerTarget {
+    /// The address on [`RoutedService::network`], or without one an address that its host reaches.
+    pub address: Ipv4Addr,
+    /// True on a manager, and on a worker that an admin has named. Other containers' routers come after those of
+    /// services, and get no certificates.
+    pub is_trusted: bool,
+}
+
+/// Limit of [`RoutedContainer`]s that a node reports.
+pub const MAX_ROUTED_CONTAINERS: usize = 200;
+/// Limit of the labels of all those containers together, in bytes.
+pub const MAX_CONTAINER_LABEL_BYTES: usize = 512 << 10;
+
+/// A running plain container that has labels for the proxy, or is a proxy itself, as its node reports it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoutedContainer {
+    pub name: String,
+    pub labels: Labels,
+    /// Its addresses by the name of the network. On the host's network it has 127.0.0.1.
+    pub addresses: BTreeMap<String, Ipv4Addr>,
+    /// The lowest TCP port that it exposes.
+    pub port: Option<u16>,
+    pub is_other_proxy: bool,
+}
+
+/// Returns the first containers that are within the limits.
+pub fn within_limits(containers: impl IntoIterator<Item = RoutedContainer>) -> Vec<RoutedContainer> {
+    let mut bytes = 0;
+    let fits = |container: &RoutedContainer| {
+        bytes += container.labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+        bytes <= MAX_CONTAINER_LABEL_BYTES
+    };
+    containers.into_iter().take(MAX_ROUTED_CONTAINERS).take_while(fits).collect()
 }
 
 /// The addresses that one host's proxy works with. Overlays never overlap, so an address implies its network.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoints {
     /// Tasks that have not ended, by the name of their service.
     pub pools: BTreeMap<String, Vec<PoolMember>>,
@@ -61,7 +102,7 @@ pub struct Endpoints {
     pub own: BTreeSet<Ipv4Addr>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolMember {
     pub address: Ipv4Addr,
     /// It may get new requests. Otherwise it starts or stops.
@@ -149,10 +190,11 @@ impl Secret {
     }
 }
 
-/// The contents of the secrets with [`Purpose::File`], by name.
+/// The contents of the secrets with [`Purpose::File`], by name, and by the path in [`SUBJECT_LABEL`].
 pub fn files<'a>(secrets: impl IntoIterator<Item = &'a Secret>) -> BTreeMap<String, String> {
     let files = secrets.into_iter().filter(|secret| secret.purpose() == Some(Purpose::File));
-    files.map(|secret| (secret.name.clone(), secret.text().to_owned())).collect()
+    let named = files.flat_map(|secret| [secret.name.as_str(), secret.subject()].map(|name| (name, secret.text())));
+    named.filter(|(name, _)| !name.is_empty()).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
 /// Response of `GET /skep/proxy`.

@@ -63,6 +63,11 @@ pub struct Router {
     pub rule: Arc<Rule>,
     pub rule_text: String,
     pub priority: i64,
+    /// True for a router of a container that is not trusted. It comes after all others, whatever its priority.
+    pub(crate) is_guest: bool,
+    /// True if the router has TLS only because it is on port 443. It comes after the others of its priority, whose
+    /// middlewares it might bypass.
+    pub(crate) has_implied_tls: bool,
     /// Name of the router's TLS options in [`Settings::tls_options`].
     pub tls_options: String,
     /// True if the proxy forwards TLS undecrypted, for the task to terminate.
@@ -93,6 +98,12 @@ impl Config {
         let https = || self.find(entry, Traffic::Https, host, |router| router.rule.names(host));
         let tcp = self.route(entry, Traffic::Tls, subject);
         let is_exact = |position: &usize| self.routers[*position].rule.requires_exact_host();
+        let is_guest = |position: usize| self.routers[position].is_guest;
+        if let Some((https, tcp)) = tcp.and_then(|tcp| Some((https()?, tcp)))
+            && is_guest(https) != is_guest(tcp)
+        {
+            return Some(if is_guest(tcp) { https } else { tcp });
+        }
         https().filter(is_exact).or(tcp.filter(is_exact)).or_else(https).or(tcp)
     }
 

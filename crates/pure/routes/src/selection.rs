@@ -6,6 +6,7 @@ use skep_model::proxy::{EAST_WEST_LABEL, HTTP_LABEL};
 use skep_model::service::ServiceSpec;
 use skep_model::traffic::ALLOW_FROM_LABEL;
 
+use crate::default_rule;
 use crate::settings::Settings;
 
 /// Labels that select a service or the way to it, and define no route.
@@ -47,7 +48,9 @@ pub(crate) fn is_own_label(key: &str) -> bool {
 }
 
 fn has_variables(spec: &ServiceSpec) -> bool {
-    spec.task.container.env.iter().any(|it| it.starts_with("VIRTUAL_HOST=") || it.starts_with("SERVICE_PORTS="))
+    spec.task.container.env.iter().any(|it| {
+        ["VIRTUAL_HOST=", "VIRTUAL_HOST_MULTIPORTS=", "SERVICE_PORTS="].iter().any(|name| it.starts_with(name))
+    })
 }
 
 /// Whether the service has routes under any settings.
@@ -75,6 +78,11 @@ pub fn public_labels(spec: &ServiceSpec, settings: &Settings) -> Labels {
     if is_exposed && labels.is_empty() && has_variables(spec) {
         let variables = spec.task.container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
         labels.extend(variables.filter_map(|it| it.split_once('=')).map(|(name, value)| (name.into(), value.into())));
+    }
+    if let Some(template) = &settings.provider.default_rule {
+        // An error is no valid rule, so the router does not exist and the text is reported.
+        let rule = default_rule::rule(template, &spec.name, &spec.labels).unwrap_or_else(|error| error);
+        default_rule::fill_in(&mut labels, &spec.name, &rule);
     }
     labels
 }

@@ -6,16 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use regex::Regex;
 use skep_model::Labels;
+use skep_model::take_over::{self, Stage};
 
+use crate::access_log::Selection;
 use crate::expression::{Call, Expression};
 use crate::options::Options;
+use crate::regexp::Regex;
+use crate::resolver::resolver;
+pub use crate::resolver::{Challenge, Resolver};
 use crate::service::Transport;
 use crate::{Files, Result};
 
 pub const DEFAULT: &str = "default";
-const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Entry points that exist without a setting, with the other names that stack files give them.
 const USUAL_ENTRY_POINTS: [(u16, &[&str]); 2] = [(80, &["web", "http"]), (443, &["websecure", "https", "web-secure"])];
@@ -48,6 +51,9 @@ pub struct Settings {
 pub(crate) struct Provider {
     pub(crate) exposed_by_default: bool,
     pub(crate) network: Option<String>,
+    pub(crate) default_rule: Option<String>,
+    /// Ids of the workers whose containers count like those of managers; `*` for all. A worker chooses its host name.
+    pub(crate) trusted_nodes: Vec<String>,
     /// Condition that a service must meet. Each of its calls has the name of a label and a pattern for its value.
     pub(crate) constraints: Option<Expression<(String, Regex)>>,
 }
@@ -64,7 +70,11 @@ pub struct Listen {
     pub idle_timeout: Duration,
     /// Time limit for the client to send the next part of a request's body.
     pub read_timeout: Duration,
+    /// Time limit for the client to take the next part of a response; `None` for the proxy's own.
+    pub write_timeout: Option<Duration>,
     pub max_header_bytes: usize,
+    /// True on port 443 if the settings say nothing about TLS. Routers then serve no clear text unless they ask for it.
+    pub(crate) expects_tls: bool,
     pub(crate) is_default: bool,
     pub(crate) middlewares: Vec<String>,
     pub(crate) tls: Option<RouterTls>,
@@ -92,6 +102,11 @@ pub(crate) struct RouterTls {
 #[derive(Clone, Default, PartialEq)]
 pub struct TlsOptions {
     pub only_tls13: bool,
+    pub only_tls12: bool,
+    /// The allowed cipher suites of TLS 1.2, by their standard names; empty for all.
+    pub cipher_suites: Vec<String>,
+    /// The allowed key exchanges, by their standard names in lower case; empty for all.
+    pub curves: Vec<String>,
     /// True if the handshake fails for a name without a certificate, instead of using the default certificate.
     pub strict_sni: bool,
     /// PEM of the authorities of client certificates; empty if clients are not asked for one.
@@ -104,41 +119,7 @@ pub struct AccessLog {
     pub is_json: bool,
     /// File to append to; `None` for the daemon's standard output.
     pub path: Option<String>,
-}
-
-/// An account at an ACME server.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Resolver {
-    pub directory: String,
-    pub email: Option<String>,
-    /// Root certificates of the ACME server as PEM; empty for those of the host.
-    pub roots: String,
-    /// Key id and key of an external account binding.
-    pub binding: Option<(String, String)>,
-    pub challenge: Challenge,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Challenge {
-    Http,
-    TlsAlpn,
-    /// `hook` is a program or a URL that sets the record, and `delay` the time until all name servers have it.
-    Dns {
-        hook: String,
-        delay: Duration,
-    },
-}
-
-impl Default for Resolver {
-    fn default() -> Self {
-        Self {
-            directory: LETS_ENCRYPT.into(),
-            email: None,
-            roots: String::new(),
-            binding: None,
-            challenge: Challenge::TlsAlpn,
-        }
-    }
+    pub selection: Selection,
 }
 
 impl Settings {
@@ -166,14 +147,17 @@ impl Settings {
         Self { definitions: all, problems, ..settings }
     }
 
-    fn read_switches(&mut self, all: &mut Options) -> [Result<()>; 6] {
+    fn read_switches(&mut self, all: &mut Options) -> [Result<()>; 7] {
         let access_log = all.switched("accesslog", |log| {
             let is_json = log.choice("format", &[("common", false), ("json", true)])? == Some(true);
-            Ok(AccessLog { is_json, path: log.text("filepath") })
+            Ok(AccessLog { is_json, path: log.text("filepath"), selection: Selection::read(log)? })
         });
         let mut merged = all.section("providers.docker");
         all.map("providers.swarm").into_iter().for_each(|(key, value)| merged.set(&key, value));
+        // The leader and the agents read these two as `Stage::of` does.
+        all.text(take_over::FROM);
         [
+            all.choice(take_over::STAGE, &Stage::NAMES).map(drop),
             all.get("enabled").map(|is_on| self.enabled = is_on),
             all.flag("forwarded").map(|is_on| self.forwarded = is_on),
             all.flag("requestid").map(|is_on| self.request_id = is_on),
@@ -199,20 +183,11 @@ impl Settings {
     }
 }
 
-/// Returns the key of the setting that corresponds to one of Traefik's flags or labels. Returns `None` for those that
-/// do not affect traffic, such as `log.level`.
-pub fn key_of(flag: &str) -> Option<String> {
-    const SECTIONS: [&str; 9] = ["api", "debug", "global", "log", "loglevel", "metrics", "pilot", "ping", "tracing"];
-    const OPTIONS: [&str; 4] =
-        ["accesslog.bufferingsize", "core.defaultrulesyntax", "providers.providersthrottleduration", "web"];
+/// Returns the key of the setting that corresponds to one of Traefik's flags or labels.
+pub fn key_of(flag: &str) -> String {
     let flag = flag.to_lowercase();
     let key = flag.trim_start_matches("traefik.");
-    match key.split('.').collect::<Vec<_>>()[..] {
-        ["docker", ..] => Some(format!("providers.{key}")),
-        ["entrypoints", _, "http3", ..] => None,
-        [section, ..] if SECTIONS.contains(&section) || OPTIONS.contains(&key) => None,
-        _ => Some(key.to_owned()),
-    }
+    if key.split('.').next() == Some("docker") { format!("providers.{key}") } else { key.to_owned() }
 }
 
 fn each<T>(
@@ -258,6 +233,8 @@ impl Listen {
             trusted_proxies: Vec::new(),
             idle_timeout: Duration::from_secs(180),
             read_timeout: Duration::from_secs(60),
+            write_timeout: None,
+            expects_tls: false,
             max_header_bytes: 64 << 10,
             is_default: false,
             middlewares: Vec::new(),
@@ -270,6 +247,9 @@ impl Listen {
         let address =
             options.with("address", address)?.ok_or_else(|| options.invalid("address", "a value is required"))?;
         let usual = Self::new(address, Side::Public);
+        // A bare `--entrypoints.NAME` only names the entry point.
+        options.flag("")?;
+        let expects_tls = address.port() == 443 && !options.contains("http.tls");
         let mut timeout = |name| -> Result<_> {
             let limit = options.duration(&format!("transport.respondingtimeouts.{name}"))?;
             Ok(limit.map(|limit| if limit.is_zero() { Duration::MAX } else { limit }))
@@ -277,6 +257,8 @@ impl Listen {
         Ok(Self {
             idle_timeout: timeout("idletimeout")?.unwrap_or(usual.idle_timeout),
             read_timeout: timeout("readtimeout")?.unwrap_or(usual.read_timeout),
+            write_timeout: timeout("writetimeout")?,
+            expects_tls,
             trusted_forwarders: options.section("forwardedheaders").read(trusted)?,
             trusted_proxies: options.section("proxyprotocol").read(trusted)?,
             max_header_bytes: options
@@ -325,33 +307,41 @@ fn provider(options: &mut Options) -> Result<Provider> {
             ("LabelRegex", [label, pattern]) => (label, pattern.clone()),
             _ => return Err(call.unknown()),
         };
-        Ok(Expression::Call((label.clone(), Regex::new(&pattern).map_err(|error| error.to_string())?)))
+        Ok(Expression::Call((label.clone(), Regex::new(&pattern)?)))
     };
     Ok(Provider {
         exposed_by_default: options.flag_or("exposedbydefault", true)?,
         network: options.text("network"),
+        trusted_nodes: options.words("trustednodes"),
+        default_rule: options.with("defaultrule", |template| {
+            crate::default_rule::rule(template, "service", &Labels::new()).map(|_| template.to_owned())
+        })?,
         constraints: options.with("constraints", |text| Expression::parse(text, &constraint))?,
     })
 }
 
-fn resolver(options: &mut Options, files: &Files) -> Result<Resolver> {
-    // Certificates are kept in the swarm's state, and every entry point answers challenges.
-    options.text("storage");
-    let http = options.switched("httpchallenge", |section| Ok(section.text("entrypoint")))?.map(|_| Challenge::Http);
-    let alpn = options.flag("tlschallenge")?.then_some(Challenge::TlsAlpn);
-    let dns = options.switched("dnschallenge", |dns| {
-        let hook = dns
-            .text("hook")
-            .ok_or_else(|| dns.invalid("hook", "a program or a URL that sets the record is required; names that are reachable and no wildcards need no dnschallenge"))?;
-        Ok(Challenge::Dns { hook, delay: dns.duration("delaybeforecheck")?.unwrap_or(Duration::from_secs(60)) })
-    })?;
-    Ok(Resolver {
-        directory: options.text("caserver").unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
-        email: options.text("email"),
-        roots: options.files("cacertificates", files)?,
-        binding: options.switched("eab", |eab| Ok((eab.required("kid")?, eab.required("hmacencoded")?)))?,
-        challenge: dns.or(alpn).or(http).unwrap_or(Challenge::TlsAlpn),
-    })
+const CIPHER_SUITES: [&str; 9] = [
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_AES_256_GCM_SHA384",
+    "TLS_CHACHA20_POLY1305_SHA256",
+];
+const CURVES: [&str; 4] = ["x25519", "secp256r1", "secp384r1", "x25519mlkem768"];
+
+/// Reads a list of allowed algorithms, and returns those that the proxy has. `spell` gives the standard name.
+fn allowed(options: &mut Options, key: &str, known: &[&str], spell: fn(&str) -> String) -> Result<Vec<String>> {
+    let given = options.words(key);
+    let usable: Vec<String> =
+        given.iter().map(|name| spell(name)).filter(|name| known.contains(&name.as_str())).collect();
+    if usable.is_empty() && !given.is_empty() {
+        return Err(options.invalid(key, format!("must include one of {}", known.join(", "))));
+    }
+    Ok(usable)
 }
 
 fn tls_options(options: &mut Options, files: &Files) -> Result<TlsOptions> {
@@ -361,7 +351,20 @@ fn tls_options(options: &mut Options, files: &Files) -> Result<TlsOptions> {
     if required.is_some() && client_roots.is_empty() {
         return Err(options.invalid("clientauth.cafiles", "a value is required"));
     }
+    // Traefik ignores it, too.
+    options.flag("preferserverciphersuites")?;
+    let cipher_suites = allowed(options, "ciphersuites", &CIPHER_SUITES, |name| {
+        if name.ends_with("POLY1305") { format!("{name}_SHA256") } else { name.to_owned() }
+    })?;
+    let curves = allowed(options, "curvepreferences", &CURVES, |name| {
+        let name = name.to_lowercase();
+        name.strip_prefix("curvep").map_or_else(|| name.clone(), |bits| format!("secp{bits}r1"))
+    })?;
+    let only_tls12 = options.choice("maxversion", &[("VersionTLS12", true), ("VersionTLS13", false)])? == Some(true);
     Ok(TlsOptions {
+        only_tls12,
+        cipher_suites,
+        curves,
         only_tls13: options.choice("minversion", &[("VersionTLS12", false), ("VersionTLS13", true)])? == Some(true),
         strict_sni: options.flag("snistrict")?,
         requires_client_certificate: required != Some(false),
@@ -377,6 +380,7 @@ fn transport(options: &mut Options, files: &Files) -> Result<Arc<Transport>> {
         response_timeout: options
             .duration("forwardingtimeouts.responseheadertimeout")?
             .filter(|limit| !limit.is_zero()),
+        dial_timeout: options.duration("forwardingtimeouts.dialtimeout")?.filter(|limit| !limit.is_zero()),
         proxy_protocol: None,
     }))
 }

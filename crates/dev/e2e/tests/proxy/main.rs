@@ -5,6 +5,8 @@ mod east_west;
 mod load;
 mod ports;
 mod protocols;
+mod restarts;
 mod swarm;
+mod take_over;
 mod tls;
 mod traefik;

@@ -56,8 +56,8 @@ fn what_is_not_understood_is_named_and_opens_nothing() {
     swarm.says("skep proxy ls", "WARNING: admin: there is no middleware login");
     let login = "skep proxy set http.middlewares.login.basicauth.usersfile=/run/secrets/users";
     swarm.sh(login).fails("there is no secret users with the label skep.proxy=file");
-    swarm.says("skep proxy set --api.insecure --docker.swarmMode ''", "api.insecure has no effect");
-    swarm.sh("skep proxy set --providers.file.watch").fails("providers.file.watch: unknown or unsupported option");
+    swarm.says("skep proxy set --api.insecure --docker.swarmMode ''", "api.insecure is not needed");
+    swarm.sh("skep proxy set --providers.redis.db=1").fails("providers.redis.db: unknown or unsupported option");
     swarm.sh("skep proxy unset tls").fails("there is no setting tls");
     swarm.sh(r"printf '\357\273\277ann:%s\r\n' $(openssl passwd -apr1 'a rather long päss:word') | docker secret create -l skep.proxy=file users -").ok();
     swarm.sh(&format!("{login}; docker swarm update --task-history-limit 3")).ok();

@@ -2,7 +2,7 @@
 
 mod deploy;
 mod git;
-mod progress;
+pub(super) mod progress;
 
 use std::time::Duration;
 

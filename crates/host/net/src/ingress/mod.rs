@@ -111,11 +111,15 @@ impl Mesh {
                 }
             }
         }
-        let (changes, failures) = self.reserved.reserve(host, &self.leg, &plan.ports);
+        let without_ceded: Option<Ports> = plan.ports.values().any(|port| port.is_ceded).then(|| {
+            plan.ports.iter().filter(|(_, port)| !port.is_ceded).map(|(key, port)| (*key, port.clone())).collect()
+        });
+        let with_sockets = without_ceded.as_ref().unwrap_or(&plan.ports);
+        let (changes, failures) = self.reserved.reserve(host, &self.leg, with_sockets);
         update.changes += changes;
         update.failures.extend(failures);
         let of = |wanted: Protocol| {
-            let ports = plan.ports.iter().filter(move |((protocol, _), _)| *protocol == wanted);
+            let ports = with_sockets.iter().filter(move |((protocol, _), _)| *protocol == wanted);
             ports.map(|((_, port), plan)| (*port, plan))
         };
         let streams = self.relays.update(of(Protocol::Tcp), |port| self.reserved.socket((Protocol::Tcp, port)));

@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use skep_model::sandbox::{PublishRequest, PublishedPort};
 use skep_model::service::Protocol;
+use skep_model::take_over::CededPorts;
 use skep_model::{ContainerId, EndpointId};
 
 use crate::bridge::rules::Published;
 use crate::error::{NetError, Result};
 use crate::proxy_sockets::ProxySockets;
 
+pub(crate) mod ceded;
 mod relay;
 #[cfg(test)]
 mod tests;
@@ -31,15 +33,18 @@ enum BoundSocket {
     Tcp(TcpListener),
     Udp(UdpSocket),
     Relay(relay::Relay),
-    /// For SCTP: a socket would load the kernel's module, which the rules do not need.
+    /// For SCTP: a socket would load the kernel's module, which the rules do not need. Also for a port whose
+    /// socket the proxy has.
     None,
 }
 
 #[derive(Debug)]
 struct ReservedPort {
     container: ContainerId,
+    name: String,
+    inside: SocketAddr,
     published: Published,
-    _socket: BoundSocket,
+    socket: BoundSocket,
 }
 
 type Key = (Protocol, u16, IpAddr);
@@ -49,6 +54,7 @@ pub(crate) struct Ports {
     reserved: BTreeMap<Key, ReservedPort>,
     ephemeral: (u16, u16),
     next: u16,
+    ceded: CededPorts,
     pub(crate) proxy: Arc<ProxySockets>,
 }
 
@@ -66,7 +72,13 @@ pub(crate) struct Target<'a> {
 impl Ports {
     pub(crate) fn new() -> Self {
         let ephemeral = ephemeral_range().unwrap_or(DEFAULT_RANGE);
-        Self { reserved: BTreeMap::new(), ephemeral, next: ephemeral.0, proxy: Arc::default() }
+        Self {
+            reserved: BTreeMap::new(),
+            ephemeral,
+            next: ephemeral.0,
+            ceded: CededPorts::default(),
+            proxy: Arc::default(),
+        }
     }
 
     /// Reserves all requested ports, or none. A port without a host address is published for both IP versions, as in
@@ -110,7 +122,31 @@ impl Ports {
     }
 
     pub(crate) fn published(&self) -> impl Iterator<Item = Published> {
-        self.reserved.values().map(|reserved| reserved.published)
+        let has_rules = |reserved: &&ReservedPort| self.ceded.keeps_rules || !reserved.is_in(&self.ceded);
+        self.reserved.values().filter(has_rules).map(|reserved| reserved.published)
+    }
+
+    /// Closes the sockets of the ports that go to the proxy, and binds those again that come back. Returns `None` if
+    /// nothing has changed, and else the failures in words.
+    pub(crate) fn cede(&mut self, ceded: &CededPorts) -> Option<Vec<String>> {
+        if self.ceded == *ceded {
+            return None;
+        }
+        let before = std::mem::replace(&mut self.ceded, ceded.clone());
+        let mut failures = Vec::new();
+        for (key, reserved) in &mut self.reserved {
+            if reserved.is_in(ceded) {
+                reserved.socket = BoundSocket::None;
+            } else if reserved.is_in(&before) {
+                match occupy(&self.proxy, *key, reserved.inside) {
+                    Ok(socket) => reserved.socket = socket,
+                    Err(error) => {
+                        failures.push(format!("cannot give port {} back to {}: {error}", key.1, reserved.name))
+                    }
+                }
+            }
+        }
+        Some(failures)
     }
 
     fn publish_one(&mut self, target: &Target<'_>, request: &PublishRequest) -> Result<Vec<Key>> {
@@ -193,14 +229,9 @@ impl Ports {
         let address =
             target.address.map(IpAddr::V4).or(target.address6.map(IpAddr::V6)).ok_or("the container has no address")?;
         let inside = SocketAddr::new(address, request.container_port);
-        if request.protocol == Protocol::Tcp {
-            self.proxy.reclaim(port);
-        }
-        let bound = match host_ip {
-            IpAddr::V4(address) => bind(request.protocol, SocketAddrV4::new(address, port)),
-            IpAddr::V6(_) if request.protocol == Protocol::Sctp => Ok(BoundSocket::None),
-            IpAddr::V6(address) => relay::start(request.protocol, address, port, inside).map(BoundSocket::Relay),
-        };
+        let key = (request.protocol, port, host_ip);
+        let is_ceded = request.protocol == Protocol::Tcp && self.ceded.includes(target.name, port);
+        let bound = if is_ceded { Ok(BoundSocket::None) } else { occupy(&self.proxy, key, inside) };
         let socket = bound.map_err(|error| {
             let host = SocketAddr::new(host_ip, port);
             let protocol = request.protocol.as_str();
@@ -214,8 +245,9 @@ impl Ports {
             address6: target.address6,
             port: request.container_port,
         };
-        let key = (request.protocol, port, host_ip);
-        self.reserved.insert(key, ReservedPort { container: target.container.clone(), published, _socket: socket });
+        let name = target.name.to_owned();
+        self.reserved
+            .insert(key, ReservedPort { container: target.container.clone(), name, inside, published, socket });
         Ok(key)
     }
 
@@ -225,6 +257,24 @@ impl Ports {
         let (first, last) = self.ephemeral;
         let start = self.next.clamp(first, last);
         (start..=last).chain(first..start).collect()
+    }
+}
+
+impl ReservedPort {
+    fn is_in(&self, ceded: &CededPorts) -> bool {
+        self.published.protocol == Protocol::Tcp && ceded.includes(&self.name, self.published.host_port)
+    }
+}
+
+/// Binds a port of the host, which the proxy gives up if it has it.
+fn occupy(proxy: &ProxySockets, (protocol, port, host_ip): Key, inside: SocketAddr) -> io::Result<BoundSocket> {
+    if protocol == Protocol::Tcp {
+        proxy.reclaim(&[port]);
+    }
+    match host_ip {
+        IpAddr::V4(address) => bind(protocol, SocketAddrV4::new(address, port)),
+        IpAddr::V6(_) if protocol == Protocol::Sctp => Ok(BoundSocket::None),
+        IpAddr::V6(address) => relay::start(protocol, address, port, inside).map(BoundSocket::Relay),
     }
 }
 

@@ -147,8 +147,19 @@ fn server(
         Some(verifier) if options.requires_client_certificate => verifier.build()?,
         Some(verifier) => verifier.allow_unauthenticated().build()?,
     };
-    let versions = if options.only_tls13 { &[&rustls::version::TLS13] } else { rustls::ALL_VERSIONS };
-    let mut config = ServerConfig::builder_with_protocol_versions(versions)
+    let versions = [(&rustls::version::TLS13, options.only_tls12), (&rustls::version::TLS12, options.only_tls13)];
+    let versions: Vec<_> = versions.into_iter().filter(|(_, is_off)| !is_off).map(|(version, _)| version).collect();
+    let allows = |names: &[String], name: Option<&str>| {
+        names.is_empty() || name.is_some_and(|name| names.iter().any(|allowed| allowed.eq_ignore_ascii_case(name)))
+    };
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    // As in Go, the list does not restrict TLS 1.3.
+    provider
+        .cipher_suites
+        .retain(|suite| suite.tls13().is_some() || allows(&options.cipher_suites, suite.suite().as_str()));
+    provider.kx_groups.retain(|group| allows(&options.curves, group.name().as_str()));
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(&versions)?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];

@@ -123,7 +123,7 @@ impl Backend {
             let (socket, address) = self.sockets.to_overlay(SocketAddrV4::new(address, port))?;
             TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
         };
-        let stream = timeout(CONNECT_TIMEOUT, connect).await??;
+        let stream = timeout(self.server.transport.dial_timeout.unwrap_or(CONNECT_TIMEOUT), connect).await??;
         // A peer proxy shows only by its handshake that the task listens.
         self.was_reached.fetch_or(self.server.scheme != Scheme::ToPeer, Relaxed);
         tune(&stream).map(|()| stream)

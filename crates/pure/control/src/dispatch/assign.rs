@@ -120,10 +120,13 @@ impl<'a> Assigner<'a> {
     }
 
     fn add_routes(&self, node_id: &NodeId, set: &mut AssignmentSet) {
-        set.proxy_ports = self.routing.ports.clone();
+        if self.routing.concerns(node_id) {
+            set.proxy_ports = self.routing.ports.clone();
+        }
         set.dashboard = self.routing.dashboard.clone();
         if self.routing.is_on() {
             set.routed = self.routing.services.clone();
+            set.routed.extend(self.routing.containers.get(node_id).cloned().unwrap_or_default());
             set.proxy_settings = self.routing.settings.clone();
             // These can hold the credentials of ACME accounts, and only the leader orders certificates.
             set.proxy_settings.retain(|key, _| !key.starts_with("certificatesresolvers."));
@@ -346,7 +349,7 @@ impl Affected {
                         )
                     })
                 };
-                if shown(old) != shown(new) {
+                if shown(old) != shown(new) || Routing::depends_on(event) {
                     *self = Self::Everybody;
                 }
             }

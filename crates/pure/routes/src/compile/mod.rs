@@ -6,6 +6,8 @@ mod routers;
 mod services;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod usual_options;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -143,6 +145,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn define(&mut self, owner: Owner<'a>, mut labels: Options) {
+        self.report(owner, crate::harmless::take(&mut labels));
         for protocol in ["http", "tcp"] {
             let [mut routers, middlewares, mut services] =
                 ["routers", "middlewares", "services"].map(|section| labels.named(&format!("{protocol}.{section}")));
@@ -156,7 +159,10 @@ impl<'a> Compiler<'a> {
                 [(Kind::Router, routers), (Kind::Middleware, middlewares), (Kind::Service, services)]
             {
                 for (name, options) in sections {
-                    let key = Key { kind, protocol, name: format!("{name}@{}", owner.map_or("file", |_| "swarm")) };
+                    // A setting may keep the name that it had as a label, beside a file's definition of that name.
+                    let is_qualified = owner.is_none() && name.ends_with("@swarm");
+                    let name = if is_qualified { name } else { format!("{name}@{}", provider_of(owner)) };
+                    let key = Key { kind, protocol, name };
                     let same = Rc::make_mut(&mut self.definitions).entry(key).or_insert_with(|| Vec::with_capacity(1));
                     same.push(Definition { owner, options });
                 }
@@ -168,16 +174,23 @@ impl<'a> Compiler<'a> {
     /// Looks in the provider that the reference means, and then in the other one: what stood in the labels of a deleted
     /// Traefik service may have moved to the settings.
     fn find(&self, kind: Kind, protocol: &'static str, reference: &str, from: Owner<'_>) -> Result<Key> {
-        let lower = reference.to_lowercase();
-        let (name, provider) = lower.split_once('@').unwrap_or((&lower, from.map_or("file", |_| "swarm")));
+        // Names in Traefik's files may have dots, which the keys of settings have as hyphens.
+        let lower = reference.to_lowercase().replace('.', "-");
+        let exact = Key { kind, protocol, name: format!("{}@{}", reference.to_lowercase(), provider_of(from)) };
+        if from.is_some() && self.definitions.contains_key(&exact) {
+            return Ok(exact);
+        }
+        let (name, provider) = lower.split_once('@').unwrap_or((&lower, provider_of(from)));
         let providers = match provider {
-            "file" => ["file", "swarm"],
-            "swarm" | "docker" => ["swarm", "file"],
+            "file" => ["file", "swarm", "docker"],
+            "docker" if provider_of(from) == "docker" => ["docker", "swarm", "file"],
+            "swarm" | "docker" => ["swarm", "file", "docker"],
             _ => return Err(format!("{reference} is not supported")),
         };
         let mut keys = providers.iter().map(|provider| Key { kind, protocol, name: format!("{name}@{provider}") });
         let noun = if kind == Kind::Service { "service" } else { "middleware" };
-        keys.find(|key| self.definitions.contains_key(key)).ok_or_else(|| {
+        let is_usable = |same: &Vec<Definition<'_>>| is_guest(from) || !same.iter().any(|one| is_guest(one.owner));
+        keys.find(|key| self.definitions.get(key).is_some_and(is_usable)).ok_or_else(|| {
             format!("there is no {noun} {reference}; define it in a label or with `skep proxy set {protocol}.{noun}s.{name}.OPTION=VALUE`")
         })
     }
@@ -191,6 +204,15 @@ impl<'a> Compiler<'a> {
         self.depth -= 1;
         built
     }
+}
+
+fn provider_of(owner: Owner<'_>) -> &'static str {
+    owner.map_or("file", |service| if service.container.is_some() { "docker" } else { "swarm" })
+}
+
+/// Whether the labels are those of a container that is not trusted. Nothing else may depend on them.
+fn is_guest(owner: Owner<'_>) -> bool {
+    owner.and_then(|service| service.container).is_some_and(|container| !container.is_trusted)
 }
 
 fn name_of(owner: Owner<'_>) -> String {
@@ -228,7 +250,9 @@ fn add_defaults(
 }
 
 fn index(config: &mut Config) {
-    config.routers.sort_by(|a, b| (b.priority, &b.name).cmp(&(a.priority, &a.name)));
+    config.routers.sort_by(|a, b| {
+        (a.is_guest, b.priority, a.has_implied_tls, &b.name).cmp(&(b.is_guest, a.priority, b.has_implied_tls, &a.name))
+    });
     for (position, router) in config.routers.iter().enumerate() {
         let Some(entry) = config.entry_points.get_mut(&router.entry_point) else { continue };
         let index = &mut entry.indexes[router.traffic as usize];

@@ -21,6 +21,8 @@ pub(super) fn router(name: String, owner: Owner<'_>, entry_point: &str, rule: Ru
         rule: Arc::new(rule),
         rule_text: String::new(),
         priority: 0,
+        is_guest: super::is_guest(owner),
+        has_implied_tls: false,
         tls_options: DEFAULT.to_owned(),
         passthrough: false,
         middlewares: Vec::new(),
@@ -58,17 +60,25 @@ impl<'a> Compiler<'a> {
         let by_length = if text == "HostSNI(`*`)" { -1 } else { text.len() as i64 };
         common.priority = priority.clone().ok().flatten().filter(|priority| *priority != 0).unwrap_or(by_length);
         common.rule_text = text;
+        let may_imply_tls = !is_tcp && !options.contains("tls");
         let tls = options.switched("tls", |tls| {
             Ok(RouterTls { passthrough: is_tcp && tls.flag("passthrough")?, ..RouterTls::read(tls)? })
         });
-        let entry_points = self.entry_points(owner, &options.words("entrypoints"));
+        let named_entry_points = options.words("entrypoints");
+        let entry_points = self.entry_points(owner, &named_entry_points);
         let whole =
             agreement.and(priority).and(tls.clone()).and_then(|_| self.handlers(key, owner, options, &mut common));
         let tls = tls.unwrap_or(Some(RouterTls::default()));
 
         let mut outcome = whole;
         for (name, listen) in entry_points {
-            let mut router = Router { entry_point: name.clone(), ..common.clone() };
+            let has_implied_tls = may_imply_tls && tls.is_none() && listen.tls.is_none() && listen.expects_tls;
+            // A router that is on all entry points has asked neither for HTTPS nor for clear text on its port.
+            if has_implied_tls && named_entry_points.is_empty() && !listen.is_default {
+                continue;
+            }
+            let tls = tls.clone().or_else(|| has_implied_tls.then(RouterTls::default));
+            let mut router = Router { entry_point: name.clone(), has_implied_tls, ..common.clone() };
             if let Err(problem) = self.place(&mut router, is_tcp, tls.as_ref(), listen) {
                 (router.service, router.middlewares, outcome) = (None, Vec::new(), Err(problem));
             }
@@ -134,7 +144,7 @@ impl<'a> Compiler<'a> {
         }
         let resolving =
             [Some(tls), inherited].into_iter().flatten().find_map(|it| Some((it.resolver.as_ref()?, &it.domains)));
-        if let Some((resolver, domains)) = resolving.filter(|_| !tls.passthrough) {
+        if let Some((resolver, domains)) = resolving.filter(|_| !tls.passthrough && !router.is_guest) {
             for name in domains.iter().chain(router.rule.hosts().filter(|_| domains.is_empty())) {
                 self.config.certificates.entry(name.to_lowercase()).or_insert_with(|| resolver.to_lowercase());
             }

@@ -41,6 +41,7 @@ pub(crate) struct LogLine {
     pub(crate) stderr: bool,
     pub(crate) at: Timestamp,
     pub(crate) data: Bytes,
+    pub(crate) attributes: skep_model::Labels,
 }
 
 pub(crate) type LogLines = BoxStream<'static, Result<LogLine, String>>;
@@ -86,6 +87,14 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String>;
     /// Returns true if new connections now go only where the plan says.
     async fn apply(&self, plan: &Arc<HostPlan>) -> bool;
+    /// Returns the plain containers that concern the proxy.
+    fn routed_containers(&self) -> Vec<skep_model::proxy::RoutedContainer> {
+        Vec::new()
+    }
+    /// Returns when those may have changed. It has one caller at a time.
+    async fn routed_containers_changed(&self) {
+        std::future::pending::<()>().await;
+    }
     /// `None` in tests without a host.
     fn proxy(&self) -> Option<Arc<HostProxy>> {
         None

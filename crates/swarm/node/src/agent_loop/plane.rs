@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::NodeId;
+use skep_model::assignment::AssignmentSet;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +32,10 @@ pub(crate) async fn run(
 ) {
     let saver = save(files, assignments.clone(), cancel.clone());
     let applier = async {
-        let (mut applied, mut had_routes) = (None, false);
+        let mut applied = None;
+        // An earlier daemon may have left a proxy.
+        let mut had_routes = true;
+        let mut is_routed = true;
         loop {
             let current = assignments.borrow_and_update().clone();
             if let Some(current) = current {
@@ -41,30 +45,45 @@ pub(crate) async fn run(
                     applied = executor.apply(&plan).await.then_some(plan);
                 }
                 // A swarm without routes does not pay for the thread.
-                let has_routes = !(current.set.routed.is_empty()
-                    && current.set.proxy_ports.is_empty()
-                    && current.set.dashboard.is_empty());
-                if let Some(proxy) =
-                    executor.proxy().filter(|_| std::mem::replace(&mut had_routes, has_routes) || has_routes)
-                {
-                    let (set, node_id) = (current.set.clone(), node_id.clone());
-                    skep_os::blocking(move || proxy.apply(&set, &node_id)).await;
+                let has_routes = crate::proxy::has_routes(&current.set);
+                if let Some(proxy) = executor.proxy().filter(|_| had_routes || has_routes) {
+                    let set = without_ended_containers(&current.set, &*executor);
+                    let (node_id, is_fresh) = (node_id.clone(), current.fresh);
+                    is_routed = skep_os::blocking(move || proxy.apply(&set, &node_id, is_fresh)).await;
+                    had_routes = has_routes || !is_fresh;
                 }
-                if applied.is_some() {
+                if applied.is_some() && is_routed {
                     in_force.send_replace(current.word);
                 }
             }
             tokio::select! {
                 () = cancel.cancelled() => return,
                 changed = assignments.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(RETRY), if applied.is_none() => {}
+                () = executor.routed_containers_changed(), if had_routes => {}
+                () = tokio::time::sleep(RETRY), if applied.is_none() || !is_routed => {}
             }
         }
     };
     tokio::join!(saver, applier);
     if let Some(proxy) = executor.proxy() {
-        proxy.close().await;
+        skep_os::blocking(move || proxy.detach()).await;
     }
+}
+
+/// Removes the routes of containers that no longer have their address. Another one may get it before the leader knows.
+fn without_ended_containers(set: &Arc<AssignmentSet>, executor: &dyn Executor) -> Arc<AssignmentSet> {
+    if set.routed.values().all(|routed| routed.container.is_none()) {
+        return set.clone();
+    }
+    let present = executor.routed_containers();
+    let mut set = AssignmentSet::clone(set);
+    set.routed.retain(|_, routed| {
+        routed.container.is_none_or(|target| {
+            let mut named = present.iter().filter(|container| routed.aliases.contains(&container.name));
+            named.any(|container| container.addresses.values().any(|address| *address == target.address))
+        })
+    });
+    Arc::new(set)
 }
 
 async fn save(files: StateFiles, mut assignments: watch::Receiver<Option<Assignments>>, cancel: CancellationToken) {

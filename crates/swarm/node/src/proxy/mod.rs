@@ -1,56 +1,56 @@
-//! This host's proxy, fed from its assignments, and the leader's care for certificates (ADR 0020).
+//! This host's proxy, fed from its assignments, and the leader's care for certificates (ADR 0020). The proxy runs in a
+//! process of its own (`process`); this is the daemon's side of it.
 
 pub(crate) mod certificates;
+pub(crate) mod containers;
+mod process;
 
-use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
-use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
-use skep_model::proxy::{RoutedService, files};
 use skep_net::ProxySockets;
+use skep_os::companion::{Companion, Sockets};
 use skep_os::locked;
-use skep_proxy::{DashboardSlot, Plan, Proxy, Sockets};
-use skep_routes::config::Config;
+use skep_proxy::RouterCounts;
 
+pub use self::process::ProxyService;
+use self::process::{Inputs, Question, Status, release_memory};
 use crate::hostname::Hostname;
 
-struct NetSockets(Arc<ProxySockets>);
-
-impl Sockets for NetSockets {
-    fn to_overlay(&self, address: SocketAddrV4) -> io::Result<(OwnedFd, SocketAddrV4)> {
-        self.0.to_overlay(address)
-    }
-
-    fn bind(&self, address: SocketAddr, on_overlay: bool) -> io::Result<Arc<OwnedFd>> {
-        self.0.bind(address, on_overlay)
-    }
+/// All calls block.
+pub(crate) struct HostProxy {
+    sockets: Arc<ProxySockets>,
+    hostname: Hostname,
+    sent: Mutex<Sent>,
 }
 
-pub(crate) struct HostProxy {
-    pub(crate) proxy: Proxy,
-    pub(crate) dashboard: Arc<DashboardSlot>,
-    hostname: Hostname,
-    /// The part of the last assignments that concerns the proxy, and what it compiled to.
-    applied: Mutex<(AssignmentSet, Arc<Config>)>,
+#[derive(Default)]
+struct Sent {
+    /// `None` while this daemon does not direct the proxy.
+    inputs: Option<Inputs>,
+    /// See [`Inputs::authority`].
+    authority: Option<String>,
 }
 
 impl HostProxy {
     pub(crate) fn new(sockets: Arc<ProxySockets>, hostname: Hostname) -> Arc<Self> {
-        Arc::new(Self {
-            proxy: Proxy::new(Arc::new(NetSockets(sockets))),
-            dashboard: Arc::default(),
-            hostname,
-            applied: Mutex::default(),
-        })
+        Arc::new(Self { sockets, hostname, sent: Mutex::default() })
     }
 
-    /// Blocks.
-    pub(crate) fn apply(&self, set: &AssignmentSet, node_id: &NodeId) {
+    /// Returns true once the proxy follows the assignments. `is_fresh` is false for those from the disk.
+    pub(crate) fn apply(&self, set: &AssignmentSet, node_id: &NodeId, is_fresh: bool) -> bool {
+        // Assignments from the disk have no certificates. A running proxy keeps its own until a manager answers.
+        if !is_fresh && self.sockets.process().is_some_and(Companion::is_running) {
+            return true;
+        }
+        if !has_routes(set) {
+            self.end();
+            return true;
+        }
         let secrets = set.secrets.iter().filter(|(_, secret)| secret.purpose().is_some());
-        let own = AssignmentSet {
+        let routes = AssignmentSet {
             routed: set.routed.clone(),
             proxy_settings: set.proxy_settings.clone(),
             proxy_ports: set.proxy_ports.clone(),
@@ -58,68 +58,90 @@ impl HostProxy {
             secrets: secrets.map(|(id, secret)| (id.clone(), secret.clone())).collect(),
             ..AssignmentSet::default()
         };
-        let mut applied = locked(&self.applied);
-        let has_changed = applied.0 != own;
-        if has_changed {
-            let config = skep_routes::compile(
-                &own.proxy_settings,
-                own.routed.values().map(|it| &**it),
-                &files(own.secrets.values()),
-            );
-            let config = config.with_dashboard(&own.dashboard);
-            *applied = (own, Arc::new(config));
-        }
-        let plan = Plan {
-            config: applied.1.clone(),
+        let mut sent = locked(&self.sent);
+        sent.inputs = Some(Inputs {
+            routes,
             endpoints: skep_agent::proxy::endpoints(set, node_id),
-            secrets: applied.0.secrets.values().cloned().collect(),
-            ports: set.proxy_ports.iter().filter(|(_, owner)| owner.is_none()).map(|(port, _)| *port).collect(),
+            overlays: self.sockets.overlays(),
             hostname: self.hostname.get(),
-            dashboard: self.dashboard.clone(),
-        };
-        if let Err(error) = self.proxy.apply(plan) {
-            tracing::error!(%error, "cannot start the proxy");
-        }
-        if has_changed {
-            release_memory(set.routed.values());
+            dashboard_socket: self.dashboard_socket().unwrap_or_default(),
+            authority: None,
+        });
+        self.send(&mut sent)
+    }
+
+    /// Sets the authority that signs the dashboard's certificates.
+    pub(crate) fn set_authority(&self, authority: Option<String>) {
+        let mut sent = locked(&self.sent);
+        if sent.authority != authority {
+            sent.authority = authority;
+            self.send(&mut sent);
         }
     }
 
-    pub(crate) async fn close(&self) {
-        *locked(&self.applied) = Default::default();
-        self.proxy.close().await;
+    fn send(&self, sent: &mut Sent) -> bool {
+        let (Some(process), Some(inputs)) = (self.sockets.process(), &mut sent.inputs) else { return true };
+        inputs.authority = sent.authority.clone().filter(|_| !inputs.routes.dashboard.is_empty());
+        let encoded = rmp_serde::to_vec_named(inputs).map_err(std::io::Error::other);
+        let outcome = encoded.and_then(|encoded| process.set(encoded, Sockets::new()));
+        outcome.inspect_err(|error| tracing::error!(%error, "cannot start the proxy")).is_ok()
+    }
+
+    /// Leaves the proxy running as it is, for the next daemon.
+    pub(crate) fn detach(&self) {
+        locked(&self.sent).inputs = None;
+    }
+
+    pub(crate) fn end(&self) {
+        self.detach();
+        if let Some(process) = self.sockets.process() {
+            process.end();
+        }
+    }
+
+    pub(crate) fn dashboard_socket(&self) -> Option<PathBuf> {
+        Some(self.sockets.process()?.launcher().socket("dashboard"))
+    }
+
+    fn status(&self, dashboard_name: &str, wants_counts: bool) -> Status {
+        let question = rmp_serde::to_vec_named(&Question { dashboard_name: dashboard_name.to_owned(), wants_counts });
+        let answer = self.sockets.process().zip(question.ok()).and_then(|(process, question)| process.ask(question));
+        answer.and_then(|answer| rmp_serde::from_slice(&answer).ok()).unwrap_or_default()
+    }
+
+    /// See [`AssignmentSet::proxy_ports`].
+    fn ports(&self) -> std::collections::BTreeMap<u16, Option<String>> {
+        locked(&self.sent).inputs.as_ref().map(|inputs| inputs.routes.proxy_ports.clone()).unwrap_or_default()
+    }
+
+    /// See [`skep_proxy::Proxy::counts`].
+    pub(crate) fn counts(&self) -> Vec<RouterCounts> {
+        self.status("", true).counts
     }
 
     /// Says who has the ports that the proxy would take.
     pub(crate) fn obstacles(&self) -> Vec<String> {
-        let ports = locked(&self.applied).0.proxy_ports.clone();
+        let ports = self.ports();
         let left = ports.iter().filter_map(|(port, owner)| {
             Some(format!("the proxy leaves port {port} to the service {}", owner.as_ref()?))
         });
-        let failed = self.proxy.listeners().into_iter().filter_map(|(address, failure)| {
-            Some(match failure? {
-                io::ErrorKind::AddrInUse => {
-                    format!("the proxy leaves port {} to {}", address.port(), owner_of(address.port()))
-                }
-                other => format!("the proxy cannot listen on {address}: {other}"),
-            })
+        let failed = self.status("", false).failures.into_iter().map(|(address, failure)| match failure {
+            None => format!("the proxy leaves port {} to {}", address.port(), owner_of(address.port())),
+            Some(other) => format!("the proxy cannot listen on {address}: {other}"),
         });
         left.chain(failed).collect()
     }
 
     /// Returns the dashboard's port and domain as this host knows them, or why it is not reached at `name`.
     pub(crate) fn dashboard(&self, name: &str) -> Result<(u16, String), String> {
-        let (set, config) = &*locked(&self.applied);
-        let (port, domain) = config.dashboard.clone().ok_or("the leader has not switched it on for this host")?;
+        let status = self.status(name, false);
+        let (port, domain) = status.dashboard.ok_or("the leader has not switched it on for this host")?;
         let advice = "choose another port with `skep settings set dashboard.port=8443`";
-        if self.proxy.listeners().iter().any(|(address, failure)| address.port() == port && failure.is_some()) {
+        if status.failures.iter().any(|(address, _)| address.port() == port) {
             return Err(format!("{} has port {port}; {advice}", owner_of(port)));
         }
-        let is_shared = set.proxy_ports.get(&port).is_some_and(Option::is_none);
-        if is_shared
-            && domain.is_empty()
-            && !config.settings.entry_points.keys().any(|it| config.is_dashboard(it, name, ""))
-        {
+        let is_shared = self.ports().get(&port).is_some_and(Option::is_none);
+        if is_shared && domain.is_empty() && !status.is_dashboard_name {
             return Err(format!(
                 "a router on port {port} can match this host's address; set dashboard.domain, or {advice}"
             ));
@@ -129,16 +151,14 @@ impl HostProxy {
 
     /// Whether another program has a port on which an ACME server would look for the proxy.
     fn lacks_port(&self, port: u16) -> bool {
-        locked(&self.applied).0.proxy_ports.get(&port).is_some_and(Option::is_some)
-            || self.proxy.listeners().iter().any(|(address, failure)| address.port() == port && failure.is_some())
+        self.ports().get(&port).is_some_and(Option::is_some)
+            || self.status("", false).failures.iter().any(|(address, _)| address.port() == port)
     }
 }
 
-/// Compiling needs several times the memory of its result, which each thread's allocator would keep.
-fn release_memory<'a>(compiled: impl Iterator<Item = &'a Arc<RoutedService>>) {
-    if compiled.map(|service| service.labels.len()).sum::<usize>() > 1000 {
-        skep_os::memory::release_unused();
-    }
+/// Returns true if the host needs a proxy.
+pub(crate) fn has_routes(set: &AssignmentSet) -> bool {
+    !(set.routed.is_empty() && set.proxy_ports.is_empty() && set.dashboard.is_empty())
 }
 
 fn owner_of(port: u16) -> String {

@@ -156,7 +156,7 @@ impl Feed {
 }
 
 /// Asks the leader, which has the sessions of all hosts.
-async fn lagging_hosts(state: &ServerState, index: u64) -> Result<Vec<NodeId>> {
+pub(crate) async fn lagging_hosts(state: &ServerState, index: u64) -> Result<Vec<NodeId>> {
     let node = state.node();
     let Some(leader) = node.managers().leader.filter(|leader| node.info().node_id.as_ref() != Some(leader)) else {
         return Ok(node.await_routes(index, ROUTING_ROUND).await?);

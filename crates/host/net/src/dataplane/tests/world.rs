@@ -157,6 +157,7 @@ impl World {
             host: namespace.clone(),
             source_mode,
             kernel_without: features.parse().unwrap(),
+            companions: None,
         };
         Host {
             namespace,
@@ -263,7 +264,7 @@ pub(super) fn plan(hosts: &[&Host], me: usize, mesh: bool) -> HostPlan {
         members: others().map(|index| hosts[index].underlay).collect(),
         overlays: [(network(), overlay)].into(),
         ingress,
-        zones: [].into(),
+        ..HostPlan::default()
     }
 }
 
