@@ -17,7 +17,7 @@ use skep_os::{locked, try_blocking};
 use super::config::{History, ImageFile, RootFs};
 use super::id::{DiffId, ImageId};
 use super::layer::Source;
-use super::registry::manifest::host_platform;
+use super::registry::platforms::host_platform;
 use super::state::{Kept, tag_key};
 use super::store::{Builtin, parse_reference};
 use super::{ImageError, ImageStore, Result};

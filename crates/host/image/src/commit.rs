@@ -13,7 +13,7 @@ use super::changes;
 use super::config::{History, ImageFile, RootFs};
 use super::id::ImageId;
 use super::pack;
-use super::registry::manifest::{host_platform, parse_platform};
+use super::registry::platforms::{host_platform, parse_platform};
 use super::state::{Kept, tag_key};
 use super::store::parse_reference;
 use super::types::{ByteStream, CommitOptions, ImportOptions};
@@ -26,6 +26,9 @@ impl ImageStore {
     pub async fn import(&self, input: ByteStream, options: ImportOptions) -> Result<ImageId> {
         let reference = new_name(options.reference.as_deref())?;
         let platform = parse_platform(options.platform.as_deref())?;
+        if platform.os != "linux" {
+            return Err(ImageError::Invalid("operating system is not supported".to_owned()));
+        }
         let mut file = ImageFile {
             architecture: platform.architecture,
             os: platform.os,

@@ -41,6 +41,12 @@ impl<'a> Filter<'a> {
         self.values("label").iter().all(matches) && !self.values("label!").iter().any(matches)
     }
 
+    /// Same as [`Self::until`], but of several values the earliest counts.
+    pub(crate) fn earliest_until(&self, now: Timestamp) -> Result<Option<Timestamp>, String> {
+        let parse = |text: &String| parse_instant(text, now).ok_or_else(|| format!("invalid filter 'until={text}'"));
+        Ok(self.values("until").iter().map(parse).collect::<Result<Vec<_>, _>>()?.into_iter().min())
+    }
+
     /// Parses `until`: a timestamp, Unix seconds, or a duration before now.
     pub fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, String> {
         match self.values("until") {

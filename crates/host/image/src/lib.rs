@@ -87,7 +87,8 @@ pub use pack::{Subtree, is_incomplete};
 pub use peers::{Attempt, LayerSource, Peers, Turn};
 pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
-pub use registry::{Proxies, RegistryConfig};
+pub use registry::search::blobs_of_image;
+pub use registry::{Proxies, RegistryConfig, tls_client_config};
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,

@@ -14,7 +14,9 @@ use super::archive::{BodyReader, Members};
 use super::id::{DiffId, Digest, ImageId};
 use super::layer::Incoming;
 use super::progress::{Progress, ProgressSender};
-use super::registry::manifest::{Document, Index, fit, host_platform};
+use super::registry::manifest::Index;
+use super::registry::platforms::{fit, newest_platform};
+use super::registry::search::find_stored;
 use super::state::{Kept, tag_key};
 use super::store::{Lease, parse_config};
 use super::types::ByteStream;
@@ -255,17 +257,12 @@ fn from_layout(members: &Members, platforms: &[Platform]) -> Result<Vec<Found>> 
         let name = annotation("io.containerd.image.name")
             .or_else(|| annotation("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/'])));
         let name = name.and_then(|name| name.parse::<Reference>().ok());
-        let mut bytes = blob(members, &descriptor.digest)?;
-        let mut document = Document::parse(&bytes)?;
-        if let Document::Index(index) = &document {
-            let asked = platforms.iter().find_map(|platform| index.choose(platform));
-            let Some(chosen) = asked.or_else(|| index.choose(&host_platform())) else { continue };
-            bytes = blob(members, &chosen.digest)?;
-            document = Document::parse(&bytes)?;
-        }
-        let Document::Manifest(manifest) = document else {
-            return Err(ImageError::Invalid("invalid archive: an index inside an index".to_owned()));
-        };
+        members.need(&blob_name(&descriptor.digest))?;
+        // An archive may have the blobs of only some of its index's platforms.
+        let read = |digest: &Digest| members.file(&blob_name(digest)).map(|_| blob(members, digest)).transpose();
+        let host = newest_platform();
+        let mut searches = platforms.iter().chain([&host]).map(|wanted| find_stored(&descriptor.digest, wanted, &read));
+        let Some((manifest, bytes)) = searches.find_map(Result::transpose).transpose()? else { continue };
         let layers = manifest.layers.iter().map(|l| (blob_name(&l.digest), Some((l.digest.clone(), l.size))));
         let image = Found {
             config: blob(members, &manifest.config.digest)?,

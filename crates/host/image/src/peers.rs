@@ -27,6 +27,9 @@ pub trait Peers: Send + Sync + std::fmt::Debug {
     /// Has a manager find the image of one of this host's tasks, and brings it here. With `may_pull`, the manager asks
     /// the registry, too. The error is an [`Attempt::failure`].
     async fn fetch_for_task(&self, image: &Reference, may_pull: bool) -> Result<Option<ImageId>, ImageError>;
+
+    /// Asks a manager which image of the swarm's nodes this host may have by that name.
+    async fn find_by_name(&self, name: &Reference) -> Option<Digest>;
 }
 
 /// A host that sends layers. Nothing that it sends is trusted.

@@ -1,7 +1,7 @@
 //! Comparison of an image's platform with the one that was requested for a container.
 
 use super::config::ImageFile;
-use super::registry::manifest::{fit, host_platform, parse_platform};
+use super::registry::platforms::{fit, host_platform, parse_platform, wanted_platform};
 use super::types::Platform;
 use super::{ImageError, Result};
 
@@ -17,7 +17,7 @@ pub fn check_platform(reference: &str, image: &ImageFile, wanted: &str) -> Resul
         ..Platform::default()
     };
     let platform = parse_platform(Some(wanted))?;
-    if fit(&platform, &actual) > 0 {
+    if fit(&wanted_platform(Some(wanted))?, &actual) > 0 {
         return Ok(None);
     }
     let (platform, actual) = (words(&platform), words(&actual));

@@ -25,7 +25,7 @@ impl ImageStore {
         };
         let before = created("before")?.into_iter().min();
         let since = created("since")?.into_iter().max();
-        let until = filter.until(now()).map_err(ImageError::Invalid)?;
+        let until = filter.earliest_until(now()).map_err(ImageError::Invalid)?;
 
         let state = self.state();
         let mut images = Vec::new();
@@ -55,6 +55,19 @@ impl ImageStore {
         }
         images.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.id.cmp(&b.id)));
         Ok(images)
+    }
+
+    /// Returns the ids of an image and of all that were built or committed from it here.
+    pub fn descendants(&self, ancestor: &ImageId) -> BTreeSet<ImageId> {
+        let mut open = vec![ancestor.clone()];
+        let mut found = BTreeSet::new();
+        let state = self.state();
+        while let Some(id) = open.pop() {
+            if found.insert(id.clone()) {
+                open.extend(state.children(&id).map(|child| child.id.clone()));
+            }
+        }
+        found
     }
 
     /// `docker image inspect`.

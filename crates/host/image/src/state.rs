@@ -42,6 +42,9 @@ pub(super) struct Kept {
     /// Manifest or index by which it was pulled without credentials. Other hosts may ask for it by this digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) public: Option<Digest>,
+    /// Indexes that led to its manifest at the last pull, from the top down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) indexes: Vec<Digest>,
     /// Time of its last pull or fetch. Absent if a user also built, loaded, imported, committed or tagged it here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) obtained: Option<Timestamp>,
@@ -55,6 +58,8 @@ pub(super) struct State {
     images: BTreeMap<ImageId, Image>,
     /// Normalised references, by tag or by digest.
     references: BTreeMap<Reference, ImageId>,
+    /// Tags that the swarm has supplied. They follow the swarm, and are no claim of this host.
+    borrowed: BTreeSet<Reference>,
     /// Layers of removed images that containers still need.
     orphans: BTreeMap<ImageId, Vec<DiffId>>,
     /// Containers and their layers, as reported by the engine.
@@ -73,6 +78,8 @@ pub(super) struct Saved {
     pub(super) images: BTreeMap<ImageId, Kept>,
     pub(super) references: BTreeMap<String, ImageId>,
     pub(super) orphans: BTreeMap<ImageId, Vec<DiffId>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) borrowed: Vec<String>,
 }
 
 pub(super) const VERSION: u32 = 1;
@@ -83,7 +90,8 @@ impl State {
         let images: BTreeMap<ImageId, Image> = images.into_iter().map(|image| (image.id.clone(), image)).collect();
         let references = saved.references.iter().filter(|(_, id)| images.contains_key(*id));
         let references = references.filter_map(|(name, id)| Some((name.parse().ok()?, id.clone()))).collect();
-        Self { references, orphans: saved.orphans.clone(), images, ..Self::default() }
+        let borrowed = saved.borrowed.iter().filter_map(|name| name.parse().ok()).collect();
+        Self { references, borrowed, orphans: saved.orphans.clone(), images, ..Self::default() }
     }
 
     pub(super) fn saved(&self) -> Saved {
@@ -92,6 +100,7 @@ impl State {
             images: self.images.values().map(|image| (image.id.clone(), image.kept.clone())).collect(),
             references: self.references.iter().map(|(name, id)| (name.to_string(), id.clone())).collect(),
             orphans: self.orphans.clone(),
+            borrowed: self.borrowed.iter().map(Reference::to_string).collect(),
         }
     }
 
@@ -110,6 +119,10 @@ impl State {
                 there.kept.built |= image.kept.built;
                 there.kept.received &= image.kept.received;
                 there.kept.obtained = there.kept.obtained.and(image.kept.obtained);
+                // The indexes of a public image are its proof for other hosts.
+                if image.kept.public.is_some() || (there.kept.public.is_none() && image.kept.manifest.is_some()) {
+                    there.kept.indexes = image.kept.indexes;
+                }
                 there.kept.public = image.kept.public.or(there.kept.public.take());
                 there.kept.manifest = image.kept.manifest.or(there.kept.manifest.take());
             }
@@ -148,7 +161,22 @@ impl State {
         {
             image.kept.last_tagged = Some(now);
         }
+        self.borrowed.remove(&reference);
         self.references.insert(reference, id)
+    }
+
+    /// Sets a tag to the image that it stands for in the swarm, unless a user has set it here.
+    pub(super) fn borrow_name(&mut self, tag: Reference, id: ImageId) {
+        if self.named(&tag).is_none() || self.is_borrowed(&tag) {
+            self.borrowed.insert(tag.clone());
+            self.references.insert(tag, id);
+        }
+    }
+
+    /// Earlier releases kept no list, but only the swarm named an image that came by its id from another host.
+    pub(super) fn is_borrowed(&self, tag: &Reference) -> bool {
+        let image = self.named(tag).and_then(|id| self.image(id));
+        image.is_some_and(|image| self.borrowed.contains(tag) || (image.kept.received && image.kept.public.is_none()))
     }
 
     /// Makes an image this host's own. A name that a user gives it here is then found in the swarm, and is not lost to
@@ -178,6 +206,7 @@ impl State {
     }
 
     pub(super) fn unname(&mut self, reference: &Reference) -> Option<ImageId> {
+        self.borrowed.remove(reference);
         self.references.remove(reference)
     }
 
@@ -296,7 +325,8 @@ impl State {
     }
 
     pub(super) fn manifests(&self) -> BTreeSet<Digest> {
-        self.images.values().flat_map(|image| image.kept.manifest.iter().chain(&image.kept.public)).cloned().collect()
+        let all = self.images.values().map(|image| &image.kept);
+        all.flat_map(|kept| kept.manifest.iter().chain(&kept.public).chain(&kept.indexes)).cloned().collect()
     }
 }
 

@@ -236,13 +236,14 @@ impl ImageStore {
     }
 
     /// Adds an image for a config whose layers are all present, and returns once it would outlast a power failure. The
-    /// caller holds a lease on the layers. `manifests` ends with its own manifest, if it has one; an index may come
+    /// caller holds a lease on the layers. `manifests` ends with its own manifest, if it has one; indexes may come
     /// before.
     pub(super) async fn add_image(&self, raw: Vec<u8>, kept: Kept, manifests: Vec<Vec<u8>>) -> Result<ImageId> {
         let id = Digest::of(&raw);
         let file = parse_config(&raw)?;
         let size_bytes = size_of(&self.inner.layers, &file)?;
-        let kept = Kept { manifest: manifests.last().map(|bytes| Digest::of(bytes)), ..kept };
+        let mut indexes = Vec::from_iter(manifests.iter().map(|bytes| Digest::of(bytes)));
+        let kept = Kept { manifest: indexes.pop(), indexes, ..kept };
         let files = std::iter::once((self.config_path(&id), raw))
             .chain(manifests.into_iter().map(|bytes| (self.manifest_path(&Digest::of(&bytes)), bytes)));
         let unsynced = self.inner.layers.paths_to_sync(&file.rootfs.diff_ids)?;

@@ -4,6 +4,7 @@ mod after_power_cuts;
 mod archives;
 mod certificates;
 mod disk_space;
+mod indexes;
 mod registry;
 mod removal;
 

@@ -7,6 +7,7 @@ use reqwest::header::HeaderMap;
 use serde::Deserialize;
 
 use super::READ_TIMEOUT;
+use super::body::{MAX_REFUSAL_BYTES, MAX_TOKEN_BYTES, start_of};
 use super::words::{self, Refusal};
 use crate::{ImageError, RegistryAuth, Result};
 
@@ -109,7 +110,8 @@ pub(super) async fn fetch_token(
     };
     let exchange = async {
         let response = request.send().await?;
-        Ok((response.status().as_u16(), response.bytes().await?))
+        let limit = if response.status().is_success() { MAX_TOKEN_BYTES } else { MAX_REFUSAL_BYTES };
+        Ok((response.status().as_u16(), start_of(response, limit).await?))
     };
     let (status, body) = tokio::time::timeout(READ_TIMEOUT, exchange)
         .await

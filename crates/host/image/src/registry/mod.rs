@@ -5,10 +5,13 @@
 //! its error texts and on resumed downloads, and no client crate has all of them.
 
 mod auth;
+mod body;
 mod config;
 mod endpoint;
 pub(crate) mod manifest;
+pub(crate) mod platforms;
 mod proxy;
+pub(crate) mod search;
 pub(crate) mod session;
 mod tls;
 pub(crate) mod words;
@@ -25,6 +28,7 @@ use skep_os::{locked, read_locked, write_locked};
 
 use self::endpoint::{Endpoint, Insecure};
 pub use self::proxy::Proxies;
+pub use self::tls::tls_client_config;
 use self::tls::{HostCertificates, Roots};
 use super::{ImageError, Result};
 

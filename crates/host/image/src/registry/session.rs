@@ -11,6 +11,7 @@ use skep_model::reference::Reference;
 use skep_os::locked;
 
 use super::auth::{Challenge, fetch_token};
+use super::body::{MAX_REFUSAL_BYTES, start_of};
 use super::endpoint::Endpoint;
 use super::manifest;
 use super::words::{self, Refusal};
@@ -24,6 +25,12 @@ const FIRST_DELAY: Duration = Duration::from_millis(250);
 /// Longest delay that a registry may request. Longer ones are reported to the user as an error.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 const MAX_MANIFEST_BYTES: usize = 8 * 1024 * 1024;
+/// Limits of a repository's list of tags, whose pages could go on for ever.
+const MAX_TAG_PAGES: usize = 1000;
+const MAX_TAG_LIST_BYTES: usize = 8 * 1024 * 1024;
+
+/// Returns the manifest or index with this digest, if this host has it.
+pub(crate) type Known<'a> = dyn Fn(&Digest) -> Option<Vec<u8>> + Send + Sync + 'a;
 
 pub(crate) struct Session {
     pub(crate) settings: Arc<Settings>,
@@ -99,13 +106,14 @@ impl Session {
         reference: &Reference,
         auth: Option<&RegistryAuth>,
         tag_or_digest: &str,
+        known: Option<&Known<'_>>,
     ) -> Result<(Self, Fetched)> {
         for mirror in settings.mirrors(&reference.domain).await {
             let base = mirror.base.clone();
             let found = async {
                 // The credentials are for the registry, not for its mirrors.
                 let session = Self::first(settings, vec![mirror], reference, None, "pull", Some(tag_or_digest)).await?;
-                let manifest = session.manifest(reference, tag_or_digest).await?;
+                let manifest = session.top(reference, tag_or_digest, known).await?;
                 Ok::<_, ImageError>((session, manifest))
             };
             match found.await {
@@ -117,7 +125,7 @@ impl Session {
         }
         let own = settings.endpoints(&reference.domain).await;
         let session = Self::first(settings, own, reference, auth, "pull", Some(tag_or_digest)).await?;
-        let manifest = session.manifest(reference, tag_or_digest).await?;
+        let manifest = session.top(reference, tag_or_digest, known).await?;
         Ok((session, manifest))
     }
 
@@ -190,7 +198,10 @@ impl Session {
             401 | 403 => {
                 Err(ImageError::Unauthorized(format!("login attempt to {url} failed with status: 401 Unauthorized")))
             }
-            status => Err(Refusal::parse(status, &response.bytes().await.unwrap_or_default()).into_error()),
+            status => {
+                Err(Refusal::parse(status, &start_of(response, MAX_REFUSAL_BYTES).await.unwrap_or_default())
+                    .into_error())
+            }
         }
     }
 
@@ -345,7 +356,7 @@ impl Session {
         }
         let status = response.status().as_u16();
         let of_token = Challenge::refusal(status, response.headers());
-        let body = response.bytes().await.unwrap_or_default();
+        let body = start_of(response, MAX_REFUSAL_BYTES).await.unwrap_or_default();
         Ok(Err(of_token.unwrap_or_else(|| Refusal::parse(status, &body))))
     }
 
@@ -364,12 +375,35 @@ impl Session {
         url.into()
     }
 
+    fn manifest_request(&self, method: Method, tag_or_digest: &str) -> Request<'static> {
+        let request = Request::new(method, self.url(&format!("manifests/{tag_or_digest}")));
+        manifest::ACCEPT.iter().fold(request, |request, media_type| request.header(ACCEPT.as_str(), media_type))
+    }
+
+    /// Same as [`Self::manifest`], but asks by HEAD first, which rate limits do not count. A refused HEAD has no
+    /// reason in it, and some registries lack the method, so a GET follows then.
+    async fn top(&self, reference: &Reference, tag_or_digest: &str, known: Option<&Known<'_>>) -> Result<Fetched> {
+        let asked = tag_or_digest.parse::<Digest>().ok();
+        if let Some(known) = known.filter(|known| asked.as_ref().is_none_or(|digest| known(digest).is_some())) {
+            let response = self.send(&self.manifest_request(Method::HEAD, tag_or_digest).attempts(2)).await?;
+            let header = |name: &str| response.headers().get(name)?.to_str().ok();
+            let digest = asked.or_else(|| header("docker-content-digest")?.parse().ok());
+            if let Some(digest) = digest.filter(|_| response.status().is_success())
+                && let Some(bytes) = known(&digest)
+            {
+                return Ok(Fetched {
+                    bytes,
+                    digest,
+                    media_type: header("content-type").unwrap_or_default().to_owned(),
+                });
+            }
+        }
+        self.manifest(reference, tag_or_digest).await
+    }
+
     /// Returns a manifest by tag or digest. Its bytes must match the digest.
     pub(crate) async fn manifest(&self, reference: &Reference, tag_or_digest: &str) -> Result<Fetched> {
-        let mut request = Request::new(Method::GET, self.url(&format!("manifests/{tag_or_digest}")));
-        for media_type in manifest::ACCEPT {
-            request = request.header(ACCEPT.as_str(), media_type);
-        }
+        let request = self.manifest_request(Method::GET, tag_or_digest);
         let (headers, bytes) = match self.whole(&request).await? {
             Ok(answer) => answer,
             Err(refusal) => return Err(refusal.into_pull_error(&reference.familiar(), &reference.familiar_name())),
@@ -409,11 +443,21 @@ impl Session {
             tags: Option<Vec<String>>,
         }
         let (mut tags, mut next) = (Vec::new(), Some(self.url("tags/list")));
+        let (mut pages, mut total_bytes) = (0, 0);
         while let Some(url) = next {
             let (headers, bytes) = match self.whole(&Request::new(Method::GET, url)).await? {
                 Ok(answer) => answer,
                 Err(refusal) => return Err(refusal.into_pull_error(&reference.familiar(), &reference.familiar_name())),
             };
+            pages += 1;
+            total_bytes += bytes.len();
+            if pages > MAX_TAG_PAGES || total_bytes > MAX_TAG_LIST_BYTES {
+                return Err(ImageError::Registry(format!(
+                    "the list of tags of {} has more than {MAX_TAG_PAGES} pages or {MAX_TAG_LIST_BYTES} bytes: pull \
+                     single tags",
+                    reference.familiar_name()
+                )));
+            }
             let list: List = serde_json::from_slice(&bytes).map_err(|error| {
                 ImageError::Registry(format!("the registry's list of tags cannot be read: {error}"))
             })?;

@@ -179,7 +179,7 @@ async fn failures_have_dockers_texts_and_leave_nothing_behind() {
 
 /// Sends the response that `answer` returns for a request and its number. Ends with the process, because it is only a
 /// thread with a loopback socket.
-fn serve(answer: impl Fn(&str, usize) -> String + Send + 'static) -> String {
+pub(super) fn serve(answer: impl Fn(&str, usize) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {

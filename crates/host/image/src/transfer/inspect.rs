@@ -3,7 +3,9 @@
 use skep_model::reference::Reference;
 
 use crate::boxed;
-use crate::registry::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Document, host_platform};
+use crate::id::Digest;
+use crate::registry::manifest::{DOCKER_LIST, DOCKER_MANIFEST, Document};
+use crate::registry::platforms::newest_platform;
 use crate::registry::session::Session;
 use crate::state::tag_key;
 use crate::store::{parse_config, parse_reference};
@@ -23,7 +25,7 @@ impl ImageStore {
             return Ok(Distribution { media_type, digest: None, size: 0, platforms: vec![platform] });
         }
         let by = reference.digest.clone().or_else(|| reference.tag_or_latest().map(str::to_owned)).unwrap_or_default();
-        let (session, top) = Session::find(&self.inner.registries.settings(), &reference, auth.as_ref(), &by).await?;
+        let (session, top) = self.find_manifest(&reference, auth.as_ref(), &by).await?;
         let (fallback_type, platforms) = match Document::parse(&top.bytes)? {
             Document::Index(index) => {
                 (DOCKER_LIST, index.manifests.into_iter().filter_map(|descriptor| descriptor.platform).collect())
@@ -38,6 +40,19 @@ impl ImageStore {
         Ok(Distribution { media_type, digest: Some(top.digest), size: top.bytes.len() as u64, platforms })
     }
 
+    /// Returns the digest that a name has in its registry; `None` for the built-in image.
+    #[boxed]
+    pub async fn digest_in_registry(&self, name: &Reference, auth: Option<RegistryAuth>) -> Result<Option<Digest>> {
+        if self.is_builtin(name) {
+            return Ok(None);
+        }
+        let by = name.digest.as_deref().or(name.tag_or_latest()).unwrap_or_default();
+        // The content is not needed, so every digest counts as known.
+        let known = |_: &Digest| Some(Vec::new());
+        let (_, top) = Session::find(&self.inner.registries.settings(), name, auth.as_ref(), by, Some(&known)).await?;
+        Ok(Some(top.digest))
+    }
+
     /// Looks an image up at its registry. The volumes are those for this host's platform, or else for the first.
     #[boxed]
     pub async fn look_up(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<LookedUp> {
@@ -45,19 +60,18 @@ impl ImageStore {
             return Ok(LookedUp { digest: None, volumes: Vec::new() });
         }
         let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
-        let (session, top) = Session::find(&self.inner.registries.settings(), reference, auth.as_ref(), by).await?;
+        let (session, top) = self.find_manifest(reference, auth.as_ref(), by).await?;
         let digest = Some(top.digest.to_string());
         if let Ok(image) = self.image(top.digest.as_str()) {
             return Ok(LookedUp { digest, volumes: image.file.volumes() });
         }
-        let mut document = Document::parse(&top.bytes)?;
-        if let Document::Index(index) = &document
-            && let Some(chosen) = index.choose(&host_platform()).or(index.manifests.first())
-        {
-            document = Document::parse(&session.manifest(reference, chosen.digest.as_str()).await?.bytes)?;
-        }
-        let Document::Manifest(manifest) = document else {
-            return Err(ImageError::Registry(format!("the manifest list of {} names no image", reference.familiar())));
+        let first = match Document::parse(&top.bytes)? {
+            Document::Index(index) => index.manifests.into_iter().find_map(|entry| entry.platform),
+            Document::Manifest(_) => None,
+        };
+        let (manifest, _) = match (self.choose(&session, reference, &top, &newest_platform()).await, first) {
+            (Err(ImageError::NotFound(_)), Some(first)) => self.choose(&session, reference, &top, &first).await?,
+            (found, _) => found?,
         };
         let volumes = parse_config(&session.small_blob(&manifest.config.digest).await?)?.volumes();
         Ok(LookedUp { digest, volumes })

@@ -1,7 +1,9 @@
 //! Transfers between the image store and registries: pull, push and inspection.
 
+mod borrow;
 mod download;
 mod inspect;
+mod manifests;
 mod pull;
 mod push;
 mod receive;

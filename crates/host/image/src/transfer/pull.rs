@@ -24,7 +24,8 @@ use crate::disk::Scratch;
 use crate::id::{DiffId, Digest, ImageId};
 use crate::layer::Incoming;
 use crate::progress::{Progress, ProgressSender};
-use crate::registry::manifest::{Descriptor, Document, Manifest, fit, host_platform, parse_platform};
+use crate::registry::manifest::Descriptor;
+use crate::registry::platforms::{fit, host_platform, newest_platform, wanted_platform};
 use crate::registry::session::{Fetched, Session};
 use crate::state::{Kept, digest_key, tag_key};
 use crate::store::{Lease, parse_config, parse_reference};
@@ -44,7 +45,7 @@ impl ImageStore {
     #[boxed]
     pub async fn pull(&self, reference: &str, options: PullOptions, progress: ProgressSender) -> Result<ImageId> {
         let reference = parse_reference(reference)?;
-        let wanted = parse_platform(options.platform.as_deref())?;
+        let wanted = wanted_platform(options.platform.as_deref())?;
         let lock = self.inner.registries.lock(&format!("pull {reference}"));
         let _alone = lock.lock().await;
         if self.is_builtin(&reference) {
@@ -73,14 +74,13 @@ impl ImageStore {
     ) -> Result<(Digest, ImageId)> {
         let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
         let heading = Progress::about(by, format!("Pulling from {}", shown_path(reference)));
-        let settings = self.inner.registries.settings();
         let registry = OnceCell::new();
-        let connect = || registry.get_or_try_init(|| Session::find(&settings, reference, auth, by));
+        let connect = || registry.get_or_try_init(|| self.find_manifest(reference, auth, by));
         let digest = match by.parse() {
             Ok(digest) => digest,
             Err(_) => connect().await?.1.digest.clone(),
         };
-        let is_native = fit(&host_platform(), wanted) > 0;
+        let is_native = fit(wanted, &host_platform()) > 0 && fit(&newest_platform(), wanted) > 0;
         let attempt = match self.inner.peers.get().filter(|_| is_native) {
             Some(peers) => peers.fetch(&digest).await,
             None => None,
@@ -100,10 +100,9 @@ impl ImageStore {
         if outcome.is_err() {
             self.collect_garbage().await?;
         }
-        let (config, manifest, _lease) = outcome?;
-        let index = Some(top.bytes.clone()).filter(|top| is_public && *top != manifest);
+        let (config, documents, _lease) = outcome?;
         let kept = Kept { public: is_public.then(|| digest.clone()), obtained: Some(now()), ..Kept::default() };
-        Ok((digest, self.add_image(config, kept, index.into_iter().chain([manifest]).collect()).await?))
+        Ok((digest, self.add_image(config, kept, documents).await?))
     }
 
     /// Same as [`Self::pull`], but asks the swarm's managers if that fails.
@@ -118,7 +117,10 @@ impl ImageStore {
         let Some(id) = peers.fetch_for_task(&reference, matches!(error, ImageError::Registry(_))).await? else {
             return pulled.map(drop);
         };
-        let name = if reference.digest.is_some() { Reference { tag: None, ..reference } } else { tag_key(&reference) };
+        if reference.digest.is_none() {
+            return self.borrow_tag(tag_key(&reference), id).await;
+        }
+        let name = Reference { tag: None, ..reference };
         self.change(|state| drop(state.name(name, id, now()))).await
     }
 
@@ -131,10 +133,10 @@ impl ImageStore {
         may_reuse: Box<MayReuse>,
         progress: ProgressSender,
     ) -> Result<(Vec<u8>, Lease)> {
-        let wanted = parse_platform(options.platform.as_deref())?;
+        let wanted = wanted_platform(options.platform.as_deref())?;
         let by = reference.digest.as_deref().or(reference.tag_or_latest()).unwrap_or_default();
         let (session, top) =
-            Session::find(&self.inner.registries.settings(), reference, options.auth.as_ref(), by).await?;
+            Session::find(&self.inner.registries.settings(), reference, options.auth.as_ref(), by, None).await?;
         let (config, _, lease) = self.fetch(&session, reference, &top, &wanted, &*may_reuse, &progress).await?;
         Ok((config, lease))
     }
@@ -150,7 +152,7 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Downloads everything that the manifest refers to, and returns config, manifest and layers.
+    /// Downloads everything that the manifest refers to, and returns the config, the documents above it and the layers.
     async fn fetch(
         &self,
         session: &Session,
@@ -159,8 +161,8 @@ impl ImageStore {
         wanted: &Platform,
         may_reuse: &MayReuse,
         progress: &ProgressSender,
-    ) -> Result<(Vec<u8>, Vec<u8>, Lease)> {
-        let (manifest, bytes) = choose(session, reference, top, wanted).await?;
+    ) -> Result<(Vec<u8>, Vec<Vec<u8>>, Lease)> {
+        let (manifest, documents) = self.choose(session, reference, top, wanted).await?;
         let id = manifest.config.digest.clone();
         let known = self.state().image(&id).map(|image| image.file.clone());
         let (file, raw) = match known {
@@ -201,7 +203,7 @@ impl ImageStore {
         while let Some(outcome) = transfers.next().await {
             outcome?;
         }
-        Ok((raw, bytes, lease))
+        Ok((raw, documents, lease))
     }
 
     async fn layer(
@@ -313,29 +315,4 @@ fn status(reference: &Reference, updated: bool) -> Progress {
 /// Returns the path that Docker shows in the first line, for example `library/nginx`.
 fn shown_path(reference: &Reference) -> &str {
     &reference.path
-}
-
-/// Returns the manifest for the wanted platform, parsed and as bytes.
-async fn choose(
-    session: &Session,
-    reference: &Reference,
-    top: &Fetched,
-    wanted: &Platform,
-) -> Result<(Manifest, Vec<u8>)> {
-    let index = match Document::parse(&top.bytes)? {
-        Document::Manifest(manifest) => return Ok((*manifest, top.bytes.clone())),
-        Document::Index(index) => index,
-    };
-    let chosen = index.choose(wanted).ok_or_else(|| {
-        let variant = if wanted.variant.is_empty() { String::new() } else { format!("/{}", wanted.variant) };
-        ImageError::NotFound(format!(
-            "no matching manifest for {}/{}{variant} in the manifest list entries",
-            wanted.os, wanted.architecture
-        ))
-    })?;
-    let fetched = session.manifest(reference, chosen.digest.as_str()).await?;
-    match Document::parse(&fetched.bytes)? {
-        Document::Manifest(manifest) => Ok((*manifest, fetched.bytes)),
-        Document::Index(_) => Err(ImageError::Registry("a manifest list inside a manifest list".to_owned())),
-    }
 }

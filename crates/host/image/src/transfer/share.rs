@@ -16,7 +16,9 @@ use crate::error::ImageError;
 use crate::id::{DiffId, Digest, ImageId};
 use crate::layer::Source;
 use crate::peers::{LayerSource, Peers};
-use crate::registry::manifest::{Descriptor, Document, host_platform};
+use crate::registry::manifest::{Descriptor, Document, Index};
+use crate::registry::platforms::newest_platform;
+use crate::registry::search::{candidates, config_fits};
 use crate::state::{Image, Kept};
 use crate::store::{ImageStore, parse_config};
 use crate::types::{ByteStream, Platform, Unpublished};
@@ -45,7 +47,8 @@ impl ImageStore {
         let image = self.image(&name.to_string()).ok().filter(|_| !self.is_builtin(name))?;
         let is_own = |digest: &String| digest == image.id.as_str();
         let is_registrys = |other: &Reference| other.name() == name.name() && !other.digest.iter().all(is_own);
-        let is_elsewhere = self.state().names_of(&image.id).any(is_registrys) || image.kept.received;
+        let is_elsewhere = self.state().names_of(&image.id).any(is_registrys);
+        let is_elsewhere = is_elsewhere || image.kept.received || self.borrowed_tag(&name.to_string()).is_some();
         (!is_elsewhere || name.digest.iter().any(is_own)).then(|| Unpublished {
             platform: Platform::of(&image.file),
             tagged: image.kept.last_tagged.unwrap_or_default(),
@@ -64,11 +67,17 @@ impl ImageStore {
         !has_pulled && !self.inner.registries.settings().has_reached_hub.load(Ordering::Relaxed)
     }
 
-    /// Returns the documents from `digest` down to the config: an index, a manifest, the config, or the last of them.
+    /// Returns the documents from `digest` down to the config: indexes, a manifest, the config, or the last of them.
     pub fn documents(&self, digest: &Digest) -> Result<Vec<Vec<u8>>> {
         let image = self.offered(digest).ok_or_else(|| ImageError::NoSuchImage(digest.to_string()))?;
-        let mut manifests: Vec<_> =
-            image.kept.public.iter().chain(&image.kept.manifest).filter(|_| image.id != *digest).collect();
+        let mut manifests: Vec<_> = image
+            .kept
+            .public
+            .iter()
+            .chain(&image.kept.indexes)
+            .chain(&image.kept.manifest)
+            .filter(|_| image.id != *digest)
+            .collect();
         manifests.dedup();
         let read =
             |digest| fs::read(self.manifest_path(digest)).map_err(ImageError::io("read", self.manifest_path(digest)));
@@ -127,16 +136,16 @@ fn check_chain(digest: &Digest, manifests: &[Vec<u8>], config: &[u8]) -> Result<
     };
     let mut next = digest.clone();
     let mut layers = Vec::new();
-    for bytes in manifests {
+    let mut is_unlabelled = false;
+    for (position, bytes) in manifests.iter().enumerate() {
         check(&next, bytes)?;
         match Document::parse(bytes)? {
             Document::Manifest(manifest) => (next, layers) = (manifest.config.digest, manifest.layers),
             Document::Index(index) => {
-                let chosen = index.choose(&host_platform());
-                next = chosen
-                    .ok_or_else(|| ImageError::NotFound("the image is not for this platform".into()))?
-                    .digest
-                    .clone();
+                let sent = manifests.get(position + 1).map(|below| Digest::of(below));
+                let entry = entry_of(&index, sent.as_ref())?;
+                is_unlabelled = entry.platform.is_none() && (is_unlabelled || index.manifests.len() > 1);
+                next = entry.digest.clone();
             }
         }
     }
@@ -144,7 +153,29 @@ fn check_chain(digest: &Digest, manifests: &[Vec<u8>], config: &[u8]) -> Result<
     if parse_config(config)?.rootfs.kind != "layers" {
         return Err(ImageError::Invalid("the last document is not an image config".into()));
     }
-    check(&next, config).map(|()| layers)
+    check(&next, config)?;
+    if is_unlabelled && !config_fits(config, &newest_platform()) {
+        return Err(other_platform());
+    }
+    Ok(layers)
+}
+
+fn other_platform() -> ImageError {
+    ImageError::NotFound("the image is not for this platform".into())
+}
+
+/// Returns the entry for the next document that a peer has sent. The peer's CPU may have chosen another variant of the
+/// architecture. Another architecture is refused, but is no wrong content.
+fn entry_of<'a>(index: &'a Index, sent: Option<&Digest>) -> Result<&'a Descriptor> {
+    let fitting = candidates(index, &newest_platform());
+    let best = *fitting.first().ok_or_else(other_platform)?;
+    let architecture = |entry: &Descriptor| entry.platform.as_ref().map(|platform| platform.architecture.clone());
+    let is_sent = |entry: &Descriptor| Some(&entry.digest) == sent;
+    match fitting.into_iter().find(|entry| is_sent(entry) && architecture(entry) == architecture(best)) {
+        Some(entry) => Ok(entry),
+        None if index.manifests.iter().any(is_sent) => Err(other_platform()),
+        None => Ok(best),
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,104 @@
+//! Indexes, rate limits and oversized responses of registries.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::registry::{pull, response, serve};
+use super::*;
+use crate::registry::platforms::host_platform;
+
+#[derive(Default)]
+struct Blobs(BTreeMap<String, String>);
+
+impl Blobs {
+    fn put(&mut self, document: &Value) -> Value {
+        let text = document.to_string();
+        let digest = Digest::of(text.as_bytes());
+        let entry = json!({ "mediaType": "x", "size": text.len(), "digest": digest });
+        self.0.insert(digest.to_string(), text);
+        entry
+    }
+
+    /// The entry names no platform.
+    fn image(&mut self, architecture: &str) -> Value {
+        let config = self.put(&json!({ "os": "linux", "architecture": architecture, "rootfs": { "type": "layers" } }));
+        self.put(&json!({ "schemaVersion": 2, "config": config }))
+    }
+
+    fn index(&mut self, entries: &[Value]) -> Value {
+        self.put(&json!({ "schemaVersion": 2, "manifests": entries }))
+    }
+}
+
+struct NoLayers;
+
+#[async_trait::async_trait]
+impl LayerSource for NoLayers {
+    async fn layer(&self, _: &DiffId) -> std::io::Result<ByteStream> {
+        Err(std::io::ErrorKind::NotFound.into())
+    }
+
+    fn is_shunned(&self) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn a_nested_index_is_pulled_and_shared_and_costs_no_get_the_second_time() {
+    let mut blobs = Blobs::default();
+    let own = host_platform().architecture;
+    let mut images = [blobs.image("sparc"), blobs.image(&own)];
+    images[0]["platform"] = json!({ "os": "linux", "architecture": "sparc" });
+    let inner = blobs.index(&images);
+    let top: Digest = blobs.index(&[inner])["digest"].as_str().unwrap().parse().unwrap();
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let (seen, tagged) = (requests.clone(), top.to_string());
+    let address = serve(move |request, _| {
+        let (method, path) = request.split_once(" HTTP").unwrap().0.split_once(' ').unwrap();
+        seen.lock().unwrap().extend(path.contains("/manifests/").then(|| method.to_owned()));
+        let name = path.rsplit('/').next().filter(|name| *name != "1").unwrap_or(&tagged);
+        response("200 OK", &format!("docker-content-digest: {name}\r\n"), blobs.0.get(name).map_or("{}", |text| text))
+    });
+    let (fixture, peer) = (Fixture::new().await, Fixture::new().await);
+    let name = format!("{address}/app:1");
+    let id = pull(&fixture.store, &name).await.0.unwrap();
+    assert_eq!(fixture.store.image_config(&name).unwrap().architecture, own);
+    requests.lock().unwrap().clear();
+    assert_eq!(pull(&fixture.reopen().await, &name).await.0.unwrap(), id);
+    assert_eq!(*requests.lock().unwrap(), ["HEAD"]);
+    assert_eq!(peer.store.receive(&top, fixture.store.documents(&top).unwrap(), &NoLayers).await.unwrap(), id);
+}
+
+#[tokio::test]
+async fn oversized_refusals_and_endless_lists_of_tags_are_not_read() {
+    let address = serve(|request, _| match request.contains("/tags/list") {
+        true => {
+            let page = format!(r#"{{"tags": []{}}}"#, " ".repeat(1 << 20));
+            response("200 OK", "link: </v2/app/tags/list?last=x>; rel=\"next\"\r\n", &page)
+        }
+        false => {
+            let refusal = json!({ "errors": [{ "code": "DENIED", "message": "x".repeat(100_000) }] });
+            response("403 Forbidden", "", &refusal.to_string())
+        }
+    });
+    let (fixture, name) = (Fixture::new().await, format!("{address}/app"));
+    let error = pull(&fixture.store, &name).await.0.unwrap_err().to_string();
+    assert!(error.ends_with("requested access to the resource is denied"), "{error:.200}");
+    let error = fixture.store.pull_all(&name, PullOptions::default(), ProgressSender::silent()).await.unwrap_err();
+    assert!(error.to_string().ends_with("pull single tags"), "{error}");
+}
+
+#[tokio::test]
+async fn imports_are_for_linux_and_lists_take_the_earliest_until() {
+    let fixture = Fixture::new().await;
+    let options = ImportOptions { platform: Some("macos".into()), ..ImportOptions::default() };
+    let error = fixture.store.import(body(tar_of(&[])), options).await.unwrap_err();
+    assert_eq!(error.to_string(), "operating system is not supported");
+    fixture.import("app", &[("a", "1")], &[]).await;
+    let listed = |times: [&str; 2]| {
+        let filters = Filters::from([("until".to_owned(), times.map(str::to_owned).to_vec())]);
+        fixture.store.list(&filters, false).unwrap().len()
+    };
+    assert_eq!([listed(["2200-01-01", "2201-01-01"]), listed(["2200-01-01", "2001-01-01"])], [1, 0]);
+}
