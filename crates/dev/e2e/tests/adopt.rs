@@ -31,6 +31,27 @@ fn adopt_copies_images_volumes_networks_and_containers_once() {
     assert!(adopt(&[]).ok().contains("volume data: skipped"));
     assert!(!adopt(&[]).ok().contains("copied"));
 
+    assert_containers_work(&lab);
+}
+
+#[test]
+fn adopt_reads_containerds_image_store() {
+    let lab = Lab::hosts(1);
+    if lab.is_dockerd() {
+        return;
+    }
+    let folder = tempfile::tempdir_in("/var/tmp").expect("a folder");
+    let (root, skep) = (folder.path().to_str().expect("a path"), skep_binary());
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/dockerd-root-containerd.tar.gz");
+    lab.on(1, &["tar", "--xattrs", "--xattrs-include=trusted.*", "-xf", archive, "-C", root]).ok();
+    let adopt = || lab.on(1, &[skep.to_str().expect("a path"), "adopt", "--from", root]).ok();
+    assert!(adopt().contains("image app:1: copied"));
+    assert!(!adopt().contains("copied"));
+    assert_eq!(lab.docker(1, "inspect -f {{.Config.Image}} db").ok(), "app:1");
+    assert_containers_work(&lab);
+}
+
+fn assert_containers_work(lab: &Lab) {
     lab.docker(1, "start db").ok();
     let script =
         "echo $A $(cat /kept /gone /deleted /layer /replaced/* /ran /data/row; stat -c %u /data/row; hostname -i)";

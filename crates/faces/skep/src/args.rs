@@ -125,6 +125,9 @@ pub(crate) struct AdoptFlags {
     /// Data root of dockerd
     #[arg(long, default_value = "/var/lib/docker", value_name = "DIRECTORY")]
     pub(crate) from: PathBuf,
+    /// Root of the containerd that holds dockerd's images [default: dockerd's own, or else /var/lib/containerd]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) containerd_root: Option<PathBuf>,
     /// List what would be copied, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -2,9 +2,11 @@
 //! of the same host. dockerd's files stay as they are. The command can be repeated: it skips what skep already has.
 
 mod bolt;
+mod containerd;
 mod images;
 mod source;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -32,7 +34,7 @@ const SKIPPED: &str = "skipped, because skep has it";
 
 pub(crate) fn run(flags: &AdoptFlags) -> anyhow::Result<ExitCode> {
     ensure!(flags.host.starts_with("unix://"), "skep adopt copies files, so --host must be a socket of this host");
-    let source = Source::open(&flags.from, flags.dry_run)?;
+    let source = Source::open(&flags.from, flags.containerd_root.as_deref(), flags.dry_run)?;
     let mut api = BlockingClient::new(&flags.host, Duration::from_secs(120))?;
     ensure!(
         api.call("GET", "/version", None)?["Platform"]["Name"] == "skep",
@@ -51,8 +53,19 @@ pub(crate) fn run(flags: &AdoptFlags) -> anyhow::Result<ExitCode> {
 
 impl Adoption<'_> {
     fn all(&mut self) {
+        // These come first, because they are newer than images with the same tags in overlay2.
+        let mut by_target: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (name, target) in self.source.containerd.iter().flat_map(|containerd| &containerd.targets) {
+            by_target.entry(target.clone()).or_default().extend(containerd::tag_of(name));
+        }
+        for (target, tags) in by_target {
+            self.step(&format!("image {}", tags.first().unwrap_or(&target)), |this| {
+                let image = this.source.containerd.as_ref().context("no store")?.image(&target)?;
+                this.image(image.id.hex(), Some(&image), &tags)
+            });
+        }
         for (id, tags) in self.or_report("images", self.source.images()).unwrap_or_default() {
-            self.step(&format!("image {}", tags.first().unwrap_or(&id)), |this| this.image(&id, &tags));
+            self.step(&format!("image {}", tags.first().unwrap_or(&id)), |this| this.image(&id, None, &tags));
         }
         for volume in self.or_report("volumes", self.source.volumes()).unwrap_or_default() {
             self.step(&format!("volume {}", volume.name), |this| this.create("volumes", "", &volume, "/Mountpoint"));
@@ -89,7 +102,8 @@ impl Adoption<'_> {
         }
     }
 
-    fn image(&mut self, id: &str, tags: &[String]) -> anyhow::Result<&'static str> {
+    /// Without `blobs`, the image is in overlay2.
+    fn image(&mut self, id: &str, blobs: Option<&containerd::Image>, tags: &[String]) -> anyhow::Result<&'static str> {
         // A tag that skep has keeps its image.
         let mut free = Vec::new();
         for tag in tags {
@@ -103,7 +117,10 @@ impl Adoption<'_> {
             return Ok("would be copied");
         }
         let mut archive = std::fs::File::create_new(self.empty_scratch()?.join("image.tar"))?;
-        images::write_archive(&self.source, id, &free, &mut archive)?;
+        match self.source.containerd.as_ref().zip(blobs) {
+            Some((containerd, image)) => containerd.write_archive(image, &free, &mut archive)?,
+            None => images::write_archive(&self.source, id, &free, &mut archive)?,
+        }
         let answer = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let chunks = tokio_util::io::ReaderStream::with_capacity(tokio::fs::File::from(archive), 1 << 20);
             let body = StreamBody::new(chunks.map_ok(hyper::body::Frame::data)).boxed_unsync();
@@ -136,9 +153,12 @@ impl Adoption<'_> {
         }
         // The name may stand for a newer image by now.
         let named = self.inspect(&format!("/images/{}/json", text(&container.request["Image"])))?;
-        if named.is_none_or(|image| image["Id"] != saved["Image"]) {
-            self.image(&text(&saved["Image"]).replace("sha256:", ""), &[])?;
-            container.request["Image"] = saved["Image"].clone();
+        let manifest = saved["ImageManifest"]["digest"].as_str().unwrap_or_else(|| text(&saved["Image"]));
+        let blobs = self.source.containerd_of(saved)?.map(|containerd| containerd.image(manifest)).transpose()?;
+        let id = blobs.as_ref().map_or_else(|| text(&saved["Image"]), |image| image.id.as_str());
+        if named.is_none_or(|image| image["Id"] != id) {
+            self.image(&id.replace("sha256:", ""), blobs.as_ref(), &[])?;
+            container.request["Image"] = id.into();
         }
         self.create("containers", "/json", &container, "/GraphDriver/Data/UpperDir")
     }

@@ -6,9 +6,17 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::bolt;
+use super::bolt::{self, Pair};
+use super::containerd::Containerd;
 
-pub(super) struct Source(PathBuf);
+/// Root of a containerd that runs as a service of its own.
+const SYSTEM_CONTAINERD: &str = "/var/lib/containerd";
+
+pub(super) struct Source {
+    root: PathBuf,
+    /// A host that has switched to containerd's store still has its earlier images in overlay2.
+    pub(super) containerd: Option<Containerd>,
+}
 
 /// A volume, network or container.
 pub(super) struct Object {
@@ -47,11 +55,16 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+fn is_in_containerd(saved: &Value) -> bool {
+    saved["Driver"] == "overlayfs"
+}
+
 impl Source {
     /// Fails while dockerd runs, unless nothing will be copied.
-    pub(super) fn open(root: &Path, dry_run: bool) -> anyhow::Result<Self> {
-        let source = Self(root.canonicalize().with_context(|| format!("cannot open {}", root.display()))?);
-        let path = source.0.join("volumes/metadata.db");
+    pub(super) fn open(root: &Path, containerd_root: Option<&Path>, dry_run: bool) -> anyhow::Result<Self> {
+        let canonical = root.canonicalize().with_context(|| format!("cannot open {}", root.display()))?;
+        let mut source = Self { root: canonical, containerd: None };
+        let path = source.root.join("volumes/metadata.db");
         let database = std::fs::File::open(&path).with_context(|| {
             format!("cannot open {}: run this as root, with dockerd's data root as --from", path.display())
         })?;
@@ -65,32 +78,54 @@ impl Source {
                 text(&saved["Name"])
             );
         }
+        let containerd_root = containerd_root.map(Path::to_owned).or_else(|| source.find_containerd());
+        source.containerd = containerd_root.as_deref().map(Containerd::open).transpose()?;
         Ok(source)
     }
 
+    /// The system's containerd may serve another dockerd, so it counts only if this one shows signs of its store.
+    fn find_containerd(&self) -> Option<PathBuf> {
+        let has_snapshots = || self.containers().iter().flatten().any(is_in_containerd);
+        let system = (!self.store().is_dir() || has_snapshots()).then(|| PathBuf::from(SYSTEM_CONTAINERD));
+        std::iter::once(self.root.join("containerd/daemon")).chain(system).find(|root| Containerd::is_at(root))
+    }
+
+    /// Returns containerd's store if it holds this container.
+    pub(super) fn containerd_of(&self, saved: &Value) -> anyhow::Result<Option<&Containerd>> {
+        let advice = "its files are in containerd's store: name that with --containerd-root";
+        is_in_containerd(saved).then(|| self.containerd.as_ref().context(advice)).transpose()
+    }
+
     pub(super) fn store(&self) -> PathBuf {
-        self.0.join("image/overlay2")
+        self.root.join("image/overlay2")
     }
 
     /// Directory of the layer whose id is in `id_file`.
     pub(super) fn files(&self, id_file: &Path) -> anyhow::Result<PathBuf> {
-        Ok(self.0.join("overlay2").join(String::from_utf8(read(id_file)?)?).join("diff").canonicalize()?)
+        Ok(self.root.join("overlay2").join(String::from_utf8(read(id_file)?)?).join("diff").canonicalize()?)
     }
 
     /// JSON values of a database, by key. Each has `prefix` other bytes in front.
     fn database(&self, name: &str, prefix: usize) -> anyhow::Result<BTreeMap<String, Value>> {
-        let file = read(&self.0.join(name))?;
+        let file = read(&self.root.join(name))?;
         let pairs = bolt::pairs(&file).with_context(|| format!("{name} is damaged"))?.into_iter();
         Ok(pairs
-            .filter_map(|(key, value)| {
-                Some((String::from_utf8_lossy(key).into_owned(), serde_json::from_slice(value.get(prefix..)?).ok()?))
+            .filter_map(|Pair { path, value }| {
+                Some((
+                    String::from_utf8_lossy(path.last()?).into_owned(),
+                    serde_json::from_slice(value.get(prefix..)?).ok()?,
+                ))
             })
             .collect())
     }
 
-    /// Tags by image id, without the intermediate images of builds.
+    /// Tags by image id in overlay2, without the intermediate images of builds.
     pub(super) fn images(&self) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
-        let advice = "only images and containers of the storage driver overlay2 can be read: use `docker save`";
+        let has_other_store = self.containerd.as_ref().is_some_and(|containerd| !containerd.targets.is_empty());
+        if has_other_store && !self.store().join("repositories.json").exists() {
+            return Ok(BTreeMap::new());
+        }
+        let advice = "only overlay2 and containerd's image store can be read: use --containerd-root or `docker save`";
         let repositories = read_json(&self.store().join("repositories.json")).context(advice)?;
         let ids = names(&self.store().join("imagedb/content/sha256"))?;
         let parent = |id: &String| {
@@ -115,14 +150,14 @@ impl Source {
     pub(super) fn volumes(&self) -> anyhow::Result<Vec<Object>> {
         let mut known = self.database("volumes/metadata.db", 0)?;
         let volume = |name: String| {
-            let data = Some(self.0.join("volumes").join(&name).join("_data")).filter(|data| data.is_dir())?;
+            let data = Some(self.root.join("volumes").join(&name).join("_data")).filter(|data| data.is_dir())?;
             let saved = known.remove(&name).unwrap_or_default();
             let request =
                 json!({ "Name": name, "Driver": "local", "Labels": saved["Labels"], "DriverOpts": saved["Options"] });
             // The data of a volume with a device is on that device.
             Some(Object { name, request, files: saved["Options"]["device"].is_null().then_some(data) })
         };
-        Ok(names(&self.0.join("volumes"))?.into_iter().filter_map(volume).collect())
+        Ok(names(&self.root.join("volumes"))?.into_iter().filter_map(volume).collect())
     }
 
     /// Networks that users made on this host, configuration networks first.
@@ -141,7 +176,7 @@ impl Source {
 
     /// Saved state of all containers but tasks, oldest first, because they refer to older ones.
     pub(super) fn containers(&self) -> Vec<anyhow::Result<Value>> {
-        let directory = self.0.join("containers");
+        let directory = self.root.join("containers");
         let load = |id: &String| {
             let mut saved = read_json(&directory.join(id).join("config.v2.json"))?;
             ensure!(saved["Config"].is_object(), "container {id} has no configuration");
@@ -200,7 +235,10 @@ impl Source {
         if request["HostConfig"]["UTSMode"] == "host" {
             request["Hostname"] = Value::Null;
         }
-        let files = self.files(&self.store().join("layerdb/mounts").join(text(&saved["ID"])).join("mount-id"))?;
+        let files = match self.containerd_of(saved)? {
+            Some(containerd) => containerd.files(text(&saved["ID"]))?,
+            None => self.files(&self.store().join("layerdb/mounts").join(text(&saved["ID"])).join("mount-id"))?,
+        };
         Ok(Object { name: name_of(saved), request, files: Some(files) })
     }
 }
