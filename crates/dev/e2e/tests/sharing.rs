@@ -59,6 +59,57 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
     assert_eq!(lab.docker(3, "run --rm built cat /version").ok(), "3");
 }
 
+/// Returns the content of `path` in each task of the service, by node.
+fn read_in_tasks(lab: &Lab, service: &str, path: &str) -> String {
+    let read = |node| {
+        let id = lab.docker(node, &format!("ps -qf name={service}")).ok();
+        lab.docker(node, &format!("exec {id} cat {path}")).stdout.trim().to_owned()
+    };
+    (1..=3).map(read).collect()
+}
+
+#[test]
+fn a_name_means_the_newest_build_on_every_node() {
+    let Some(lab) = swarm() else { return };
+    let base = import(&lab, 1, "busybox");
+    let context = Context::new(&lab, Protocol::Classic);
+    let build = |version: u8| {
+        context.on_busybox(&format!("RUN echo {version} >/version"), "").ok();
+        context.inspect("{{.Id}}")
+    };
+    let await_all = |service: &str, path: &str, version: &str| {
+        eventually(LATER, &format!("{service} has {version}"), || read_in_tasks(&lab, service, path) == version);
+    };
+    let first = build(1);
+    // An ordinary worker gets by name only the images of its own tasks.
+    lab.docker(2, "create --pull never built").fails("No such image");
+    lab.change(1, "node update --label-add skep.builder=true node3");
+    // conformance: differs | docker run of an image that only another node has | fetched from there
+    assert_eq!(lab.docker(3, "run --rm built cat /version").ok(), "1");
+
+    let everywhere = "--mode global --update-parallelism 0";
+    create(&lab, "cli", &format!("{everywhere} built"));
+    create(&lab, "sdk", &format!("{everywhere} --no-resolve-image built"));
+    create(&lab, "fixed", &format!("--replicas 0 built:latest@{first}"));
+    // conformance: differs | docker service create --mount type=image | works; the image is fetched like the task's own
+    create(&lab, "byid", &format!("{everywhere} --mount type=image,src=built,dst=/m {base}"));
+    await_all("byid", "/m/version", "111");
+    lab.docker(2, &format!("rmi -f {first}")).fails("cannot be forced");
+
+    let second = build(2);
+    assert_eq!(lab.docker(3, "run --rm built cat /version").ok(), "2");
+    // conformance: works | docker service update --force after a rebuild
+    for service in ["cli", "sdk", "fixed", "byid"] {
+        lab.change(1, &format!("service update -d --force {service}"));
+    }
+    let images = ["cli", "sdk", "fixed"].map(|service| image_of(&lab, service));
+    assert_eq!(images, [format!("built:latest@{second}"), "built:latest".into(), format!("built:latest@{first}")]);
+    await_all("cli", "/version", "222");
+    await_all("sdk", "/version", "222");
+    await_all("byid", "/m/version", "222");
+    assert_eq!(lab.docker(2, "run --rm built cat /version").ok(), "2");
+}
+
 #[test]
 fn a_worker_cannot_claim_a_name_while_docker_hub_does_not_answer() {
     let lab = Lab::up(&["--managers", "1", "--workers", "2", "--", "--registry-mirror", "http://127.0.0.1:8080"]);

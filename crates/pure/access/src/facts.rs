@@ -29,6 +29,8 @@ pub struct Facts {
     pub image: Option<ImageLookup>,
     /// The error says why the image was not found.
     pub images: BTreeMap<ImageQuery, Result<FoundImage, String>>,
+    /// Meanings of a service's images, by [`NameQuery::image`].
+    pub meanings: BTreeMap<String, Meaning>,
     pub proxy_ports: Option<BTreeSet<u16>>,
     /// PEM bundles. The error says why the proxy could not use one.
     pub certificates: Vec<(SecretBytes, Result<(), String>)>,
@@ -51,6 +53,8 @@ pub enum Errand {
     LookUpImages(BTreeMap<ImageQuery, Option<SecretBytes>>),
     /// Asks a registry or the nodes for a digest: [`Facts::image`].
     ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
+    /// Finds out what the images of a service stand for now: [`Facts::meanings`].
+    FindMeanings(Vec<NameQuery>),
     /// Parses a PEM bundle: [`Facts::certificates`].
     CheckCertificate(SecretBytes),
     /// Makes the keys that an update of the swarm may need: [`Facts::swarm_keys`].
@@ -85,6 +89,30 @@ pub struct Listing {
     pub damaged: Vec<String>,
     /// The reason why the repository cannot be read.
     pub problem: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct NameQuery {
+    /// As a client wrote it. With a digest, only the digest's origin is asked for.
+    pub image: String,
+    pub credentials: Option<SecretBytes>,
+    /// The service has a pin already, so a node that does not answer is no reason to do without one.
+    pub is_pinned: bool,
+    /// Only an admin may name an image by the first digits of its id. An operator could try them all.
+    pub may_be_short_id: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Meaning {
+    /// The name stands for this digest in its registry, or for this id among the nodes.
+    Digest(String),
+    /// Each node runs its own image of that name.
+    PerNode,
+    /// The client has asked this manager for the tag, and was given this id.
+    PinOfTag,
+    /// The client has asked for this very digest, so its user wrote it.
+    PinOfUser,
+    Unknown,
 }
 
 #[derive(Clone, Debug)]

@@ -276,8 +276,14 @@ impl<'a> Operator<'a> {
 
     /// An update without registry credentials keeps those of `from`, which must not open other images.
     pub(crate) fn may_inherit_credentials(spec: &ServiceSpec, from: &ServiceSpec) -> Verdict {
-        let image = |spec: &ServiceSpec| spec.task.container.image.parse::<Reference>().ok().map(|image| image.name());
-        if from.task.container.pull_auth.is_some() && image(spec) != image(from) {
+        let names = |spec: &ServiceSpec| {
+            let images = spec.task.container.named_images();
+            Vec::from_iter(images.map(|image| image.parse::<Reference>().ok().map(|image| image.name())))
+        };
+        let (wanted, opened) = (names(spec), names(from));
+        // The container's own image comes first, and decides which registry gets the credentials.
+        let is_covered = wanted.first() == opened.first() && wanted.iter().all(|name| opened.contains(name));
+        if from.task.container.pull_auth.is_some() && !is_covered {
             return Err("the service has credentials for another image; use --with-registry-auth".to_owned());
         }
         Ok(())

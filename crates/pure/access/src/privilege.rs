@@ -172,8 +172,8 @@ impl<'a> Boundary<'a> {
         if let Mode::Replicated { replicas: count } | Mode::ReplicatedJob { max_concurrent: count, .. } = spec.mode {
             found.extend((count > MAX_REPLICAS).then_some(Privilege::Replicas(count)));
         }
-        let image = spec.task.container.image.parse::<Reference>().ok();
-        let foreign = image.filter(|image| stack_of(image).is_some_and(|stack| !self.stacks.contains(stack)));
+        let images = spec.task.container.named_images().filter_map(|image| image.parse::<Reference>().ok());
+        let foreign = images.filter(|image| stack_of(image).is_some_and(|stack| !self.stacks.contains(stack)));
         found.extend(foreign.map(|image| Privilege::Image(image.name())));
         found.extend(selection::is_other_proxy(spec).then_some(Privilege::OwnProxy));
         found.extend(spec.task.log_driver.iter().filter(|driver| !logs_locally(driver)).map(Privilege::LogDriver));
@@ -254,6 +254,8 @@ impl<'a> Boundary<'a> {
     fn contains_mount(self, mount: &Mount) -> bool {
         match mount.kind {
             MountKind::Bind => false,
+            // The rule for the container's own image applies to it.
+            MountKind::Image => true,
             MountKind::Tmpfs => mount.tmpfs.as_ref().is_none_or(|tmpfs| tmpfs.options.is_empty()),
             MountKind::Volume => {
                 let labels = mount.volume.as_ref().map(|volume| &volume.labels);

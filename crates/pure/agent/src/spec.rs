@@ -67,6 +67,17 @@ pub fn pull(task: &Task) -> PullRequest {
     PullRequest { image: container.image.clone(), auth: container.pull_auth.clone() }
 }
 
+/// Returns the images that the task mounts. The credentials go only to the registry of the task's own image.
+pub fn mounted_images(task: &Task) -> Vec<PullRequest> {
+    let container = &task.spec.container;
+    let registry = |image: &str| image.parse::<Reference>().ok().map(|name| name.domain);
+    let request = |image: &str| PullRequest {
+        image: image.to_owned(),
+        auth: container.pull_auth.clone().filter(|_| registry(image) == registry(&container.image)),
+    };
+    container.named_images().skip(1).map(request).collect()
+}
+
 /// Returns the container of a task. `secrets`, `configs` and `networks` come from the assignments. A missing secret or
 /// config is an error for the user.
 pub fn container(
@@ -273,9 +284,11 @@ fn mount_point(mount: &Mount, context: &Context<'_>) -> Result<MountPoint, Strin
         MountKind::Bind => "bind",
         MountKind::Volume => "volume",
         MountKind::Tmpfs => "tmpfs",
+        MountKind::Image => "image",
     };
     Ok(MountPoint {
-        image_options: None,
+        image_options: (!mount.image_subpath.is_empty())
+            .then(|| skep_model::container::ImageMountOptions { subpath: mount.image_subpath.clone() }),
         kind: kind.into(),
         source: expand(&mount.source)?,
         target: expand(&mount.target)?,
@@ -311,7 +324,7 @@ fn check_mount(mount: &Mount) -> Result<(), String> {
             Err(format!("invalid volume mount source, must not be an absolute path: {source}"))
         }
         MountKind::Tmpfs if !source.is_empty() => Err("invalid tmpfs source, source must be empty".into()),
-        MountKind::Bind | MountKind::Volume | MountKind::Tmpfs => Ok(()),
+        MountKind::Bind | MountKind::Volume | MountKind::Tmpfs | MountKind::Image => Ok(()),
     }
 }
 

@@ -3,6 +3,7 @@
 use skep_model::node::{BUILDER_LABEL, Node, Role};
 use skep_model::reference::Reference;
 use skep_model::{NodeId, Timestamp};
+use skep_store::View;
 
 /// Digests prove the content of an image. They prove neither what a name means nor what a step results in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +26,17 @@ pub fn trust(node: &Node) -> Trust {
 pub fn choose_image<T>(name: &Reference, claims: impl Iterator<Item = (Trust, Timestamp, T)>) -> Option<T> {
     let needed = if name.domain == "docker.io" { Trust::PlainNames } else { Trust::Everything };
     claims.filter(|claim| claim.0 >= needed).max_by_key(|claim| (claim.0, claim.1)).map(|claim| claim.2)
+}
+
+/// Returns the digest to which the node's newest task with this tag is pinned. The node knows it already.
+pub fn pin_of_own_task(view: &View, node_id: &NodeId, name: &Reference) -> Option<String> {
+    let tasks = view.tasks().filter(|task| task.node_id.as_ref() == Some(node_id));
+    let pins = tasks.flat_map(|task| {
+        let images = task.spec.container.named_images().filter_map(|image| image.parse::<Reference>().ok());
+        let same = images.filter(|image| image.name() == name.name() && image.tag_or_latest() == name.tag_or_latest());
+        same.filter_map(move |image| Some((task.meta.created_at, image.digest?)))
+    });
+    pins.max().map(|(_, digest)| digest)
 }
 
 /// Returns the hosts to ask for an image, best first.

@@ -1,5 +1,7 @@
 //! A service: what a user wants to run, and how.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -77,6 +79,10 @@ pub struct ServiceSpec {
     /// another action, or if it was chosen in state format 1. The API neither shows nor takes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_chosen_by: Option<Chooser>,
+    /// The images that the swarm has pinned, each as its client sent it, by the keys of
+    /// [`crate::task::ContainerSpec::named_images_mut`]. They follow their tags; a digest that a user wrote does not.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub followed_images: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +92,20 @@ pub enum Chooser {
 }
 
 impl ServiceSpec {
+    /// Returns the template without the pins that the swarm has added. Tools compare it with the one that they sent.
+    pub fn task_as_sent(&self) -> Cow<'_, TaskSpec> {
+        if self.followed_images.is_empty() {
+            return Cow::Borrowed(&self.task);
+        }
+        let mut task = self.task.clone();
+        for (place, image) in task.container.named_images_mut() {
+            if let Some(sent) = self.followed_images.get(place) {
+                image.clone_from(sent);
+            }
+        }
+        Cow::Owned(task)
+    }
+
     /// The networks its tasks join: the template's, else the deprecated list.
     pub fn networks(&self) -> &[NetworkAttachmentConfig] {
         if self.task.networks.is_empty() { &self.networks } else { &self.task.networks }

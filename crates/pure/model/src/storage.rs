@@ -96,7 +96,7 @@ impl<'a> Storage<'a> {
     fn of(mount: &'a Mount) -> Option<Self> {
         let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
         let is_shared = match mount.kind {
-            MountKind::Tmpfs => return None,
+            MountKind::Tmpfs | MountKind::Image => return None,
             MountKind::Bind if is_system_path(&mount.source) => return None,
             MountKind::Bind => true,
             MountKind::Volume => driver.is_some_and(|(name, options)| is_shared_volume(name, options)),

@@ -120,6 +120,9 @@ fn task(spec: &TaskSpec) -> Result<(), Invalid> {
         if !targets.insert(&mount.target) {
             return invalid(format!("ContainerSpec: duplicate mount point: {}", mount.target));
         }
+        if mount.kind == crate::task::MountKind::Image {
+            image_mount(mount)?;
+        }
     }
     let secrets = spec.container.secrets.iter().map(|s| (s.secret_name.as_str(), &s.file));
     references("secret", secrets)?;
@@ -127,6 +130,23 @@ fn task(spec: &TaskSpec) -> Result<(), Invalid> {
     references("config", configs)?;
     privileges(&spec.container)?;
     spec.container.healthcheck.iter().try_for_each(health)
+}
+
+fn image_mount(mount: &crate::task::Mount) -> Result<(), Invalid> {
+    let crate::task::Mount { source, target, image_subpath, .. } = mount;
+    if !target.starts_with('/') {
+        return invalid(format!("invalid mount target, must be an absolute path: {target}"));
+    }
+    if source.parse::<crate::reference::Reference>().is_err() {
+        return invalid(format!("ContainerSpec: the image {source:?} at {target} is not a valid repository/tag"));
+    }
+    if image_subpath.starts_with('/') || image_subpath.split('/').any(|part| part == "..") {
+        return invalid(format!("ContainerSpec: the subpath at {target} must be a relative path within the image"));
+    }
+    if mount.bind.is_some() || mount.volume.is_some() || mount.tmpfs.is_some() {
+        return invalid(format!("ContainerSpec: the image mount at {target} has options of another type of mount"));
+    }
+    Ok(())
 }
 
 /// Checks references to secrets or configs: each needs a name and a file of its own.

@@ -251,6 +251,9 @@ pub struct TaskLog {
     pub at: Timestamp,
     #[serde(with = "bytes_as_vec")]
     pub data: Bytes,
+    /// Labels and variables that the log's options add to every line.
+    #[serde(default, skip_serializing_if = "skep_model::Labels::is_empty")]
+    pub attributes: skep_model::Labels,
 }
 
 mod bytes_as_vec {
@@ -308,6 +311,8 @@ pub enum Question {
     Name(String),
     /// To a manager: asks for the id of an image of the caller's tasks.
     TaskImage { image: String, may_pull: bool },
+    /// To a manager: asks for the image of this name, for a container that is no task.
+    RunImage(String),
     /// To a manager: asks for the nodes whose build caches are trusted.
     Builders,
     /// To a manager: asks which of these images, each an id with its tags, services use.

@@ -192,6 +192,11 @@ impl StackAction {
                 Err(Denied::Lacks(Errand::LookUpImages(queries))) => {
                     facts.images.extend(queries.into_keys().map(|query| (query, Ok(FoundImage::default()))));
                 }
+                Err(Denied::Lacks(Errand::FindMeanings(queries))) => {
+                    facts
+                        .meanings
+                        .extend(queries.into_iter().map(|query| (query.image, skep_access::Meaning::Unknown)));
+                }
                 Err(denied) => return Err(format!("{denied:?}")),
             }
         };

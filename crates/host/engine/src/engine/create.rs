@@ -9,12 +9,13 @@ use skep_model::container::{ContainerConfig, HostConfig};
 use skep_os::{locked, try_blocking};
 
 use super::merge::{command, merge};
-use super::validate::{check_conflicts, normalize};
+use super::validate::{normalize, processors};
 use super::{Engine, shipped};
 use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::handle::{Container, save};
+use crate::rules;
 use crate::volume::VolumeError;
 
 impl Engine {
@@ -25,25 +26,25 @@ impl Engine {
         if config.image.is_empty() {
             return Err(EngineError::Invalid("no command specified".to_owned()));
         }
+        if task.is_none() {
+            rules::create::request(&config, &host_config, &endpoints)?;
+            rules::create::container(&config, &host_config, &processors(&host_config))?;
+            self.check_joined(&host_config)?;
+            self.inner.images.get_from_swarm(&config.image).await?;
+            for mount in host_config.mounts.iter().filter(|mount| mount.kind == "image") {
+                self.inner.images.get_from_swarm(&mount.source).await?;
+            }
+        }
         let image_id = self.inner.images.resolve(&config.image).map_err(|e| no_such_image(e, &config.image))?;
         let image = self.inner.images.image_config(&image_id.to_string())?;
         let warning = check_platform(&config.image, &image, &platform)?;
         merge(&mut config, &image.config);
         task.iter().for_each(|task| shipped::replace_volumes(&mut config, &task.shipped));
         let (path, args) = command(&config)?;
-        normalize(&mut config)?;
-        if task.is_none() {
-            check_conflicts(&config, &host_config)?;
-        }
+        normalize(&mut config);
         let mut warnings = self.validate(&config, &mut host_config)?;
         warnings.extend(warning);
         self.resolve_links(&mut host_config)?;
-        let asks_for_address = endpoints.iter().any(|e| e.address.is_some() || e.address6.is_some());
-        let network = NetworkChoice::of(&host_config);
-        if asks_for_address && (network.shares_namespace() || network == NetworkChoice::None) {
-            let text = "user specified IP address is supported on user defined networks only";
-            return Err(EngineError::Invalid(text.to_owned()));
-        }
 
         let id = ContainerId::from_bits(rand::random());
         let name = self.reserve_name(name, &id)?;

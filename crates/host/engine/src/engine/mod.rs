@@ -110,6 +110,10 @@ impl Engine {
         &self.inner.features.limits
     }
 
+    pub fn has_cgroup_v2(&self) -> bool {
+        self.inner.features.cgroup_v2
+    }
+
     /// Names of optional kernel features that this host lacks or has switched off.
     pub fn missing_features(&self) -> impl Iterator<Item = &'static str> {
         let has = [
@@ -142,7 +146,8 @@ impl Engine {
     }
 
     pub fn inspect(&self, key: &str) -> Result<Arc<ContainerRecord>> {
-        Ok(self.with_shown_links(self.shown(&*self.find(key)?)))
+        let container = self.find(key).or_else(|error| self.find_by_link(key).ok_or(error))?;
+        Ok(self.with_shown_links(self.shown(&container)))
     }
 
     /// Sizes of the writable layer and of the whole root file system, in bytes (`inspect?size=1`, `ps -s`).
@@ -161,7 +166,8 @@ impl Engine {
     pub fn containers_of_image(&self, image_id: &str) -> Vec<skep_image::ContainerUse> {
         let uses = |c: Arc<Container>| {
             let record = c.record();
-            (record.image_id == image_id).then(|| skep_image::ContainerUse {
+            let is_mounted = record.mounts.iter().any(|mount| mount.kind == "image" && mount.source == image_id);
+            (record.image_id == image_id || is_mounted).then(|| skep_image::ContainerUse {
                 container_id: record.id.to_string(),
                 running: record.state.status.is_alive(),
             })
@@ -210,7 +216,7 @@ impl Engine {
     fn shown(&self, container: &Container) -> Arc<ContainerRecord> {
         let execs = locked(&self.inner.execs);
         let mut exec_ids: Vec<String> =
-            execs.values().filter(|e| e.container_id == container.id).map(|e| e.id.clone()).collect();
+            execs.values().filter(|e| e.container_id == container.id && !e.has_ended()).map(|e| e.id.clone()).collect();
         drop(execs);
         exec_ids.sort();
         let graph = self.graph(container);

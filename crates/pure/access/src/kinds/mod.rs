@@ -6,6 +6,7 @@ pub(crate) mod backup_target;
 pub(crate) mod backups;
 pub(crate) mod blobs;
 pub(crate) mod cancel;
+mod followed_images;
 pub mod git;
 pub(crate) mod join_tokens;
 pub(crate) mod networks;

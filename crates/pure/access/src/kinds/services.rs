@@ -1,17 +1,19 @@
 //! Creates, updates and removes services.
 
+use skep_model::access::Account;
 use skep_model::error::RpcCode;
 use skep_model::extras::carry_over;
 use skep_model::labels::{self, Object};
 use skep_model::network::HOST_NETWORKS;
 use skep_model::reference::Reference;
-use skep_model::service::{Service, ServiceSpec};
+use skep_model::service::{Protocol, Service, ServiceSpec};
+use skep_model::settings::DASHBOARD_PORT;
 use skep_model::shipped::Shipped;
 use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
-use super::{backup_target, networks, rollbacks};
+use super::{backup_target, followed_images, networks, rollbacks};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -36,7 +38,8 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
-    let pitfalls = pitfalls(request.view, &spec);
+    let mut pitfalls = pitfalls(request.view, &spec);
+    pitfalls.extend(followed_images::pin(request, &mut spec, None, false)?);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
     Ok(request.owning(used, admitted).creating(&id).warning(warning).warning(pitfalls))
@@ -71,13 +74,15 @@ pub(crate) fn update(
         return Err(unimplemented("service mode change is not allowed"));
     }
     resolve(request.view, &mut spec)?;
+    let is_forced = spec.task.force_update > present.task.force_update;
     // Only new tasks get an address on the ingress network, and a label alone replaces none.
     if spec.ingress_ports().next().is_none() && spec.is_on_ingress() && !present.is_on_ingress() {
         spec.task.force_update = spec.task.force_update.wrapping_add(1);
     }
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, Some(present));
-    let pitfalls = pitfalls(request.view, &spec);
+    let mut pitfalls = pitfalls(request.view, &spec);
+    pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     let used = labelled_objects(&spec);
     let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
@@ -103,7 +108,21 @@ pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = labels::warnings(Object::Container, &spec.task.container.labels);
     warnings.extend(diverging);
     warnings.extend(backup_target::warn_if_missing(view, spec));
+    warnings.extend(warn_if_dashboard_gives_way(view, spec));
     warnings
+}
+
+/// The dashboard leaves its port to a service, because Portainer's stack has the same.
+fn warn_if_dashboard_gives_way(view: &View, spec: &ServiceSpec) -> Option<String> {
+    view.all::<Account>().next()?;
+    let port = view.settings().number(DASHBOARD_PORT);
+    let mut published = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    published.any(|published| published.protocol == Protocol::Tcp && published.published_port == port).then(|| {
+        format!(
+            "the dashboard is off while this service publishes port {port}. Move it with `skep settings set \
+             dashboard.port=PORT`"
+        )
+    })
 }
 
 fn unimplemented(text: &str) -> Denied {

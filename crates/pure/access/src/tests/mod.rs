@@ -3,6 +3,7 @@
 mod backup_target;
 mod backups;
 mod blobs;
+mod followed_images;
 mod identities;
 mod no_escalation;
 mod privileges;
@@ -41,6 +42,8 @@ struct Swarm {
     resolved: Vec<String>,
     /// Raising it moves every tag in the registry.
     pushes: u64,
+    /// The host's answers to [`Errand::FindMeanings`]. Other images are unknown.
+    meanings: BTreeMap<String, crate::Meaning>,
     /// The key of each backup target that was probed, by its URL.
     target_keys: BTreeMap<String, RecoveryKey>,
     /// The repositories in the swarm's backup target.
@@ -107,6 +110,7 @@ impl Swarm {
             index: 0,
             resolved: Vec::new(),
             pushes: 0,
+            meanings: BTreeMap::new(),
             target_keys: BTreeMap::new(),
             repositories: BTreeMap::new(),
         };
@@ -166,6 +170,12 @@ impl Swarm {
                     };
                     facts.images.insert(query, found);
                     self.resolved.push(name);
+                }
+            }
+            Errand::FindMeanings(queries) => {
+                for query in queries {
+                    let meaning = self.meanings.get(&query.image).cloned().unwrap_or(crate::Meaning::Unknown);
+                    facts.meanings.insert(query.image, meaning);
                 }
             }
             Errand::ResolveImage { image, .. } => {
@@ -232,6 +242,7 @@ impl Swarm {
     /// Edits the stored spec, like `docker service update`. The API shows neither credentials nor who chose an action.
     fn update(&mut self, role: &str, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> Result<Admitted, Denied> {
         let mut spec = ServiceSpec { rollback_chosen_by: None, ..self.service(name).spec.clone() };
+        spec.task = spec.task_as_sent().into_owned();
         spec.task.container.pull_auth = None;
         edit(&mut spec);
         self.deploy(role, spec)

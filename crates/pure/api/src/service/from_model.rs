@@ -107,7 +107,7 @@ impl From<&model::ServiceSpec> for ServiceSpec {
         Self {
             name: spec.name.clone(),
             labels: spec.labels.clone(),
-            task_template: (&spec.task).into(),
+            task_template: (&*spec.task_as_sent()).into(),
             mode: mode(spec.mode),
             update_config: spec.update.as_ref().map(Into::into),
             rollback_config: spec.rollback.as_ref().map(Into::into),
@@ -317,6 +317,7 @@ impl From<&task_model::Mount> for Mount {
             MountKind::Bind => "bind",
             MountKind::Volume => "volume",
             MountKind::Tmpfs => "tmpfs",
+            MountKind::Image => "image",
         };
         Self {
             kind: kind.into(),
@@ -340,7 +341,8 @@ impl From<&task_model::Mount> for Mount {
                     .as_ref()
                     .map(|(name, options)| VolumeDriver { name: name.clone(), options: options.clone() }),
             }),
-            image_options: None,
+            image_options: (!mount.image_subpath.is_empty())
+                .then(|| skep_model::container::ImageMountOptions { subpath: mount.image_subpath.clone() }),
             tmpfs_options: mount.tmpfs.as_ref().map(|t| MountTmpfs {
                 size_bytes: t.size_bytes,
                 mode: t.mode,

@@ -30,6 +30,7 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
             endpoint: spec.endpoint_spec.map(endpoint).transpose()?,
             networks: spec.networks.into_iter().map(network).collect(),
             rollback_chosen_by: None,
+            followed_images: skep_model::Labels::new(),
         })
     }
 }
@@ -142,7 +143,8 @@ fn mount(mount: Mount) -> Result<task_model::Mount> {
         "bind" => MountKind::Bind,
         "" | "volume" => MountKind::Volume,
         "tmpfs" => MountKind::Tmpfs,
-        "npipe" | "cluster" | "image" => return ConvertError::unserved(format!("a mount of type {}", mount.kind)),
+        "image" => MountKind::Image,
+        "npipe" | "cluster" => return ConvertError::unserved(format!("a mount of type {}", mount.kind)),
         other => return ConvertError::invalid(format!("invalid MountType: {other:?}")),
     };
     Ok(task_model::Mount {
@@ -151,6 +153,7 @@ fn mount(mount: Mount) -> Result<task_model::Mount> {
         target: mount.target,
         read_only: mount.read_only,
         consistency: mount.consistency,
+        image_subpath: mount.image_options.map(|options| options.subpath).unwrap_or_default(),
         bind: mount.bind_options.map(bind).transpose()?.flatten(),
         volume: mount.volume_options.map(|v| task_model::VolumeOptions {
             no_copy: v.no_copy,

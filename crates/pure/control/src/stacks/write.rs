@@ -119,6 +119,7 @@ pub(super) fn written(container: &ContainerSpec) -> BTreeSet<&str> {
         SYSTEM_FOLDERS.iter().any(is_below)
     };
     let writable = container.mounts.iter().filter(|mount| !mount.read_only && !mount.source.is_empty());
-    let data = writable.filter(|mount| mount.kind != MountKind::Tmpfs && !is_system(&mount.source));
+    let data =
+        writable.filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Volume) && !is_system(&mount.source));
     data.map(|mount| mount.source.as_str()).collect()
 }

@@ -141,6 +141,7 @@ fn mount(mount: &Mount) -> MountRow {
         MountKind::Bind => "bind",
         MountKind::Volume => "volume",
         MountKind::Tmpfs => "tmpfs",
+        MountKind::Image => "image",
     };
     MountRow {
         kind: kind.to_owned(),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_access::{
-    Admitted, Caller, Denied, Errand, Facts, ImageLookup, Intent, NewJoinToken, Reply, SwarmKeys, admit,
+    Admitted, Caller, Denied, Errand, Facts, ImageLookup, Intent, Meaning, NewJoinToken, Reply, SwarmKeys, admit,
 };
 use skep_cluster::ca::{RootRequest, new_token, new_tokens, new_unlock_key, next_root, secret_digest};
 use skep_cluster::{NodeError, Result};
@@ -100,6 +100,7 @@ impl Node {
             dispensable_managers: raft_ids.filter(|raft_id| manager.roster().can_remove(*raft_id)).collect(),
             is_plan: facts.is_plan,
             images: std::mem::take(&mut facts.images),
+            meanings: std::mem::take(&mut facts.meanings),
             ..Facts::default()
         };
         loop {
@@ -131,6 +132,15 @@ impl Node {
                     Ok(Ok(found)) => ImageLookup::Found { digest: found.digest.map(|digest| digest.to_string()) },
                     Ok(Err(_)) | Err(_) => ImageLookup::Failed,
                 });
+            }
+            Errand::FindMeanings(queries) => {
+                for query in queries {
+                    let meaning = match self.inner.sharing_if_any() {
+                        Some(sharing) => Box::pin(sharing.meaning(&query)).await,
+                        None => Meaning::Unknown,
+                    };
+                    facts.meanings.insert(query.image, meaning);
+                }
             }
             Errand::CheckCertificate(bundle) => {
                 let checked = skep_proxy::pem::check(&String::from_utf8_lossy(&bundle.0));

@@ -21,7 +21,11 @@ impl Node {
         name: &Reference,
         auth: Option<RegistryAuth>,
     ) -> Result<Distribution, ImageError> {
-        self.inner.host().sharing.resolve(name, auth).await
+        let sharing = &self.inner.host().sharing;
+        if name.digest.is_some() {
+            sharing.note_users_pin(name);
+        }
+        sharing.resolve(name, auth).await
     }
 
     /// Looks an image up for a deploy. With `only_nodes`, no registry is asked.

@@ -13,6 +13,7 @@ use skep_os::clock::now;
 use tokio::sync::watch;
 
 use super::Sharing;
+use super::meaning::LOOKUP_DEADLINE;
 use super::peer::{ANSWER_DEADLINE, DOWNLOAD_DEADLINE, Peer, Source};
 use crate::member::Member;
 
@@ -106,5 +107,17 @@ impl Peers for Sharing {
             }
         }
         Ok(None)
+    }
+
+    async fn find_by_name(&self, name: &Reference) -> Option<Digest> {
+        let member = self.member().filter(|member| member.addresses().len() > 1)?;
+        let mut managers = Peer::all(&member, |id| member.knows_manager(id) && !member.has_lost(id));
+        managers.sort_by_key(|manager| manager.id != member.node_id());
+        for manager in managers {
+            if let Some(answer) = manager.ask(&Question::RunImage(name.to_string()), LOOKUP_DEADLINE).await {
+                return answer;
+            }
+        }
+        None
     }
 }

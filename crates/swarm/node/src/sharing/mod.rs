@@ -6,6 +6,7 @@
 mod cache;
 mod fetch;
 mod lookup;
+mod meaning;
 mod names;
 mod peer;
 mod serve;
@@ -32,6 +33,7 @@ pub(crate) struct Sharing {
     /// Images that this host is getting, with the time at which it began.
     fetching: watch::Sender<BTreeMap<Digest, Timestamp>>,
     shunned: Arc<Shunned>,
+    recent_pins: meaning::RecentPins,
 }
 
 impl Sharing {
@@ -42,6 +44,7 @@ impl Sharing {
             node: OnceLock::new(),
             fetching: watch::Sender::default(),
             shunned: Arc::default(),
+            recent_pins: meaning::RecentPins::default(),
         });
         sharing.images.use_peers(sharing.clone());
         sharing.builder.use_peers(sharing.clone());

@@ -22,8 +22,8 @@ use crate::member::Member;
 pub(super) struct Claim {
     trust: Trust,
     /// The node's own, as uname has it.
-    architecture: String,
-    has_answered: bool,
+    pub(super) architecture: String,
+    pub(super) has_answered: bool,
     pub(super) image: Option<Unpublished>,
 }
 
@@ -50,7 +50,7 @@ pub(super) enum Registry {
 }
 
 impl Registry {
-    fn after(error: &ImageError, is_without_hub: bool) -> Self {
+    pub(super) fn after(error: &ImageError, is_without_hub: bool) -> Self {
         match error {
             ImageError::NotFound(_) | ImageError::Unauthorized(_) => Self::LacksName,
             // Such a swarm gets no public image anyway.
@@ -62,12 +62,24 @@ impl Registry {
 
 /// An ordinary worker's claim counts only if the registry lacks the name, or if a digest proves the content. Otherwise
 /// the worker could replace a public image on all nodes whenever Docker Hub fails.
-fn choose<'a>(name: &Reference, claims: impl Iterator<Item = &'a Claim>, registry: Registry) -> Option<Unpublished> {
+pub(super) fn choose<'a>(
+    name: &Reference,
+    claims: impl Iterator<Item = &'a Claim>,
+    registry: Registry,
+) -> Option<Unpublished> {
     let needs_trust = registry == Registry::Unknown && name.digest.is_none();
     let credible = claims.filter(|claim| !needs_trust || claim.trust == Trust::Everything);
     let offers = credible.filter_map(|claim| Some((claim.trust, claim.image.clone()?)));
     let fitting = offers.filter(|(_, image)| name.digest.iter().all(|digest| digest == image.id.as_str()));
     choose_image(name, fitting.map(|(trust, image)| (trust, image.tagged, image)))
+}
+
+/// Whether each node uses its own image of that name, as in Docker: they are for different architectures, or every
+/// node has loaded one.
+pub(super) fn is_per_node(name: &Reference, chosen: &Unpublished, claims: &[Claim]) -> bool {
+    let mut images = claims.iter().flat_map(|claim| &claim.image);
+    images.any(|image| image.platform.architecture != chosen.platform.architecture)
+        || !chosen.is_built && name.digest.is_none() && claims.iter().all(|claim| claim.image.is_some())
 }
 
 /// Logs the reason if only the registry's silence keeps a worker's image from being used.
@@ -141,6 +153,9 @@ impl Sharing {
     /// Returns the image to which services with this name are pinned.
     async fn pin(&self, name: &Reference, registry: Registry) -> Option<Unpublished> {
         let (image, is_pinned) = self.choose_among_nodes(name, registry).await?;
+        if is_pinned && name.digest.is_none() {
+            self.note_pin_of_tag(name, &image.id);
+        }
         is_pinned.then_some(image)
     }
 
@@ -152,14 +167,8 @@ impl Sharing {
             warn_of_ignored(name, &claims);
             return None;
         };
-        // In these cases each node uses its own image of that name, as in Docker. One that does not answer has an older
-        // release or a closed port, and could not fetch the pinned one.
-        let stays_local = claims.iter().any(|claim| !claim.has_answered)
-            || claims
-                .iter()
-                .flat_map(|claim| &claim.image)
-                .any(|it| it.platform.architecture != image.platform.architecture)
-            || !image.is_built && name.digest.is_none() && claims.iter().all(|claim| claim.image.is_some());
+        // A node that does not answer has an older release or a closed port, and could not fetch the pinned image.
+        let stays_local = claims.iter().any(|claim| !claim.has_answered) || is_per_node(name, &image, &claims);
         Some((image, !stays_local))
     }
 
@@ -184,9 +193,12 @@ impl Sharing {
         };
         let orders = ImageOrders::of(&view);
         let order = orders.of_node(node_id).iter().find(|(image, _)| has_name(image));
-        let auth = match (containers.find(|container| has_name(&container.image)), order) {
+        let auth = match (containers.find(|container| container.named_images().any(has_name)), order) {
             (_, Some((_, ImageOrder::Fetch { auth, .. }))) => auth.clone(),
-            (Some(container), _) => container.pull_auth.clone(),
+            (Some(container), _) => {
+                let is_same_registry = container.image.parse::<Reference>().is_ok_and(|own| own.domain == name.domain);
+                container.pull_auth.clone().filter(|_| is_same_registry)
+            }
             (None, _) if is_awaited() => None,
             (None, _) => return None,
         };

@@ -69,6 +69,7 @@ impl sharing_server::Sharing for Sharing {
             Question::TaskImage { image, may_pull } => {
                 pack(&self.provide(&member, &caller.node_id, &parse(&image)?, may_pull).await)
             }
+            Question::RunImage(name) => pack(&self.image_to_run(&member, &caller.node_id, &parse(&name)?).await),
             Question::Builders => pack(
                 &view()?
                     .nodes()

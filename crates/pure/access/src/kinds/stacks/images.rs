@@ -47,7 +47,10 @@ impl<'a> Pins<'a> {
         let invalid = |reason: &dyn std::fmt::Display| Denied::BadRequest(format!("the image {named:?}: {reason}"));
         let mut image: Reference = named.parse().map_err(|error| invalid(&error))?;
         let sent = self.deployment.credentials.get(&image.domain).cloned();
-        let credentials = sent.or_else(|| earlier.iter().find_map(|entry| credentials_for(&image, &entry.spec)));
+        // Inherited credentials would also open the images that the service mounts.
+        let may_inherit = wish.spec.task.container.named_images().count() == 1;
+        let inherited = earlier.iter().filter(|_| may_inherit).find_map(|entry| credentials_for(&image, &entry.spec));
+        let credentials = sent.or(inherited);
         let kept = |entry: &StackService| Pin {
             declared: entry.declared_image.clone(),
             image: entry.spec.task.container.image.clone(),
