@@ -59,13 +59,13 @@ test("single sign-on gives the role of the user's groups", async () => {
   await sees("invalid peer certificate");
   sh("skep settings set trusted-ca=@provider.pem");
   await press("Single sign-on");
-  await sees("grace has no role");
+  await sees("grace [sub 1] has no role");
   claims.groups = ["staff", "shop"];
   await page.goto(`${address}/?code=1&state=forged`);
   await sees("did not begin here");
   await press("Single sign-on");
   await open("Profile");
-  await sees("oidc grace, with the role operator:shop");
+  await sees("oidc grace [sub 1], with the role operator:shop");
   sh("skep settings unset oidc.roles");
   await sees("Sign in to skep");
 });

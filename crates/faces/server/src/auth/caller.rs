@@ -46,7 +46,7 @@ impl Credential {
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Caller {
-    /// `account ada`, `oidc ada@example.com`, `token ci` or `read-only socket`.
+    /// `account ada`, `oidc ada@example.com [sub 42]`, `token ci` or `read-only socket`.
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) session: Option<Session>,

@@ -1,8 +1,12 @@
 //! Single sign-on with OpenID Connect: the authorization code flow with PKCE. The page keeps the state and the
 //! verifier, so any manager can finish what another began.
 //!
-//! The ID token comes straight from the provider over TLS, which stands in for its signature (OIDC Core 3.1.3.7).
-//! Checking the signature would add no trust, because its keys would come from the same provider over the same TLS.
+//! The provider's keys are fetched for each sign-in, so a rotated or withdrawn key counts at once.
+
+mod claims;
+mod id_token;
+#[cfg(test)]
+mod tests;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
@@ -10,11 +14,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use reqwest::Url;
 use serde_json::Value;
 use skep_api::session::OidcStart;
-use skep_model::Timestamp;
 use skep_model::access::Role;
 use skep_model::settings::{self, Settings};
 use skep_telemetry::http;
 
+use self::id_token::IdToken;
 use super::token;
 
 /// The reason why a sign-in failed, which the user is shown.
@@ -34,8 +38,16 @@ pub(crate) enum Error {
     MalformedToken,
     #[error("the ID token has a wrong {0}")]
     WrongClaim(&'static str),
-    #[error("{user} has no role: oidc.roles names none of the {claim} {values:?}")]
-    NoRole { user: String, claim: String, values: Vec<String> },
+    #[error("the provider's ID token is encrypted; switch that off for this client")]
+    EncryptedToken,
+    #[error("the ID token has the signature algorithm {0:.20}; choose RS256 or ES256 at the provider")]
+    Algorithm(String),
+    #[error("the ID token is not signed with {0}")]
+    WrongSignature(&'static str),
+    #[error("the provider takes no client secret, only {0}; allow client_secret_basic or client_secret_post there")]
+    NoClientAuthentication(String),
+    #[error("{user} has no role: {cause:.2000}")]
+    NoRole { user: String, cause: String },
 }
 
 pub(crate) struct Provider {
@@ -84,101 +96,48 @@ impl Provider {
 
     /// Returns the user's name and role.
     pub(crate) async fn finish(&self, redirect: &str, code: &str, verifier: &str) -> Result<(String, Role), Error> {
-        let [id, secret] = [settings::OIDC_CLIENT_ID, settings::OIDC_CLIENT_SECRET].map(|it| self.settings.text(it));
-        let fields = [
+        let tokens = http::send(self.token_request(redirect, code, verifier)?).await?;
+        let id_token = IdToken::parse(tokens["id_token"].as_str().ok_or(Error::Missing("ID token"))?)?;
+        let mut claims = if id_token.is_signed_by_secret() {
+            id_token.verify_by_secret(self.settings.text(settings::OIDC_CLIENT_SECRET))?
+        } else {
+            id_token.verify_by_keys(&http::send(self.client.get(self.endpoint("jwks_uri")?)).await?)?
+        };
+        let client_id = self.settings.text(settings::OIDC_CLIENT_ID);
+        id_token::check(&claims, &self.metadata["issuer"], client_id, &token::digest(verifier), skep_os::clock::now())?;
+        // Some providers keep all other claims out of the ID token.
+        if claims::are_incomplete(&claims, &self.settings)
+            && let Ok(url) = self.endpoint("userinfo_endpoint")
+        {
+            let access_token = tokens["access_token"].as_str().ok_or(Error::Missing("access token"))?;
+            claims::merge(&mut claims, http::send(self.client.get(url).bearer_auth(access_token)).await?);
+        }
+        claims::user(&claims, &self.settings)
+    }
+
+    /// The request names the client in one way only (RFC 6749 2.3): Okta refuses it otherwise.
+    fn token_request(&self, redirect: &str, code: &str, verifier: &str) -> Result<reqwest::RequestBuilder, Error> {
+        let id = self.settings.text(settings::OIDC_CLIENT_ID);
+        let secret = self.settings.text(settings::OIDC_CLIENT_SECRET);
+        let mut request = self.client.post(self.endpoint("token_endpoint")?);
+        let mut fields = vec![
             ("grant_type", "authorization_code"),
-            ("client_id", id),
             ("code", code),
             ("redirect_uri", redirect),
             ("code_verifier", verifier),
         ];
+        let methods = claims::texts(&self.metadata["token_endpoint_auth_methods_supported"]);
+        if secret.is_empty() {
+            fields.push(("client_id", id));
+        } else if methods.is_empty() || methods.contains(&"client_secret_basic") {
+            let encoded = |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
+            request = request.basic_auth(encoded(id), Some(encoded(secret)));
+        } else if methods.contains(&"client_secret_post") {
+            fields.extend([("client_id", id), ("client_secret", secret)]);
+        } else {
+            return Err(Error::NoClientAuthentication(methods.join(", ")));
+        }
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
-        let mut request = self
-            .client
-            .post(self.endpoint("token_endpoint")?)
-            .header("content-type", "application/x-www-form-urlencoded");
-        if !secret.is_empty() {
-            let [id, secret] = [id, secret].map(|it| String::from_iter(form_urlencoded::byte_serialize(it.as_bytes())));
-            request = request.basic_auth(id, Some(secret));
-        }
-        let tokens = http::send(request.body(form)).await?;
-        let id_token = tokens["id_token"].as_str().ok_or(Error::Missing("ID token"))?;
-        let mut claims = claims_of(id_token).ok_or(Error::MalformedToken)?;
-        check(&claims, &self.metadata["issuer"], id, &token::digest(verifier), skep_os::clock::now())?;
-        // Some providers keep all other claims out of the ID token.
-        if claims[self.settings.text(settings::OIDC_CLAIM)].is_null()
-            && let Ok(url) = self.endpoint("userinfo_endpoint")
-        {
-            let access_token = tokens["access_token"].as_str().ok_or(Error::Missing("access token"))?;
-            let more = http::send(self.client.get(url).bearer_auth(access_token)).await?;
-            claims = if more["sub"] == claims["sub"] { more } else { claims };
-        }
-        user(&claims, &self.settings)
-    }
-}
-
-fn claims_of(id_token: &str) -> Option<Value> {
-    let payload = BASE64.decode(id_token.split('.').nth(1)?).ok()?;
-    serde_json::from_slice(&payload).ok()
-}
-
-/// A claim is one text or a list of them.
-fn texts(claim: &Value) -> Vec<&str> {
-    claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str).collect()
-}
-
-fn check(claims: &Value, issuer: &Value, client_id: &str, nonce: &str, now: Timestamp) -> Result<(), Error> {
-    let checks = [
-        ("iss", claims["iss"] == *issuer),
-        ("aud", texts(&claims["aud"]).contains(&client_id)),
-        ("azp", claims.get("azp").is_none_or(|party| party == client_id)),
-        ("nonce", claims["nonce"] == nonce),
-        ("exp", claims["exp"].as_f64().is_some_and(|end| now < Timestamp::from_secs(end as i64))),
-        ("sub", claims["sub"].is_string()),
-    ];
-    checks.iter().find(|(_, holds)| !holds).map_or(Ok(()), |(name, _)| Err(Error::WrongClaim(name)))
-}
-
-fn user(claims: &Value, settings: &Settings) -> Result<(String, Role), Error> {
-    // At many providers, users can enter any address.
-    let values = |claim: &str| {
-        if claim == "email" && claims["email_verified"] != true { Vec::new() } else { texts(&claims[claim]) }
-    };
-    let name = ["email", "preferred_username", "sub"].into_iter().flat_map(values).next().unwrap_or_default();
-    let name = format!("{:.200}", skep_model::text::plain(name));
-    let claim = settings.text(settings::OIDC_CLAIM);
-    match settings.oidc_role(&values(claim)) {
-        Some(role) => Ok((name, role)),
-        None => {
-            let values = values(claim).into_iter().map(str::to_owned).collect();
-            Err(Error::NoRole { user: name, claim: claim.to_owned(), values })
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn each_claim_of_an_id_token_is_checked() {
-        let right = json!({ "iss": "i", "aud": ["x", "skep"], "azp": "skep", "nonce": "n", "exp": 11, "sub": "s" });
-        let now = Timestamp::from_secs(10);
-        let verdict = |claims: &Value| check(claims, &json!("i"), "skep", "n", now).map_err(|error| error.to_string());
-        assert_eq!(verdict(&right), Ok(()));
-        for name in right.as_object().unwrap().keys() {
-            let mut wrong = right.clone();
-            wrong[name] = json!(10);
-            assert_eq!(verdict(&wrong), Err(format!("the ID token has a wrong {name}")));
-        }
-    }
-
-    #[test]
-    fn only_a_verified_address_gives_a_role() {
-        let settings = serde_json::from_value(json!({ "oidc.claim": "email", "oidc.roles": "a@b=admin" })).unwrap();
-        assert!(user(&json!({ "email": "a@b" }), &settings).is_err());
-        assert_eq!(user(&json!({ "email": "a@b", "email_verified": true }), &settings).unwrap().1, Role::Admin);
+        Ok(request.header("content-type", "application/x-www-form-urlencoded").body(form))
     }
 }

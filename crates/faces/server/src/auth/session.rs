@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use skep_model::Timestamp;
 use skep_model::access::{Account, EndedSession, Role, SessionKey};
 use skep_model::resource::ONLY;
-use skep_model::settings::{DASHBOARD_SESSION, OIDC_CLAIM, OIDC_CLIENT_ID, OIDC_ISSUER, OIDC_ROLES};
+use skep_model::settings::{
+    DASHBOARD_SESSION, OIDC_CLAIM, OIDC_CLIENT_ID, OIDC_EMAIL_DOMAINS, OIDC_ISSUER, OIDC_ROLES,
+};
 use skep_store::View;
 
 use super::token;
@@ -57,10 +59,10 @@ impl Session {
             }
             Some(role) => {
                 let settings = view.settings();
-                (
-                    [OIDC_ISSUER, OIDC_CLIENT_ID, OIDC_CLAIM, OIDC_ROLES].map(|it| settings.text(it)).join("\n"),
-                    role.clone(),
-                )
+                let basis =
+                    [OIDC_ISSUER, OIDC_CLIENT_ID, OIDC_CLAIM, OIDC_ROLES].map(|key| settings.text(key)).join("\n");
+                // Without trusted domains the key is that of older releases, whose sessions stay valid.
+                (basis + settings.text(OIDC_EMAIL_DOMAINS), role.clone())
             }
         };
         let SessionKey(swarm_key) = view.get::<SessionKey>(ONLY)?.spec;
