@@ -77,11 +77,16 @@ impl Drop for Load {
 /// Sends a request to `skep/whoami` on a new connection, as a client without keep-alive does, and reads the whole
 /// response.
 pub fn get(host: SocketAddr) -> std::io::Result<()> {
+    get_expecting(host, "Host: web")
+}
+
+/// The same for any server whose response has this text.
+pub fn get_expecting(host: SocketAddr, text: &str) -> std::io::Result<()> {
     let mut stream = TcpStream::connect_timeout(&host, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    let whole = answer.starts_with("HTTP/1.1 200 OK") && answer.contains("Host: web");
+    let whole = answer.starts_with("HTTP/1.1 200 OK") && answer.contains(text);
     whole.then_some(()).ok_or_else(|| std::io::Error::other(format!("an answer of {} bytes", answer.len())))
 }

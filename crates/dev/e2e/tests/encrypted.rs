@@ -77,7 +77,7 @@ fn traffic_stays_encrypted_while_keys_rotate_and_a_daemon_restarts() {
         return;
     }
     lab.give_busybox();
-    // conformance: differs | docker network create --opt encrypted | the daemon encrypts, on any kernel, and uses the UDP port after VXLAN's; Docker uses ESP. The MTU is 1390
+    // conformance: differs | docker network create --opt encrypted | skep encrypts in user space, on any kernel, and uses the UDP port after VXLAN's; Docker uses ESP. The MTU is 1390
     lab.docker(1, "network create --driver overlay --attachable --opt encrypted vault").ok();
     let options = || lab.docker_words(1, &["network", "inspect", "-f", "{{json .Options}}", "vault"]).ok();
     let expected = r#"{"com.docker.network.driver.overlay.vxlanid_list":"4097","encrypted":""}"#;
@@ -109,7 +109,7 @@ fn traffic_stays_encrypted_while_keys_rotate_and_a_daemon_restarts() {
         newest() >= 4
     });
 
-    // The server's host loses everything that it had in memory. Its task goes on running.
+    // The server's daemon loses everything that it had in memory. Its task goes on running.
     let task = lab.running("server");
     let container = lab.docker(2, "ps -q").ok();
     let daemon = lab.on(2, &["cat", "/run/skep.pid"]).ok();

@@ -15,6 +15,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use skep_os::companion::Keeper;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::Instant;
@@ -27,6 +28,8 @@ pub use self::passed::PassedSockets;
 use crate::boxed;
 use crate::tls::{TlsError, TlsFiles};
 
+/// Prefix of the names under which TCP sockets are kept while the daemon restarts. Other builds read the names.
+const KEPT_PREFIX: &str = "api ";
 /// Time limit for a client's TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,6 +68,7 @@ impl Listener {
     pub async fn bind(
         host: &str,
         passed: &mut PassedSockets,
+        keeper: &Keeper,
         group: Option<&str>,
         tls: Option<&TlsFiles>,
         open_on_purpose: bool,
@@ -74,7 +78,13 @@ impl Listener {
         match address::parse(host, tls.is_some())? {
             Address::Unix(path) => Ok(vec![bind_unix(&path, group).map_err(failed)?]),
             Address::Tcp(address) => {
-                let listener = TcpListener::bind(&address).await.map_err(failed)?;
+                let name = format!("{KEPT_PREFIX}{host}");
+                let listener = match keeper.get(&name) {
+                    Some(kept) => TcpListener::from_std(kept.into()),
+                    None => TcpListener::bind(&address).await,
+                };
+                let listener = listener.map_err(failed)?;
+                keeper.keep(&[(&name, listener.as_fd())]);
                 let is_loopback = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
                 let (warnings, pause) = exposed::judge(is_loopback, tls, open_on_purpose);
                 for warning in warnings {
@@ -88,6 +98,12 @@ impl Listener {
                 sockets.map(|socket| listen_on(socket, tls.clone()).map_err(failed)).collect()
             }
         }
+    }
+
+    /// Closes the TCP sockets of an earlier daemon that `hosts` no longer has. Clients wait on the others.
+    pub fn release_others(keeper: &Keeper, hosts: &[String]) {
+        let is_wanted = |kept: &str| hosts.iter().any(|host| host == kept);
+        keeper.release(&|name| name.strip_prefix(KEPT_PREFIX).is_some_and(|kept| !is_wanted(kept)));
     }
 
     /// Binds `readonly.sock` in the exec root.

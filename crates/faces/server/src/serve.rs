@@ -24,8 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::app::{App, Entrance};
 use crate::listen::{Connection, Listener};
 use crate::state::ServerState;
-use crate::web::Web;
-use crate::{boxed, deploys, metrics, monitor};
+use crate::{boxed, deploys, metrics, monitor, web};
 
 /// Time that running requests have to end when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +42,6 @@ impl Server {
     pub async fn run(listeners: Vec<Listener>, state: ServerState, stop: CancellationToken) {
         let connections = TaskTracker::new();
         let app = App::new(state.clone());
-        state.node().serve_dashboard(Box::new(Web::new(&app)));
         monitor::start(&state);
         deploys::start(&state);
         let mut loops = tokio::task::JoinSet::new();
@@ -57,6 +55,7 @@ impl Server {
             loops.spawn(accept_loop(listener, max_connections, Arc::new(handle), stop.clone(), connections.clone()));
         }
         loops.spawn(serve_managers(state.node().connections(), app.clone(), stop.clone(), connections.clone()));
+        loops.spawn(web::run(app.clone(), stop.clone(), connections.clone()));
         while loops.join_next().await.is_some() {}
         state.stop().cancel();
         connections.close();

@@ -1,18 +1,23 @@
 //! The dashboard's port. Without a credential it serves only the static files and the sign-in.
 
-use std::net::SocketAddr;
+use std::convert::Infallible;
+use std::net::IpAddr;
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect, Response};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use http::StatusCode;
-use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
 use skep_dashboard::{Asset, CONTENT_POLICY};
-use skep_proxy::{Dashboard, DashboardBody};
-use tokio::runtime::Handle;
-use tokio_util::task::AbortOnDropHandle;
+use skep_os::companion::Launcher;
+use skep_os::unread;
+use skep_proxy::CLIENT_HEADER;
+use tokio::io::AsyncWriteExt;
+use tokio::net::{UnixListener, UnixStream};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::app::{App, Entrance};
 use crate::error::ApiError;
@@ -27,19 +32,58 @@ const COMMON_HEADERS: [(&str, &str); 3] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
+/// Serves the requests that the proxy forwards, until `stop`.
+pub(crate) async fn run(app: App, stop: CancellationToken, connections: TaskTracker) {
+    let node = app.state.node();
+    let Some(path) = node.dashboard_socket() else { return };
+    let listener = Launcher::listen(&path).and_then(|listener| {
+        listener.set_nonblocking(true)?;
+        UnixListener::from_std(listener)
+    });
+    let mut listener = match listener {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(%error, path = %path.display(), "cannot listen for the dashboard"),
+    };
+    let web = Web { app: app.at(Entrance::Web) };
+    let accept = async {
+        loop {
+            let (proxy, _) = axum::serve::Listener::accept(&mut listener).await;
+            connections.spawn(web.clone().converse(proxy));
+        }
+    };
+    stop.run_until_cancelled(futures_util::future::join(accept, node.share_authority())).await;
+}
+
 #[derive(Clone)]
-pub(crate) struct Web {
+struct Web {
     app: App,
-    /// The proxy calls from threads of its own.
-    runtime: Handle,
 }
 
 impl Web {
-    pub(crate) fn new(app: &App) -> Self {
-        Self { app: app.at(Entrance::Web), runtime: Handle::current() }
+    /// Answers the one request of a connection. See [`skep_proxy::DashboardSlot`] for the first byte.
+    async fn converse(self, mut proxy: UnixStream) {
+        if proxy.write_u8(0).await.is_err() {
+            return;
+        }
+        let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
+            let web = self.clone();
+            async move {
+                let (mut request, unread) = unread::watch(request);
+                let client = request.headers_mut().remove(CLIENT_HEADER);
+                let response = match client.and_then(|address| address.to_str().ok()?.parse().ok()) {
+                    Some(client) => (COMMON_HEADERS, web.serve(request.map(Body::new), client).await).into_response(),
+                    None => StatusCode::BAD_REQUEST.into_response(),
+                };
+                unread.discard(&response);
+                Ok::<_, Infallible>(response)
+            }
+        });
+        if let Err(error) = http1::Builder::new().serve_connection(TokioIo::new(proxy), service).with_upgrades().await {
+            tracing::debug!(%error, "a connection from the proxy ended");
+        }
     }
 
-    async fn serve(self, mut request: Request, client: SocketAddr) -> Response {
+    async fn serve(self, mut request: Request, client: IpAddr) -> Response {
         let uri = request.uri().clone();
         let (node, path) = (self.app.state.node(), uri.path());
         if let Err(error) = node.view() {
@@ -65,28 +109,11 @@ impl Web {
                 false => (headers, bytes).into_response(),
             };
         }
-        request.extensions_mut().insert(client.ip());
+        request.extensions_mut().insert(client);
         let response = match header(request.headers(), "sec-fetch-site") {
             "cross-site" | "same-site" => ApiError::forbidden("requests from other sites are refused").into_response(),
-            _ => self.app.answer(request, client.ip().to_string()).await,
+            _ => self.app.answer(request, client.to_string()).await,
         };
         (API_HEADERS, response).into_response()
-    }
-}
-
-impl Dashboard for Web {
-    fn answer(
-        &self,
-        request: http::Request<DashboardBody>,
-        client: SocketAddr,
-    ) -> BoxFuture<'static, http::Response<DashboardBody>> {
-        let served = AbortOnDropHandle::new(self.runtime.spawn(self.clone().serve(request.map(Body::new), client)));
-        let response = served
-            .map(|served| (COMMON_HEADERS, served.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)).into_response());
-        response.map(|response| response.map(|body| body.map_err(std::io::Error::other).boxed_unsync())).boxed()
-    }
-
-    fn authority(&self) -> Option<String> {
-        self.app.state.node().local_authority()
     }
 }

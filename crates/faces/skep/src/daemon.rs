@@ -1,5 +1,6 @@
 //! `skep daemon`: turns options into configurations, connects the crates, and shuts them down in order after a signal.
 
+pub(crate) mod companions;
 mod logging;
 mod reload;
 mod service_manager;
@@ -18,6 +19,7 @@ use skep_engine::{Engine, EngineConfig};
 use skep_model::kernel::DisabledFeatures;
 use skep_net::{Net, NetConfig};
 use skep_node::{Hostname, NetSandboxes, Node, NodeConfig};
+use skep_os::companion::Launcher;
 use skep_server::{About, Listener, PassedSockets, Server, ServerState};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -115,7 +117,18 @@ impl Settings {
         let mut net = NetConfig::new(&config.data_root, &config.exec_root, tag, skep_agent::dns::answer);
         config.set_up_network(&mut net)?;
         net.kernel_without = self.kernel_without.clone();
+        net.companions = Some(self.launcher()?);
         Ok(net)
+    }
+
+    fn launcher(&self) -> anyhow::Result<Launcher> {
+        let config = &self.options.config;
+        Ok(Launcher {
+            exec_root: config.exec_root.clone(),
+            arguments: vec![logging::level(config).to_owned(), config.log_format.clone()],
+            place: skep_engine::supervisor::leave_daemon_cgroup,
+            cgroup_parent: self.engine_config()?.cgroup_parent,
+        })
     }
 
     fn engine_config(&self) -> anyhow::Result<EngineConfig> {
@@ -191,7 +204,9 @@ async fn serve(
         .inspect_err(|error| tracing::warn!(%error, "cannot listen on readonly.sock"));
     let net = Net::open(settings.net_config()?).await.context("cannot set up the network")?;
     let builder_config = config.builder(net.host_gateways());
-    let sandboxes = NetSandboxes::new(net);
+    let keeper = net.keeper().clone();
+    Listener::release_others(&keeper, &config.hosts);
+    let sandboxes = NetSandboxes::new(net.clone());
     let mut engine_config = settings.engine_config()?;
     engine_config.supervisor_args.extend(["--open-files".to_owned(), open_files.to_string()]);
     let engine = Engine::open(engine_config, Arc::new(sandboxes.clone())).await.context("cannot start the engine")?;
@@ -215,7 +230,8 @@ async fn serve(
     let tls = config.tls()?;
     for host in service_manager::hosts(&config.hosts, !sockets.is_empty()) {
         let group = config.group.as_deref();
-        listeners.extend(Listener::bind(&host, &mut sockets, group, tls.as_ref(), config.is_without_tls()).await?);
+        let bound = Listener::bind(&host, &mut sockets, &keeper, group, tls.as_ref(), config.is_without_tls());
+        listeners.extend(bound.await?);
         tracing::info!(host, "listening for API requests");
     }
     drop(sockets);
@@ -282,6 +298,7 @@ async fn serve(
     node.shutdown().await;
     if with_host {
         engine.stop_with_host(&|time| notify(Notice::NeedsTime(time))).await;
+        net.end_companions().await;
     }
     engine.close().await;
     tracing::info!("daemon stopped");

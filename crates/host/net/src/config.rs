@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use ipnet::Ipv4Net;
 use skep_model::dns::{Answer, Question, Zone};
 use skep_model::kernel::DisabledFeatures;
+use skep_os::companion::Launcher;
 
 /// Pure answer function of the resolver (`agent::dns::answer`). Takes the zones in the order of the container's
 /// networks.
@@ -64,6 +65,9 @@ pub struct NetConfig {
     pub hosts: PathBuf,
     /// D-Bus system socket, over which skep talks to firewalld.
     pub system_bus: PathBuf,
+    /// Starts the processes that outlive the daemon. Without it, the tunnel and the resolvers' sockets end with this
+    /// process, and there is no proxy.
+    pub companions: Option<Launcher>,
 }
 
 impl NetConfig {
@@ -96,6 +100,7 @@ impl NetConfig {
             resolved_conf: "/run/systemd/resolve/resolv.conf".into(),
             hosts: "/etc/hosts".into(),
             system_bus: "/run/dbus/system_bus_socket".into(),
+            companions: None,
         }
     }
 }

@@ -54,3 +54,4 @@ pub use preflight::{firewall_obstacles, has_free_subnet};
 pub use probe::missing_features;
 pub use proxy_sockets::ProxySockets;
 pub use removal::remove_from_host;
+pub use tunnel::TunnelService;

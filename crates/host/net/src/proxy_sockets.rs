@@ -1,15 +1,18 @@
 //! Sockets for the proxy: into overlays, and on ports of the host for as long as no container wants them.
+//!
+//! The proxy's process makes the sockets. The daemon's instance knows the overlays, and takes ports back.
 
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use ipnet::Ipv4Net;
 use nix::sched::{CloneFlags, setns};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use skep_os::companion::{Companion, Launcher, PROXY, Sockets};
 use skep_os::locked;
 
 use crate::ingress::alias;
@@ -18,8 +21,19 @@ use crate::ingress::alias;
 pub struct ProxySockets {
     /// Subnets with the paths of their namespaces. The host reaches the ingress network from its own.
     overlays: Mutex<Vec<(Ipv4Net, Option<PathBuf>)>>,
-    /// By port.
-    lent: Mutex<Vec<(u16, Weak<OwnedFd>)>>,
+    /// The bound sockets, by [`name_of`].
+    lent: Mutex<Vec<(String, Weak<OwnedFd>)>>,
+    /// Listening sockets of the process's predecessor.
+    inherited: Mutex<Sockets>,
+    process: OnceLock<Companion>,
+}
+
+/// Prefix of the names of sockets on the host's own ports.
+const ON_HOST: &str = "host ";
+
+/// Names a listening socket. Other builds read the name.
+fn name_of(address: SocketAddr, on_overlay: bool) -> String {
+    format!("{}{address}", if on_overlay { "overlay " } else { ON_HOST })
 }
 
 fn socket(family: AddressFamily) -> io::Result<OwnedFd> {
@@ -27,16 +41,44 @@ fn socket(family: AddressFamily) -> io::Result<OwnedFd> {
 }
 
 impl ProxySockets {
-    pub(crate) fn set_overlays(&self, overlays: Vec<(Ipv4Net, Option<PathBuf>)>) {
+    pub(crate) fn find_process(&self, launcher: &Launcher) {
+        self.process.get_or_init(|| Companion::find(launcher, PROXY));
+    }
+
+    /// Returns the daemon's handle of the proxy's process.
+    pub fn process(&self) -> Option<&Companion> {
+        self.process.get()
+    }
+
+    /// Returns the subnets of this host's overlays, each with the path of its namespace.
+    pub fn overlays(&self) -> Vec<(Ipv4Net, Option<PathBuf>)> {
+        locked(&self.overlays).clone()
+    }
+
+    pub fn set_overlays(&self, overlays: Vec<(Ipv4Net, Option<PathBuf>)>) {
         *locked(&self.overlays) = overlays;
     }
 
-    /// Ends the proxy's listening on a port, so that it can be published.
-    pub(crate) fn reclaim(&self, port: u16) {
-        for socket in
-            locked(&self.lent).iter().filter(|(own, _)| *own == port).filter_map(|(_, socket)| socket.upgrade())
-        {
-            let _ = net::shutdown(&socket, net::Shutdown::Read);
+    /// Sets the sockets that [`Self::bind`] returns in place of new ones.
+    pub fn inherit(&self, sockets: Sockets) {
+        *locked(&self.inherited) = sockets;
+    }
+
+    /// Returns the sockets on which the proxy listens.
+    pub fn listening(&self) -> Sockets {
+        let lent = locked(&self.lent);
+        let open = lent.iter().filter_map(|(name, socket)| Some((name.clone(), socket.upgrade()?)));
+        open.filter(|(_, socket)| sockopt::socket_acceptconn(socket) == Ok(true)).collect()
+    }
+
+    /// Blocks. Ends the proxy's listening on these ports, so that they can be published.
+    pub(crate) fn reclaim(&self, ports: &[u16]) {
+        let Some(process) = self.process().filter(|_| !ports.is_empty()) else { return };
+        for (name, socket) in process.sockets() {
+            let address = name.strip_prefix(ON_HOST).and_then(|address| address.parse::<SocketAddr>().ok());
+            if address.is_some_and(|address| ports.contains(&address.port())) {
+                let _ = net::shutdown(&socket, net::Shutdown::Read);
+            }
         }
     }
 
@@ -58,7 +100,17 @@ impl ProxySockets {
     }
 
     /// `[::]` stands for both IP versions, as far as the host has them.
-    pub fn bind(&self, mut address: SocketAddr, on_overlay: bool) -> io::Result<Arc<OwnedFd>> {
+    pub fn bind(&self, address: SocketAddr, on_overlay: bool) -> io::Result<Arc<OwnedFd>> {
+        let name = name_of(address, on_overlay);
+        let inherited = locked(&self.inherited).remove(&name);
+        let socket = inherited.map_or_else(|| self.bind_new(address, on_overlay).map(Arc::new), Ok)?;
+        let mut lent = locked(&self.lent);
+        lent.retain(|(_, socket)| socket.strong_count() > 0);
+        lent.push((name, Arc::downgrade(&socket)));
+        Ok(socket)
+    }
+
+    fn bind_new(&self, mut address: SocketAddr, on_overlay: bool) -> io::Result<OwnedFd> {
         let made = match address {
             SocketAddr::V4(address) if on_overlay => self.to_overlay(address)?.0,
             SocketAddr::V4(_) => socket(AddressFamily::INET)?,
@@ -75,10 +127,6 @@ impl ProxySockets {
         sockopt::set_ip_freebind(&made, true)?;
         sockopt::set_socket_reuseaddr(&made, true)?;
         net::bind(&made, &address)?;
-        let made = Arc::new(made);
-        let mut lent = locked(&self.lent);
-        lent.retain(|(_, socket)| socket.strong_count() > 0);
-        lent.extend((!on_overlay).then(|| (address.port(), Arc::downgrade(&made))));
         Ok(made)
     }
 }

@@ -1,11 +1,12 @@
 //! Small services of the operating system that every other crate needs: files replaced atomically and synced, clocks,
 //! threads for blocking work, the id of this boot, the size of the host's memory, its root certificates, facts
-//! about sockets, and closing HTTP requests without a reset.
+//! about sockets, closing HTTP requests without a reset, and processes that outlive the daemon.
 //!
 //! Knows nothing of containers, images or swarms.
 
 pub mod boot;
 pub mod clock;
+pub mod companion;
 pub mod file;
 pub mod memory;
 pub mod roots;

@@ -1,21 +1,21 @@
-//! Hands the dashboard's requests to its server in the same process, and makes the certificates for this host's names.
+//! Forwards the dashboard's requests to the daemon, and makes the certificates for this host's names.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use http::StatusCode;
-use http::header::CONTENT_LENGTH;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, BodyStream};
-use hyper::body::Body as _;
+use http::header::{CONNECTION, TRANSFER_ENCODING};
+use http::{HeaderValue, StatusCode, Version};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
 use rustls::server::ResolvesServerCert;
 use rustls::sign::SingleCertAndKey;
 use skep_os::locked;
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
 
 use crate::body::{self, Body, Request, Response};
 use crate::tls::{authority, pem};
@@ -25,47 +25,56 @@ const RENEWAL: Duration = Duration::from_hours(20 * 24);
 /// Limit of the cached certificates, since clients choose the names.
 const MAX_NAMES: usize = 64;
 
-pub type DashboardBody = UnsyncBoxBody<Bytes, io::Error>;
+/// Time for which a request waits for a daemon that restarts.
+const RESTART_PATIENCE: Duration = Duration::from_secs(30);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
-pub trait Dashboard: Send + Sync {
-    fn answer(
-        &self,
-        request: http::Request<DashboardBody>,
-        client: SocketAddr,
-    ) -> BoxFuture<'static, http::Response<DashboardBody>>;
+/// Header in which the daemon gets the client's address.
+pub const CLIENT_HEADER: &str = "skep-client";
 
-    /// Returns the key and certificate of the swarm's local authority as PEM, or `None` on a worker.
-    fn authority(&self) -> Option<String>;
-}
-
-/// The proxy's link to the dashboard's server. It is empty at first, because that server starts after the proxy.
+/// The proxy's link to the dashboard's server. Each request has a connection of its own, on which the daemon first sends
+/// one byte: its promise to answer, even if it is stopping.
 #[derive(Default)]
 pub struct DashboardSlot {
-    pub server: OnceLock<Box<dyn Dashboard>>,
+    socket: Mutex<PathBuf>,
+    /// Key and certificate of the swarm's local authority as PEM, or `None` on a worker.
+    authority: Mutex<Option<String>>,
     /// Cache of certificates. Its key has the name, the authority and the renewal period, so a change of any of them
     /// leads to a new certificate.
     certificates: Mutex<HashMap<String, Arc<dyn ResolvesServerCert>>>,
 }
 
 impl DashboardSlot {
+    pub fn set(&self, socket: PathBuf, authority: Option<String>) {
+        *locked(&self.socket) = socket;
+        *locked(&self.authority) = authority;
+    }
+
     pub(crate) async fn answer(&self, request: Request, client: SocketAddr) -> Response {
-        let Some(server) = self.server.get() else { return body::status(StatusCode::SERVICE_UNAVAILABLE) };
-        let (mut head, body) = server.answer(request.map(BodyExt::boxed_unsync), client).await.into_parts();
-        let body = match body.size_hint().exact() {
-            Some(0) => Body::default(),
-            length => {
-                if let Some(length) = length {
-                    head.headers.insert(CONTENT_LENGTH, length.into());
-                }
-                Body::Stream(Box::pin(BodyStream::new(body)))
-            }
+        let Ok(daemon) = tokio::time::timeout(RESTART_PATIENCE, self.connect()).await else {
+            return body::error(StatusCode::SERVICE_UNAVAILABLE, "The skep daemon of this host is not running.\n");
         };
-        Response::from_parts(head, body)
+        forward(daemon, request, client).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "the daemon did not answer a request for the dashboard");
+            body::status(StatusCode::BAD_GATEWAY)
+        })
+    }
+
+    async fn connect(&self) -> UnixStream {
+        loop {
+            let socket = locked(&self.socket).clone();
+            if let Ok(mut daemon) = UnixStream::connect(socket).await
+                && daemon.read_u8().await.is_ok()
+            {
+                return daemon;
+            }
+            tokio::time::sleep(RECONNECT_DELAY).await;
+        }
     }
 
     /// Returns a certificate for `name` from the local authority. Its private key stays in this process's memory.
     pub(crate) fn certificate(&self, name: &str) -> Option<Arc<dyn ResolvesServerCert>> {
-        let signer = self.server.get()?.authority()?;
+        let signer = locked(&self.authority).clone()?;
         let period = skep_os::clock::now().0 as u128 / RENEWAL.as_nanos();
         let key = format!("{name} {} {period}", pem::public_part(&signer));
         let mut made = locked(&self.certificates);
@@ -80,4 +89,27 @@ impl DashboardSlot {
         }
         made.get(&key).cloned()
     }
+}
+
+async fn forward(daemon: UnixStream, mut request: Request, client: SocketAddr) -> io::Result<Response> {
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(daemon));
+    let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
+    tokio::spawn(connection.with_upgrades());
+    let client_upgrade = request.extensions_mut().remove::<OnUpgrade>();
+    let address = HeaderValue::try_from(client.ip().to_string()).map_err(io::Error::other)?;
+    request.headers_mut().insert(CLIENT_HEADER, address);
+    *request.version_mut() = Version::HTTP_11;
+    let mut response = sender.send_request(request).await.map_err(io::Error::other)?;
+    if let (StatusCode::SWITCHING_PROTOCOLS, Some(client)) = (response.status(), client_upgrade) {
+        let daemon = hyper::upgrade::on(&mut response);
+        tokio::spawn(async move {
+            if let Ok((client, daemon)) = tokio::try_join!(client, daemon) {
+                let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(daemon)).await;
+            }
+        });
+    } else {
+        response.headers_mut().remove(CONNECTION);
+        response.headers_mut().remove(TRANSFER_ENCODING);
+    }
+    Ok(response.map(Body::Incoming))
 }

@@ -16,7 +16,6 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::connection;
 use crate::table::LiveTable;
@@ -32,7 +31,6 @@ pub(crate) struct Shared {
     pub(crate) sockets: Arc<dyn Sockets>,
     /// Limit of open client connections: each holds one permit.
     pub(crate) slots: Arc<Semaphore>,
-    pub(crate) connections: TaskTracker,
 }
 
 pub(crate) struct Listener {
@@ -41,6 +39,9 @@ pub(crate) struct Listener {
     side: Side,
     shared: Arc<Shared>,
     socket: Mutex<Result<Arc<OwnedFd>, io::ErrorKind>>,
+    /// Ends the accepting.
+    leaving: CancellationToken,
+    /// Makes each connection close after its current requests.
     closing: CancellationToken,
 }
 
@@ -54,9 +55,11 @@ impl Listener {
         threads: &[Handle],
     ) -> Arc<Self> {
         let socket = Mutex::new(Err(io::ErrorKind::NotConnected));
-        let listener = Arc::new(Self { entry_point, address, side, shared, socket, closing: CancellationToken::new() });
+        let closing = CancellationToken::new();
+        let leaving = closing.child_token();
+        let listener = Arc::new(Self { entry_point, address, side, shared, socket, leaving, closing });
         listener.listen();
-        threads[0].spawn(listener.closing.clone().run_until_cancelled_owned(listener.clone().run(threads.to_vec())));
+        threads[0].spawn(listener.leaving.clone().run_until_cancelled_owned(listener.clone().run(threads.to_vec())));
         listener
     }
 
@@ -66,6 +69,16 @@ impl Listener {
         if let Ok(socket) = &*locked(&self.socket) {
             let _ = net::shutdown(socket, net::Shutdown::Read);
         }
+    }
+
+    /// Stops accepting. The socket goes on listening in any other process that has it.
+    pub(crate) fn leave(&self) {
+        self.leaving.cancel();
+        *locked(&self.socket) = Err(io::ErrorKind::NotConnected);
+    }
+
+    pub(crate) fn close_connections(&self) {
+        self.closing.cancel();
     }
 
     pub(crate) fn failure(&self) -> Option<io::ErrorKind> {
@@ -133,7 +146,7 @@ impl Listener {
                 let served = connection::serve(TcpStream::from_std(stream)?, live, entry_point, slot, closing).await;
                 served.inspect_err(|error| tracing::debug!(%error, "a connection to the proxy ended"))
             };
-            self.shared.connections.spawn_on(serve, thread);
+            thread.spawn(serve);
         }
     }
 }

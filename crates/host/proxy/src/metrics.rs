@@ -3,24 +3,25 @@
 use std::time::Duration;
 
 use http::Method;
+use serde::{Deserialize, Serialize};
 
 /// Upper bounds of the histogram of durations, in seconds. They are Traefik's.
 pub const BUCKETS: [f64; 4] = [0.1, 0.3, 1.2, 5.0];
 
 /// Totals of the requests that one router answered with one status, for one method.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RouterCounts {
     pub entry_point: String,
     pub router: String,
     /// Empty for a router that a problem in its labels has disabled.
     pub service: String,
     pub status: u16,
-    pub method: &'static str,
+    pub method: String,
     pub counts: Counts,
 }
 
 /// Number, duration and size of some requests.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub requests: u64,
     pub seconds: f64,

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit};
 use skep_os::locked;
 use skep_routes::settings::{Listen, Side};
 use tokio::sync::Semaphore;
 
-use crate::boxed;
 use crate::listener::{Listener, Shared};
 use crate::metrics::RouterCounts;
 use crate::table::{LiveTable, Plan};
@@ -20,13 +20,17 @@ use crate::workers::Workers;
 
 /// Interval of the sweep that closes connections to backends which were unused since the last sweep.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
-/// Time in which current requests may finish when the daemon stops.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which a retiring proxy leaves idle connections open. Closing one loses a request that is on its way, so a
+/// busy client is told in a response instead.
+const IDLE_GRACE: Duration = Duration::from_secs(2);
+const RETIREMENT_POLL: Duration = Duration::from_millis(50);
 const MAX_CONNECTIONS: u64 = 65_536;
 
 pub struct Proxy {
     shared: Arc<Shared>,
     running: Mutex<Running>,
+    /// Number of permits in [`Shared::slots`] when no connection is open.
+    slots: usize,
 }
 
 #[derive(Default)]
@@ -38,15 +42,10 @@ struct Running {
 
 impl Proxy {
     pub fn new(sockets: Arc<dyn Sockets>) -> Self {
-        // With a backend connection for each client, half of the descriptors remain for the rest of the daemon.
+        // With a backend connection for each client, half of the descriptors remain for the rest of the process.
         let slots = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4).min(MAX_CONNECTIONS);
-        let shared = Shared {
-            live: LiveTable::default(),
-            sockets,
-            slots: Arc::new(Semaphore::new(slots as usize)),
-            connections: Default::default(),
-        };
-        Self { shared: Arc::new(shared), running: Mutex::default() }
+        let shared = Shared { live: LiveTable::default(), sockets, slots: Arc::new(Semaphore::new(slots as usize)) };
+        Self { shared: Arc::new(shared), running: Mutex::default(), slots: slots as usize }
     }
 
     /// Puts a plan in force: when this returns, every new request follows it. Blocks.
@@ -90,7 +89,7 @@ impl Proxy {
                     router: router.name.clone(),
                     service: service.to_owned(),
                     status,
-                    method,
+                    method: method.to_owned(),
                     counts,
                 });
             }
@@ -98,14 +97,33 @@ impl Proxy {
         all
     }
 
-    /// Stops listening, lets current requests finish, and ends the threads.
-    #[boxed]
-    pub async fn close(&self) {
-        let running = std::mem::take(&mut *locked(&self.running));
-        running.listeners.values().for_each(|listener| listener.close());
-        self.shared.connections.close();
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.shared.connections.wait()).await;
-        self.shared.live.store(Arc::default());
+    /// Frees all ports at once. Current requests go on.
+    pub fn close(&self) {
+        std::mem::take(&mut locked(&self.running).listeners).values().for_each(|listener| listener.close());
+    }
+
+    /// Leaves the listening sockets to the process that shares them, and lets all connections end. Blocks until they
+    /// have, `limit` is over, or `is_ended` returns true.
+    pub fn retire(&self, limit: Duration, is_ended: &dyn Fn() -> bool) {
+        let listeners = std::mem::take(&mut locked(&self.running).listeners);
+        listeners.values().for_each(|listener| listener.leave());
+        self.shared.live.load().is_retiring.store(true, Relaxed);
+        let begun = Instant::now();
+        loop {
+            // The pause comes first: a connection that was just accepted may not have its permit yet.
+            std::thread::sleep(RETIREMENT_POLL);
+            let open = self.slots - self.shared.slots.available_permits();
+            if open == 0 {
+                return;
+            }
+            if begun.elapsed() >= limit || is_ended() {
+                tracing::info!(connections = open, "the proxy closes connections that did not end in time");
+                return;
+            }
+            if begun.elapsed() >= IDLE_GRACE {
+                listeners.values().for_each(|listener| listener.close_connections());
+            }
+        }
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct Table {
     pub(crate) tls: Arc<Tls>,
     pub(crate) log: Option<Log>,
     pub(crate) hostname: Option<HeaderValue>,
+    /// True once another process takes the new connections. No table follows this one.
+    pub(crate) is_retiring: std::sync::atomic::AtomicBool,
 }
 
 #[derive(Default)]
@@ -95,7 +97,7 @@ impl Table {
             let started = access_log::start(new.settings.access_log.clone()?);
             started.inspect_err(|error| tracing::warn!(%error, "cannot start the access log")).ok()
         });
-        Self { hostname: plan.hostname.parse().ok(), plan, routers, balancers, tls, log }
+        Self { hostname: plan.hostname.parse().ok(), plan, routers, balancers, tls, log, is_retiring: false.into() }
     }
 }
 

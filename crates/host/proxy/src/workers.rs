@@ -1,6 +1,5 @@
 //! The proxy's threads. A request and its connections to backends stay on the thread of the client's connection,
-//! because passing it to another thread would cost more than serving it. The threads are separate from the daemon's
-//! runtime, so that load on the proxy delays no heartbeat.
+//! because passing it to another thread would cost more than serving it.
 
 use std::cell::Cell;
 use std::io;

@@ -53,6 +53,7 @@ pub use events::{EventAction, EventCursor, EventFeed, EventKind, EventsFrom, Swa
 pub use facade::{Accepted, LogStream, Managers, Node, RemoteContainer, node_error, registry_auth};
 pub use hostname::{Hostname, hostname};
 pub use info::{LocalState, SwarmInfo};
+pub use proxy::ProxyService;
 pub use runtimes::Runtimes;
 pub use sandboxes::NetSandboxes;
 pub use skep_cluster::NodeError;

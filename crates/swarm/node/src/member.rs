@@ -588,5 +588,8 @@ pub(crate) async fn take_away(executor: &dyn Executor) {
             tracing::warn!(task.id = %task_id, error, "cannot remove a task's container");
         }
     }
+    if let Some(proxy) = executor.proxy() {
+        skep_os::blocking(move || proxy.end()).await;
+    }
     executor.apply(&Arc::default()).await;
 }

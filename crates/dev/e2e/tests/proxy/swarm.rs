@@ -73,8 +73,13 @@ impl Connection {
     }
 
     #[track_caller]
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
+        self.0.get_mut().write_all(bytes).expect("the connection is open");
+    }
+
+    #[track_caller]
     pub(crate) fn check_echo(&mut self) {
-        self.0.get_mut().write_all(b"ping\n").expect("the connection is open");
+        self.send(b"ping\n");
         assert_eq!(self.line(), "ping");
     }
 }

@@ -50,6 +50,7 @@ async fn stop_containers(settings: &Settings) -> anyhow::Result<()> {
         Engine::open_to_stop(settings.engine_config()?, sandboxes).await.context("cannot take over the containers")?;
     engine.stop_with_host(&|_| ()).await;
     let left = engine.list(ListOptions::default());
+    net.end_companions().await;
     engine.close().await;
     net.close().await;
     if !left.is_empty() {

@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::FlockOperation;
 
+pub use placement::leave_daemon_cgroup;
+
 /// Entry point of `skep supervisor --exec-root X`. Goes to the background, and returns once the supervisor listens
 /// there. With `--open-files N`, containers may open N files by default, whatever the daemon's own limit is.
 ///

@@ -23,7 +23,7 @@ struct Group {
 
 /// Moves the supervisor, and the processes that it has started in the same group, below `parent`. This includes a
 /// supervisor that an earlier daemon has started.
-pub(crate) fn leave_daemon_cgroup(supervisor: i32, parent: &str) {
+pub fn leave_daemon_cgroup(supervisor: i32, parent: &str) {
     let groups = text_or_empty(format!("/proc/{supervisor}/cgroup"));
     let mounts = text_or_empty("/proc/self/mountinfo");
     for group in groups_to_leave(&groups, &mounts, parent) {

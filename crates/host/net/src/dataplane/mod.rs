@@ -35,6 +35,7 @@ use skep_model::error::sentence;
 use skep_model::kernel::DisabledFeatures;
 use skep_model::plan::HostPlan;
 use skep_model::{ContainerId, NetworkId};
+use skep_os::companion::Launcher;
 use skep_os::{blocking, locked};
 
 use self::container::Container;
@@ -45,7 +46,7 @@ use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 use crate::local_address::LocalAddress;
 use crate::overlay::{MemberFilter, Overlay, Underlay};
-use crate::tunnel::Tunnel;
+use crate::tunnel::TunnelHandle;
 
 /// Prefix of the names of the files at which overlay namespaces are mounted.
 const FILE_PREFIX: &str = "ov-";
@@ -65,6 +66,8 @@ pub struct DataplaneConfig {
     pub source_mode: SourceMode,
     /// Kernel features to leave unused even if the kernel has them.
     pub kernel_without: DisabledFeatures,
+    /// See [`crate::NetConfig::companions`].
+    pub companions: Option<Launcher>,
 }
 
 /// A container's endpoint on an overlay.
@@ -113,6 +116,7 @@ impl Dataplane {
     pub fn new(config: DataplaneConfig) -> Self {
         let local_address = LocalAddress::new(config.host.clone());
         let state = State {
+            tunnel: TunnelHandle::new(&config.host, config.companions.as_ref()),
             config,
             local_address: local_address.clone(),
             underlay: Underlay::default(),
@@ -122,7 +126,7 @@ impl Dataplane {
             failures: Vec::new(),
             overlays: BTreeMap::new(),
             failed_overlays: BTreeMap::new(),
-            tunnel: None,
+            is_tunnel_open: false,
             member_filter: None,
             containers: BTreeMap::new(),
             mesh: None,
@@ -189,6 +193,10 @@ impl Dataplane {
         self.blocking(move |state| state.forget(&container_id)).await;
     }
 
+    pub(crate) async fn end_tunnel(&self) {
+        self.blocking(|state| state.tunnel.end()).await;
+    }
+
     /// Netlink calls and visits to a namespace block, mostly for microseconds.
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&mut State) -> T + Send + 'static) -> T {
         let state = self.state.clone();
@@ -216,8 +224,9 @@ struct State {
     overlays: BTreeMap<NetworkId, Overlay>,
     /// Reasons why overlays of the plan do not exist, or cannot reach other hosts.
     failed_overlays: BTreeMap<NetworkId, String>,
-    /// Exists while there is an encrypted overlay.
-    tunnel: Option<Tunnel>,
+    tunnel: TunnelHandle,
+    /// True while the tunnel carries all encrypted overlays, and there is one.
+    is_tunnel_open: bool,
     /// Exists while there is an unencrypted overlay.
     member_filter: Option<MemberFilter>,
     containers: BTreeMap<ContainerId, Container>,

@@ -11,7 +11,7 @@ use super::{ApplyReport, FILE_PREFIX, State, overlay_path};
 use crate::ingress;
 use crate::nft::NftError;
 use crate::overlay::{self, MemberFilter, Overlay, Underlay};
-use crate::tunnel::Tunnel;
+use crate::tunnel::{SealedNetwork, TunnelPlan};
 
 impl State {
     fn path(&self, network_id: &NetworkId) -> PathBuf {
@@ -100,36 +100,31 @@ impl State {
 
     /// Brings the tunnel in line with the encrypted overlays.
     fn update_tunnel(&mut self) -> io::Result<()> {
-        let planned = self.plan.overlays.iter();
-        let sealed =
-            planned.filter_map(|(id, plan)| Some((plan, plan.keys.as_ref()?, self.overlays.get(id)?.sealed()?)));
-        let sealed: Vec<_> = sealed.collect();
-        if sealed.is_empty() {
-            self.tunnel = None;
+        self.is_tunnel_open = false;
+        let sealed = self.plan.overlays.iter().filter_map(|(id, plan)| {
+            let keys = plan.keys.clone()?;
+            let (device, remote) = self.overlays.get(id)?.sealed()?;
+            let dual_stack = plan.dual_stack.map(|dual| (dual.subnet, dual.subnet6));
+            Some(SealedNetwork { vni: plan.vni, device: device.clone(), remote: remote.clone(), dual_stack, keys })
+        });
+        let networks: Vec<SealedNetwork> = sealed.collect();
+        if networks.is_empty() {
+            self.tunnel.end();
             return Ok(());
         }
         let addresses = self.plan.vtep.zip(self.underlay.vtep);
         let (own, local) = addresses.ok_or_else(|| io::Error::other("this host's address is not known yet"))?;
         let at = SocketAddrV4::new(local, self.underlay.sealed_port());
-        let tunnel = match self.tunnel.take() {
-            Some(tunnel) if tunnel.is_at(own, at) => tunnel,
-            before => {
-                drop(before);
-                Tunnel::open(&self.config.host, own, at)?
-            }
-        };
-        let tunnel = self.tunnel.insert(tunnel);
-        tunnel.retain(|vni| sealed.iter().any(|(plan, ..)| plan.vni == vni));
-        sealed
-            .iter()
-            .try_for_each(|(plan, keys, (tap, remote))| tunnel.put(plan.vni, tap, remote, plan.dual_stack, keys))
+        self.tunnel.follow(&TunnelPlan { own, at, networks })?;
+        self.is_tunnel_open = true;
+        Ok(())
     }
 
     pub(super) fn prune_overlays(&mut self, report: &mut ApplyReport) {
         for overlay in self.overlays.values_mut() {
             report.add(overlay.prune_remote());
         }
-        if self.tunnel.is_some() {
+        if self.is_tunnel_open {
             let carried = self.update_tunnel();
             report.note(carried.map(|()| 0), || "open the tunnel of encrypted networks".to_owned());
         }

@@ -45,10 +45,7 @@ impl State {
             }
         }
         for id in lost {
-            // Its TAP device can be opened again only once the tunnel has closed it.
-            if self.overlays.remove(&id).is_some_and(|overlay| overlay.sealed().is_some()) {
-                self.tunnel = None;
-            }
+            self.overlays.remove(&id);
         }
     }
 

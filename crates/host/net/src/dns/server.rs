@@ -2,10 +2,15 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use skep_model::ContainerId;
+use skep_os::companion::Keeper;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -20,6 +25,8 @@ const TCP_IDLE: Duration = Duration::from_secs(10);
 /// Limit for TCP connections of one container.
 const MAX_TCP: usize = 64;
 const DATAGRAM: usize = 4096;
+/// Prefix of the names under which the sockets are kept while the daemon restarts. Other builds read the names.
+const KEPT_PREFIX: &str = "dns ";
 
 /// Sockets in a container's namespace, to which rules redirect its queries.
 pub(crate) struct Sockets {
@@ -28,8 +35,28 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// Blocks. Replaces the rules of an earlier daemon.
-    pub(crate) fn open(namespace: &Namespace) -> io::Result<Self> {
+    /// Blocks. Takes the sockets of an earlier daemon, with the queries that wait in them, or else opens new ones and
+    /// replaces its rules.
+    pub(crate) fn open(namespace: &Namespace, container: &ContainerId, keeper: &Keeper) -> io::Result<Self> {
+        let [udp_name, tcp_name] = ["udp", "tcp"].map(|protocol| format!("{KEPT_PREFIX}{container} {protocol}"));
+        if let (Some(udp), Some(tcp)) = (keeper.get(&udp_name), keeper.get(&tcp_name)) {
+            let sockets = Self { udp: udp.into(), tcp: tcp.into() };
+            sockets.ports()?.restore_redirect(namespace)?;
+            return Ok(sockets);
+        }
+        let sockets = Self::bind(namespace)?;
+        keeper.keep(&[(&udp_name, sockets.udp.as_fd()), (&tcp_name, sockets.tcp.as_fd())]);
+        Ok(sockets)
+    }
+
+    /// Blocks. Closes the kept sockets of the containers whose ids `is_gone` accepts.
+    pub(crate) fn release(keeper: &Keeper, is_gone: &dyn Fn(&str) -> bool) {
+        keeper.release(&|name| {
+            name.strip_prefix(KEPT_PREFIX).and_then(|rest| rest.split(' ').next()).is_some_and(is_gone)
+        });
+    }
+
+    fn bind(namespace: &Namespace) -> io::Result<Self> {
         let sockets = namespace.run(|| -> io::Result<Self> {
             let udp = UdpSocket::bind((RESOLVER_ADDRESS, 0))?;
             let tcp = TcpListener::bind((RESOLVER_ADDRESS, 0))?;
@@ -79,8 +106,13 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
-    /// Must be called within the runtime.
-    pub(crate) fn start(sockets: Sockets, names: Arc<dyn Names>, forwarder: Forwarder) -> io::Result<Self> {
+    /// Must be called within the runtime. Queries wait in the sockets until `names_known` has ended.
+    pub(crate) fn start(
+        sockets: Sockets,
+        names: Arc<dyn Names>,
+        forwarder: Forwarder,
+        names_known: BoxFuture<'static, ()>,
+    ) -> io::Result<Self> {
         let ports = sockets.ports()?;
         let cancel = CancellationToken::new();
         let tracker = TaskTracker::new();
@@ -93,11 +125,12 @@ impl Resolver {
             tracker: tracker.clone(),
         };
         let tcp = tokio::net::TcpListener::from_std(sockets.tcp)?;
-        tracker.spawn({
-            let service = service.clone();
-            async move { service.serve_udp().await }
-        });
-        tracker.spawn(async move { service.serve_tcp(tcp).await });
+        let serve = async move {
+            if service.cancel.run_until_cancelled(names_known).await.is_some() {
+                tokio::join!(service.clone().serve_udp(), service.serve_tcp(tcp));
+            }
+        };
+        tracker.spawn(serve.boxed());
         tracker.close();
         Ok(Self { ports, cancel, tracker })
     }

@@ -15,6 +15,7 @@ use skep_model::doctor::Finding;
 use skep_model::network::GWBRIDGE_NETWORK_NAME;
 use skep_model::sandbox::{EndpointRequest, LocalNetwork, LocalNetworkSpec};
 use skep_model::{ContainerId, NetworkId};
+use skep_os::companion::Keeper;
 use skep_os::{blocking, locked};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +58,7 @@ pub(crate) struct Host {
     pub(crate) namespace: Namespace,
     pub(crate) dataplane: Dataplane,
     pub(crate) proxy_sockets: Arc<ProxySockets>,
+    pub(crate) keeper: Keeper,
     pub(crate) zones: Arc<Zones>,
     pub(crate) resolv: Arc<HostResolv>,
     pub(crate) forwarder: Forwarder,
@@ -114,9 +116,14 @@ impl Host {
             host: namespace.clone(),
             source_mode: SourceMode::Preserve,
             kernel_without: config.kernel_without.clone(),
+            companions: config.companions.clone(),
         });
+        if let Some(launcher) = &config.companions {
+            state.ports.proxy.find_process(launcher);
+        }
         let host = Self {
             proxy_sockets: state.ports.proxy.clone(),
+            keeper: config.companions.as_ref().map(Keeper::find).unwrap_or_default(),
             namespace,
             dataplane,
             zones: Arc::default(),

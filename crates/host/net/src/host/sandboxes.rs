@@ -336,7 +336,8 @@ impl Host {
         }
         let failed = || format!("start the resolver of container {}", record.request.container_name);
         let inside = namespace.clone();
-        let sockets = blocking(move || Sockets::open(&inside)).await.context(failed)?;
+        let (container, keeper) = (record.container().clone(), self.keeper.clone());
+        let sockets = blocking(move || Sockets::open(&inside, &container, &keeper)).await.context(failed)?;
         let names = Arc::new(ContainerNames {
             zones: Arc::clone(&self.zones),
             reach: RwLock::new(Reach::from(record)),
@@ -344,10 +345,23 @@ impl Host {
             host: Arc::clone(&self.resolv),
             request: record.request.clone(),
         });
-        let resolver = Resolver::start(sockets, names.clone(), self.forwarder.clone()).context(failed)?;
+        let resolver = Resolver::start(sockets, names.clone(), self.forwarder.clone(), self.names_known(record));
+        let resolver = resolver.context(failed)?;
         let running = RunningResolver { resolver, names };
         locked(&self.resolvers).insert(record.container().clone(), running);
         Ok(())
+    }
+
+    /// Waits until a restarted daemon has its first plan. Until then it would deny the names on the container's overlays.
+    fn names_known(&self, record: &Record) -> futures_util::future::BoxFuture<'static, ()> {
+        const LIMIT: std::time::Duration = std::time::Duration::from_secs(4);
+        let is_on_overlay = record.endpoints.iter().any(|endpoint| endpoint.is_overlay());
+        let mut overlays = self.overlays.subscribe();
+        Box::pin(async move {
+            if is_on_overlay {
+                let _ = tokio::time::timeout(LIMIT, overlays.wait_for(|overlays| !overlays.is_empty())).await;
+            }
+        })
     }
 
     /// Blocks. Redirects the queries of containers to their resolvers again, where another program has removed the
@@ -372,6 +386,8 @@ impl Host {
         if let Some(running) = running {
             running.resolver.stop().await;
         }
+        let (container, keeper) = (container.clone(), self.keeper.clone());
+        blocking(move || Sockets::release(&keeper, &|id| id == container.as_str())).await;
     }
 
     /// Stops all resolvers and releases all ports. Containers stay.
@@ -479,6 +495,8 @@ impl Host {
                 Namespace::delete(&entry.path()).context(|| format!("remove stale namespace {name}"))?;
             }
         }
+        Sockets::release(&self.keeper, &|id| !containers.contains(id));
+        self.keeper.renew();
         let prefix = format!("v{}", self.config.tag);
         let found = self.namespace.links().list_prefix(&prefix).context(|| "list links".to_owned())?;
         for link in found.into_iter().filter(|link| !links.contains(&link.name)) {

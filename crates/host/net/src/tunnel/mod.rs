@@ -1,13 +1,13 @@
 //! Encrypted overlays: their frames travel between hosts sealed (encrypted and authenticated), not over a VXLAN link.
 //!
 //! ```text
-//!   overlay namespace            daemon                                       host namespace
+//!   overlay namespace            skep-tunnel                                  host namespace
 //!   br0 --- tap-sealed ---> reader, a thread a network: seal ---------> udp, the port after VXLAN's
 //!               ^---------- receiver, one thread: open, replay check <---------'
 //! ```
 //!
-//! An encrypted network has no VXLAN link, so none of its frames can leave or enter in the clear. Without a key, or
-//! while the daemon is down, nothing is carried. The plan tells which host has which MAC; nothing is learned or
+//! An encrypted network has no VXLAN link, so none of its frames can leave or enter in the clear. Without a key, nothing
+//! is carried. The tunnel has a `process` of its own. The plan tells which host has which MAC; nothing is learned or
 //! flooded, and the tunnel itself answers ARP requests and neighbour solicitations. `seal` and `open` decide what is
 //! sent and accepted, and know neither socket nor clock; `wire` is the format.
 //!
@@ -17,6 +17,7 @@ mod arp;
 mod channel;
 mod nd;
 mod open;
+mod process;
 mod seal;
 mod socket;
 mod tap;
@@ -29,7 +30,7 @@ mod tests;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -42,11 +43,15 @@ use skep_os::locked;
 use crate::link::Namespace;
 use channel::Channel;
 use open::Content;
+pub use process::TunnelService;
+pub(crate) use process::{Device, SealedNetwork, TunnelHandle, TunnelPlan};
 use socket::Socket;
 pub(crate) use tap::Tap;
 use tap::{LARGEST, VIRTIO};
 use wire::{Header, name_of};
 
+/// Name of the TAP interface in an encrypted overlay's namespace.
+pub(crate) const TAP_NAME: &str = "sealed";
 /// Headers of IP and UDP.
 const UNDERLAY_OVERHEAD: usize = 28;
 /// Larger datagrams would be fragmented on most paths.
@@ -123,10 +128,15 @@ fn wait(source: impl AsFd, stop: &EventFd) -> bool {
 }
 
 impl Tunnel {
-    /// Binds the socket at `at`, and starts to receive. `own` is the host's advertised address.
-    pub(crate) fn open(host: &Namespace, own: Ipv4Addr, at: SocketAddrV4) -> io::Result<Self> {
+    /// Binds the socket at `at` unless it is inherited, and starts to receive. `own` is the host's advertised address.
+    pub(crate) fn open(
+        host: &Namespace,
+        own: Ipv4Addr,
+        at: SocketAddrV4,
+        inherited: Option<OwnedFd>,
+    ) -> io::Result<Self> {
         let size = underlay_mtu(host, *at.ip())?.min(UNDERLAY_MTU) - UNDERLAY_OVERHEAD;
-        let socket = Socket::open(host, *at.ip(), at.port())?;
+        let socket = Socket::open(host, *at.ip(), at.port(), inherited)?;
         let shared = Arc::new(Shared { socket, size, networks: ArcSwap::default() });
         let heard = shared.clone();
         let receiver = Worker::start("sealed-receive", move |stop| heard.receive(stop))?;

@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use nix::sys::socket::{
@@ -25,8 +25,12 @@ pub(super) struct Socket {
 
 impl Socket {
     /// Binds in the host's namespace, at its address on the underlay, by which peers recognize a sender.
-    pub(super) fn open(host: &Namespace, own: Ipv4Addr, port: u16) -> io::Result<Self> {
-        let socket = host.run(|| UdpSocket::bind((own, port)))?.map_err(|error| {
+    pub(super) fn open(host: &Namespace, own: Ipv4Addr, port: u16, inherited: Option<OwnedFd>) -> io::Result<Self> {
+        let bound = match inherited {
+            Some(socket) => Ok(UdpSocket::from(socket)),
+            None => host.run(|| UdpSocket::bind((own, port)))?,
+        };
+        let socket = bound.map_err(|error| {
             io::Error::new(error.kind(), format!("bind {own}:{port}/udp for encrypted networks: {error}"))
         })?;
         crate::sys::let_fragment(&socket)?;

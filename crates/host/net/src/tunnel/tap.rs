@@ -1,4 +1,4 @@
-//! TAP device of an encrypted network: a port of its bridge whose other end is this daemon.
+//! TAP device of an encrypted network: a port of its bridge whose other end is the tunnel.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -13,12 +13,12 @@ pub(super) const VIRTIO: usize = 10;
 /// Largest message: a virtio-net header and the largest frame.
 pub(super) const LARGEST: usize = VIRTIO + 14 + 4 + 65_535;
 
-/// Closing it leaves the interface without a carrier, for the next daemon.
+/// Closing it leaves the interface without a carrier, for the next tunnel.
 #[derive(Debug)]
 pub(crate) struct Tap(File);
 
 impl Tap {
-    /// Creates the interface in the namespace, or opens the one that an earlier daemon left.
+    /// Creates the interface in the namespace, or opens the existing one. Fails with `ResourceBusy` if it is open.
     pub(crate) fn open(namespace: &Namespace, name: &str) -> io::Result<Self> {
         namespace.run(|| {
             let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun");
@@ -37,6 +37,12 @@ impl Tap {
 
     pub(super) fn write(&self, message: &[u8]) -> io::Result<usize> {
         (&self.0).write(message)
+    }
+}
+
+impl From<OwnedFd> for Tap {
+    fn from(device: OwnedFd) -> Self {
+        Self(device.into())
     }
 }
 

@@ -1,12 +1,12 @@
 //! The dashboard's side of the proxy: its requests, its address, and certificates.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use skep_control::certificates;
 use skep_model::Timestamp;
 use skep_model::certificate::{LOCAL_ISSUER, Signer};
-use skep_proxy::Dashboard;
 use skep_store::{Batch, Change};
 
 use super::Node;
@@ -15,8 +15,32 @@ use crate::clock::now;
 use crate::proxy::certificates::describe;
 
 impl Node {
-    pub fn serve_dashboard(&self, server: Box<dyn Dashboard>) {
-        let _ = self.inner.host().proxy.dashboard.server.set(server);
+    /// Returns the path of the socket to which the proxy forwards the dashboard's requests.
+    pub fn dashboard_socket(&self) -> Option<PathBuf> {
+        self.inner.host().proxy.dashboard_socket()
+    }
+
+    /// Gives the proxy the local authority whenever it changes, so that it makes the dashboard's certificates without
+    /// the daemon.
+    #[boxed]
+    pub async fn share_authority(&self) {
+        let mut changes = self.changes();
+        let mut shared = None;
+        loop {
+            let authority = self.local_authority();
+            if authority != shared {
+                shared = authority;
+                self.send_authority().await;
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn send_authority(&self) {
+        let node = self.clone();
+        skep_os::blocking(move || node.inner.host().proxy.set_authority(node.local_authority())).await;
     }
 
     /// Returns the dashboard's URL on this manager, or on one that this worker reaches. The error says why there is
@@ -42,13 +66,14 @@ impl Node {
             }
             tokio::time::sleep(Duration::from_millis(40)).await;
         }
+        self.send_authority().await;
         let (port, domain) = served()?;
         let host =
             if domain.is_empty() { SocketAddr::new(manager, port).to_string() } else { format!("{domain}:{port}") };
         Ok(format!("https://{}", host.trim_end_matches(":443")))
     }
 
-    /// See [`Dashboard::authority`].
+    /// Returns the key and certificate of the swarm's local authority as PEM, or `None` on a worker.
     pub fn local_authority(&self) -> Option<String> {
         Some(self.view().ok()?.get::<Signer>(LOCAL_ISSUER)?.spec.key.clone())
     }
