@@ -8,6 +8,7 @@
 mod held;
 mod limits;
 mod renewal;
+mod status;
 #[cfg(test)]
 mod tests;
 
@@ -21,10 +22,11 @@ use skep_routes::certificates::{Issuer, Validity, due_at, retry_delay};
 use skep_routes::settings::{Challenge as ChallengeType, Resolver};
 use skep_store::{Change, Event, Object, View};
 
-pub use self::held::{Describe, Held, held, in_use, missing, rows};
+pub use self::held::{Describe, Held, held, in_use};
 use self::limits::Usage;
 use self::renewal::Renewals;
 pub use self::renewal::{Inquiry, Suggestion, current_chain};
+pub use self::status::{missing, rows};
 use crate::routing::{Routing, identity_name};
 
 /// Pause before an ACME order, in which the hosts start to listen, or the rest of a stack brings its own proxy.

@@ -1,5 +1,6 @@
 //! Orders certificates by ACME (RFC 8555).
 
+mod action;
 mod cloudflare;
 mod dns;
 mod lookup;
@@ -22,7 +23,8 @@ use instant_acme::{
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
 use skep_routes::resolver::{Challenge, KeyType, Resolver};
 
-use self::dns::{Action, DnsRecord};
+use self::action::Action;
+use self::dns::DnsRecord;
 use self::lookup::Lookup;
 pub use self::renewal::{RenewalInformation, renewal_information};
 use self::transport::Http;

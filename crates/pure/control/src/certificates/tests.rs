@@ -280,7 +280,7 @@ fn the_51st_new_name_of_a_domain_waits_and_says_so_but_renewals_and_other_domain
 fn new_orders_beyond_300_are_paced() {
     let mut leader = Leader::with_routes(&names(310, |number| format!("shop{number}.org")));
     leader.world.now = leader.world.now.plus(DAY);
-    // One more is allowed after 36 seconds.
+    // The orders take over 36 seconds, in which the limit allows another.
     assert_eq!(order_all(&mut leader), 301);
     assert!(leader.missing()[0].1.as_ref().unwrap().contains("300 new orders"));
 }

@@ -4,7 +4,7 @@ use http::Method;
 use serde_json::{Value, json};
 use skep_routes::resolver::{Cloudflare, Credential};
 
-use super::dns::Action;
+use super::action::Action;
 use super::lookup::domains;
 use super::transport::{Http, send};
 use crate::Error;

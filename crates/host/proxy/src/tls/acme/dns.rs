@@ -5,6 +5,7 @@ use std::time::Duration;
 use skep_routes::resolver::{DnsChallenge, DnsProvider};
 use tokio::time::{Instant, sleep};
 
+use super::action::Action;
 use super::lookup::Lookup;
 use super::transport::{Http, STEP_TIMEOUT, send};
 use super::{cloudflare, rfc2136};
@@ -13,12 +14,6 @@ use crate::Error;
 /// Time in which a record usually spreads. It is waited for after a hook, and if the name servers cannot be polled.
 const BLIND_DELAY: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_secs(2);
-
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Action {
-    Present,
-    Cleanup,
-}
 
 pub(super) struct DnsRecord<'a> {
     challenge: &'a DnsChallenge,

@@ -11,7 +11,7 @@ use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use skep_routes::resolver::{Rfc2136, TsigKey};
 
-use super::dns::Action;
+use super::action::Action;
 use super::lookup::{Lookup, by_tcp};
 use crate::Error;
 

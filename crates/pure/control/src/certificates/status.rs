@@ -1,0 +1,62 @@
+//! The state of each name's certificate, for `skep proxy certificates` and for alerts.
+
+use std::collections::BTreeMap;
+
+use skep_model::Timestamp;
+use skep_model::certificate::{Certificate, FailedOrder, is_public_reason};
+use skep_model::proxy::CertificateStatus;
+use skep_routes::certificates::Issuer;
+use skep_routes::rule::covers;
+use skep_store::View;
+
+use super::held::{Describe, Held, held};
+use super::limits::{SMALLEST_BURST, Usage};
+use crate::routing::Routing;
+
+/// Returns the rows of `skep proxy certificates`: one for each name that has a certificate, lacks one, or has an error.
+pub fn rows(
+    view: &View,
+    wanted: BTreeMap<String, Issuer>,
+    describe: Describe<'_>,
+    now: Timestamp,
+) -> Vec<CertificateStatus> {
+    let held = held(view, describe);
+    let usage = Usage::of(view, &held);
+    let mut rows = Vec::new();
+    for Held { name: secret_name, validity, .. } in held {
+        let issuer = validity.issuer.unwrap_or_else(|| format!("secret {secret_name}"));
+        let expires = validity.not_after.to_string();
+        rows.extend(validity.names.into_iter().map(|name| CertificateStatus {
+            name,
+            issuer: issuer.clone(),
+            expires: expires.clone(),
+            error: String::new(),
+        }));
+    }
+    for (name, issuer) in wanted {
+        let failure: Option<&FailedOrder> =
+            view.get::<Certificate>(&name).and_then(|stored| stored.status.failure.as_ref());
+        if failure.is_some() || !rows.iter().any(|row| covers(&row.name, &name)) {
+            let wait = || Some(usage.wait(view, &name, &issuer, now)?.reason);
+            let error = failure.map(|failure| failure.error.clone()).or_else(wait).unwrap_or_default();
+            rows.push(CertificateStatus { name, issuer: issuer.name().to_owned(), expires: String::new(), error });
+        }
+    }
+    rows.sort_by(|a, b| a.name.cmp(&b.name));
+    rows
+}
+
+/// Returns the names that have no certificate because their order has failed or waits for a rate limit. Each has its
+/// reason if everybody may read that.
+pub fn missing(view: &View, describe: Describe<'_>, now: Timestamp) -> Vec<(String, Option<String>)> {
+    // Compiling the routes is spared while nothing has failed and no limit can be reached.
+    let has_failure = view.all::<Certificate>().any(|stored| stored.status.failure.is_some());
+    if !has_failure && view.all::<Certificate>().count() < SMALLEST_BURST {
+        return Vec::new();
+    }
+    let routing = Routing::of(view);
+    let rows = rows(view, routing.certificates(view, routing.config(view)), describe, now);
+    let is_served = |name: &str| rows.iter().any(|row| !row.expires.is_empty() && covers(&row.name, name));
+    let lacking = rows.iter().filter(|row| !row.error.is_empty() && !is_served(&row.name));
+    lacking.map(|row| (row.name.clone(), is_public_reason(&row.error).then(|| row.error.clone()))).collect()
+}
