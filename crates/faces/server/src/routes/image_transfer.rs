@@ -256,6 +256,7 @@ fn merge_config(config: &mut skep_model::container::ContainerConfig, given: skep
     config.env.extend(given.env);
     config.labels.extend(given.labels);
     config.exposed_ports.extend(given.exposed_ports);
+    config.on_build.extend(given.on_build);
     if given.cmd.is_some() {
         config.cmd = given.cmd;
     }
