@@ -183,10 +183,17 @@ impl Lab {
 
     /// The same, with environment variables for the daemons.
     pub fn launch(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
-        let name = format!("e2e-{}", std::process::id());
+        Self::start(format!("e2e-{}", std::process::id()), other_daemon(), arguments, environment)
+    }
+
+    /// Starts a second lab for the same test, whose hosts run another daemon.
+    pub fn peer(daemon: &str, arguments: &[&str]) -> Self {
+        Self::start(format!("peer-{}", std::process::id()), Some(daemon.to_owned()), arguments, &[])
+    }
+
+    fn start(name: String, other: Option<String>, arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         let mut lab = Self { name, skep: skep_binary(), hosts: Vec::new() };
         let mut words = vec!["lab", "up", "--isolated", "--name", &lab.name];
-        let other = other_daemon();
         if let Some(daemon) = &other {
             words.extend(["--daemon", daemon]);
         }

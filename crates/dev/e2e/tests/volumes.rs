@@ -95,7 +95,8 @@ fn binds_of_services_have_the_requested_propagation_and_access() {
     assert!(service.says("touch /half/x 2>&1 || true").contains("Read-only file system"));
     assert_eq!(service.says("touch /half/inner/x && echo written"), "written");
     // conformance: works | docker service create --mount volume-subpath
-    let fill = "mkdir -p /d/part/deep; echo inside >/d/part/deep/f; ln -s / /d/out; echo secret >/d/other";
+    let fill =
+        "mkdir -p /d/part/deep; echo inside >/d/part/deep/f; ln -s . /d/out; ln -s / /d/root; echo secret >/d/other";
     lab.docker_words(1, &["run", "--rm", "-v", "whole:/d", "busybox", "sh", "-c", fill]).ok();
     service.update(
         "--mount-rm /ro --mount-rm /half --mount-add type=volume,source=whole,target=/part,volume-subpath=part/deep \
@@ -103,8 +104,9 @@ fn binds_of_services_have_the_requested_propagation_and_access() {
     );
     assert_eq!(
         service.says("cat /part/f /file; ls /part /out"),
-        "inside\nsecret\n/out:\nother\nout\npart\n\n/part:\nf"
+        "inside\nsecret\n/out:\nother\nout\npart\nroot\n\n/part:\nf"
     );
+    lab.docker(1, "run --rm --mount src=whole,dst=/a,volume-subpath=root busybox true").fails("escapes the base");
     let mounts = service.container_spec("Mounts");
     let out = mounts.as_array().into_iter().flatten().find(|m| m["Target"] == "/out").expect("the mount");
     assert_eq!(out["VolumeOptions"]["Subpath"], "out");

@@ -92,7 +92,7 @@ impl Params {
 
     /// Height and width of a resize, `h` and `w`.
     pub(crate) fn size(&self) -> Result<(u16, u16)> {
-        Ok((self.number("h")?.unwrap_or(0), self.number("w")?.unwrap_or(0)))
+        Ok(skep_engine::rules::resize(self.text("h"), self.text("w"))?)
     }
 }
 
@@ -103,7 +103,7 @@ impl<S: Send + Sync, T: JsonBody> FromRequest<S> for GoJson<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self> {
-        Ok(Self(T::decode(&read_body(request.into_body()).await?)?))
+        Ok(Self(T::decode(&read_json(request).await?)?))
     }
 }
 
@@ -114,8 +114,19 @@ impl<S: Send + Sync> FromRequest<S> for RawJson {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self> {
-        Ok(Self(read_body(request.into_body()).await?))
+        Ok(Self(read_json(request).await?))
     }
+}
+
+/// Reads JSON under any `Content-Type`, because `curl -d` announces a form. Another body gets Docker's error.
+async fn read_json(request: Request) -> Result<bytes::Bytes> {
+    let announced = header(request.headers(), "content-type").to_owned();
+    let body = read_body(request.into_body()).await?;
+    let looks_like_json = matches!(body.trim_ascii(), [] | [b'{', ..] | b"null");
+    if looks_like_json || announced.starts_with("application/json") {
+        return Ok(body);
+    }
+    Err(ApiError::invalid(format!("unsupported Content-Type header ({announced}): must be 'application/json'")))
 }
 
 /// Applies the route's size limit: at once if the request announces its length, else while the body is read.
@@ -212,6 +223,14 @@ mod tests {
         assert_eq!(limit_body(&route, announced).unwrap_err().status, 413);
         assert_eq!(read_body(limited(chunked("12345")).unwrap()).await.unwrap_err().status, 413);
         assert_eq!(read_body(limited(chunked("1234")).unwrap()).await.unwrap(), "1234");
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_not_json_is_refused_for_its_content_type() {
+        let plain = |text: &'static str| Request::builder().header("content-type", "text/plain").body(Body::from(text));
+        assert_eq!(read_json(plain("{}").unwrap()).await.unwrap(), "{}");
+        let error = read_json(plain("Name=a").unwrap()).await.unwrap_err();
+        assert_eq!(error.message, "unsupported Content-Type header (text/plain): must be 'application/json'");
     }
 
     #[test]

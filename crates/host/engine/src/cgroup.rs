@@ -51,6 +51,8 @@ pub(crate) fn detect(parent: &str, without: &DisabledFeatures) -> HostFeatures {
     let limits =
         Limit::FILES.iter().filter(|(_, controller, v1, v2_file)| has(controller, if v2 { v2_file } else { v1 }));
     features.limits = limits.map(|(limit, ..)| *limit).collect();
+    // On v1 the root group has BFQ's counters, but not its weights.
+    features.limits.extend((!v2 && has("blkio", "blkio.bfq.io_serviced")).then_some(Limit::BfqWeight));
     features
 }
 
@@ -184,7 +186,7 @@ impl Cgroup {
         std::fs::write(path, value)
     }
 
-    fn path(&self, controller: &str, file: &str) -> Option<PathBuf> {
+    pub(crate) fn path(&self, controller: &str, file: &str) -> Option<PathBuf> {
         if self.v2 {
             return self.directories.first().map(|d| d.join(file));
         }

@@ -18,6 +18,7 @@ pub mod error;
 pub mod event;
 pub mod init;
 pub mod metrics;
+pub mod rules;
 pub mod supervisor;
 pub mod volume;
 

@@ -186,10 +186,36 @@ pub fn size_of(directory: &Path) -> u64 {
     total
 }
 
+/// Treatment of links in a subpath that are absolute or lead above the top.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Links {
+    /// They start at the top, which is the root of an image.
+    InRoot,
+    /// They are refused. Otherwise a writer of one part of a volume could widen another mount to all of it.
+    Beneath,
+}
+
 /// Binds the part `subpath` of a volume to `folder/name`, and returns that path. Links are followed only within the
 /// volume. The mount stays on what was found, so a container that has the volume cannot replace it.
-pub(crate) fn mount_subpath(volume: &Path, subpath: &str, folder: &Path, name: &str) -> std::io::Result<PathBuf> {
-    let found = RootDir::open(volume)?.open_inside(Path::new(subpath), OFlags::PATH)?;
+pub(crate) fn mount_subpath(
+    volume: &Path,
+    subpath: &str,
+    links: Links,
+    folder: &Path,
+    name: &str,
+) -> std::io::Result<PathBuf> {
+    let top = RootDir::open(volume)?;
+    let found = match links {
+        Links::InRoot => top.open_inside(Path::new(subpath), OFlags::PATH),
+        Links::Beneath => {
+            let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+            rustix::fs::openat2(&top.0, subpath, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
+        }
+    };
+    let found = found.map_err(|errno| match errno {
+        rustix::io::Errno::XDEV => std::io::Error::other("path concatenation escapes the base directory"),
+        other => other.into(),
+    })?;
     std::fs::create_dir_all(folder)?;
     if !is_mounted(folder) {
         let flags = rustix::mount::MountFlags::NOSUID | rustix::mount::MountFlags::NODEV;

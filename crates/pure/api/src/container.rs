@@ -17,7 +17,6 @@ pub use human::{human_duration, status_text};
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct UnservedHostConfig {
-    blkio_weight_device: Vec<Value>,
     cpu_realtime_period: i64,
     cpu_realtime_runtime: i64,
     cpu_count: i64,
@@ -30,14 +29,16 @@ struct UnservedHostConfig {
 
 impl UnservedHostConfig {
     fn check(&self) -> Result<(), ConvertError> {
+        if self.io_maximum_iops != 0 || self.io_maximum_bandwidth != 0 {
+            return ConvertError::invalid(
+                "Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps",
+            );
+        }
         let asked = [
-            (!self.blkio_weight_device.is_empty(), "HostConfig.BlkioWeightDevice (--blkio-weight-device)"),
             (self.cpu_realtime_period != 0, "HostConfig.CpuRealtimePeriod (--cpu-rt-period)"),
             (self.cpu_realtime_runtime != 0, "HostConfig.CpuRealtimeRuntime (--cpu-rt-runtime)"),
             (self.cpu_count != 0, "HostConfig.CpuCount (--cpu-count)"),
             (self.cpu_percent != 0, "HostConfig.CpuPercent (--cpu-percent)"),
-            (self.io_maximum_iops != 0, "HostConfig.IOMaximumIOps (--io-maxiops)"),
-            (self.io_maximum_bandwidth != 0, "HostConfig.IOMaximumBandwidth (--io-maxbandwidth)"),
         ];
         match asked.into_iter().find(|(asked, _)| *asked) {
             Some((_, what)) => ConvertError::unserved(what),
@@ -564,8 +565,8 @@ mod tests {
 
     #[test]
     fn unsupported_options_are_refused_not_dropped() {
-        let weights = br#"{"Image":"a","HostConfig":{"BlkioWeightDevice":[{"Path":"/dev/sda","Weight":10}]}}"#;
-        assert!(matches!(CreateBody::decode(weights), Err(ConvertError::Unserved(_))));
+        let windows = br#"{"Image":"a","HostConfig":{"CpuCount":1}}"#;
+        assert!(matches!(CreateBody::decode(windows), Err(ConvertError::Unserved(_))));
         let cli = br#"{"Image":"a","HostConfig":{"DeviceRequests":null,"BlkioDeviceReadBps":[],"CpuCount":0,"IOMaximumIOps":0}}"#;
         CreateBody::decode(cli).unwrap();
         assert!(UpdateBody::decode(br#"{"CpuRealtimePeriod":1000}"#).is_err());

@@ -20,6 +20,17 @@ pub fn container(version: ApiVersion) -> Option<Conversion> {
     }
 }
 
+/// Returns the conversion of `/info`. Docker has two more members before 1.50, which are always false.
+pub fn info(version: ApiVersion) -> Option<Conversion> {
+    match version.minor {
+        50.. => None,
+        _ => Some(|info| {
+            info["BridgeNfIptables"] = json!(false);
+            info["BridgeNfIp6tables"] = json!(false);
+        }),
+    }
+}
+
 /// Returns the conversion of an inspected image.
 pub fn image(version: ApiVersion) -> Option<Conversion> {
     match version.minor {
@@ -35,7 +46,7 @@ fn retain(object: &mut Value, keep: impl Fn(&str, &Value) -> bool) {
     }
 }
 
-/// Docker names the default network, and omits unset health timings. Older versions keep what `a661f51` answered.
+/// Docker names the default network, and omits unset health timings, which a node of an older release sends.
 fn show_defaults(container: &mut Value) {
     if container["HostConfig"]["NetworkMode"] == "default" {
         container["HostConfig"]["NetworkMode"] = json!("bridge");

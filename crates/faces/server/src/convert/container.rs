@@ -9,7 +9,7 @@ use skep_api::container::{
 use skep_api::network::{EndpointIpam, EndpointSettings, mac_text};
 use skep_engine::container::{ContainerRecord, ContainerState, MountRecord, Status};
 use skep_model::Timestamp;
-use skep_model::container::{PortBinding, StringOrList};
+use skep_model::container::{HostConfig, PortBinding, StringOrList};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, Sandbox};
 
 pub(crate) fn state(state: &ContainerState) -> State {
@@ -176,6 +176,12 @@ fn graph(record: &ContainerRecord) -> GraphDriver {
     }
 }
 
+/// Shows the default limit for memory and swap. It is not stored, so that it follows an update of the memory limit.
+fn shown_host_config(host: &HostConfig) -> HostConfig {
+    let memory_swap = if host.memory_swap == 0 { host.memory.saturating_mul(2) } else { host.memory_swap };
+    HostConfig { memory_swap, ..host.clone() }
+}
+
 pub(crate) fn inspect(record: &ContainerRecord, sizes: Option<(u64, u64)>) -> Inspect {
     let path = |p: &std::path::Path| p.display().to_string();
     Inspect {
@@ -199,7 +205,7 @@ pub(crate) fn inspect(record: &ContainerRecord, sizes: Option<(u64, u64)>) -> In
         driver: "overlay2".into(),
         platform: "linux".into(),
         exec_ids: Some(record.exec_ids.clone()).filter(|ids| !ids.is_empty()),
-        host_config: record.host_config.clone(),
+        host_config: shown_host_config(&record.host_config),
         graph_driver: graph(record),
         size_rw: sizes.map(|s| s.0),
         size_root_fs: sizes.map(|s| s.1),

@@ -31,6 +31,7 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/containers/{id}/json", Need::Read, inspect)
             .forward(Forward::ToContainerNotTask)
             .shape(skep_api::shape::container),
+        get("/containers/{id}/{alias}/json", Need::Read, inspect_link).shape(skep_api::shape::container),
         post("/containers/{id}/rename", Need::Admin, rename),
         post("/containers/{id}/update", Need::Admin, update),
         delete("/containers/{id}", Need::Admin, remove),
@@ -40,6 +41,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn create(
     State(state): State<ServerState>,
+    Extension(version): Extension<ApiVersion>,
     query: Params,
     RawJson(body): RawJson,
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
@@ -54,6 +56,14 @@ async fn create(
     }
     if body.host_config.pids_limit.is_some_and(|n| n <= 0) {
         body.host_config.pids_limit = None;
+    }
+    // Old clients expect the defaults of their time.
+    if version < ApiVersion::new(1, 40) && body.host_config.ipc_mode.is_empty() {
+        body.host_config.ipc_mode = "shareable".to_owned();
+    }
+    if version < ApiVersion::new(1, 41) && body.host_config.cgroupns_mode.is_empty() && !state.engine().has_cgroup_v2()
+    {
+        body.host_config.cgroupns_mode = "host".to_owned();
     }
     let mode = body.host_config.network_mode.clone();
     let mut endpoints = body
@@ -107,6 +117,14 @@ async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query
     Ok(Json(convert::container::inspect(&record, sizes)))
 }
 
+async fn inspect_link(
+    state: State<ServerState>,
+    Path([id, alias]): Path<[String; 2]>,
+    query: Params,
+) -> Result<Json<Inspect>> {
+    inspect(state, Path(format!("{id}/{alias}")), query).await
+}
+
 async fn rename(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<StatusCode> {
     let name = query.text("name").trim_start_matches('/');
     if name.is_empty() {
@@ -118,12 +136,16 @@ async fn rename(State(state): State<ServerState>, Path(id): Path<String>, query:
 
 async fn update(
     State(state): State<ServerState>,
+    Extension(version): Extension<ApiVersion>,
     Path(id): Path<String>,
     RawJson(body): RawJson,
 ) -> Result<Json<serde_json::Value>> {
-    let body = UpdateBody::decode(&body)?;
+    let mut body = UpdateBody::decode(&body)?;
+    // Older clients send 0 with every update, which would lift the limit.
+    let ignored = body.resources.pids_limit.take_if(|_| version < ApiVersion::new(1, 40)).filter(|limit| *limit != 0);
     let request = UpdateRequest { host_config: body.resources, restart_policy: body.restart_policy };
-    let warnings = state.engine().update(&id, request).await?;
+    let mut warnings = state.engine().update(&id, request).await?;
+    warnings.extend(ignored.map(|_| "PidsLimit was not changed: that needs API version 1.40 or later".to_owned()));
     Ok(Json(serde_json::json!({ "Warnings": warnings })))
 }
 
@@ -177,6 +199,7 @@ async fn list(
     // A filter for states, or a limit, includes stopped containers.
     let all = query.flag("all") || limit.is_some() || filters.contains("status") || filters.contains("exited");
     let selection = Selection::new(&state, &filters)?;
+    let link_names = state.engine().link_names();
     let mut rows = Vec::new();
     for record in state.engine().list(ListOptions { all }) {
         if limit.is_some_and(|n| rows.len() >= n) {
@@ -190,10 +213,9 @@ async fn list(
             record.state.health.as_ref().map_or(("none", 0), |h| (h.status.as_str(), h.failing_streak));
         let health = (version >= skep_api::shape::TRIMMED)
             .then(|| serde_json::json!({ "Status": status, "FailingStreak": streak }));
-        rows.push(Summary {
-            health,
-            ..convert::container::summary(&record, shown_image(&state, &record), now(), sizes)
-        });
+        let mut row = convert::container::summary(&record, shown_image(&state, &record), now(), sizes);
+        row.names.extend(link_names.iter().filter(|(id, _)| *id == record.id).map(|(_, name)| name.clone()));
+        rows.push(Summary { health, ..row });
     }
     Ok(Json(rows))
 }
@@ -237,6 +259,12 @@ impl<'a> Selection<'a> {
                 return Err(ApiError::invalid(format!("invalid filter 'status={word}'")));
             }
         }
+        if let Some(word) =
+            filters.get("health").find(|word| !["none", "starting", "healthy", "unhealthy"].contains(word))
+        {
+            return Err(ApiError::invalid(format!("invalid filter 'health={word}'")));
+        }
+        filters.flag("is-task")?;
         let created = |key: &str| -> Result<Option<Timestamp>> {
             filters.get(key).next().map(|id| Ok(state.engine().inspect(id)?.created_at)).transpose()
         };
@@ -244,6 +272,7 @@ impl<'a> Selection<'a> {
             filters
                 .get("ancestor")
                 .filter_map(|name| state.images().resolve(name).ok())
+                .flat_map(|id| state.images().descendants(&id))
                 .map(|id| id.to_string())
                 .collect()
         });
@@ -301,7 +330,10 @@ impl<'a> Selection<'a> {
 
     fn has_volume(&self, record: &ContainerRecord) -> bool {
         !self.filters.contains("volume")
-            || record.mounts.iter().any(|m| self.filters.get("volume").any(|v| m.name == v || m.destination == v))
+            || record.mounts.iter().any(|mount| {
+                let origin = if mount.name.is_empty() { &mount.source } else { &mount.name };
+                self.filters.get("volume").any(|wanted| origin == wanted || mount.destination == wanted)
+            })
     }
 
     fn has_port(&self, record: &ContainerRecord) -> bool {

@@ -103,6 +103,8 @@ async fn events(
         )));
     }
     let cursor = query.text("cursor");
+    // An end without a beginning asks for all kept events up to then.
+    let since = since.or(until.filter(|_| cursor.is_empty()).map(|_| Timestamp::ZERO));
     let from = match since {
         _ if !cursor.is_empty() => EventsFrom::Cursor(cursor.parse()?),
         Some(since) => EventsFrom::Time(since),

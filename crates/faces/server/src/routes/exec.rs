@@ -11,7 +11,7 @@ use skep_engine::EngineError;
 use skep_engine::container::{Attached, ExecConfig, OutputChunk, StdStream};
 
 use crate::convert::container::words;
-use crate::error::{ApiError, Result};
+use crate::error::Result;
 use crate::extract::{GoJson, Params, Path, read_body};
 use crate::route::{Forward, Need, Route, get, post};
 use crate::state::ServerState;
@@ -33,13 +33,9 @@ async fn create(
     Path(id): Path<String>,
     GoJson(body): GoJson<ExecCreate>,
 ) -> Result<(StatusCode, Json<CreatedExec>)> {
-    let cmd = words(body.cmd);
-    if cmd.is_empty() {
-        return Err(ApiError::invalid("No exec command specified"));
-    }
     DetachKeys::parse(&body.detach_keys)?;
     let config = ExecConfig {
-        cmd,
+        cmd: words(body.cmd),
         tty: body.tty,
         attach_stdin: body.attach_stdin,
         attach_stdout: body.attach_stdout,
@@ -66,6 +62,9 @@ async fn start(
     let body = read_body(request.into_body()).await?;
     let options = ExecStart::decode(&body)?;
     let record = state.engine().exec_to_start(&id)?;
+    if let Some(size) = options.console_size.filter(|size| *size != [0, 0]) {
+        state.engine().exec_set_console_size(&id, size)?;
+    }
     if options.detach {
         state.engine().exec_start_detached(&id).await?;
         return Ok(StatusCode::OK.into_response());
@@ -78,7 +77,7 @@ async fn start(
     let framing = Framing::of_tty(options.tty);
     let engine = state.engine().clone();
     let process = async move {
-        let attached = match engine.exec_start_attached(&id).await {
+        match engine.exec_start_attached(&id).await {
             Ok(attached) => attached,
             // The response is sent by now. So the error goes to the output, and the client reads the exit code (126,
             // 127) from the exec's inspection.
@@ -89,14 +88,9 @@ async fn start(
                 };
                 let chunk = OutputChunk { stream: StdStream::Stdout, data: format!("{text}\r\n").into() };
                 let output = futures_util::stream::once(std::future::ready(Ok(chunk)));
-                return Attached { tty: record.config.tty, stdin: None, output: Box::pin(output) };
+                Attached { tty: record.config.tty, stdin: None, output: Box::pin(output) }
             }
-        };
-        if let Some([height, width]) = options.console_size.filter(|s| *s != [0, 0]) {
-            // Fails if the process has already ended.
-            let _ = engine.exec_resize(&id, height, width).await;
         }
-        attached
     };
     Ok(Hijack::without_body(upgrade).connect(process, (framing, keys), version, &state, || ()).await)
 }

@@ -1,5 +1,8 @@
 //! Nodes of the swarm.
 
+use std::sync::LazyLock;
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -22,7 +25,22 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
+/// Gives managers that have just started time for their election, so that the first answers name a leader. Later ones
+/// come at once: without a quorum the list shows which managers are missing.
+async fn await_first_leader(state: &ServerState) {
+    const ELECTION: Duration = Duration::from_secs(5);
+    const POLL: Duration = Duration::from_millis(20);
+    static DEADLINE: LazyLock<tokio::time::Instant> = LazyLock::new(|| tokio::time::Instant::now() + ELECTION);
+    while state.node().view().is_ok()
+        && tokio::time::Instant::now() < *DEADLINE
+        && state.node().managers().leader.is_none()
+    {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
 async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Vec<Node>>> {
+    await_first_leader(&state).await;
     let nodes = state.node().node_list()?;
     let filters = query.filters()?;
     filters.validate(&["id", "label", "membership", "name", "node.label", "role"])?;
@@ -45,6 +63,7 @@ async fn list(State(state): State<ServerState>, query: Params) -> Result<Json<Ve
 }
 
 async fn inspect(State(state): State<ServerState>, Path(id): Path<String>) -> Result<Json<Node>> {
+    await_first_leader(&state).await;
     let node = state.node().node_inspect(&id)?;
     let managers = state.node().managers();
     Ok(Json(Node::from_model(&node, managers.leader.as_ref(), managers.reachability(&node))))

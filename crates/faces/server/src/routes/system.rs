@@ -30,7 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/_ping", Need::Read, ping),
         get("/version", Need::Read, version),
-        get("/info", Need::Read, info).redact(skep_api::redact::info),
+        get("/info", Need::Read, info).redact(skep_api::redact::info).shape(skep_api::shape::info),
         get("/system/df", Need::Read, disk_usage).forward(Forward::ToNamedNode),
     ]
 }
@@ -118,8 +118,8 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
     let driver_status = [("Backing Filesystem", "extfs"), ("Supports d_type", "true"), ("userxattr", "false")];
     let security_options =
         security_options(&about.seccomp_profile, &state.engine().config().containers, host.cgroup_version == "2");
-    let index =
-        IndexInfo { name: "docker.io".into(), mirrors: about.registry_mirrors.clone(), secure: true, official: true };
+    let mirrors = Vec::from_iter(about.registry_mirrors.iter().map(|url| format!("{}/", url.trim_end_matches('/'))));
+    let index = IndexInfo { name: "docker.io".into(), mirrors: mirrors.clone(), secure: true, official: true };
     let (insecure_networks, insecure_hosts): (Vec<&String>, Vec<&String>) =
         about.insecure_registries.iter().partition(|name| name.parse::<ipnet::IpNet>().is_ok());
     let engine = state.engine().clone();
@@ -168,7 +168,7 @@ async fn info(State(state): State<ServerState>) -> Result<Json<Info>> {
                     )
                 }))
                 .collect(),
-            mirrors: about.registry_mirrors.clone(),
+            mirrors,
         },
         n_cpu: host.cpus,
         mem_total: host.memory_bytes,

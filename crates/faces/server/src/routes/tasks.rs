@@ -169,12 +169,13 @@ fn tail(text: &str) -> Result<Option<u64>> {
     }
 }
 
-/// `docker service logs` builds the prefix of a line from these.
+/// `docker service logs` builds the prefix of a line from the ids, and shows the others with `--details`.
 fn attributes(log: &TaskLog) -> std::collections::BTreeMap<String, String> {
-    [
+    let mut attributes = log.attributes.clone();
+    attributes.extend([
         ("com.docker.swarm.node.id".to_owned(), log.node_id.to_string()),
         ("com.docker.swarm.service.id".to_owned(), log.service_id.to_string()),
         ("com.docker.swarm.task.id".to_owned(), log.task_id.to_string()),
-    ]
-    .into()
+    ]);
+    attributes
 }

@@ -58,6 +58,9 @@ fn key(text: &str) -> Option<u8> {
     if let [byte] = text.as_bytes() {
         return Some(*byte);
     }
+    if text == "DEL" {
+        return Some(127);
+    }
     match text.strip_prefix("ctrl-")?.as_bytes() {
         [byte @ b'a'..=b'z'] => Some(byte - b'a' + 1),
         b"@" => Some(0),

@@ -57,6 +57,9 @@ fn socket_address(text: &OsStr) -> std::io::Result<SocketAddr> {
 /// place of the default one. So a unit needs no flag, which would conflict with `hosts` in the configuration file.
 pub(super) fn hosts(configured: &[String], sockets_passed: bool) -> Vec<String> {
     let mut hosts = configured.to_vec();
+    // An address that is given twice is bound once.
+    let mut seen = std::collections::BTreeSet::new();
+    hosts.retain(|host| seen.insert(host.clone()));
     if sockets_passed && !hosts.iter().any(|host| host.starts_with("fd://")) {
         hosts.retain(|host| host != DEFAULT_HOST);
         hosts.push("fd://".to_owned());

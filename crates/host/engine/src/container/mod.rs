@@ -215,7 +215,7 @@ pub struct ContainerRecord {
     pub hostname_path: PathBuf,
     pub hosts_path: PathBuf,
     pub resolv_conf_path: PathBuf,
-    /// Ids of the present exec instances.
+    /// Ids of the exec instances that have not ended.
     #[serde(skip)]
     pub exec_ids: Vec<String>,
     /// overlayfs directories, for `GraphDriver`: lower (top first, joined by `:`), upper, merged, work.

@@ -24,7 +24,16 @@ impl Engine {
         if !request.stdout && !request.stderr {
             return Err(EngineError::Invalid("You must choose at least one stream".to_owned()));
         }
+        if request.follow && container.record().state.status == Status::Created {
+            // Waits for a start that is under way, whose output the client wants.
+            drop(container.operation.lock().await);
+        }
         let record = container.record();
+        // A user's container may never be started. The agent is about to start that of a task.
+        let is_idle = match record.state.status {
+            Status::Created => record.task.is_none(),
+            status => matches!(status, Status::Exited | Status::Dead),
+        };
         if !crate::logs::readable(&record.host_config.log_config) {
             return Err(EngineError::NotImplemented("configured logging driver does not support reading".to_owned()));
         }
@@ -43,7 +52,7 @@ impl Engine {
                 // Checked before reading, so that everything written before the end is read.
                 let over = {
                     let run_state = run_state.borrow_and_update();
-                    let ended = run_state.exits > 0 || record.state.status == Status::Exited;
+                    let ended = is_idle || run_state.exits > 0 || !run_state.error.is_empty();
                     run_state.removed || (ended && !run_state.alive && !run_state.restarting)
                 };
                 grown.mark_unchanged();

@@ -9,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use crate::container::*;
-use crate::error::{EngineError, Result};
 use crate::handle::Container;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
@@ -20,24 +19,6 @@ const DEFAULT_RETRIES: u32 = 3;
 const MAX_OUTPUT: usize = 4096;
 /// Number of results kept.
 const MAX_LOG: usize = 5;
-
-pub(super) fn validate(health: &HealthConfig) -> Result<()> {
-    let names = [
-        ("Interval", health.interval),
-        ("Timeout", health.timeout),
-        ("StartPeriod", health.start_period),
-        ("StartInterval", health.start_interval),
-    ];
-    for (name, value) in names {
-        if value != 0 && value < 1_000_000 {
-            return Err(EngineError::Invalid(format!("{name} in Healthcheck cannot be less than 1ms")));
-        }
-    }
-    if health.retries < 0 {
-        return Err(EngineError::Invalid("Retries in Healthcheck cannot be negative".to_owned()));
-    }
-    Ok(())
-}
 
 /// Command of a container's health check, if it has one.
 fn command(config: &ContainerConfig) -> Option<Vec<String>> {
@@ -106,7 +87,7 @@ impl Engine {
             Ok(outcome) => match outcome.exit_code {
                 Some(code) if code != 0 && outcome.was_mostly_frozen => return,
                 Some(code) => (code, outcome.output),
-                None => (-1, format!("Health check exceeded timeout ({})", seconds(timeout))),
+                None => (-1, timed_out(timeout, &outcome.output)),
             },
             Err(error) => (-1, error.to_string()),
         };
@@ -157,6 +138,11 @@ fn duration(nanos: i64, default: Duration) -> Duration {
     u64::try_from(nanos).ok().filter(|n| *n > 0).map_or(default, Duration::from_nanos)
 }
 
+fn timed_out(timeout: Duration, output: &str) -> String {
+    let separator = if output.is_empty() { "" } else { ": " };
+    format!("Health check exceeded timeout ({}){separator}{output}", seconds(timeout))
+}
+
 /// Formats a duration as Go does, for whole and fractional seconds.
 fn seconds(duration: Duration) -> String {
     if duration < Duration::from_secs(1) {
@@ -178,6 +164,12 @@ mod tests {
         assert_eq!(wait(&config, true).as_secs(), 2);
         config = HealthConfig { interval: seconds(1), ..HealthConfig::default() };
         assert_eq!(wait(&config, true).as_secs(), 1, "never less often than later");
+    }
+
+    #[test]
+    fn a_check_that_times_out_keeps_its_output() {
+        assert_eq!(timed_out(Duration::from_secs(2), "waiting"), "Health check exceeded timeout (2s): waiting");
+        assert_eq!(timed_out(Duration::from_secs(2), ""), "Health check exceeded timeout (2s)");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::boxed;
 use crate::container::*;
 use crate::error::{EngineError, Result};
 use crate::handle::{Container, RunState};
+use crate::rules;
 
 /// Time limit after SIGKILL. A process ends at once, unless it is stuck in the kernel.
 pub(super) const KILL_WAIT: Duration = Duration::from_secs(10);
@@ -229,41 +230,10 @@ impl Engine {
     /// Changes the restart policy and the limits. A running container gets the new limits at once.
     #[boxed]
     pub async fn update(&self, key: &str, request: UpdateRequest) -> Result<Vec<String>> {
+        rules::update::request(&request, &super::validate::processors(&request.host_config))?;
         let container = self.find(key)?;
         let _operation = container.operation.lock().await;
-        let asked = &request.host_config;
-        let mut host = container.record().host_config.clone();
-        let set = |mine: &mut i64, theirs: i64| {
-            if theirs != 0 {
-                *mine = theirs;
-            }
-        };
-        set(&mut host.memory, asked.memory);
-        set(&mut host.memory_swap, asked.memory_swap);
-        set(&mut host.memory_reservation, asked.memory_reservation);
-        set(&mut host.nano_cpus, asked.nano_cpus);
-        set(&mut host.cpu_shares, asked.cpu_shares);
-        set(&mut host.cpu_period, asked.cpu_period);
-        set(&mut host.cpu_quota, asked.cpu_quota);
-        if asked.blkio_weight != 0 {
-            host.blkio_weight = asked.blkio_weight;
-        }
-        if !asked.cpuset_cpus.is_empty() {
-            host.cpuset_cpus.clone_from(&asked.cpuset_cpus);
-        }
-        if !asked.cpuset_mems.is_empty() {
-            host.cpuset_mems.clone_from(&asked.cpuset_mems);
-        }
-        if asked.pids_limit.is_some() {
-            host.pids_limit = asked.pids_limit;
-        }
-        // The CLI sends an empty policy when the user gives none.
-        if let Some(policy) = request.restart_policy.as_ref().filter(|policy| !policy.name.is_empty()) {
-            host.restart_policy = policy.clone();
-            super::validate::check_restart_policy(&host)?;
-        }
-        crate::throttle::merge(&mut host, asked);
-        crate::spec::limits::validate(&host)?;
+        let mut host = rules::update::apply(container.id.as_str(), &container.record().host_config, &request)?;
         let warnings = crate::spec::support::discard(&mut host, &self.inner.features.limits)?;
         if container.record().state.status.is_alive() {
             let cgroup = self.cgroup(&container.record());

@@ -10,6 +10,7 @@ use skep_model::sandbox::{Sandbox, parse_link};
 use super::Engine;
 use crate::container::{ContainerRecord, NetworkChoice};
 use crate::error::{EngineError, Result};
+use crate::handle::Container;
 
 /// A running container, under the name that another one gave it.
 pub(super) struct Linked {
@@ -64,6 +65,24 @@ impl Engine {
             return Err(EngineError::NoSuchContainer(path.to_owned()));
         }
         owner.update(|record| record.host_config.links.retain(|link| !is_meant(link))).map(drop)
+    }
+
+    /// Returns the names that links give to containers, such as `/web/database`, each with its container's id.
+    pub fn link_names(&self) -> Vec<(skep_model::ContainerId, String)> {
+        let mut names = Vec::new();
+        for owner in self.containers() {
+            let record = owner.record();
+            names.extend(self.links(&record).map(|(linked, path)| (linked.id.clone(), path)));
+        }
+        names
+    }
+
+    pub(super) fn find_by_link(&self, key: &str) -> Option<Arc<Container>> {
+        let (owner, alias) = key.trim_start_matches('/').split_once('/')?;
+        let owner = self.find(owner).ok()?.record();
+        let wanted = format!("/{}/{alias}", owner.name);
+        let (linked, _) = self.links(&owner).find(|(_, path)| *path == wanted)?;
+        self.find(linked.id.as_str()).ok()
     }
 
     /// Returns the record with links as an inspection shows them: `/db:/web/database`.

@@ -1,6 +1,7 @@
 //! Mounts of a new container: `-v`, `--mount`, `--volumes-from` and the image's volumes, checked and resolved.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig, MountPoint};
@@ -10,25 +11,8 @@ use skep_os::try_blocking;
 use super::{Engine, docker_root};
 use crate::container::*;
 use crate::error::{EngineError, Result};
+use crate::rules::mounts as rules;
 use crate::volume::VolumeSpec;
-
-/// Options of `-v`.
-const MODES: [&str; 14] = [
-    "ro",
-    "rw",
-    "z",
-    "Z",
-    "nocopy",
-    "consistent",
-    "cached",
-    "delegated",
-    "shared",
-    "rshared",
-    "slave",
-    "rslave",
-    "private",
-    "rprivate",
-];
 
 struct Resolver<'a> {
     engine: &'a Engine,
@@ -52,25 +36,33 @@ impl Engine {
 
 impl Resolver<'_> {
     async fn all(&mut self, config: &ContainerConfig, host: &HostConfig) -> Result<Vec<MountRecord>> {
-        let mut mounts: BTreeMap<String, MountRecord> = BTreeMap::new();
+        let mut inherited: BTreeMap<String, MountRecord> = BTreeMap::new();
         for from in &host.volumes_from {
-            let (key, mode) = from.split_once(':').unwrap_or((from, ""));
+            let (key, mode) = rules::volumes_from(from)?;
             // Not 404, which the CLI would take for a missing image.
             let other = self.engine.find(key).map_err(|error| EngineError::Invalid(error.to_string()))?;
             for mount in &other.record().mounts {
                 let mut mount = mount.clone();
                 mount.anonymous = false;
-                mount.rw &= mode != "ro";
-                mounts.insert(mount.destination.clone(), mount);
+                mount.rw &= mode.is_writable();
+                inherited.insert(mount.destination.clone(), mount);
             }
         }
+        let mut mounts = BTreeMap::new();
         for text in &host.binds {
-            let mount = self.bind(text, &host.volume_driver).await?;
+            let bind = rules::bind(text)?;
+            if host.tmpfs.contains_key(&bind.target) {
+                return Err(duplicate(&bind.target));
+            }
+            let mount = self.bind(bind, &host.volume_driver).await?;
             insert_once(&mut mounts, mount)?;
         }
         for point in &host.mounts {
             let mount = self.mount_point(point).await?;
             insert_once(&mut mounts, mount)?;
+        }
+        for (destination, mount) in inherited {
+            mounts.entry(destination).or_insert(mount);
         }
         for destination in config.volumes.iter().flat_map(BTreeMap::keys) {
             let clean = clean(destination);
@@ -86,32 +78,20 @@ impl Resolver<'_> {
         Ok(mounts.into_values().collect())
     }
 
-    /// Parses `source:target[:mode]`. A source that is not a path is a volume's name.
-    async fn bind(&mut self, text: &str, driver: &str) -> Result<MountRecord> {
-        let invalid = || EngineError::Invalid(format!("invalid volume specification: '{text}'"));
-        let mut parts = text.split(':');
-        let (source, target, mode) = match (parts.next(), parts.next(), parts.next(), parts.next()) {
-            (Some(source), Some(target), mode, None) => (source, target, mode.unwrap_or("")),
-            _ => return Err(invalid()),
-        };
-        if !target.starts_with('/') {
-            return Err(EngineError::Invalid(format!(
-                "invalid volume specification: '{text}': invalid mount config for type \"bind\": invalid mount path: '{target}' mount path must be absolute"
-            )));
+    /// A bind that overlaps the data root follows the host's unmounts by default. Otherwise the container would keep
+    /// the root file systems of other containers mounted after their end.
+    fn propagation(&self, asked: &str, source: &Path) -> String {
+        let data_root = &self.engine.inner.config.data_root;
+        match asked {
+            "" if source.starts_with(data_root) || data_root.starts_with(source) => "rslave".to_owned(),
+            "" => "rprivate".to_owned(),
+            asked => asked.to_owned(),
         }
-        if clean(target) == "/" {
-            return Err(EngineError::Invalid(format!(
-                "invalid volume specification: '{text}': invalid mount config for type \"bind\": invalid specification: destination can't be '/'"
-            )));
-        }
-        let options: Vec<&str> = mode.split(',').filter(|o| !o.is_empty()).collect();
-        if options.iter().any(|option| !MODES.contains(option)) {
-            return Err(EngineError::Invalid(format!("invalid mode: {mode}")));
-        }
-        let rw = !options.contains(&"ro");
-        let propagation = options
-            .iter()
-            .find(|o| o.trim_start_matches('r').starts_with("shared") || o.contains("slave") || o.contains("private"));
+    }
+
+    async fn bind(&mut self, bind: rules::Bind<'_>, driver: &str) -> Result<MountRecord> {
+        let rules::Bind { source, target, mode } = bind;
+        let rw = mode.is_writable();
         if source.starts_with('/') {
             let data_root = self.engine.inner.config.data_root.clone();
             let asked = source.to_owned();
@@ -128,38 +108,28 @@ impl Resolver<'_> {
             return Ok(MountRecord {
                 kind: "bind".to_owned(),
                 source: path.to_string_lossy().into_owned(),
-                destination: clean(target),
-                mode: mode.to_owned(),
+                destination: target,
+                mode: mode.0.to_owned(),
                 rw,
-                propagation: propagation.map_or("rprivate", |p| *p).to_owned(),
+                propagation: self.propagation(mode.propagation(), &path),
                 ..MountRecord::default()
             });
         }
         let spec = VolumeSpec { name: source.to_owned(), driver: driver.to_owned(), ..VolumeSpec::default() };
-        self.volume(&spec, &clean(target), mode, rw).await
+        let volume = self.volume(&spec, &target, mode.0, rw).await?;
+        Ok(MountRecord { anonymous: source.is_empty(), ..volume })
     }
 
     async fn mount_point(&mut self, point: &MountPoint) -> Result<MountRecord> {
         let invalid =
             |why: &str| EngineError::Invalid(format!("invalid mount config for type {:?}: {why}", point.kind));
-        if point.target.is_empty() {
-            return Err(invalid("field Target must not be empty"));
-        }
-        if !point.target.starts_with('/') {
-            return Err(invalid(&format!("invalid mount path: '{}' mount path must be absolute", point.target)));
+        if let Some(refusal) = rules::mount(point) {
+            return Err(EngineError::Invalid(refusal));
         }
         let target = clean(&point.target);
-        if target == "/" {
-            return Err(invalid("invalid specification: destination can't be '/'"));
-        }
-        let check_subpath = |path: &str| match path.starts_with('/') || path.split('/').any(|part| part == "..") {
-            true => Err(invalid("subpath must be a relative path within the volume")),
-            false => Ok(()),
-        };
         match point.kind.as_str() {
             "image" => {
                 let subpath = point.image_options.clone().unwrap_or_default().subpath;
-                check_subpath(&subpath)?;
                 let image =
                     self.engine.inner.images.resolve(&point.source).map_err(|error| invalid(&error.to_string()))?;
                 Ok(MountRecord {
@@ -173,15 +143,6 @@ impl Resolver<'_> {
             }
             "bind" => {
                 let options = point.bind_options.clone().unwrap_or_default();
-                if point.source.is_empty() {
-                    return Err(invalid("field Source must not be empty"));
-                }
-                if !point.source.starts_with('/') {
-                    return Err(invalid(&format!(
-                        "invalid mount path: '{}' mount path must be absolute",
-                        point.source
-                    )));
-                }
                 let source = docker_root::resolve(&point.source, &self.engine.inner.config.data_root);
                 if !source.exists() {
                     if !options.create_mountpoint {
@@ -190,8 +151,7 @@ impl Resolver<'_> {
                     std::fs::create_dir_all(&source)
                         .map_err(EngineError::file("error while creating mount source path", &source))?;
                 }
-                let propagation =
-                    if options.propagation.is_empty() { "rprivate".to_owned() } else { options.propagation };
+                let propagation = self.propagation(&options.propagation, &source);
                 Ok(MountRecord {
                     kind: "bind".to_owned(),
                     source: source.to_string_lossy().into_owned(),
@@ -205,7 +165,6 @@ impl Resolver<'_> {
             }
             "volume" => {
                 let options = point.volume_options.clone().unwrap_or_default();
-                check_subpath(&options.subpath)?;
                 let driver = options.driver_config.unwrap_or_default();
                 let spec = VolumeSpec {
                     name: point.source.clone(),
@@ -218,11 +177,10 @@ impl Resolver<'_> {
                 let volume = self.volume(&spec, &target, mode, !point.read_only).await?;
                 Ok(MountRecord { anonymous, subpath: options.subpath, ..volume })
             }
-            "tmpfs" if !point.source.is_empty() => Err(invalid("field Source must not be specified")),
             "tmpfs" => Ok(MountRecord {
                 kind: "tmpfs".to_owned(),
                 destination: target,
-                mode: tmpfs_options(point).map_err(|why| invalid(&why))?,
+                mode: tmpfs_options(point),
                 rw: !point.read_only,
                 ..MountRecord::default()
             }),
@@ -253,13 +211,17 @@ impl Resolver<'_> {
 fn insert_once(mounts: &mut BTreeMap<String, MountRecord>, mount: MountRecord) -> Result<()> {
     let target = mount.destination.clone();
     match mounts.insert(target.clone(), mount) {
-        Some(old) if !old.anonymous => Err(EngineError::Invalid(format!("Duplicate mount point: {target}"))),
-        _ => Ok(()),
+        Some(_) => Err(duplicate(&target)),
+        None => Ok(()),
     }
 }
 
+fn duplicate(target: &str) -> EngineError {
+    EngineError::Invalid(format!("Duplicate mount point: {target}"))
+}
+
 /// Same as moby's `ConvertTmpfsOptions`.
-fn tmpfs_options(point: &MountPoint) -> std::result::Result<String, String> {
+fn tmpfs_options(point: &MountPoint) -> String {
     let options = point.tmpfs_options.clone().unwrap_or_default();
     let mut words = Vec::new();
     if point.read_only {
@@ -271,12 +233,6 @@ fn tmpfs_options(point: &MountPoint) -> std::result::Result<String, String> {
     if options.mode > 0 {
         words.push(format!("mode={:o}", options.mode));
     }
-    for option in &options.options {
-        match &option[..] {
-            [] | [_, _, _, ..] => return Err("invalid option array length".to_owned()),
-            [name, ..] if name != "exec" && name != "noexec" => return Err(format!("invalid option: {name}")),
-            parts => words.push(parts.join("=")),
-        }
-    }
-    Ok(words.join(","))
+    words.extend(options.options.iter().map(|option| option.join("=")));
+    words.join(",")
 }

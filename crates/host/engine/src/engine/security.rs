@@ -16,6 +16,7 @@ use crate::supervisor::protocol::Security;
 pub(super) struct Options<'a> {
     no_new_privileges: Option<bool>,
     seccomp: Option<Seccomp<'a>>,
+    writable_cgroups: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,14 +36,15 @@ impl<'a> Options<'a> {
     fn read_on(options: &'a [String], selinux: bool) -> Result<Self> {
         let mut read = Self::default();
         for option in options {
-            if option == "no-new-privileges" {
-                read.no_new_privileges = Some(true);
-                continue;
-            }
             let invalid = || EngineError::Invalid(format!("invalid --security-opt 1: {option:?}"));
-            let (key, value) = option.split_once(['=', ':']).ok_or_else(invalid)?;
+            let (key, value) = match option.as_str() {
+                flag @ ("no-new-privileges" | "writable-cgroups") => (flag, "true"),
+                "disable" => ("label", "disable"),
+                pair => pair.split_once(['=', ':']).ok_or_else(invalid)?,
+            };
             match (key, value) {
                 ("no-new-privileges", flag) => read.no_new_privileges = Some(parse_go_bool(flag).ok_or_else(invalid)?),
+                ("writable-cgroups", flag) => read.writable_cgroups = Some(parse_go_bool(flag).ok_or_else(invalid)?),
                 ("seccomp", "unconfined") => read.seccomp = Some(Seccomp::Unconfined),
                 ("seccomp", "builtin" | "default") => read.seccomp = Some(Seccomp::Builtin),
                 ("seccomp", profile) => read.seccomp = Some(Seccomp::Profile(profile)),
@@ -57,6 +59,11 @@ impl<'a> Options<'a> {
         }
         Ok(read)
     }
+}
+
+/// Returns whether the container may change its own cgroups. By default only a privileged one may.
+pub(super) fn has_writable_cgroups(host: &HostConfig) -> Result<bool> {
+    Ok(Options::read(&host.security_opt)?.writable_cgroups.unwrap_or(host.privileged))
 }
 
 /// Capabilities, filter and limits of a process. An exec needs them as well, since libcontainer would forget its

@@ -1,4 +1,4 @@
-//! Checks of a container's settings at `docker create` and `docker update`, with Docker's texts.
+//! Applies the [`rules`] to a new container's settings, and the checks that need this host or its other containers.
 
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::path::clean;
@@ -6,10 +6,27 @@ use skep_model::path::clean;
 use super::{Engine, docker_root};
 use crate::container::NetworkChoice;
 use crate::error::{EngineError, Result};
+use crate::rules;
+use crate::rules::resources::Processors;
+
+/// Reads the CPUs that are online now, since a virtual machine may get more while it runs.
+pub(super) fn processors(host: &HostConfig) -> Processors {
+    let online = |kind: &str, asked: &str| match asked {
+        "" => String::new(),
+        _ => skep_os::file::text_or_empty(format!("/sys/devices/system/{kind}/online")).trim().to_owned(),
+    };
+    let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    Processors {
+        count: i64::try_from(count).unwrap_or(1),
+        cpus: online("cpu", &host.cpuset_cpus),
+        memory_nodes: online("node", &host.cpuset_mems),
+    }
+}
 
 impl Engine {
     /// Checks the settings, fills in defaults, and returns warnings.
     pub(super) fn validate(&self, config: &ContainerConfig, host: &mut HostConfig) -> Result<Vec<String>> {
+        rules::create::container(config, host, &processors(host))?;
         crate::spec::limits::validate(host)?;
         let mut warnings = crate::spec::support::discard(host, &self.inner.features.limits)?;
         crate::spec::capabilities::resolve(&host.cap_add, &host.cap_drop, host.privileged)?;
@@ -28,16 +45,15 @@ impl Engine {
             "default".clone_into(&mut host.network_mode);
         }
         self.inner.config.containers.complete(host, self.inner.features.cgroup_v2);
-        check_restart_policy(host)?;
-        if !config.working_dir.is_empty() && !config.working_dir.starts_with('/') {
-            return Err(EngineError::Invalid(format!(
-                "the working directory '{}' is invalid, it needs to be an absolute path",
-                config.working_dir
-            )));
+        if !matches!(host.userns_mode.as_str(), "" | "host") {
+            return Err(EngineError::NotImplemented("a user namespace (--userns) is not supported".to_owned()));
         }
-        check_supported(host)?;
-        if let Some(health) = &config.healthcheck {
-            super::health::validate(health)?;
+        if host.oom_kill_disable == Some(true) && host.memory == 0 {
+            warnings.push(
+                "OOM killer is disabled for the container, but no memory limit is set, this can result in the system \
+                 running out of resources."
+                    .to_owned(),
+            );
         }
         if !config.stop_signal.is_empty() {
             super::signal::parse_signal(&config.stop_signal)?;
@@ -52,93 +68,20 @@ impl Engine {
         );
         Ok(warnings)
     }
-}
 
-pub(super) fn check_restart_policy(host: &HostConfig) -> Result<()> {
-    match host.restart_policy.name.as_str() {
-        "" | "no" | "always" | "unless-stopped" | "on-failure" => {}
-        other => {
-            return Err(EngineError::Invalid(format!(
-                "invalid restart policy: unknown policy '{other}'; use one of 'no', 'always', 'on-failure', or 'unless-stopped'"
-            )));
+    /// Checks that the containers exist whose process and IPC namespaces are joined.
+    pub(super) fn check_joined(&self, host: &HostConfig) -> Result<()> {
+        for key in [&host.pid_mode, &host.ipc_mode].into_iter().filter_map(|mode| mode.strip_prefix("container:")) {
+            // Not 404, which the CLI would take for a missing image.
+            self.find(key).map_err(|error| EngineError::Invalid(error.to_string()))?;
         }
+        Ok(())
     }
-    if host.restart_policy.name != "on-failure" && host.restart_policy.maximum_retry_count != 0 {
-        return Err(EngineError::Invalid(
-            "invalid restart policy: maximum retry count can only be used with 'on-failure'".to_owned(),
-        ));
-    }
-    if host.auto_remove && !matches!(host.restart_policy.name.as_str(), "" | "no") {
-        return Err(EngineError::Invalid("can't create 'AutoRemove' container with restart policy".to_owned()));
-    }
-    Ok(())
-}
-
-/// Refuses settings that would otherwise be ignored.
-fn check_supported(host: &HostConfig) -> Result<()> {
-    let missing = [
-        (
-            !matches!(host.runtime.as_str(), "" | "runc" | "io.containerd.runc.v2" | "skep"),
-            "another runtime (--runtime)",
-        ),
-        (!matches!(host.userns_mode.as_str(), "" | "host"), "a user namespace (--userns)"),
-        (!matches!(host.isolation.as_str(), "" | "default"), "an isolation technology"),
-    ];
-    match missing.iter().find(|(asked, _)| *asked) {
-        Some((_, what)) => Err(EngineError::NotImplemented(format!("{what} is not supported"))),
-        None => Ok(()),
-    }
-}
-
-/// Refuses unknown modes, and settings that exclude each other.
-pub(super) fn check_conflicts(config: &ContainerConfig, host: &HostConfig) -> Result<()> {
-    let invalid = |text: String| Err(EngineError::Invalid(text));
-    let modes: [(&str, &str, &[&str]); 4] = [
-        ("IPC", &host.ipc_mode, &["host", "container:", "none", "private", "shareable"]),
-        ("PID", &host.pid_mode, &["host", "container:", "private"]),
-        ("UTS", &host.uts_mode, &["host", "container:", "private"]),
-        ("cgroup namespace", &host.cgroupns_mode, &["host", "private"]),
-    ];
-    for (kind, mode, known) in modes {
-        if mode.split_inclusive(':').next().is_some_and(|word| !known.contains(&word)) {
-            return invalid(format!("invalid {kind} mode: {mode}"));
-        }
-    }
-    if let Some(path) = host.tmpfs.keys().find(|path| !path.starts_with('/')) {
-        return invalid(format!("invalid mount path: '{path}' mount path must be absolute"));
-    }
-    if let Some(variable) = config.env.iter().find(|variable| variable.starts_with('=') || variable.contains('\0')) {
-        return invalid(format!("invalid environment variable: {variable}"));
-    }
-    let publishes = host.publish_all_ports || !host.port_bindings.is_empty();
-    let conflicts = [
-        (
-            publishes && NetworkChoice::of(host).joined_container().is_some(),
-            "conflicting options: port publishing and the container type network mode",
-        ),
-        (host.uts_mode == "host" && !config.hostname.is_empty(), "conflicting options: hostname and the UTS mode"),
-        (
-            host.memory > 0 && host.memory_reservation > host.memory,
-            "Minimum memory limit can not be less than memory reservation limit, see usage",
-        ),
-        (
-            host.memory == 0 && host.memory_swap > 0,
-            "You should always set the Memory limit when using Memoryswap limit, see usage",
-        ),
-    ];
-    conflicts.into_iter().find(|(found, _)| *found).map_or(Ok(()), |(_, text)| invalid(text.to_owned()))
 }
 
 /// Brings the working directory and the exposed ports into the form that Docker shows: `4000-4001` becomes `4000/tcp`
 /// and `4001/tcp`.
-pub(super) fn normalize(config: &mut ContainerConfig) -> Result<()> {
-    const MAX_HOSTNAME: usize = 64;
-    if config.hostname.len() > MAX_HOSTNAME {
-        return Err(EngineError::Invalid(format!(
-            "hostname {:?} is longer than {MAX_HOSTNAME} bytes",
-            config.hostname
-        )));
-    }
+pub(super) fn normalize(config: &mut ContainerConfig) {
     if config.working_dir.starts_with('/') {
         config.working_dir = clean(&config.working_dir);
     }
@@ -153,5 +96,4 @@ pub(super) fn normalize(config: &mut ContainerConfig) -> Result<()> {
             _ => _ = config.exposed_ports.insert(text, empty),
         }
     }
-    Ok(())
 }

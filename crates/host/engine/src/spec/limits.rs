@@ -35,9 +35,6 @@ fn legacy(resources: &mut Map<String, Value>, host: &HostConfig, features: &Host
     if let Some(swappiness) = host.memory_swappiness {
         memory.insert("swappiness".into(), json!(swappiness));
     }
-    if host.oom_kill_disable == Some(true) {
-        memory.insert("disableOOMKiller".into(), json!(true));
-    }
     put_all(resources, "memory", memory);
 
     let mut cpu = Map::new();
@@ -167,51 +164,10 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit> {
     Ok(Rlimit { resource, soft: number(ulimit.soft), hard: number(ulimit.hard) })
 }
 
-/// Returns the errors that moby returns at creation.
+/// Refuses device rules and ulimits that no start could apply.
 pub(crate) fn validate(host: &HostConfig) -> Result<()> {
-    const MIN_MEMORY: i64 = 6 * 1024 * 1024;
-    if host.memory != 0 && host.memory < MIN_MEMORY {
-        return Err(EngineError::Invalid("Minimum memory limit allowed is 6MB".to_owned()));
-    }
-    if host.memory_swap > 0 && host.memory_swap < host.memory {
-        return Err(EngineError::Invalid(
-            "Minimum memoryswap limit should be larger than memory limit, see usage".to_owned(),
-        ));
-    }
-    if host.memory_swappiness.is_some_and(|swappiness| !(-1..=100).contains(&swappiness)) {
-        return Err(EngineError::Invalid(format!(
-            "Invalid value: {}, valid memory swappiness range is 0-100",
-            host.memory_swappiness.unwrap_or_default()
-        )));
-    }
-    if host.blkio_weight > 0 && !(10..=1000).contains(&host.blkio_weight) {
-        return Err(EngineError::Invalid("Range of blkio weight is from 10 to 1000".to_owned()));
-    }
     if let Some(rule) = host.device_cgroup_rules.iter().find(|rule| parse_rule(rule).is_none()) {
         return Err(EngineError::Invalid(format!("invalid device cgroup rule format: '{rule}'")));
-    }
-    if host.nano_cpus < 0 {
-        return Err(EngineError::Invalid("range of CPUs is from 0.01".to_owned()));
-    }
-    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    if host.nano_cpus > i64::try_from(cpus).unwrap_or(1) * 1_000_000_000 {
-        return Err(EngineError::Invalid(format!(
-            "range of CPUs is from 0.01 to {cpus}.00, as there are only {cpus} CPUs available"
-        )));
-    }
-    if host.nano_cpus > 0 && (host.cpu_period > 0 || host.cpu_quota > 0) {
-        return Err(EngineError::Invalid(
-            "Conflicting options: Nano CPUs and CPU Period cannot both be set".to_owned(),
-        ));
-    }
-    if !(-1000..=1000).contains(&host.oom_score_adj) {
-        return Err(EngineError::Invalid(format!(
-            "Invalid value {}, range for oom score adj is [-1000, 1000]",
-            host.oom_score_adj
-        )));
-    }
-    if host.shm_size < 0 {
-        return Err(EngineError::Invalid("SHM size can not be less than 0".to_owned()));
     }
     rlimits(&host.ulimits).map(|_| ())
 }
@@ -229,8 +185,8 @@ pub(crate) fn apply(
     if features.cgroup_v2 {
         return unified::files(host, features).iter().try_for_each(|(file, value)| set("", file, value));
     }
-    if let Some(limit) = host.pids_limit.filter(|n| *n != 0) {
-        set("pids", "pids.max", &if limit < 0 { "max".to_owned() } else { limit.to_string() })?;
+    if let Some(limit) = host.pids_limit {
+        set("pids", "pids.max", &if limit <= 0 { "max".to_owned() } else { limit.to_string() })?;
     }
     if host.memory > 0 {
         let limit = host.memory.to_string();
@@ -255,7 +211,8 @@ pub(crate) fn apply(
         set("cpu", "cpu.shares", &host.cpu_shares.to_string())?;
     }
     if host.blkio_weight > 0 {
-        set("blkio", "blkio.weight", &host.blkio_weight.to_string())?;
+        let file = if features.limits.contains(&Limit::IoWeight) { "blkio.weight" } else { "blkio.bfq.weight" };
+        set("blkio", file, &host.blkio_weight.to_string())?;
     }
     for (file, value) in [("cpuset.cpus", &host.cpuset_cpus), ("cpuset.mems", &host.cpuset_mems)] {
         if !value.is_empty() {

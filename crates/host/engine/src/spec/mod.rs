@@ -12,7 +12,7 @@ pub(crate) mod devices;
 pub(crate) mod limits;
 pub(crate) mod mounts;
 pub(crate) mod support;
-mod unified;
+pub(crate) mod unified;
 pub(crate) mod user;
 
 use std::collections::BTreeSet;
@@ -56,6 +56,8 @@ pub(crate) struct SpecInput<'a> {
     pub(crate) cgroup: String,
     /// On v1: a tree of the container's own groups, which is bound into it.
     pub(crate) cgroup_view: Option<PathBuf>,
+    /// True if the container may change its own groups.
+    pub(crate) writable_cgroups: bool,
     pub(crate) network: Namespace,
     pub(crate) pid: Namespace,
     pub(crate) ipc: Namespace,

@@ -116,7 +116,7 @@ fn defaults(input: &SpecInput<'_>) -> Vec<SpecMount> {
     mounts.push(SpecMount::new("/dev/pts", "devpts", "devpts", &pts));
     let access = if host.privileged { "rw" } else { "ro" };
     mounts.push(SpecMount::new("/sys", "sysfs", "sysfs", &["nosuid", "noexec", "nodev", access]));
-    cgroup(input, access, &mut mounts);
+    cgroup(input, &mut mounts);
     mounts.push(SpecMount::new("/dev/mqueue", "mqueue", "mqueue", &["nosuid", "noexec", "nodev"]));
     match &input.ipc {
         Namespace::Host => mounts.push(SpecMount::bind("/dev/shm", "/dev/shm", "rprivate", false)),
@@ -137,7 +137,8 @@ fn defaults(input: &SpecInput<'_>) -> Vec<SpecMount> {
 
 /// libcontainer ignores `ro` on a v1 `cgroup` mount, so the container's root user could raise its own limits. On v1 the
 /// container therefore gets its own groups as read-only binds in a prepared tree. On v2 the option works.
-fn cgroup(input: &SpecInput<'_>, access: &str, mounts: &mut Vec<SpecMount>) {
+fn cgroup(input: &SpecInput<'_>, mounts: &mut Vec<SpecMount>) {
+    let access = if input.writable_cgroups { "rw" } else { "ro" };
     if input.features.cgroup_v2 {
         mounts.push(SpecMount::new(
             "/sys/fs/cgroup",
@@ -148,7 +149,7 @@ fn cgroup(input: &SpecInput<'_>, access: &str, mounts: &mut Vec<SpecMount>) {
         return;
     }
     if let Some(view) = &input.cgroup_view {
-        mounts.push(SpecMount::bind("/sys/fs/cgroup", view, "rprivate", !input.host_config.privileged));
+        mounts.push(SpecMount::bind("/sys/fs/cgroup", view, "rprivate", !input.writable_cgroups));
     }
 }
 

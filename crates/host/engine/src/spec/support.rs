@@ -35,7 +35,7 @@ impl Limit {
         (Self::Cpuset, "cpuset", "cpuset.cpus", "cpuset.cpus"),
         (Self::Pids, "pids", "cgroup.procs", "pids.max"),
         (Self::IoWeight, "blkio", "blkio.weight", "io.weight"),
-        (Self::BfqWeight, "blkio", "", "io.bfq.weight"),
+        (Self::BfqWeight, "blkio", "blkio.bfq.weight", "io.bfq.weight"),
     ];
 }
 
@@ -84,8 +84,8 @@ pub(crate) fn discard(host: &mut HostConfig, has: &BTreeSet<Limit>) -> Result<Ve
         warn(
             "Your kernel does not support PIDs limit capabilities or the cgroup is not mounted. PIDs limit discarded.",
         );
-        host.pids_limit = None;
     }
+    host.pids_limit = host.pids_limit.filter(|_| has.contains(&Limit::Pids));
     if host.nano_cpus > 0 && !has.contains(&Limit::CpuQuota) {
         return Err(EngineError::Invalid(
             "NanoCPUs can not be set, as your kernel does not support CPU CFS scheduler or the cgroup is not mounted"
@@ -106,7 +106,14 @@ pub(crate) fn discard(host: &mut HostConfig, has: &BTreeSet<Limit>) -> Result<Ve
         host.cpuset_cpus.clear();
         host.cpuset_mems.clear();
     }
-    if host.blkio_weight > 0 && !has.contains(&Limit::IoWeight) && !has.contains(&Limit::BfqWeight) {
+    let has_weights = has.contains(&Limit::IoWeight) || has.contains(&Limit::BfqWeight);
+    if host.blkio_weight_device.as_ref().is_some_and(|devices| !devices.is_empty()) && !has_weights {
+        warn(
+            "Your kernel does not support Block I/O weight_device or the cgroup is not mounted. Weight-device discarded.",
+        );
+        host.blkio_weight_device = None;
+    }
+    if host.blkio_weight > 0 && !has_weights {
         warn("Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.");
         host.blkio_weight = 0;
     }
@@ -129,6 +136,7 @@ mod tests {
             cpu_quota: 50_000,
             cpuset_cpus: "0".into(),
             blkio_weight: 300,
+            blkio_weight_device: Some(vec![Default::default()]),
             ..HostConfig::default()
         }
     }
@@ -137,7 +145,7 @@ mod tests {
     fn limits_without_a_controller_are_discarded_with_dockers_warnings() {
         let mut host = limited();
         let warnings = discard(&mut host, &BTreeSet::new()).unwrap();
-        assert_eq!(warnings.len(), 10, "{warnings:#?}");
+        assert_eq!(warnings.len(), 11, "{warnings:#?}");
         assert!(warnings.iter().all(|w| w.starts_with("Your kernel does not support ") && w.ends_with("discarded.")));
         assert_eq!(host, HostConfig { memory_swap: -1, ..HostConfig::default() });
         let mut cpus = HostConfig { nano_cpus: 1, ..HostConfig::default() };

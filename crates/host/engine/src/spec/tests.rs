@@ -16,6 +16,7 @@ fn check(change: impl Fn(&mut HostConfig, &mut HostFeatures)) -> Value {
         user: ResolvedUser::default(),
         cgroup: "/skep-ab12/x".into(),
         cgroup_view: (!features.cgroup_v2).then(|| "/run/view".into()),
+        writable_cgroups: host_config.privileged,
         network: Namespace::Path("/run/ns/x".into()),
         pid: Namespace::Private,
         ipc: Namespace::Private,

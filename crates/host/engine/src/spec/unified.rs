@@ -33,7 +33,7 @@ pub(super) fn files(host: &HostConfig, features: &HostFeatures) -> BTreeMap<&'st
             files.insert(file, value.clone());
         }
     }
-    if let Some(limit) = host.pids_limit.filter(|limit| *limit != 0) {
+    if let Some(limit) = host.pids_limit {
         files.insert("pids.max", if limit > 0 { limit.to_string() } else { MAX.to_owned() });
     }
     if host.blkio_weight > 0 {
@@ -66,7 +66,7 @@ fn cpu_weight(shares: i64) -> u32 {
 }
 
 /// Converts 10..=1000 to 1..=10000, as runc does.
-fn io_weight(weight: u16) -> u32 {
+pub(crate) fn io_weight(weight: u16) -> u32 {
     1 + (u32::from(weight).saturating_sub(10)) * 9999 / 990
 }
 
@@ -101,6 +101,11 @@ mod tests {
         for (shares, weight) in [(2, 1), (1024, 100), (22_000, 1204), (262_144, 10_000), (1 << 40, 10_000)] {
             assert_eq!(cpu_weight(shares), weight, "{shares} shares");
         }
+    }
+
+    #[test]
+    fn a_limit_of_zero_processes_is_no_limit() {
+        check(&[], |host| host.pids_limit = Some(0), &[("pids.max", "max")]);
     }
 
     #[test]

@@ -109,6 +109,12 @@ impl SkepExecutor {
             sys::process::set_rlimit(limit.resource, limit.soft, limit.hard)
                 .map_err(|e| failed("error setting rlimit", &e))?;
         }
+        // libcontainer ignores the size, and some programs ask for it only once, at their start.
+        if let Some(size) = process.console_size() {
+            let side = |length: u64| u16::try_from(length).unwrap_or(u16::MAX);
+            crate::container::resize(std::io::stdin(), side(size.height()), side(size.width()))
+                .map_err(|e| failed("error setting the size of the terminal", &e))?;
+        }
         own_stdio(process.user().uid());
         sys::process::reset_signals();
         // In runc's order. Without no_new_privs, loading a filter needs CAP_SYS_ADMIN, so it comes before the

@@ -106,18 +106,29 @@ fn perform(launch: &Launch, stdio: ChildStdio) -> Result<Started, ExecFailure> {
 fn start_init(builder: ContainerBuilder, launch: &Launch) -> Result<i32, String> {
     let mut container: Container =
         builder.as_init(&launch.bundle).with_systemd(false).as_sibling(true).build().map_err(|e| sentence(&e))?;
-    if !launch.device_cgroup.is_empty()
-        && let Err(error) = limit_devices(launch, container.pid().map(|pid| pid.as_raw()))
-    {
+    if let Err(error) = complete_cgroup(launch, container.pid().map(|pid| pid.as_raw())) {
         // The process waits for its start, and would do so for ever.
         if let Some(pid) = container.pid() {
             let _ = crate::sys::process::kill(pid.as_raw(), libc::SIGKILL);
         }
         let _ = container.delete(true);
-        return Err(format!("failed to limit access to devices in {}: {error}", launch.device_cgroup));
+        return Err(error);
     }
     container.start().map_err(|e| sentence(&e))?;
     container.pid().map(|pid| pid.as_raw()).ok_or_else(|| "the container has no process".to_owned())
+}
+
+/// Makes the settings that libcontainer leaves out. It always switches the OOM killer on, whatever the spec says.
+fn complete_cgroup(launch: &Launch, init: Option<i32>) -> Result<(), String> {
+    if !launch.device_cgroup.is_empty() {
+        limit_devices(launch, init)
+            .map_err(|error| format!("failed to limit access to devices in {}: {error}", launch.device_cgroup))?;
+    }
+    if !launch.oom_control.is_empty() {
+        std::fs::write(&launch.oom_control, "1")
+            .map_err(|error| format!("failed to disable the OOM killer in {}: {error}", launch.oom_control))?;
+    }
+    Ok(())
 }
 
 fn start_exec(builder: ContainerBuilder, launch: &Launch) -> Result<i32, String> {

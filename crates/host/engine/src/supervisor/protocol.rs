@@ -73,6 +73,8 @@ pub struct Launch {
     /// On cgroup v2: directory of the container's group, to which its device rules are attached before it starts. Empty
     /// on v1, whose controller takes them from the spec.
     pub device_cgroup: String,
+    /// On cgroup v1: `memory.oom_control` of a container whose OOM killer is switched off before it starts.
+    pub oom_control: String,
     pub security: Security,
 }
 

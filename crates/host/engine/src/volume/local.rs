@@ -12,26 +12,6 @@ use super::{Result, VolumeError};
 
 type Options = BTreeMap<String, String>;
 
-/// Refuses options that the driver does not support, in moby's words (`volume/local`).
-pub(super) fn validate(options: &Options) -> Result<()> {
-    const VALID: [&str; 4] = ["type", "device", "o", "size"];
-    const MANDATORY: [(&str, &[&str]); 3] = [("device", &["type"]), ("type", &["device"]), ("o", &["device", "type"])];
-    if let Some(unknown) = options.keys().find(|key| !VALID.contains(&key.as_str())) {
-        return Err(VolumeError::Invalid(format!("invalid option: {unknown:?}")));
-    }
-    if options.contains_key("size") {
-        return Err(VolumeError::Invalid("quota size requested but no quota support".to_owned()));
-    }
-    for (option, needed) in MANDATORY {
-        if options.contains_key(option)
-            && let Some(missing) = needed.iter().find(|&&needed| !options.contains_key(needed))
-        {
-            return Err(VolumeError::Invalid(format!("missing required option: {missing:?}")));
-        }
-    }
-    Ok(())
-}
-
 /// Mounts on `target` what the options describe, unless something is mounted there. May take long, for example for a
 /// network file system.
 pub(super) fn mount_options(options: &Options, target: &Path) -> Result<()> {
@@ -167,19 +147,6 @@ pub(crate) fn propagation(option: &str) -> Option<MountPropagationFlags> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn options(pairs: &[(&str, &str)]) -> Options {
-        pairs.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
-    }
-
-    #[test]
-    fn volume_options_are_checked() {
-        validate(&options(&[("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m")])).unwrap();
-        let refused = |pairs: &[(&str, &str)]| validate(&options(pairs)).unwrap_err().to_string();
-        assert_eq!(refused(&[("kind", "x")]), "invalid option: \"kind\"");
-        assert_eq!(refused(&[("type", "tmpfs")]), "missing required option: \"device\"");
-        assert_eq!(refused(&[("size", "1g")]), "quota size requested but no quota support");
-    }
 
     #[test]
     fn mount_flags_and_data_are_separated() {

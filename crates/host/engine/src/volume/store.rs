@@ -191,7 +191,9 @@ impl VolumeStore {
             labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
         let plugin = Some(driver.clone()).filter(|driver| !driver.is_empty() && driver != DRIVER);
-        check(&name, plugin.is_none().then_some(&options))?;
+        if let Some(refusal) = crate::rules::volume::create(&name, plugin.is_none().then_some(&options)) {
+            return Err(VolumeError::Invalid(refusal));
+        }
         match self.entry(&name) {
             Ok(entry) if !driver.is_empty() && entry.driver() != driver => {
                 return Err(VolumeError::Conflict(format!(
@@ -571,20 +573,6 @@ fn read_description(directory: &Path) -> Option<Saved> {
         tracing::warn!(?directory, %error, "could not read the labels and options of a volume");
     }
     Some(saved.unwrap_or_default())
-}
-
-fn check(name: &str, local_options: Option<&BTreeMap<String, String>>) -> Result<()> {
-    let invalid = |why: String| Err(VolumeError::Invalid(format!("create {name}: {why}")));
-    if name.len() == 1 {
-        return invalid("volume name is too short, names should be at least two alphanumeric characters".to_owned());
-    }
-    if !is_volume_name(name) {
-        return invalid(format!(
-            "{name:?} includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. \
-             If you intended to pass a host directory, use absolute path"
-        ));
-    }
-    local_options.map_or(Ok(()), local::validate).or_else(|error| invalid(error.to_string()))
 }
 
 fn random_name() -> String {

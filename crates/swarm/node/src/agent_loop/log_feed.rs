@@ -74,6 +74,7 @@ async fn feed(executor: Arc<dyn Executor>, connection: Connection, node_id: Node
                             stderr: line.stderr,
                             at: line.at,
                             data: line.data,
+                            attributes: line.attributes,
                         }),
                         Err(error) => LogPart::Failed(format!("task {task_id}: {error}")),
                     };

@@ -242,6 +242,7 @@ async fn a_worker_speaks_only_of_itself() {
             stderr: false,
             at: now(),
             data: bytes::Bytes::from_static(b"lies"),
+            attributes: skep_model::Labels::new(),
         })
     };
     assert_eq!(publish(&tls_one, vec![LogPart::Begin(0), line(&one)]).await, Err(Code::NotFound));

@@ -163,7 +163,14 @@ impl VolumeStore {
             fs::rename(&marker_path, record).map_err(VolumeError::io("record the removal of", &folder))?;
             recorded = sync(&area);
         }
-        let moved = recorded.and_then(|()| fs::rename(&folder, scratch).map_err(VolumeError::io("remove", &folder)));
+        // A folder that was deleted on the host leaves only the name to remove.
+        let take = || {
+            fs::rename(&folder, scratch).or_else(|error| match error.kind() {
+                std::io::ErrorKind::NotFound if !folder.exists() => fs::create_dir(scratch),
+                _ => Err(error),
+            })
+        };
+        let moved = recorded.and_then(|()| take().map_err(VolumeError::io("remove", &folder)));
         match (&moved, record) {
             // A survey may have registered it again since the caller took its entry.
             (Ok(()), _) => drop(self.volumes().remove(name)),

@@ -134,3 +134,13 @@ async fn an_empty_volume_gets_the_images_files() {
     let missing = Populate { rootfs, target: "/not/there".into() };
     assert!(copy::is_empty(&store.mount("none", "c1", Access::Write, Some(missing)).await.unwrap()).unwrap());
 }
+
+#[tokio::test]
+async fn a_volume_whose_folder_was_deleted_can_be_removed() {
+    let (dir, store) = store().await;
+    store.create(named("data")).await.unwrap();
+    std::fs::remove_dir_all(dir.path().join("volumes/data")).unwrap();
+    store.remove("data", false).await.unwrap();
+    assert!(store.inspect("data").is_err());
+    assert!(store.create(named("data")).await.unwrap().mountpoint.is_dir());
+}
