@@ -33,10 +33,12 @@ const ACCEPTED_HERE: &[&str] = &[
     "container-wide MAC address",
     "string into Go struct field ExecOptions.Cmd",
     "if driver is specified name is required",
+    // Docker's services have no image mounts.
+    "invalid MountType: \"image\"",
     // skep looks at the image's files and the network's subnets when the container starts.
     "Cannot mkdir",
     "cannot mount volume over existing file",
-    "no configured subnet or ip-range contain",
+    "no configured subnet or ip-range contain the IP address 198.",
 ];
 
 /// Parts of skep's errors for requests that dockerd accepts, only to ignore the setting or to fail at the start.
@@ -45,6 +47,7 @@ const REFUSED_HERE: &[&str] = &[
     "is longer than 64 bytes",
     "Invalid signal: 99",
     "invalid ulimit",
+    "invalid IPC mode: container:",
     "user specified IP address",
     "invalid device cgroup rule",
     "invalid CPU shares",
