@@ -4,7 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use skep_access::Intent;
 use skep_api::settings::Changes;
-use skep_model::proxy::ProxyStatus;
+use skep_model::proxy::{ProxySettings, ProxyStatus};
+use skep_model::resource::ONLY;
 use skep_model::take_over::{Import, Probe, ProbeAnswer};
 
 use super::stacks::progress::lagging_hosts;
@@ -72,7 +73,9 @@ async fn import(State(state): State<ServerState>, door: Door, Json(import): Json
 }
 
 async fn lagging(State(state): State<ServerState>) -> Result<Json<Vec<String>>> {
-    let index = state.node().view()?.index();
+    // The leader is not told of an entry that changes nothing, so the view's own index might never be confirmed. The
+    // hosts also confirm all later changes that the leader has seen.
+    let index = state.node().view()?.get::<ProxySettings>(ONLY).map_or(0, |stored| stored.meta.version);
     Ok(Json(lagging_hosts(&state, index).await?.iter().map(ToString::to_string).collect()))
 }
 
