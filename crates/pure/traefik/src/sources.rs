@@ -100,7 +100,7 @@ pub(crate) fn read_dynamic(traefik: &Installation, settings: &Labels, report: &m
             if let Some(rest) = key.strip_prefix("tls.certificates.") {
                 all.insert(format!("tls.certificates.{number}-{rest}"), value);
             } else if !["http", "tcp", "udp", "tls"].iter().any(|section| key.split('.').next() == Some(section)) {
-                // One file may be both the static and the dynamic one.
+                // The static file may be the dynamic one, too.
                 if !settings.contains_key(&key) {
                     report.skip(&key, &format!("Traefik ignores static options in {name}"));
                 }

@@ -153,7 +153,7 @@ fn server(
         names.is_empty() || name.is_some_and(|name| names.iter().any(|allowed| allowed.eq_ignore_ascii_case(name)))
     };
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-    // As in Go, the list does not restrict TLS 1.3.
+    // The list does not restrict TLS 1.3, as in Go.
     provider
         .cipher_suites
         .retain(|suite| suite.tls13().is_some() || allows(&options.cipher_suites, suite.suite().as_str()));

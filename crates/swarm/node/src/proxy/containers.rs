@@ -60,7 +60,7 @@ fn addresses(record: &ContainerRecord) -> BTreeMap<String, Ipv4Addr> {
     }
 }
 
-/// One reader's subscription to changes of the containers.
+/// A subscription to changes of the containers, for a single reader.
 pub(crate) struct Watch {
     engine: Engine,
     events: Mutex<Receiver<EngineEvent>>,
