@@ -95,10 +95,10 @@ const BROKEN: [(&str, &str, &str); 24] = [
     (
         "web-route",
         "-l skep.http=http://a.test -l skep.http.port=3000 skep/whoami",
-        "Nothing listens on 3000 in web-route.1, where its route leads; the task listens on 80.",
+        "Nothing listens on 3000 in web-route.1, where its route leads; the task listens on 80",
     ),
-    ("web-port", "-p 8080:3000 skep/whoami", "where the published port 8080 leads; the task listens on 80."),
-    ("web-udp", "-p 8081:80/udp skep/whoami", "Nothing listens on 80/udp"),
+    ("web-port", "-p 8080:3000 skep/whoami", "where the published port 8080 leads; the task listens on 80"),
+    ("web-udp", "-p 8081:80/udp busybox httpd -f -p 80", "Nothing listens on 80/udp"),
     (
         "web-login",
         "$ROUTED -l traefik.http.routers.login.rule='Host(`b.test`)' -l traefik.http.routers.login.middlewares=auth \
