@@ -93,7 +93,7 @@ pub struct Listing {
 
 #[derive(Clone, Debug)]
 pub struct NameQuery {
-    /// As a client wrote it. With a digest, only the digest's origin is asked for.
+    /// The name that a client wrote. With a digest, only the digest's origin is asked for.
     pub image: String,
     pub credentials: Option<SecretBytes>,
     /// The service has a pin already, so a node that does not answer is no reason to do without one.

@@ -3,15 +3,9 @@
 use async_recursion::async_recursion as boxed;
 use skep_image::{Distribution, ImageError, ImageId, LookedUp, RegistryAuth};
 use skep_model::reference::Reference;
-use skep_model::secret::SecretBytes;
 
 use super::Node;
-
-/// Reads a service's registry credentials. Unreadable ones are ignored, as in moby.
-pub fn registry_auth(credentials: Option<&SecretBytes>) -> Option<RegistryAuth> {
-    let header = String::from_utf8_lossy(&credentials?.0);
-    RegistryAuth::from_header(&header).ok().flatten().filter(|auth| !auth.is_empty())
-}
+pub use crate::sharing::registry_auth;
 
 impl Node {
     /// Returns the digest to pin a service to: the registry's or, on a manager, the id of an image that a node has.

@@ -20,6 +20,7 @@ use skep_image::{Digest, ImageStore};
 use skep_model::Timestamp;
 use tokio::sync::watch;
 
+pub use self::meaning::registry_auth;
 pub(crate) use self::names::used_by_services;
 pub(crate) use self::serve::router;
 use self::shun::Shunned;
