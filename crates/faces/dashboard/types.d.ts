@@ -106,6 +106,7 @@ interface BackupRow extends Record<"State" | "Summary" | "Schedule" | "NextDue" 
 
 type FailedBackup = { At: string; Reason: string; Attempts: number; RetryAt: string };
 type SnapshotRow = Record<"Volume" | "ID" | "Moment" | "Host" | "Consistency", string> & {
+  Revision: number;
   Files: number;
   Bytes: number;
 };

@@ -26,6 +26,7 @@ struct Description {
     swarm: String,
     labels: Labels,
     stack: Option<String>,
+    revision: u64,
     companions: Vec<String>,
     stack_volumes: Vec<String>,
     /// Disk space that the files took. The summary's size also counts holes, and each name of a file.
@@ -39,8 +40,8 @@ impl Description {
 }
 
 fn describe(details: &Details, disk_bytes: Option<u64>) -> Result<String> {
-    let Details { swarm, labels, stack, companions, stack_volumes } = details.clone();
-    serde_json::to_string(&Description { swarm, labels, stack, companions, stack_volumes, disk_bytes })
+    let Details { swarm, labels, stack, revision, companions, stack_volumes } = details.clone();
+    serde_json::to_string(&Description { swarm, labels, stack, revision, companions, stack_volumes, disk_bytes })
         .map_err(Error::internal)
 }
 
@@ -88,14 +89,15 @@ pub(crate) fn complete(
 
 pub(crate) fn read(file: &SnapshotFile) -> Snapshot {
     let kinds = [Consistency::Hook, Consistency::Paused, Consistency::Live];
-    let Description { swarm, labels, stack, companions, stack_volumes, disk_bytes: _ } = Description::of(file);
+    let Description { swarm, labels, stack, revision, companions, stack_volumes, disk_bytes: _ } =
+        Description::of(file);
     let nanoseconds = file.time.timestamp().as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into());
     Snapshot {
         id: file.id.to_hex().to_string(),
         moment: Timestamp(nanoseconds as i64),
         host: file.hostname.clone(),
         consistency: kinds.into_iter().find(|kind| file.tags.contains(tag(*kind))),
-        details: Details { swarm, labels, stack, companions, stack_volumes },
+        details: Details { swarm, labels, stack, revision, companions, stack_volumes },
         files: file.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
         bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
     }

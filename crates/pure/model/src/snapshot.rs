@@ -36,6 +36,8 @@ pub struct Details {
     pub swarm: String,
     pub labels: Labels,
     pub stack: Option<String>,
+    /// The stack's last good revision at that time, whose images can read the data. 0 if it had none.
+    pub revision: u64,
     /// Other volumes of the same tasks that were paused at the same moment. They are restored together.
     pub companions: Vec<String>,
     /// The volumes that the stack used and wanted backed up at that time. A restore of the stack leaves out others.

@@ -165,6 +165,7 @@ pub fn snapshot_row(volume: &str, snapshot: &Snapshot) -> SnapshotRow {
         host: snapshot.host.clone(),
         consistency: snapshot.consistency.map(|consistency| consistency.name().to_owned()).unwrap_or_default(),
         stack: snapshot.details.stack.clone().unwrap_or_default(),
+        revision: snapshot.details.revision,
         companions: snapshot.details.companions.clone(),
         files: snapshot.files,
         bytes: snapshot.bytes,

@@ -84,6 +84,7 @@ pub(crate) struct ListedSnapshot<'a> {
     full_id: &'a str,
     pub(crate) volume: &'a str,
     stack: &'a str,
+    revision: u64,
     /// RFC 3339.
     moment: &'a str,
     /// The moment to the second.
@@ -104,6 +105,7 @@ impl<'a> From<&'a SnapshotRow> for ListedSnapshot<'a> {
             full_id: &snapshot.id,
             volume: &snapshot.volume,
             stack: &snapshot.stack,
+            revision: snapshot.revision,
             moment: &snapshot.moment,
             time: format!("{:.19} UTC", snapshot.moment.replace('T', " ")),
             age: age(&snapshot.moment).unwrap_or_default(),

@@ -100,6 +100,7 @@ export function Snapshots({ query, trigger }) {
     sizeColumn("Size", (snapshot) => snapshot.Bytes),
     ["Files", (snapshot) => snapshot.Files],
     ["Host", (snapshot) => snapshot.Host],
+    ["Revision", (snapshot) => snapshot.Revision || ""],
   ];
   const newestFirst = data?.Snapshots.toSorted((a, b) => Date.parse(b.Moment) - Date.parse(a.Moment));
   /** @param {SnapshotRow} snapshot */

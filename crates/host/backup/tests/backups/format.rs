@@ -110,6 +110,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
         swarm: "s1".to_owned(),
         labels: [("team".to_owned(), "a, b".to_owned())].into(),
         stack: Some("shop".to_owned()),
+        revision: 7,
         companions: vec!["shop_wal".to_owned()],
         stack_volumes: vec!["db".to_owned()],
     };

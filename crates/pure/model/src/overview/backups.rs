@@ -77,6 +77,8 @@ pub struct SnapshotRow {
     /// `paused`, `live` or `hook`; empty if skep did not make it.
     pub consistency: String,
     pub stack: String,
+    /// The stack's last good revision at that time; 0 if it had none.
+    pub revision: u64,
     /// Other volumes of the same tasks, which a restore in place takes along.
     pub companions: Vec<String>,
     pub files: u64,

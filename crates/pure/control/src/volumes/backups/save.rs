@@ -62,6 +62,7 @@ fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Resu
         swarm: scene.swarm_id(),
         labels: volume.spec.labels.clone(),
         stack_volumes: stack.as_ref().map_or_else(Vec::new, |stack| wanted_of_stack(scene, stack)),
+        revision: stack.as_ref().and_then(|stack| scene.view.last_good(stack)).map_or(0, |good| good.number),
         stack,
         companions: paused_companions(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
     };
