@@ -32,6 +32,7 @@ mod stack;
 mod steps;
 mod template;
 mod unpacked;
+mod upload;
 mod values;
 
 use std::time::Duration;
@@ -45,6 +46,7 @@ use crate::reader::Reader;
 pub use crate::source::hidden_files;
 pub use crate::stack::Translation;
 use crate::unpacked::Unpacked;
+pub use crate::upload::{ReadFirst, Upload, UploadPart};
 
 /// The input of [`collect`] beside the files.
 #[derive(Clone, Debug, Default)]

@@ -5,19 +5,18 @@ use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
+use base64::prelude::{BASE64_URL_SAFE, Engine};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use serde_json::{Value, json};
+use serde_json::Value;
 use skep_builder::{Builder, ClassicRequest};
-use skep_compose::path;
 use skep_image::ByteStream;
 use skep_model::access::Role;
 use skep_model::stack::git::DeployOptions;
 use skep_model::text::plain;
 use skep_model::time::in_words;
 use skep_node::NodeError;
-use skep_translate::{Build, Context};
+use skep_translate::{Build, Upload};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -31,8 +30,8 @@ const SHOWN_LINES: usize = 20;
 /// Number of last bytes that are kept of a build's output.
 const KEPT_BYTES: usize = 16 << 10;
 const CHUNK_BYTES: usize = 256 << 10;
-/// The folder of the archive that has the Dockerfile.
-const DOCKERFILE: &str = "dockerfile";
+
+type Query = BTreeMap<String, Vec<String>>;
 
 pub(crate) struct Built {
     pub(crate) id: String,
@@ -49,15 +48,16 @@ pub(crate) async fn run(
 ) -> Result<Built, NodeError> {
     let failed =
         |reason: String| NodeError::BadRequest(format!("{}: cannot build {}: {reason}", build.at, build.service));
-    let (files, asked) = (commit.clone(), build.clone());
-    let upload = skep_os::blocking(move || Upload::of(&files, &asked)).await.map_err(failed)?;
     // An operator may name only the images of the stack, and no task depends on the other names.
     let tags = if *role == Role::Admin { build.tags.as_slice() } else { &[] };
+    let names = [std::slice::from_ref(&build.image), tags].concat();
+    let (files, asked, pull) = (commit.clone(), build.clone(), options.pull);
+    let (query, parts) = skep_os::blocking(move || prepare(&files, &asked, &names, pull)).await.map_err(failed)?;
     let request = ClassicRequest {
-        query: upload.query(build, tags, options.pull),
+        query,
         logins: logins_header(options),
-        secrets: secrets_header(build),
-        context: archive(commit.clone(), upload.parts),
+        secrets: build.secrets_header(),
+        context: archive(commit.clone(), parts),
     };
     let built = tokio::time::timeout(TIMEOUT, follow(builder, request)).await;
     let id = built.unwrap_or_else(|_| Err(format!("it did not end within {}", in_words(TIMEOUT)))).map_err(failed)?;
@@ -88,76 +88,20 @@ async fn follow(builder: &Builder, request: ClassicRequest) -> Result<String, St
     id.ok_or_else(|| "the build ended without an image".to_owned())
 }
 
-/// The files of a build that are in the commit, and the places of its sources as the builder names them.
-struct Upload {
-    parts: Vec<(String, Part)>,
-    dockerfile: String,
-    remote: String,
-    contexts: BTreeMap<String, String>,
-}
-
-impl Upload {
-    /// Blocks.
-    fn of(commit: &Commit, build: &Build) -> Result<Self, String> {
-        let dockerfile = build.dockerfile.clone();
-        let mut upload = Self { parts: Vec::new(), dockerfile, remote: String::new(), contexts: BTreeMap::new() };
-        let mut content = build.dockerfile.is_empty().then(|| build.dockerfile_inline.clone().into_bytes());
-        match &build.context {
-            Context::Remote(url) => upload.remote.clone_from(url),
-            Context::Folder(folder) => {
-                upload.parts.push(("context".to_owned(), Part::folder(commit, folder, &build.dockerfile)?));
-                content = Some(content.map_or_else(|| read_dockerfile(commit, &build.dockerfile), Ok)?);
-            }
-        }
-        if let Some(content) = content {
-            let name = if build.dockerfile.is_empty() { "Dockerfile" } else { path::file_name(&build.dockerfile) };
-            name.clone_into(&mut upload.dockerfile);
-            upload.parts.push((DOCKERFILE.to_owned(), Part::File { name: name.to_owned(), content }));
-        }
-        for (number, (name, context)) in build.additional_contexts.iter().enumerate() {
-            let location = match context {
-                Context::Remote(url) => url.clone(),
-                Context::Folder(folder) => {
-                    upload.parts.push((format!("more{number}"), Part::folder(commit, folder, "")?));
-                    format!("local:more{number}")
-                }
-            };
-            upload.contexts.insert(name.clone(), location);
-        }
-        Ok(upload)
+/// Returns the request's parameters, and the folders of its archive. Blocks.
+fn prepare(
+    commit: &Commit,
+    build: &Build,
+    names: &[String],
+    pull: bool,
+) -> Result<(Query, Vec<(String, Part)>), String> {
+    let upload = Upload::of(build, &|paths| first_text(commit, paths))?;
+    let mut query = Query::new();
+    for (name, value) in upload.query(build, names, pull) {
+        query.entry(name.to_owned()).or_default().push(value);
     }
-
-    fn query(&self, build: &Build, tags: &[String], pull: bool) -> BTreeMap<String, Vec<String>> {
-        let has_dockerfile = self.parts.iter().any(|(name, _)| name == DOCKERFILE);
-        let single = [
-            ("parts", true.to_string()),
-            ("dockerfilekey", if has_dockerfile { DOCKERFILE } else { "" }.to_owned()),
-            ("dockerfile", self.dockerfile.clone()),
-            ("remote", self.remote.clone()),
-            ("contexts", json!(self.contexts).to_string()),
-            ("buildargs", json!(build.args).to_string()),
-            ("labels", json!(build.labels).to_string()),
-            ("ulimits", json!(build.ulimits).to_string()),
-            ("cachefrom", json!(build.cache_from).to_string()),
-            ("target", build.target.clone()),
-            ("platform", build.platform.clone()),
-            ("networkmode", build.network.clone()),
-            ("shmsize", if build.shm_size > 0 { build.shm_size.to_string() } else { String::new() }),
-            ("nocache", build.no_cache.to_string()),
-            ("pull", (build.pull || pull).to_string()),
-        ];
-        let names = [std::slice::from_ref(&build.image), tags].concat();
-        let given = single.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name, vec![value]));
-        let all = given.chain([("t", names), ("extrahosts", build.extra_hosts.clone())]);
-        all.map(|(name, values)| (name.to_owned(), values)).collect()
-    }
-}
-
-/// Like docker, it accepts the default name in lower case.
-fn read_dockerfile(commit: &Commit, file: &str) -> Result<Vec<u8>, String> {
-    let lower = file.strip_suffix("/Dockerfile").map(|folder| format!("{folder}/dockerfile"));
-    let candidates = Vec::from_iter([file.to_owned()].into_iter().chain(lower));
-    first_text(commit, &candidates)?.ok_or_else(|| format!("cannot read {file}: no such file or directory"))
+    let parts = upload.parts.into_iter().map(|(name, part)| Ok((name, Part::of(commit, part)?)));
+    Ok((query, parts.collect::<Result<_, String>>()?))
 }
 
 fn logins_header(options: &DeployOptions) -> String {
@@ -165,11 +109,6 @@ fn logins_header(options: &DeployOptions) -> String {
         Some((registry.clone(), serde_json::from_slice(&BASE64_URL_SAFE.decode(&login.0).ok()?).ok()?))
     });
     BASE64_URL_SAFE.encode(Value::Object(logins.collect()).to_string())
-}
-
-fn secrets_header(build: &Build) -> String {
-    let secrets = build.secrets.iter().map(|(id, secret)| (id.clone(), BASE64_STANDARD.encode(&secret.0).into()));
-    BASE64_URL_SAFE.encode(Value::Object(secrets.collect()).to_string())
 }
 
 fn archive(commit: Arc<Commit>, parts: Vec<(String, Part)>) -> ByteStream {

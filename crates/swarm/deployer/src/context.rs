@@ -5,7 +5,8 @@ use std::io::{self, Write};
 
 use skep_build::pattern::{Excludes, ignore_patterns};
 use skep_build::text::decode;
-use skep_compose::{FileError, Files, follow_links, path};
+use skep_compose::{FileError, Files, follow_links};
+use skep_translate::UploadPart;
 use tar::{Builder, EntryType, Header};
 
 use crate::commit::{Commit, ObjectKind, SUBMODULE};
@@ -39,12 +40,13 @@ pub(crate) fn first_text(commit: &Commit, paths: &[String]) -> Result<Option<Vec
 }
 
 impl Part {
-    /// An ignore file beside the Dockerfile replaces that of the folder. `dockerfile` is empty if there is none.
-    pub(crate) fn folder(commit: &Commit, folder: &str, dockerfile: &str) -> Result<Self, String> {
-        let (path, _) = follow_links(commit, folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
-        let own = (!dockerfile.is_empty()).then(|| format!("{dockerfile}.dockerignore"));
-        let candidates = Vec::from_iter(own.into_iter().chain([path::join(&path, ".dockerignore")]));
-        let text = first_text(commit, &candidates)?.unwrap_or_default();
+    pub(crate) fn of(commit: &Commit, part: UploadPart) -> Result<Self, String> {
+        let (folder, ignore_files) = match part {
+            UploadPart::Folder { path, ignore_files } => (path, ignore_files),
+            UploadPart::File { name, content } => return Ok(Self::File { name, content }),
+        };
+        let (path, _) = follow_links(commit, &folder).map_err(|error| format!("cannot read {folder}: {error}"))?;
+        let text = first_text(commit, &ignore_files)?.unwrap_or_default();
         let ignored = Excludes::new(&ignore_patterns(&decode(&text)));
         // The build would silently lack its files.
         let submodule =
@@ -128,7 +130,8 @@ mod tests {
              printf '.*\\ndata\\n!data/*/keep\\n' >.dockerignore; cd ..",
         );
         let commit = fetch(repository.path(), "").await.unwrap();
-        let part = Part::folder(&commit, "/repository/app", "/repository/app/Dockerfile").unwrap();
+        let ignore_files = vec!["/repository/app/.dockerignore".to_owned()];
+        let part = Part::of(&commit, UploadPart::Folder { path: "/repository/app".to_owned(), ignore_files }).unwrap();
         let mut bytes = Vec::new();
         pack(&commit, &[("c".to_owned(), part)], &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());

@@ -2,22 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use base64::Engine;
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use serde_json::{Value, json};
 use skep_model::overview::Tone;
 use skep_model::reference::Reference;
-use skep_translate::{Build, Context};
+use skep_translate::{Build, Context, Upload, UploadPart};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::context::{self, Part};
+use super::context;
 use super::display::{Display, FRAME, Form, Row};
 use super::words::short_digests;
 use crate::api::{Api, LOGINS, query};
@@ -32,8 +29,6 @@ const KEPT_LINES: usize = 30;
 const QUICK_STEP_SECONDS: f64 = 1.0;
 /// Limit of the secrets of one build, which travel in a header.
 const MAX_SECRET_BYTES: usize = 128 << 10;
-/// The folder of the archive that has the Dockerfile.
-const DOCKERFILE: &str = "dockerfile";
 const CHUNK_BYTES: usize = 256 << 10;
 
 enum News {
@@ -182,10 +177,16 @@ async fn run(
     index: usize,
     news: &mpsc::Sender<(usize, News)>,
 ) -> anyhow::Result<(String, Vec<String>)> {
-    let upload = Upload::of(&builds[0])?;
-    let head = api.head("POST", &upload.path(builds, pull)).header("content-type", "application/x-tar");
-    let head = head.header(LOGINS, logins::named_in(&upload.names_of_images(&builds[0])));
-    let head = head.header("x-skep-build-secrets", secrets_header(&builds[0])?);
+    let build = &builds[0];
+    let secret_bytes: usize = build.secrets.values().map(|secret| secret.0.len()).sum();
+    anyhow::ensure!(secret_bytes <= MAX_SECRET_BYTES, "the secrets of the build have more than 128 KiB");
+    let upload = Upload::of(build, &|paths| context::first_text(paths).map_err(|error| error.to_string()));
+    let upload = upload.map_err(anyhow::Error::msg)?;
+    let parameters = upload.query(build, &Vec::from_iter(builds.iter().map(|build| build.image.clone())), pull);
+    let parameters = query(&Vec::from_iter(parameters.iter().map(|(name, value)| (*name, value.as_str()))));
+    let head = api.head("POST", &format!("/build{parameters}")).header("content-type", "application/x-tar");
+    let head = head.header(LOGINS, logins::named_in(&names_of_images(&upload, build)));
+    let head = head.header("x-skep-build-secrets", build.secrets_header());
     let (sender, mut chunks) = mpsc::channel(4);
     let packer = tokio::task::spawn_blocking(move || {
         let packed = context::pack(&upload.parts, &mut BufWriter::with_capacity(CHUNK_BYTES, Pipe(sender.clone())));
@@ -227,99 +228,15 @@ async fn add_tag(api: &Api, image: &str, tag: &str) -> anyhow::Result<()> {
     api.post(&format!("/images/{image}/tag{parameters}"), &()).await.map(drop)
 }
 
-fn secrets_header(build: &Build) -> anyhow::Result<String> {
-    let bytes: usize = build.secrets.values().map(|secret| secret.0.len()).sum();
-    anyhow::ensure!(bytes <= MAX_SECRET_BYTES, "the secrets of the build have more than 128 KiB");
-    let secrets = build.secrets.iter().map(|(id, secret)| (id.clone(), BASE64_STANDARD.encode(&secret.0).into()));
-    Ok(BASE64_URL_SAFE.encode(Value::Object(secrets.collect()).to_string()))
-}
-
-/// The files of a build that are on this machine, and the places of its sources as the daemon names them.
-struct Upload {
-    parts: Vec<(String, Part)>,
-    dockerfile: String,
-    remote: String,
-    contexts: BTreeMap<String, String>,
-}
-
-impl Upload {
-    fn of(build: &Build) -> anyhow::Result<Self> {
-        let mut upload = Self {
-            parts: Vec::new(),
-            dockerfile: build.dockerfile.clone(),
-            remote: String::new(),
-            contexts: BTreeMap::new(),
-        };
-        let mut content = build.dockerfile.is_empty().then(|| build.dockerfile_inline.clone().into_bytes());
-        match &build.context {
-            Context::Remote(url) => upload.remote.clone_from(url),
-            Context::Folder(folder) => {
-                let file = Some(build.dockerfile.as_str()).filter(|file| !file.is_empty());
-                upload.parts.push(("context".to_owned(), Part::folder(folder, file)?));
-                content = file.map(read_dockerfile).transpose()?.or(content);
-            }
+/// Returns all texts in which the build can name a registry.
+fn names_of_images(upload: &Upload, build: &Build) -> String {
+    let mut text = json!([build.args, build.cache_from, upload.contexts()]).to_string();
+    for (_, part) in &upload.parts {
+        if let UploadPart::File { content, .. } = part {
+            text += &skep_build::text::decode(content);
         }
-        if let Some(content) = content {
-            let name = build.dockerfile.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("Dockerfile");
-            name.clone_into(&mut upload.dockerfile);
-            upload.parts.push((DOCKERFILE.to_owned(), Part::File { name: name.to_owned(), content }));
-        }
-        for (number, (name, context)) in build.additional_contexts.iter().enumerate() {
-            let location = match context {
-                Context::Remote(url) => url.clone(),
-                Context::Folder(folder) => {
-                    upload.parts.push((format!("more{number}"), Part::folder(folder, None)?));
-                    format!("local:more{number}")
-                }
-            };
-            upload.contexts.insert(name.clone(), location);
-        }
-        Ok(upload)
     }
-
-    fn path(&self, builds: &[Build], pull: bool) -> String {
-        let build = &builds[0];
-        let flag = |is_set: bool| if is_set { "1" } else { "" }.to_owned();
-        let has_dockerfile = self.parts.iter().any(|(name, _)| name == DOCKERFILE);
-        let mut parameters = vec![
-            ("parts", flag(true)),
-            ("dockerfilekey", if has_dockerfile { DOCKERFILE } else { "" }.to_owned()),
-            ("dockerfile", self.dockerfile.clone()),
-            ("remote", self.remote.clone()),
-            ("contexts", json!(self.contexts).to_string()),
-            ("buildargs", json!(build.args).to_string()),
-            ("labels", json!(build.labels).to_string()),
-            ("ulimits", json!(build.ulimits).to_string()),
-            ("cachefrom", json!(build.cache_from).to_string()),
-            ("target", build.target.clone()),
-            ("platform", build.platform.clone()),
-            ("networkmode", build.network.clone()),
-            ("shmsize", if build.shm_size > 0 { build.shm_size.to_string() } else { String::new() }),
-            ("nocache", flag(build.no_cache)),
-            ("pull", flag(build.pull || pull)),
-        ];
-        parameters.extend(builds.iter().map(|build| ("t", build.image.clone())));
-        parameters.extend(build.extra_hosts.iter().map(|host| ("extrahosts", host.clone())));
-        format!("/build{}", query(&Vec::from_iter(parameters.iter().map(|(name, value)| (*name, value.as_str())))))
-    }
-
-    /// Returns all texts in which the build can name a registry.
-    fn names_of_images(&self, build: &Build) -> String {
-        let mut text = json!([build.args, build.cache_from, self.contexts]).to_string();
-        for (_, part) in &self.parts {
-            if let Part::File { content, .. } = part {
-                text += &skep_build::text::decode(content);
-            }
-        }
-        text
-    }
-}
-
-/// Like docker, it accepts the default name in lower case.
-fn read_dockerfile(path: &str) -> io::Result<Vec<u8>> {
-    let lower = path.strip_suffix("/Dockerfile").map(|folder| format!("{folder}/dockerfile"));
-    let lower = lower.filter(|lower| !Path::new(path).exists() && Path::new(lower).exists());
-    context::read_text(Path::new(lower.as_deref().unwrap_or(path)))
+    text
 }
 
 /// Passes the archive to the request's body.

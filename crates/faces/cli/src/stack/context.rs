@@ -7,60 +7,48 @@ use std::path::{Path, PathBuf};
 
 use skep_build::pattern::{Excludes, ignore_patterns};
 use skep_build::text::decode;
+use skep_translate::UploadPart;
 use tar::{Builder, EntryType, Header};
 
 /// Size limit of a Dockerfile or an ignore file, as the daemon has it.
 const MAX_TEXT_BYTES: u64 = 16 << 20;
 
-/// A folder of the archive.
-pub(super) enum Part {
-    Folder {
-        path: PathBuf,
-        ignored: Vec<String>,
-    },
-    /// A folder with one file.
-    File {
-        name: String,
-        content: Vec<u8>,
-    },
-}
-
 fn naming(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))
 }
 
-pub(super) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
+/// Returns the content of the first of these files that exists.
+pub(super) fn first_text(paths: &[String]) -> io::Result<Option<Vec<u8>>> {
+    let Some(path) = paths.iter().map(Path::new).find(|path| path.exists()) else { return Ok(None) };
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_TEXT_BYTES + 1).read_to_end(&mut bytes));
     match read.map_err(|error| naming(path, &error))? as u64 {
-        0..=MAX_TEXT_BYTES => Ok(bytes),
+        0..=MAX_TEXT_BYTES => Ok(Some(bytes)),
         _ => Err(naming(path, &io::Error::other("it has more than 16 MiB"))),
     }
 }
 
-impl Part {
-    /// An ignore file beside the Dockerfile replaces that of the folder.
-    pub(super) fn folder(path: &str, dockerfile: Option<&str>) -> io::Result<Self> {
-        let own = dockerfile.map(|dockerfile| PathBuf::from(format!("{dockerfile}.dockerignore")));
-        let file = own.into_iter().chain([Path::new(path).join(".dockerignore")]).find(|file| file.exists());
-        let text = file.as_deref().map(read_text).transpose()?.unwrap_or_default();
-        Ok(Self::Folder { path: path.into(), ignored: ignore_patterns(&decode(&text)) })
-    }
-}
-
 /// Writes each part as a top-level folder with its name. Blocks.
-pub(super) fn pack(parts: &[(String, Part)], output: &mut dyn Write) -> io::Result<()> {
+pub(super) fn pack(parts: &[(String, UploadPart)], output: &mut dyn Write) -> io::Result<()> {
     let mut archive = Builder::new(output);
     for (folder, part) in parts {
         archive.append_data(&mut header(EntryType::Directory, 0o755, 0), folder, io::empty())?;
         match part {
-            Part::Folder { path, ignored } => {
+            UploadPart::Folder { path, ignore_files } => {
+                let ignored = ignore_patterns(&decode(&first_text(ignore_files)?.unwrap_or_default()));
                 let exceptions = Vec::from_iter(ignored.iter().filter_map(|pattern| pattern.strip_prefix('!')));
-                let excludes = Excludes::new(ignored);
-                Walk { archive: &mut archive, root: path, folder, excludes, exceptions, pending: Vec::new() }
-                    .add_children(Path::new(""))?;
+                let excludes = Excludes::new(&ignored);
+                Walk {
+                    archive: &mut archive,
+                    root: Path::new(path),
+                    folder,
+                    excludes,
+                    exceptions,
+                    pending: Vec::new(),
+                }
+                .add_children(Path::new(""))?;
             }
-            Part::File { name, content } => {
+            UploadPart::File { name, content } => {
                 let mut header = header(EntryType::Regular, 0o644, content.len() as u64);
                 archive.append_data(&mut header, Path::new(folder).join(name), content.as_slice())?;
             }
@@ -169,7 +157,8 @@ mod tests {
         }
         std::os::unix::fs::symlink("/etc", folder.path().join("link")).unwrap();
         let root = folder.path().to_str().unwrap();
-        let part = Part::folder(root, Some(&format!("{root}/{dockerfile}"))).unwrap();
+        let ignore_files = vec![format!("{root}/{dockerfile}.dockerignore"), format!("{root}/.dockerignore")];
+        let part = UploadPart::Folder { path: root.to_owned(), ignore_files };
         let mut bytes = Vec::new();
         pack(&[("c".to_owned(), part)], &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());
