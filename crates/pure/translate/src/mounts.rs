@@ -1,6 +1,6 @@
 //! The key `volumes` of a service: named and anonymous volumes, folders of the host, and tmpfs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_compose::Node;
 use skep_model::extras::volumes::anonymous;
@@ -38,6 +38,15 @@ pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut
         service.wish.spec.task.container.mounts.push(mount);
     }
     Ok(())
+}
+
+/// Returns the names of the external volumes that services mount. A name with a template differs for each task.
+pub(crate) fn external_volumes(input: &Input<'_>) -> BTreeSet<String> {
+    let items = input.project.services().flat_map(|(_, service)| service.list("volumes"));
+    let keys = items.filter(|item| item.text("type") == Some("volume")).filter_map(|item| item.text("source"));
+    let definitions = keys.filter_map(|key| input.project.root.find(&["volumes", key]));
+    let names = definitions.filter(|volume| volume.flag("external")).map(|volume| string(volume, "name"));
+    names.filter(|name| is_volume_name(name)).collect()
 }
 
 fn tmpfs(options: &Node) -> TmpfsOptions {

@@ -56,6 +56,7 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     let images = build::assign_images(&input, &mut services)?;
     networks::add_links(&input, &mut services)?;
     wish.networks = networks::of_stack(&input, &services)?;
+    wish.external_volumes = mounts::external_volumes(&input);
     ports::publish(&input, &mut services)?;
     steps::add(&input, &images, &mut services)?;
     homes::assign(&input, &mut services)?;

@@ -484,3 +484,30 @@ fn a_stack_that_is_being_removed_takes_no_deploy_and_no_service() {
     assert!(refusal(swarm.deploy(ADMIN, web("shop", |_| ()))).contains("is being removed"));
     assert!(matches!(swarm.ask(ADMIN, &Intent::RemoveStack { name: "post".into() }), Err(Denied::Lookup(_))));
 }
+
+#[test]
+fn an_external_volume_that_no_node_has_is_refused() {
+    let mut swarm = Swarm::new();
+    swarm.join("n1");
+    let deploy = deploying(shop(|wish| wish.external_volumes = ["orders".into()].into()));
+    assert!(swarm.admit(&caller("admin"), &deploy).is_ok(), "a node that has not reported may have it");
+    swarm.report("n1", |_| {});
+    assert!(refusal(swarm.ask("admin", &deploy)).contains("no node has the external volume orders"));
+    swarm.report("n1", |report| drop(report.volumes.insert("orders".into(), Default::default())));
+    assert!(swarm.ask("admin", &deploy).is_ok());
+}
+
+#[test]
+fn a_stack_that_takes_the_dashboards_port_is_warned() {
+    let mut swarm = Swarm::new();
+    swarm.ask(ADMIN, &Intent::UpdateSettings([("dashboard.port".into(), Some("9443".into()))].into())).unwrap();
+    let deploy = deploying(shop(|wish| publish(spec_in(wish, "shop_web"), 9443)));
+    let is_warned = |swarm: &mut Swarm| {
+        let warnings = swarm.admit(&caller("admin"), &deploy).unwrap().reply.warnings;
+        warnings.iter().any(|warning| warning.starts_with("shop_web: the dashboard is off"))
+    };
+    assert!(!is_warned(&mut swarm), "without an account there is no dashboard");
+    let account = Intent::CreateAccount { name: "ada".into(), role: caller(ADMIN).role, password_hash: "hash".into() };
+    swarm.ask("admin", &account).unwrap();
+    assert!(is_warned(&mut swarm));
+}

@@ -1,6 +1,6 @@
 //! A stack as its files ask for it, before names are resolved and images pinned. It is neither stored nor sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::revision::{Gate, Source};
 use crate::Labels;
@@ -19,6 +19,8 @@ pub struct StackWish {
     /// The stack's own secrets by full name, without a version. Services may name others, which must exist.
     pub secrets: BTreeMap<String, BlobWish>,
     pub configs: BTreeMap<String, BlobWish>,
+    /// Names of the volumes that must exist on some node.
+    pub external_volumes: BTreeSet<String>,
     pub source: Source,
 }
 

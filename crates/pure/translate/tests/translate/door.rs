@@ -57,7 +57,7 @@ impl Swarm {
     }
 }
 
-/// Deploys a wish to a new swarm that has its external networks.
+/// Deploys a wish to a new swarm that has its external networks and volumes.
 pub(crate) fn plan(mut wish: StackWish) -> Result<(), String> {
     let mut swarm = Swarm::new();
     let attached =
@@ -67,6 +67,7 @@ pub(crate) fn plan(mut wish: StackWish) -> Result<(), String> {
         wish.networks.iter().all(|own| own.name != *name) && !["host", "bridge"].contains(&name.as_str())
     });
     external.iter().try_for_each(|name| swarm.create_network(name))?;
+    wish.external_volumes.clear();
     for files in wish.services.values_mut().flat_map(|service| &mut service.files) {
         if matches!(&files.archive, ArchiveWish::Bytes(bytes) if !skep_model::shipped::fits_a_config(&bytes.0)) {
             files.archive = ArchiveWish::Layer(format!("sha256:{}", "a".repeat(64)));

@@ -145,3 +145,10 @@ fn an_absolute_path_inside_the_project_is_the_nodes_own() {
     assert_eq!(mounts(&translation, "web"), ["/home/u/shop/data:/data"]);
     assert!(service(&translation, "web").files.is_empty());
 }
+
+#[test]
+fn only_external_volumes_that_are_mounted_must_exist() {
+    let volumes = "volumes: { own: {}, old: { external: true, name: orders }, unused: { external: true } }";
+    let translation = stack(&(web_file("volumes: ['own:/own', 'old:/old']") + volumes));
+    assert_eq!(Vec::from_iter(&translation.wish.external_volumes), ["orders"]);
+}

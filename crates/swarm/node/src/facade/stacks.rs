@@ -40,7 +40,7 @@ impl Node {
     #[boxed]
     pub async fn stack_deploy(&self, caller: &Caller, mut deployment: Deployment) -> Result<Accepted> {
         self.check_stack_access(caller, &deployment.wish.name).await?;
-        self.ship_large_files(&mut deployment.wish).await?;
+        self.complete_wish(&mut deployment.wish).await?;
         Accepted::of(self.write(caller, Intent::Deploy(Box::new(deployment))).await?)
     }
 
@@ -49,7 +49,7 @@ impl Node {
     pub async fn stack_plan(&self, caller: &Caller, mut deployment: Deployment) -> Result<StackPlan> {
         let name = deployment.wish.name.clone();
         self.check_stack_access(caller, &name).await?;
-        self.ship_large_files(&mut deployment.wish).await?;
+        self.complete_wish(&mut deployment.wish).await?;
         self.plan(caller, &name, &Intent::Deploy(Box::new(deployment))).await
     }
 
@@ -95,6 +95,13 @@ impl Node {
             manager.settle(Batch::new(now(), Vec::new()).needing_on_workers(Format::RESOURCES)).await?;
         }
         Ok(())
+    }
+
+    /// Does the work on a wish that needs this host's volumes and images.
+    async fn complete_wish(&self, wish: &mut StackWish) -> Result<()> {
+        // A volume that was created just before the deploy may not be in this host's report yet.
+        wish.external_volumes.retain(|name| self.engine().volumes().inspect(name).is_err());
+        self.ship_large_files(wish).await
     }
 
     /// Replaces each archive that is too large for a config by an image.

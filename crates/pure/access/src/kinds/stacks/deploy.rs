@@ -9,7 +9,8 @@ use skep_model::shipped::{Archive, Shipped};
 use skep_model::stack::wish::{ArchiveWish, ServiceWish, StackWish};
 use skep_model::stack::{Content, MAX_SERVICES, StackService};
 use skep_model::task::{ConfigReference, SecretReference};
-use skep_model::{Labels, STACK_LABEL};
+use skep_model::volume::{HostVolumes, MAX_REPORTED, Volume};
+use skep_model::{Labels, NodeId, STACK_LABEL};
 use skep_store::View;
 
 use super::images::Pins;
@@ -74,6 +75,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         content.services.insert(name.clone(), admitted.map_err(|denied| denied.about("service", name))?);
     }
     clashes::check(request, &present, &content)?;
+    check_external_volumes(request.view, wish)?;
     pins.require_all()?;
     reruns::decide(&present, &mut content, Jobs::Run);
 
@@ -108,6 +110,20 @@ fn check_limits(wish: &StackWish) -> Result<()> {
         return Ok(());
     };
     Err(Denied::BadRequest(format!("the stack {name} {problem}")))
+}
+
+/// A mistyped name would start a database on an empty volume. A node whose report is missing or cut may have any.
+fn check_external_volumes(view: &View, wish: &StackWish) -> Result<()> {
+    let may_have = |node: &NodeId, name: &str| {
+        let volumes = view.get::<HostVolumes>(node.as_str()).map(|report| &report.spec.volumes);
+        volumes.is_none_or(|volumes| volumes.len() >= MAX_REPORTED || volumes.contains_key(name))
+    };
+    let may_exist =
+        |name: &str| view.get::<Volume>(name).is_some() || view.nodes().any(|node| may_have(&node.id, name));
+    let Some(name) = wish.external_volumes.iter().find(|name| !may_exist(name)) else { return Ok(()) };
+    Err(Denied::BadRequest(format!(
+        "no node has the external volume {name}: check its name, or run `docker volume create {name}` first"
+    )))
 }
 
 fn upload_blobs<'a>(uploads: &mut Uploads<'_>, wish: &'a StackWish) -> Result<Versions<'a>> {
