@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use sha2::{Digest, Sha256};
 use skep_compose::{FileError, Kind, Node, Position, path};
 use skep_model::Labels;
 use skep_model::container::Ulimit;
@@ -115,6 +118,10 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
         }
         wish.spec.task.container.image = image.clone();
         label_image(wish);
+        if input.bundle.recipes.get(*key).is_some_and(|earlier| *earlier != recipe(section)) {
+            let remedy = "deploy with `skep deploy` or from git, or undo the change";
+            return Err(input.refuse_key(section, format!("the image of {key} must be built again: {remedy}")));
+        }
         let built = match input.bundle.images.get(*key) {
             Some(id) if is_image_id(id) => Built::Image(id.clone()),
             Some(_) => {
@@ -142,6 +149,15 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
     }
     images.builds = in_order(pending);
     Ok(images)
+}
+
+/// Returns a digest of a `build` section. An edit that changes it cannot keep the image.
+pub(crate) fn recipe(section: &Node) -> String {
+    fn describe(node: &Node) -> serde_json::Value {
+        let entries = BTreeMap::from_iter(node.entries().map(|(key, entry)| (key, describe(entry))));
+        serde_json::json!([scalar(node), Vec::from_iter(node.items().iter().map(describe)), entries])
+    }
+    BASE64_STANDARD.encode(Sha256::digest(describe(section).to_string()))
 }
 
 fn is_image_id(id: &str) -> bool {

@@ -42,6 +42,12 @@ pub struct Bundle {
     pub no_build: bool,
     /// Ids of built images, as `sha256:…`, by the service's name in the Compose file.
     pub images: BTreeMap<String, String>,
+    /// Paths of Compose files that an edit does not take from its revision.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
+    /// Digests of the `build` sections of the images that come from an earlier revision, by the service's name.
+    #[serde(skip)]
+    pub(crate) recipes: BTreeMap<String, String>,
     /// Mounted files that come from an earlier revision, by absolute path.
     #[serde(skip)]
     pub(crate) archives: BTreeMap<String, ArchiveWish>,

@@ -40,10 +40,9 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("services.*.networks.*.link_local_ips", "a task has one address on a network. Remove it"),
     ("services.*.networks.*.interface_name", "interfaces are eth0, eth1 and so on. Order them with `priority`"),
     ("services.*.networks.*.gw_priority", "a task's default route is its host's. Remove it"),
-    ("services.*.volumes.[].image", "a task cannot mount an image. Copy its files in a Dockerfile"),
+    ("services.*.volumes.[].image", "a deploy does not pin mounted images. Copy the files in a Dockerfile"),
     ("services.*.build.ssh", "a build gets no SSH agent. Pass a key in `build.secrets`"),
     ("services.*.build.privileged", "build steps are never privileged. Build it yourself, and name it in `image`"),
-    ("networks.*.ipam.options", "the swarm's own allocator gives the addresses, and has no options. Remove it"),
     ("secrets.*.driver", NO_SECRET_DRIVERS),
     ("secrets.*.driver_opts", NO_SECRET_DRIVERS),
 ];

@@ -191,6 +191,7 @@ fn network(input: &Input<'_>, node: &Node, name: String) -> Result<NetworkSpec> 
     }
     if let Some(ipam) = node.get("ipam") {
         input.word(ipam, "driver", &["default"])?;
+        spec.ipam_options = string_map(ipam, "options");
         ipam.list("config").iter().try_for_each(|pool| add_pool(input, pool, &mut spec))?;
     }
     Ok(spec)

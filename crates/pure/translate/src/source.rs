@@ -13,6 +13,7 @@ use skep_model::stack::wish::ArchiveWish;
 use skep_model::stack::{Revision, Source};
 use skep_model::{ConfigId, SecretId};
 
+use crate::build::recipe;
 use crate::bundle::{Bundle, BundleFile};
 use crate::reader::Reader;
 
@@ -23,6 +24,8 @@ struct Private {
     /// Without the Compose files and the files in `kept`.
     bundle: Bundle,
     kept: Vec<Kept>,
+    /// [`recipe`] of each service that has a built image.
+    recipes: BTreeMap<String, String>,
 }
 
 /// A file or folder that the translation read.
@@ -82,7 +85,10 @@ pub(crate) fn encode(
     }
     let compose_files = project.files.iter().filter(|file| file.role == Role::Compose);
     let files = compose_files.map(|file| (bundle.key_of(&file.path), file.text.clone())).collect();
-    let private = serde_json::to_vec(&Private { bundle, kept }).map_err(|error| Problem::new(error.to_string()))?;
+    let built = project.services().filter(|(key, _)| given.images.contains_key(*key));
+    let recipes = built.filter_map(|(key, service)| Some((key.to_owned(), recipe(service.get("build")?)))).collect();
+    let private = Private { bundle, kept, recipes };
+    let private = serde_json::to_vec(&private).map_err(|error| Problem::new(error.to_string()))?;
     Ok(Source { files, profiles: project.profiles.clone(), private: SecretBytes(private) })
 }
 
@@ -99,7 +105,7 @@ fn decode(source: &Source) -> Result<Private, Problem> {
 
 /// Returns the paths of a revision's files that are not shown: env files, secrets, configs and mounted files.
 pub fn hidden_files(source: &Source) -> Vec<String> {
-    let Private { bundle, kept } = decode(source).unwrap_or_default();
+    let Private { bundle, kept, .. } = decode(source).unwrap_or_default();
     let kept = kept.iter().filter(|file| file.place != Place::Nowhere).map(|file| bundle.key_of(&file.path));
     let mut paths: Vec<String> = kept.chain(bundle.files.keys().cloned()).collect();
     paths.sort();
@@ -116,8 +122,13 @@ impl Bundle {
         secret: &dyn Fn(&SecretId) -> Option<SecretBytes>,
         config: &dyn Fn(&ConfigId) -> Option<SecretBytes>,
     ) -> Result<(), Problem> {
-        let Private { bundle: base, kept } = decode(&revision.source)?;
+        let Private { bundle: base, kept, mut recipes } = decode(&revision.source)?;
+        recipes.retain(|service, _| !self.images.contains_key(service));
+        self.recipes = recipes;
         self.take_options(&base);
+        let left_out = Vec::from_iter(self.left_out.iter().map(|key| self.path_of(key)));
+        let listed = std::mem::take(&mut self.compose_files).into_iter();
+        self.compose_files = listed.filter(|file| !left_out.contains(&self.path_of(file))).collect();
         self.profiles.get_or_insert_with(|| revision.source.profiles.clone());
         let containers = || revision.content.services.values().map(|service| &service.spec.task.container);
         // Inner paths come first, because the tree of an outer one has only empty folders in their place.
@@ -158,7 +169,9 @@ impl Bundle {
         let texts =
             revision.source.files.iter().map(|(key, text)| (key.clone(), BundleFile::of_bytes(text.as_bytes())));
         for (key, file) in texts.chain(base.files) {
-            self.files.entry(key).or_insert(file);
+            if !left_out.contains(&self.path_of(&key)) {
+                self.files.entry(key).or_insert(file);
+            }
         }
         Ok(())
     }

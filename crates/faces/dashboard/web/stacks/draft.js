@@ -9,7 +9,7 @@ import { base64, bytes } from "../lib/format.js";
  * @property {number} base the revision that supplies the files in `hidden`; 0 for none
  * @property {Map<string, DraftFile>} files by path
  * @property {string[]} hidden paths of files that the daemon keeps and never shows
- * @property {string[]} stored paths of the base's Compose files; the daemon would add one that is left out
+ * @property {string[]} stored paths of the base's Compose files
  * @property {string} open path of the file in the editor
  * @property {string} profiles
  * @property {string} composeFiles
@@ -53,8 +53,9 @@ export function newDraft(name, source) {
 export const isBlank = ({ files }) => [...files.values()].every((file) => !file.Text?.trim() && !file.Base64);
 
 /** @param {Draft} draft */
-export const toBundle = ({ files, profiles, composeFiles }) => ({
+export const toBundle = ({ files, stored, profiles, composeFiles }) => ({
   Files: Object.fromEntries(files),
+  LeftOut: stored.filter((path) => !files.has(path)),
   Profiles: words(profiles),
   ComposeFiles: words(composeFiles),
 });

@@ -108,7 +108,7 @@ function fileList(draft, edit, problems) {
         ${icon("File")}<span>${path}</span>
         ${problems.some((problem) => problem.Error && problem.File === path) && html`<span class="dot bad" role="img" aria-label="has an error" />`}
       </button>
-      ${draft.files.size > 1 && !draft.stored.includes(path) && html`<button type="button" class="plain" aria-label="Leave out ${path}" onClick=${() => drop(path)}>${icon("X")}</button>`}
+      ${draft.files.size > 1 && html`<button type="button" class="plain" aria-label="Leave out ${path}" onClick=${() => drop(path)}>${icon("X")}</button>`}
     </li>`;
   /** @param {string} path */
   const hiddenItem = (path) => {

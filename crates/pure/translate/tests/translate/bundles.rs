@@ -206,3 +206,34 @@ secrets: { key: { file: key.pem } }";
     let lost = Bundle::of_text("shop", compose).complete_from(&revision, &|_| None, &|_| None).unwrap_err();
     assert!(lost.message.contains("upload it again"), "{lost}");
 }
+
+fn edit_of(first: &Bundle, mut edited: Bundle) -> Result<Translation, Problem> {
+    let (revision, _) = stored(&translate(first, None).unwrap().wish);
+    edited.complete_from(&revision, &|_| None, &|_| None).unwrap();
+    translate(&edited, None)
+}
+
+#[test]
+fn an_edit_that_changes_a_build_cannot_keep_the_old_image() {
+    let compose = "services: { web: { user: ada, build: { context: ., args: { VERSION: one } } } }";
+    let (mut bundle, _) = run(&folder(compose, &[]), &request()).unwrap();
+    bundle.images.insert("web".into(), format!("sha256:{}", "a".repeat(64)));
+    let edit = |from, to| edit_of(&bundle, Bundle::of_text("shop", &compose.replace(from, to)));
+    assert!(edit("ada", "bob").is_ok());
+    assert!(edit("one", "two").unwrap_err().message.contains("the image of web must be built again"));
+}
+
+#[test]
+fn an_edit_can_leave_out_a_compose_file() {
+    let compose = "services: { web: { image: web } }";
+    let files = folder(compose, &[("compose.override.yaml", "services: { debug: { image: debug } }")]);
+    for listed in [&[][..], &["./compose.yaml", "./compose.override.yaml"]] {
+        let mut request = request();
+        request.options.files = listed.iter().map(|file| (*file).to_owned()).collect();
+        let (bundle, _) = run(&files, &request).unwrap();
+        let mut edited = Bundle::of_text("shop", compose);
+        assert_eq!(edit_of(&bundle, edited.clone()).unwrap().wish.services.len(), 2);
+        edited.left_out.push("compose.override.yaml".into());
+        assert_eq!(Vec::from_iter(edit_of(&bundle, edited).unwrap().wish.services.keys()), ["shop_web"]);
+    }
+}
