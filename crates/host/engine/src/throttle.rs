@@ -19,23 +19,6 @@ fn limits(host: &HostConfig) -> impl Iterator<Item = (&ThrottleDevice, [&'static
     lists.into_iter().flat_map(|(list, names)| list.iter().flatten().map(move |limit| (limit, names)))
 }
 
-/// Takes over the lists that an update has.
-pub(crate) fn merge(host: &mut HostConfig, update: &HostConfig) {
-    if update.blkio_weight_device.is_some() {
-        host.blkio_weight_device.clone_from(&update.blkio_weight_device);
-    }
-    for (own, new) in [
-        (&mut host.blkio_device_read_bps, &update.blkio_device_read_bps),
-        (&mut host.blkio_device_write_bps, &update.blkio_device_write_bps),
-        (&mut host.blkio_device_read_iops, &update.blkio_device_read_iops),
-        (&mut host.blkio_device_write_iops, &update.blkio_device_write_iops),
-    ] {
-        if new.is_some() {
-            own.clone_from(new);
-        }
-    }
-}
-
 /// Blocks. Sets the limits of `host`, and lifts those that only `before` had.
 pub(crate) fn apply(cgroup: &Cgroup, before: Option<&HostConfig>, host: &HostConfig) -> Result<()> {
     for (limit, names) in limits(host) {

@@ -15,7 +15,8 @@ const MAX_HOSTNAME: usize = 64;
 /// Rules for all containers, also those of tasks and build steps.
 pub(crate) fn container(config: &ContainerConfig, host: &HostConfig, processors: &Processors) -> Result<()> {
     let ContainerConfig { hostname, working_dir, .. } = config;
-    let HostConfig { runtime, isolation, oom_score_adj, .. } = host;
+    let HostConfig { runtime, oom_score_adj, .. } = host;
+    let isolation = &host.isolation;
     invalid(vec![
         (hostname.len() > MAX_HOSTNAME).then(|| format!("hostname {hostname:?} is longer than {MAX_HOSTNAME} bytes")),
         (!working_dir.is_empty() && !working_dir.starts_with('/'))

@@ -51,7 +51,7 @@ pub(crate) fn apply(id: &str, before: &HostConfig, update: &UpdateRequest) -> Re
     Ok(host)
 }
 
-/// Zero and empty mean unchanged, except for the limit of processes, which they lift.
+/// Zero and empty mean unchanged, except for the limit of processes and the lists of devices, which they lift.
 fn merge(mut host: HostConfig, update: &UpdateRequest) -> HostConfig {
     let asked = &update.host_config;
     for (own, new) in [
@@ -81,6 +81,18 @@ fn merge(mut host: HostConfig, update: &UpdateRequest) -> HostConfig {
     if let Some(policy) = policy_of(update) {
         host.restart_policy = policy.clone();
     }
-    crate::throttle::merge(&mut host, asked);
+    if asked.blkio_weight_device.is_some() {
+        host.blkio_weight_device.clone_from(&asked.blkio_weight_device);
+    }
+    for (own, new) in [
+        (&mut host.blkio_device_read_bps, &asked.blkio_device_read_bps),
+        (&mut host.blkio_device_write_bps, &asked.blkio_device_write_bps),
+        (&mut host.blkio_device_read_iops, &asked.blkio_device_read_iops),
+        (&mut host.blkio_device_write_iops, &asked.blkio_device_write_iops),
+    ] {
+        if new.is_some() {
+            own.clone_from(new);
+        }
+    }
     host
 }
