@@ -1,5 +1,5 @@
 //! Requests for [`crate::load::Load`] to the host name `web`, on connections that each client keeps. A connection that
-//! the server closes loses a request.
+//! the server closes without saying `Connection: close` loses a request.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -38,12 +38,13 @@ fn request(host: SocketAddr, method: Method) -> io::Result<()> {
     CLIENT.with_borrow_mut(|(open, runtime)| {
         let sent = runtime
             .block_on(async { tokio::time::timeout(crate::LATER, send(open.remove(&host), host, method)).await });
-        open.insert(host, sent?.map_err(io::Error::other)?);
+        open.extend(sent?.map_err(io::Error::other)?.map(|sender| (host, sender)));
         Ok(())
     })
 }
 
-async fn send(open: Option<Sender>, host: SocketAddr, method: Method) -> Result<Sender, Error> {
+/// Returns the connection if it may be used again.
+async fn send(open: Option<Sender>, host: SocketAddr, method: Method) -> Result<Option<Sender>, Error> {
     let connect = async || {
         tokio::net::TcpStream::connect(host).await.and_then(|it| it.set_nodelay(true).map(|()| TokioIo::new(it)))
     };
@@ -69,6 +70,7 @@ async fn send(open: Option<Sender>, host: SocketAddr, method: Method) -> Result<
         Sender::Http2(sender) => sender.send_request(request.body(String::new())?).await?,
     };
     let status = response.status();
+    let stays_open = response.headers().get("connection").is_none_or(|value| value != "close");
     response.collect().await?;
-    if status.is_success() { Ok(sender) } else { Err(status.to_string().into()) }
+    if status.is_success() { Ok(stays_open.then_some(sender)) } else { Err(status.to_string().into()) }
 }
