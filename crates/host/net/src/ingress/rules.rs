@@ -125,6 +125,8 @@ impl MeshRules {
             Rule::new()
                 .l4proto(protocol_number(*protocol))
                 .destination_port_in(&published(*protocol))
+                // Connections that the proxy accepted before the port was published may finish.
+                .state_new_or_invalid()
                 .verdict(Verdict::Goto(REJECTED.to_owned()))
         });
         // A loopback port does not exist at other addresses, where a process of the host may have the same number.
