@@ -32,8 +32,8 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// Header in which the daemon gets the client's address.
 pub const CLIENT_HEADER: &str = "skep-client";
 
-/// The proxy's link to the dashboard's server. Each request has a connection of its own, on which the daemon first sends
-/// one byte: its promise to answer, even if it is stopping.
+/// The proxy's link to the dashboard's server. Each request has a connection of its own, on which the daemon first
+/// sends one byte: its promise to answer, even if it is stopping.
 #[derive(Default)]
 pub struct DashboardSlot {
     socket: Mutex<PathBuf>,

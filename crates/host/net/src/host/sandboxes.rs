@@ -352,7 +352,7 @@ impl Host {
         Ok(())
     }
 
-    /// Waits until a restarted daemon has its first plan. Until then it would deny the names on the container's overlays.
+    /// Waits for a restarted daemon's first plan. Without it, the resolver would deny the names on overlays.
     fn names_known(&self, record: &Record) -> futures_util::future::BoxFuture<'static, ()> {
         const LIMIT: std::time::Duration = std::time::Duration::from_secs(4);
         let is_on_overlay = record.endpoints.iter().any(|endpoint| endpoint.is_overlay());

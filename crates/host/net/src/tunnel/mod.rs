@@ -6,10 +6,10 @@
 //!               ^---------- receiver, one thread: open, replay check <---------'
 //! ```
 //!
-//! An encrypted network has no VXLAN link, so none of its frames can leave or enter in the clear. Without a key, nothing
-//! is carried. The tunnel has a `process` of its own. The plan tells which host has which MAC; nothing is learned or
-//! flooded, and the tunnel itself answers ARP requests and neighbour solicitations. `seal` and `open` decide what is
-//! sent and accepted, and know neither socket nor clock; `wire` is the format.
+//! An encrypted network has no VXLAN link, so none of its frames can leave or enter in the clear. Without a key,
+//! nothing is carried. The tunnel has a `process` of its own. The plan tells which host has which MAC; nothing is
+//! learned or flooded, and the tunnel itself answers ARP requests and neighbour solicitations. `seal` and `open` decide
+//! what is sent and accepted, and know neither socket nor clock; `wire` is the format.
 //!
 //! Decides how frames travel. Must not know where keys come from or when they change.
 
