@@ -13,6 +13,12 @@ fn explain(lab: &Lab, node: usize, words: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&text).into_owned())
 }
 
+/// Each host's import is a build of its own, which `explain` reports. So the second host fetches the first one's.
+fn give_one_busybox(lab: &Lab) {
+    lab.give_busybox();
+    lab.docker(2, "rmi busybox").ok();
+}
+
 #[track_caller]
 fn await_words(lab: &Lab, service: &str, words: &[&str]) {
     let mut seen = String::new();
@@ -32,7 +38,7 @@ fn problems_of_a_service_are_explained() {
     if lab.is_dockerd() {
         return;
     }
-    lab.give_busybox();
+    give_one_busybox(&lab);
     let create =
         |line: &str| lab.docker(1, &format!("service create --stop-grace-period 100ms --detach --name {line}")).ok();
     create("fine --replicas 2 busybox sleep 1000");
@@ -140,7 +146,7 @@ const BROKEN: [(&str, &str, &str); 24] = [
 #[test]
 fn the_first_line_names_the_cause_of_every_breakage_of_a_shop() {
     let Some(mut shop) = Shell::of(Lab::swarm(1, 1)) else { return };
-    shop.lab.give_busybox();
+    give_one_busybox(&shop.lab);
     shop.export("ONCE", "--restart-condition none");
     shop.export("NODE_1", "--constraint node.hostname==node1");
     shop.export(
