@@ -129,7 +129,7 @@ fn a_snapshot_says_how_and_when_it_was_made_and_of_which_volume() {
     assert_eq!(stored["paths"], serde_json::json!(["/_data"]));
     assert_eq!(
         stored["description"],
-        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192}"#
+        r#"{"swarm":"s1","labels":{"team":"a, b"},"stack":"shop","revision":7,"companions":["shop_wal"],"stack_volumes":["db"],"disk_bytes":8192}"#
     );
     let paused = fixture.back_up().unwrap();
     let dump = snapshot_of(execute(&fixture.dump_job(), Cursor::new(hook::end(0))).unwrap());

@@ -149,7 +149,8 @@ async fn requests_are_counted_and_logged_with_their_router_and_status() {
     until("three requests are logged", async || lines().matches('\n').count() == 3).await;
 
     let rows = host.proxy.counts();
-    let totals = rows.iter().map(|row| (row.status, row.method.as_str(), row.counts.requests, row.counts.response_bytes));
+    let totals =
+        rows.iter().map(|row| (row.status, row.method.as_str(), row.counts.requests, row.counts.response_bytes));
     assert_eq!(Vec::from_iter(totals), [(200, "GET", 2, 8), (418, "EXTENSION_METHOD", 1, 4)]);
     assert_eq!([&rows[0].entry_point, &rows[0].router, &rows[0].service], ["web", "app@swarm", "s0@swarm"]);
     let line: serde_json::Value =
