@@ -297,6 +297,12 @@ pub const ALL: &[Label] = &[
         "text",
         "Issuer of a failed order on a hidden secret of the proxy, in state format 1",
     ),
+    by_skep(
+        "skep.proxy.retry-after",
+        Object::Secret,
+        "text",
+        "Time before which a failed order is not repeated, on a hidden secret of the proxy, in state format 1",
+    ),
     by_skep("skep.proxy.*", Object::Swarm, "the setting's value", "A setting of the proxy, in state format 1"),
 ];
 
