@@ -112,7 +112,7 @@ pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     warnings
 }
 
-/// The dashboard leaves its port to a service, because Portainer's stack has the same.
+/// The dashboard leaves its port to a service. That is 443 by default, which other proxies publish.
 fn warn_if_dashboard_gives_way(view: &View, spec: &ServiceSpec) -> Option<String> {
     view.all::<Account>().next()?;
     let port = view.settings().number(DASHBOARD_PORT);
