@@ -118,11 +118,22 @@ impl<S: Send + Sync> FromRequest<S> for RawJson {
     }
 }
 
+/// A body of any content, such as a secret's value.
+pub(crate) struct RawBytes(pub(crate) bytes::Bytes);
+
+impl<S: Send + Sync> FromRequest<S> for RawBytes {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self> {
+        Ok(Self(read_body(request.into_body()).await?))
+    }
+}
+
 /// Reads JSON under any `Content-Type`, because `curl -d` announces a form. Another body gets Docker's error.
 async fn read_json(request: Request) -> Result<bytes::Bytes> {
     let announced = header(request.headers(), "content-type").to_owned();
     let body = read_body(request.into_body()).await?;
-    let looks_like_json = matches!(body.trim_ascii(), [] | [b'{', ..] | b"null");
+    let looks_like_json = matches!(body.trim_ascii(), [] | [b'{' | b'[', ..] | b"null");
     if looks_like_json || announced.starts_with("application/json") {
         return Ok(body);
     }
@@ -229,6 +240,7 @@ mod tests {
     async fn a_body_that_is_not_json_is_refused_for_its_content_type() {
         let plain = |text: &'static str| Request::builder().header("content-type", "text/plain").body(Body::from(text));
         assert_eq!(read_json(plain("{}").unwrap()).await.unwrap(), "{}");
+        assert_eq!(read_json(plain("[]").unwrap()).await.unwrap(), "[]");
         let error = read_json(plain("Name=a").unwrap()).await.unwrap_err();
         assert_eq!(error.message, "unsupported Content-Type header (text/plain): must be 'application/json'");
     }

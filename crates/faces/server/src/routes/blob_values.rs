@@ -10,7 +10,7 @@ use skep_monitor::blobs;
 
 use crate::door::Door;
 use crate::error::Result;
-use crate::extract::{Path, RawJson};
+use crate::extract::{Path, RawBytes};
 use crate::route::{Need, Route, doc, get, post};
 use crate::state::ServerState;
 
@@ -41,7 +41,7 @@ async fn set_secret(
     state: State<ServerState>,
     door: Door,
     Path(name): Path<String>,
-    body: RawJson,
+    body: RawBytes,
 ) -> Result<Json<SetReply>> {
     set(&state, &door, BlobKind::Secret, &name, body).await
 }
@@ -50,12 +50,12 @@ async fn set_config(
     state: State<ServerState>,
     door: Door,
     Path(name): Path<String>,
-    body: RawJson,
+    body: RawBytes,
 ) -> Result<Json<SetReply>> {
     set(&state, &door, BlobKind::Config, &name, body).await
 }
 
-async fn set(state: &ServerState, door: &Door, kind: BlobKind, name: &str, value: RawJson) -> Result<Json<SetReply>> {
+async fn set(state: &ServerState, door: &Door, kind: BlobKind, name: &str, value: RawBytes) -> Result<Json<SetReply>> {
     let view = state.node().view()?;
     let before = match kind {
         BlobKind::Secret => view.secret_versions(name).first().map(|secret| secret.id.to_string()),
