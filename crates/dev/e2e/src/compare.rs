@@ -32,9 +32,16 @@ fn compare(path: &str, then: &Value, now: &Value, ignored: &[&str], found: &mut 
         }
         // Docker has null for some empty lists, and its clients read both alike.
         (Value::Array(then), Value::Null) if then.is_empty() => {}
-        _ if then == now => {}
+        _ if then == now || is_corrected(path, then, now) => {}
         _ => found.push(format!("{path}: {then} became {now}")),
     }
+}
+
+/// Whether 0.1.0 gave a 0 here that dockerd does not: it leaves out a health check's zeros, and shows the swap limit.
+fn is_corrected(path: &str, then: &Value, now: &Value) -> bool {
+    let is_left_out = path.contains("/Healthcheck/") && now.is_null();
+    let is_filled_in = path.ends_with("/HostConfig/MemorySwap") && now.is_u64();
+    then.as_u64() == Some(0) && (is_left_out || is_filled_in)
 }
 
 /// Returns the identifier of an object in a list.
