@@ -244,7 +244,7 @@ fn refusals_of_a_node_have_dockers_texts() {
     }
     // conformance: works | docker service ps, of a task whose container does not start
     told("user", "--user nobodyy busybox true", "Failed \"starting container failed: unable to find user nobodyy: ");
-    told("program", "--entrypoint /nope busybox", "Failed \"starting container failed: failed to create ");
+    told("program", "--entrypoint /nope busybox", "Failed \"starting container failed: unable to start ");
 }
 
 #[test]
