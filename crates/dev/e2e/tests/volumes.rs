@@ -115,8 +115,8 @@ fn binds_of_services_have_the_requested_propagation_and_access() {
         let said = lab.docker(1, "service ps --no-trunc lost").stdout;
         said.contains("cannot access path") && said.contains("/whole/_data/nope")
     });
-    // conformance: absent | docker service create --mount type=npipe, cluster, image | 501: Windows pipes, CSI volumes and image mounts
-    for kind in ["npipe,source=a", "cluster,source=a", "image,source=busybox"] {
+    // conformance: absent | docker service create --mount type=npipe, cluster | 501: Windows pipes and CSI volumes
+    for kind in ["npipe,source=a", "cluster,source=a"] {
         let line = format!("service create --detach --no-resolve-image --mount type={kind},target=/a busybox true");
         lab.docker(1, &line).fails("is not supported");
     }

@@ -50,6 +50,10 @@ impl ImageStore {
         // The content is not needed, so every digest counts as known.
         let known = |_: &Digest| Some(Vec::new());
         let (_, top) = Session::find(&self.inner.registries.settings(), name, auth.as_ref(), by, Some(&known)).await?;
+        // A server that names no digest has sent a document instead, which may be any web page.
+        if !top.bytes.is_empty() {
+            Document::parse(&top.bytes)?;
+        }
         Ok(Some(top.digest))
     }
 
