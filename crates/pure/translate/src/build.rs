@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use sha2::{Digest, Sha256};
 use skep_compose::{FileError, Kind, Node, Position, path};
 use skep_model::Labels;
 use skep_model::container::Ulimit;
@@ -13,6 +10,7 @@ use skep_model::secret::SecretBytes;
 use skep_model::stack::wish::{Built, Pull, ServiceWish};
 
 use crate::input::{Input, Result, Service};
+use crate::source::recipe;
 use crate::values::{extra_hosts, given, int, scalar, string, string_map, strings, ulimits};
 use crate::{blobs, names};
 
@@ -149,15 +147,6 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
     }
     images.builds = in_order(pending);
     Ok(images)
-}
-
-/// Returns a digest of a `build` section. An edit that changes it cannot keep the image.
-pub(crate) fn recipe(section: &Node) -> String {
-    fn describe(node: &Node) -> serde_json::Value {
-        let entries = BTreeMap::from_iter(node.entries().map(|(key, entry)| (key, describe(entry))));
-        serde_json::json!([scalar(node), Vec::from_iter(node.items().iter().map(describe)), entries])
-    }
-    BASE64_STANDARD.encode(Sha256::digest(describe(section).to_string()))
 }
 
 fn is_image_id(id: &str) -> bool {

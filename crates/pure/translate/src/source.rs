@@ -5,17 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
-use skep_compose::{Files, Problem, Project, Role, limits, path};
+use sha2::{Digest, Sha256};
+use skep_compose::{Files, Node, Problem, Project, Role, limits, path};
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::{Archive, Entry, FileTree};
 use skep_model::stack::wish::ArchiveWish;
 use skep_model::stack::{Revision, Source};
 use skep_model::{ConfigId, SecretId};
 
-use crate::build::recipe;
 use crate::bundle::{Bundle, BundleFile};
 use crate::reader::Reader;
+use crate::values::scalar;
 
 /// [`Source::private`], as JSON. It is stored, so a field is never renamed.
 #[derive(Default, Serialize, Deserialize)]
@@ -90,6 +93,15 @@ pub(crate) fn encode(
     let private = Private { bundle, kept, recipes };
     let private = serde_json::to_vec(&private).map_err(|error| Problem::new(error.to_string()))?;
     Ok(Source { files, profiles: project.profiles.clone(), private: SecretBytes(private) })
+}
+
+/// Returns a digest of a `build` section. An edit that changes it cannot keep the image.
+pub(crate) fn recipe(section: &Node) -> String {
+    fn describe(node: &Node) -> serde_json::Value {
+        let entries = BTreeMap::from_iter(node.entries().map(|(key, entry)| (key, describe(entry))));
+        serde_json::json!([scalar(node), Vec::from_iter(node.items().iter().map(describe)), entries])
+    }
+    BASE64_STANDARD.encode(Sha256::digest(describe(section).to_string()))
 }
 
 /// A revision that `docker stack deploy` left has no source, which counts as an empty one.

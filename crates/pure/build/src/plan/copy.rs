@@ -45,7 +45,7 @@ impl Planner<'_> {
         }
         let written = scope.expand(destination)?;
         let slash = if matches!(written.rsplit('/').next(), Some("" | "." | "..")) { "/" } else { "" };
-        // As in dockerd with overlay2, `--link` copies onto the layers below. A layer that is made apart from them
+        // `--link` copies onto the layers below, as in dockerd with overlay2. A layer that is made apart from them
         // would replace the links and modes on the way to its destination, such as Debian's `/bin`.
         instruction.switch("link")?;
         Ok(Copy { inputs, destination: absolute(config, &written) + slash, owner, chmod })

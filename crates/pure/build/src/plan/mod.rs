@@ -110,7 +110,7 @@ struct Planner<'a> {
     planned: BTreeMap<usize, usize>,
     /// Sections that are being planned, outermost first.
     visiting: Vec<usize>,
-    /// One for each stage of the plan.
+    /// Each stage of the plan has an entry.
     inherited: Vec<Inherited>,
     plan: Plan,
 }
