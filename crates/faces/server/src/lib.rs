@@ -41,7 +41,7 @@ mod tls;
 mod web;
 
 // Every public async function returns a boxed future. A plain one would be compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use listen::{ListenError, Listener, PassedSockets, exposure};
 pub use serve::{Server, serve_metrics};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use futures_util::stream::BoxStream;
 use hyper::upgrade::Upgraded;
+use skep_boxed::boxed;
 use skep_engine::Engine;
 
 use crate::cache::{Cache, CacheLimit, CachePeers, Prune, Record, Usage};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use async_trait::async_trait;
+use skep_boxed::boxed;
 use skep_image::RegistryConfig;
 use skep_model::ContainerId;
 use skep_model::container::{LogConfig, Ulimit};
@@ -111,7 +111,7 @@ pub enum SeccompDefault {
 /// loopback interface.
 ///
 /// Every call can be repeated: `setup` returns an existing sandbox, and `teardown` succeeds without one.
-#[async_trait]
+#[boxed]
 pub trait SandboxDriver: Send + Sync + 'static {
     async fn setup(&self, request: &SandboxRequest) -> Result<Sandbox>;
     async fn teardown(&self, id: &ContainerId) -> Result<()>;

@@ -35,7 +35,7 @@ mod sys;
 mod throttle;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use config::{ContainerDefaults, EngineConfig, SandboxDriver, SeccompDefault};
 pub use engine::{BuildStep, Engine, ExtractOptions, FileStat, Frozen, Hook, Workspace};

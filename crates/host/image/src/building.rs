@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 use skep_model::reference::Reference;
 
 use super::Result;

@@ -67,7 +67,7 @@ mod transfer;
 mod tests;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use archive::{BodyReader, BodyWriter};
 pub use auth::RegistryAuth;

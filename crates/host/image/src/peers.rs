@@ -2,7 +2,7 @@
 
 use std::io;
 
-use async_trait::async_trait;
+use skep_boxed::boxed;
 use skep_model::reference::Reference;
 
 use super::ImageError;
@@ -19,7 +19,7 @@ pub struct Attempt {
     pub failure: Option<ImageError>,
 }
 
-#[async_trait]
+#[boxed]
 pub trait Peers: Send + Sync + std::fmt::Debug {
     /// Brings the image here if a host has it or is getting it. Returns `None` outside a swarm.
     async fn fetch(&self, digest: &Digest) -> Option<Attempt>;
@@ -33,7 +33,7 @@ pub trait Peers: Send + Sync + std::fmt::Debug {
 }
 
 /// A host that sends layers. Nothing that it sends is trusted.
-#[async_trait]
+#[boxed]
 pub trait LayerSource: Send + Sync {
     /// Returns the layer's tar, which may be compressed.
     async fn layer(&self, id: &DiffId) -> io::Result<ByteStream>;

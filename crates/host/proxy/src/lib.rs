@@ -35,7 +35,7 @@ mod upstream;
 mod wire;
 mod workers;
 
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use dashboard::{CLIENT_HEADER, DashboardSlot};
 pub use error::Error;

@@ -12,6 +12,6 @@ pub mod otlp;
 mod error;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use error::Error;

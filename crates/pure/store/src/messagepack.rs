@@ -1,4 +1,4 @@
-//! MessagePack decoder for data that `rmp_serde` encoded.
+//! MessagePack with field names: `rmp_serde` encodes it, and a decoder of our own reads it.
 //!
 //! `rmp_serde`'s own decoder accepts every kind of MessagePack value for every type. This compiles to six kilobytes of
 //! machine code per type, in each crate that decodes it. This decoder accepts only the kind that the type needs: a map
@@ -9,7 +9,7 @@ use std::slice::Iter;
 
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess};
 use serde::de::{Unexpected, VariantAccess, Visitor};
-use serde::{Deserialize, forward_to_deserialize_any};
+use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
 /// Deepest nesting of lists and maps.
 const MAX_DEPTH: usize = 512;
@@ -26,6 +26,13 @@ impl serde::de::Error for Malformed {
 }
 
 type Result<T, E = Malformed> = std::result::Result<T, E>;
+
+/// Encodes a value. Use it for the types of `model`: `rmp_serde::to_vec_named` has another writer than the log's, for
+/// which their code would be compiled a second time.
+pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
+    let mut bytes = Vec::new();
+    rmp_serde::encode::write_named(&mut bytes, value).map(|()| bytes)
+}
 
 /// Decodes the first value; bytes after it are ignored.
 pub fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T> {

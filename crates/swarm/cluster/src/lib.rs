@@ -6,7 +6,7 @@
 //! Start with [`message`], then read [`transport`] (gRPC over mutual TLS), [`ca`] and [`gossip`].
 
 // Public async functions return boxed futures: a plain future is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub mod ca;
 mod error;

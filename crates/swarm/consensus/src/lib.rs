@@ -40,7 +40,7 @@ mod sim_disk;
 mod snapshot;
 
 // Public async functions return boxed futures: a plain future is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use beats::Beats;
 pub use config::{Config, Timing};

@@ -43,7 +43,7 @@ pub enum TransportError {
 /// Carries messages to peers and returns their answers, over authenticated connections between managers. An
 /// implementation must keep the deadline, because a call that hangs makes a follower look dead, and should return
 /// `Unreachable` quickly where it can.
-#[async_trait::async_trait]
+#[skep_boxed::boxed]
 pub trait Transport: Send + Sync + 'static {
     async fn call(&self, peer: &Peer, message: Bytes, timeout: Duration) -> Result<Bytes, TransportError>;
 

@@ -81,7 +81,7 @@ impl SnapshotDir {
         file.write_at(0, MAGIC)?;
         let mut end = MAGIC.len() as u64;
         let head = Head { meta: meta.clone(), store_bytes: store.len() as u64 };
-        let head = rmp_serde::to_vec_named(&head).map_err(io::Error::other)?;
+        let head = skep_store::messagepack::encode(&head).map_err(io::Error::other)?;
         let parts: Vec<&[u8]> = std::iter::once(head.as_slice()).chain(store.chunks(PART_BYTES)).collect();
         for (number, part) in parts.iter().enumerate() {
             let sealed = self.sealer.seal(place(position(meta), number, number + 1 == parts.len()), part);

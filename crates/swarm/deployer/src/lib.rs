@@ -21,7 +21,7 @@ mod follow;
 mod git;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use deployer::{Author, Deployer, Host, Purpose, Ready};
 pub use follow::{ask_to_look, follow_branches};

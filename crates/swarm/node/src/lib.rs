@@ -43,7 +43,7 @@ mod volumes;
 mod tests;
 
 // Public async functions return boxed futures: a plain future is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use backup::BackupKey;
 pub use config::{

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, Weak};
 
-use async_trait::async_trait;
+use skep_boxed::boxed;
 use skep_cluster::NodeError;
 use skep_cluster::message::AttachCall;
 use skep_engine::{Engine, EngineError, EventKind, SandboxDriver};
@@ -157,7 +157,7 @@ fn engine_error(error: skep_net::NetError) -> EngineError {
     EngineError::of_kind(error.kind(), skep_model::error::sentence(&error))
 }
 
-#[async_trait]
+#[boxed]
 impl SandboxDriver for NetSandboxes {
     async fn setup(&self, request: &SandboxRequest) -> Result<Sandbox, EngineError> {
         if request.is_task {

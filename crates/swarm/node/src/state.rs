@@ -128,7 +128,7 @@ impl StateFiles {
             }
         }
         let saved = SavedAssignments { facts: SavedFacts(facts.cloned()), set };
-        let bytes = rmp_serde::to_vec_named(&saved).map_err(|e| NodeError::Internal(e.to_string()))?;
+        let bytes = skep_store::messagepack::encode(&saved).map_err(|e| NodeError::Internal(e.to_string()))?;
         write_private(&self.assignments_path(), &bytes)
     }
 

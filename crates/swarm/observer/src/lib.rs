@@ -11,7 +11,7 @@ mod observer;
 mod sampler;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use alerts::send_alerts;
 pub use observer::{Observer, seconds};

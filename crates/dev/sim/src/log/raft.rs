@@ -395,7 +395,7 @@ impl Wire {
     }
 }
 
-#[async_trait::async_trait]
+#[skep_boxed::boxed]
 impl Transport for Wire {
     async fn call(&self, peer: &Peer, message: Bytes, timeout: Duration) -> Result<Bytes, TransportError> {
         let to = host_of(peer.raft_id);

@@ -14,8 +14,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
+use skep_boxed::boxed;
 use skep_image::{DiffId, ImageStore, Lease};
 use skep_model::Timestamp;
 use skep_os::clock::now;
@@ -55,7 +55,7 @@ pub trait CachePeers: Send + Sync {
     fn search(&self) -> Option<Box<dyn CacheSearch>>;
 }
 
-#[async_trait]
+#[boxed]
 pub trait CacheSearch: Send + Sync {
     /// Finds a step on a trusted host, and brings its layer here.
     async fn fetch(&self, key: &str) -> Option<(Record, Lease)>;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use futures_util::StreamExt;
+use skep_boxed::boxed;
 use skep_engine::container::*;
 use skep_engine::{Engine, EngineConfig, Result, SandboxDriver};
 use skep_image::ImportOptions;
@@ -17,7 +17,7 @@ use skep_model::sandbox::{EndpointInfo, EndpointRequest, Sandbox, SandboxRequest
 /// Gives every container an empty network namespace of its own.
 struct NoNetwork;
 
-#[async_trait]
+#[boxed]
 impl SandboxDriver for NoNetwork {
     async fn setup(&self, request: &SandboxRequest) -> Result<Sandbox> {
         let hosts_file = format!("127.0.0.1\tlocalhost\n127.0.1.1\t{}\n", request.hostname);

@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use skep_boxed::boxed;
 use skep_model::disk::Mark;
 
 use super::*;
@@ -58,7 +58,7 @@ struct Sender {
     least_free: Arc<AtomicU64>,
 }
 
-#[async_trait]
+#[boxed]
 impl LayerSource for Sender {
     async fn layer(&self, _: &DiffId) -> io::Result<ByteStream> {
         let (receiver, least_free) = (self.receiver.clone(), self.least_free.clone());
@@ -77,7 +77,7 @@ impl LayerSource for Sender {
 #[derive(Debug)]
 struct RemovesFile(PathBuf);
 
-#[async_trait]
+#[boxed]
 impl Cleaner for RemovesFile {
     async fn make_room(&self, _: u64) {
         let _ = std::fs::remove_file(&self.0);
@@ -143,7 +143,7 @@ async fn unpacking_stops_at_the_reserve() {
     assert!(error.is_disk_full(), "{error}");
 }
 
-#[async_trait]
+#[boxed]
 impl LayerSource for ImageStore {
     async fn layer(&self, id: &DiffId) -> io::Result<ByteStream> {
         self.send_layer(id.clone()).await.map_err(io::Error::other)

@@ -33,7 +33,7 @@ impl Blobs {
 
 struct NoLayers;
 
-#[async_trait::async_trait]
+#[skep_boxed::boxed]
 impl LayerSource for NoLayers {
     async fn layer(&self, _: &DiffId) -> std::io::Result<ByteStream> {
         Err(std::io::ErrorKind::NotFound.into())

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use async_recursion::async_recursion as boxed;
 use futures_util::{StreamExt, TryStreamExt};
+use skep_boxed::boxed;
 use skep_model::reference::Reference;
 use skep_os::clock::now;
 use skep_os::try_blocking;

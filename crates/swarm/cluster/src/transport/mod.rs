@@ -36,7 +36,7 @@ pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;
 
 pub fn pack<T: Serialize>(value: &T) -> Envelope {
     // Writing to memory cannot fail, and the parts of all message types are maps with string keys or arrays.
-    let body = rmp_serde::to_vec_named(value).expect("a message of ours can be encoded");
+    let body = skep_store::messagepack::encode(value).expect("a message of ours can be encoded");
     Envelope { body: Bytes::from(body) }
 }
 

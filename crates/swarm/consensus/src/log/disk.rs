@@ -177,7 +177,7 @@ impl Disk {
         let mut table = transaction.open_table(LOG).map_err(|error| self.table(error))?;
         for entry in entries {
             let LogId { index, leader_id } = &entry.log_id;
-            let plain = rmp_serde::to_vec_named(entry).map_err(|error| self.failed(&error))?;
+            let plain = skep_store::messagepack::encode(entry).map_err(|error| self.failed(&error))?;
             // The term is not encrypted, because it is needed to authenticate the record's place.
             let mut record = leader_id.term.to_be_bytes().to_vec();
             record.extend(self.sealer.seal(Place::whole("log", leader_id.term, *index), &plain));
@@ -215,7 +215,7 @@ impl Disk {
         value: &T,
     ) -> Result<(), Error> {
         let mut table = transaction.open_table(META).map_err(|error| self.table(error))?;
-        let plain = rmp_serde::to_vec_named(value).map_err(|error| self.failed(&error))?;
+        let plain = skep_store::messagepack::encode(value).map_err(|error| self.failed(&error))?;
         let sealed = self.sealer.seal(Place::whole(row, 0, 0), &plain);
         table.insert(row, sealed.as_slice()).map_err(|error| self.storage(error))?;
         Ok(())

@@ -106,7 +106,7 @@ struct Link {
     from: u64,
 }
 
-#[async_trait::async_trait]
+#[skep_boxed::boxed]
 impl Transport for Link {
     async fn call(&self, peer: &Peer, message: Bytes, _: Duration) -> Result<Bytes, TransportError> {
         assert!(message.len() <= skep_consensus::MAX_MESSAGE_BYTES, "a message of {} bytes", message.len());
@@ -139,7 +139,7 @@ impl Transport for Link {
 /// Transport of a lone manager, which cannot send anything.
 pub(crate) struct NoPeers;
 
-#[async_trait::async_trait]
+#[skep_boxed::boxed]
 impl Transport for NoPeers {
     async fn call(&self, peer: &Peer, _: Bytes, _: Duration) -> Result<Bytes, TransportError> {
         Err(TransportError::Unreachable(format!("{} is not there", peer.address)))

@@ -149,7 +149,7 @@ impl Wire {
     }
 }
 
-#[async_trait::async_trait]
+#[skep_boxed::boxed]
 impl Transport for Wire {
     async fn call(&self, peer: &Peer, message: Bytes, timeout: Duration) -> Result<Bytes, TransportError> {
         assert!(message.len() <= skep_consensus::MAX_MESSAGE_BYTES, "a message of {} bytes", message.len());

@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
 use skep_agent::slot::Found;
 use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID, LABEL_TASK_NAME, PullRequest};
 use skep_agent::task::{ContainerFacts, Exit, Health, Observation, Started, TaskEvent};
+use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
 use skep_engine::container::{
     ContainerRecord, CreateRequest, HealthStatus, ListOptions, LogsRequest, RemoveOptions, Status, StdStream,
@@ -227,7 +227,7 @@ fn already(error: &EngineError) -> bool {
     matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound | ErrorKind::Conflict)
 }
 
-#[async_trait]
+#[boxed]
 impl Executor for EngineExecutor {
     async fn describe(&self, root_pem: &str, address: Option<IpAddr>) -> NodeDescription {
         let plugin = |kind: &str, name: &str| (kind.to_owned(), name.to_owned());

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use skep_agent::slot::Found;
 use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Observation, Started, TaskEvent};
+use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
 use skep_engine::volume::Seals;
 use skep_model::network::NetworkSpec;
@@ -47,7 +47,7 @@ pub(crate) struct LogLine {
 pub(crate) type LogLines = BoxStream<'static, Result<LogLine, String>>;
 
 /// Errors are texts for users: they become a task's `status.err`. Every call may be repeated.
-#[async_trait]
+#[boxed]
 pub(crate) trait Executor: Send + Sync + 'static {
     /// `address` is this node's own, if it is known.
     async fn describe(&self, root_pem: &str, address: Option<IpAddr>) -> NodeDescription;

@@ -9,7 +9,7 @@ mod pace;
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use async_trait::async_trait;
+use skep_boxed::boxed;
 use skep_builder::Builder;
 use skep_engine::Engine;
 use skep_image::Cleaner;
@@ -85,7 +85,7 @@ impl DiskKeeper {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Cleaner for DiskKeeper {
     async fn make_room(&self, incoming: u64) {
         self.clean(incoming).await;

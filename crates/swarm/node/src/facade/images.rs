@@ -1,6 +1,6 @@
 //! Images as the swarm sees them.
 
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 use skep_image::{Distribution, ImageError, ImageId, LookedUp, RegistryAuth};
 use skep_model::reference::Reference;
 

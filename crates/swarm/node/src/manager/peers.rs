@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use skep_boxed::boxed;
 use skep_cluster::Result;
 use skep_cluster::message::Pong;
 use skep_cluster::transport::proto::Envelope;
@@ -229,7 +229,7 @@ async fn next_down(events: &mut EventStream) -> Option<u64> {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Transport for PeerPool {
     async fn call(&self, peer: &Peer, message: Bytes, timeout: Duration) -> Result<Bytes, TransportError> {
         let known = locked(&self.addresses).get(&peer.raft_id).cloned();

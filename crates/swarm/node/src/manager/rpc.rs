@@ -131,7 +131,7 @@ impl Rpc {
     }
 }
 
-#[tonic::async_trait]
+#[skep_boxed::boxed]
 impl Ca for Rpc {
     async fn get_root(&self, _: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let manager = self.manager()?;
@@ -166,7 +166,7 @@ impl Ca for Rpc {
     }
 }
 
-#[tonic::async_trait]
+#[skep_boxed::boxed]
 impl Raft for Rpc {
     async fn ping(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let manager = self.manager()?;
@@ -184,7 +184,7 @@ impl Raft for Rpc {
     }
 }
 
-#[tonic::async_trait]
+#[skep_boxed::boxed]
 impl Control for Rpc {
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let manager = self.manager()?;
@@ -307,7 +307,7 @@ fn of_node_to_leader<T>(request: &Request<T>, manager: &Manager) -> Result<Ident
     Ok(identity)
 }
 
-#[tonic::async_trait]
+#[skep_boxed::boxed]
 impl Dispatcher for Rpc {
     type SessionStream = EnvelopeStream;
 

@@ -82,7 +82,7 @@ impl HostProxy {
     fn send(&self, sent: &mut Sent) -> bool {
         let (Some(process), Some(inputs)) = (self.sockets.process(), &mut sent.inputs) else { return true };
         inputs.authority = sent.authority.clone().filter(|_| !inputs.routes.dashboard.is_empty());
-        let encoded = rmp_serde::to_vec_named(inputs).map_err(std::io::Error::other);
+        let encoded = skep_store::messagepack::encode(inputs).map_err(std::io::Error::other);
         let outcome = encoded.and_then(|encoded| process.set(encoded, Sockets::new()));
         outcome.inspect_err(|error| tracing::error!(%error, "cannot start the proxy")).is_ok()
     }
@@ -104,9 +104,10 @@ impl HostProxy {
     }
 
     fn status(&self, dashboard_name: &str, wants_counts: bool) -> Status {
-        let question = rmp_serde::to_vec_named(&Question { dashboard_name: dashboard_name.to_owned(), wants_counts });
+        let question =
+            skep_store::messagepack::encode(&Question { dashboard_name: dashboard_name.to_owned(), wants_counts });
         let answer = self.sockets.process().zip(question.ok()).and_then(|(process, question)| process.ask(question));
-        answer.and_then(|answer| rmp_serde::from_slice(&answer).ok()).unwrap_or_default()
+        answer.and_then(|answer| skep_store::messagepack::decode(&answer).ok()).unwrap_or_default()
     }
 
     /// See [`AssignmentSet::proxy_ports`].

@@ -94,7 +94,7 @@ impl Default for ProxyService {
 impl Service for ProxyService {
     fn set(&mut self, inputs: &[u8], inherited: companion::Sockets) -> io::Result<()> {
         let Inputs { routes, endpoints, overlays, hostname, dashboard_socket, authority } =
-            rmp_serde::from_slice(inputs).map_err(io::Error::other)?;
+            skep_store::messagepack::decode(inputs).map_err(io::Error::other)?;
         let has_changed = self.routes != routes;
         if has_changed {
             let services = routes.routed.values().map(|service| &**service);
@@ -123,7 +123,7 @@ impl Service for ProxyService {
     }
 
     fn ask(&mut self, question: &[u8]) -> io::Result<Vec<u8>> {
-        let question: Question = rmp_serde::from_slice(question).map_err(io::Error::other)?;
+        let question: Question = skep_store::messagepack::decode(question).map_err(io::Error::other)?;
         let failures = self.proxy.listeners().into_iter().filter_map(|(address, failure)| {
             let failure = failure?;
             Some((address, (failure != io::ErrorKind::AddrInUse).then(|| failure.to_string())))
@@ -135,7 +135,7 @@ impl Service for ProxyService {
             is_dashboard_name: entry_points.any(|entry| self.config.is_dashboard(entry, &question.dashboard_name, "")),
             counts: if question.wants_counts { self.proxy.counts() } else { Vec::new() },
         };
-        rmp_serde::to_vec_named(&status).map_err(io::Error::other)
+        skep_store::messagepack::encode(&status).map_err(io::Error::other)
     }
 
     fn sockets(&self) -> companion::Sockets {

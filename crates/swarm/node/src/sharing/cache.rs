@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::future::join_all;
+use skep_boxed::boxed;
 use skep_builder::{CachePeers, CacheSearch, Record};
 use skep_cluster::message::Question;
 use skep_image::{ImageStore, Lease};
@@ -48,7 +48,7 @@ impl Search {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl CacheSearch for Search {
     async fn fetch(&self, key: &str) -> Option<(Record, Lease)> {
         let (builders, question) =

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use futures_util::future::join_all;
 use serde_bytes::ByteBuf;
+use skep_boxed::boxed;
 use skep_cluster::message::Question;
 use skep_image::{Attempt, Digest, ImageError, ImageId, Peers};
 use skep_model::Timestamp;
@@ -82,7 +82,7 @@ impl Sharing {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Peers for Sharing {
     async fn fetch(&self, digest: &Digest) -> Option<Attempt> {
         let member = self.member()?;

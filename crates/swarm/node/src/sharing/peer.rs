@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
+use skep_boxed::boxed;
 use skep_cluster::message::Question;
 use skep_cluster::transport::{Connection, pack, unpack};
 use skep_image::{ByteStream, DiffId, LayerSource};
@@ -66,7 +66,7 @@ pub(super) struct Source<'a> {
     pub(super) is_shunned: bool,
 }
 
-#[async_trait]
+#[boxed]
 impl LayerSource for Source<'_> {
     fn is_shunned(&self) -> bool {
         self.is_shunned

@@ -48,7 +48,7 @@ impl Sharing {
     }
 }
 
-#[tonic::async_trait]
+#[skep_boxed::boxed]
 impl sharing_server::Sharing for Sharing {
     async fn ask(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let (member, caller) = self.admit(&request)?;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use skep_agent::slot::Found;
 use skep_agent::task::{ContainerFacts, Exit, Observation, Started, TaskEvent};
+use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
@@ -59,7 +59,7 @@ impl FakeHost {
     }
 }
 
-#[async_trait]
+#[boxed]
 impl Executor for FakeHost {
     async fn describe(&self, root_pem: &str, _: Option<std::net::IpAddr>) -> NodeDescription {
         NodeDescription {

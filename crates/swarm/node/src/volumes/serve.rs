@@ -205,7 +205,7 @@ impl Call {
     }
 }
 
-#[tonic::async_trait]
+#[skep_boxed::boxed]
 impl volumes_server::Volumes for Source {
     type MirrorStream = BoxStream<'static, Result<Envelope, Status>>;
     type UpdateStream = BoxStream<'static, Result<Envelope, Status>>;

@@ -4,7 +4,7 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 use skep_model::ContainerId;
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_os::{locked, try_blocking};
