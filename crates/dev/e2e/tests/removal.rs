@@ -5,7 +5,7 @@ use skep_e2e::{Lab, SOON, eventually};
 /// Lists the interfaces, rules, mounts, processes and files that skep creates. Prints nothing on a host without skep.
 const TRACES: &str =
     "ip -brief link | grep -v '^lo \\|^eth0'; nft list tables; grep -e /run/skep/ -e /merged /proc/mounts
-    grep -lsE 'skep-(supervisor|sockets|proxy|tunnel)' /proc/[0-9]*/comm; ls -d /run/skep; true";
+    grep -lsE 'skep-(supervisor|sockets|proxy|relay|tunnel)' /proc/[0-9]*/comm; ls -d /run/skep; true";
 
 #[test]
 fn removing_skep_ends_containers_in_order_and_leaves_nothing_but_data() {

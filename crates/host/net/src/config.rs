@@ -65,8 +65,8 @@ pub struct NetConfig {
     pub hosts: PathBuf,
     /// D-Bus system socket, over which skep talks to firewalld.
     pub system_bus: PathBuf,
-    /// Starts the processes that outlive the daemon. Without it, the tunnel and the resolvers' sockets end with this
-    /// process, and there is no proxy.
+    /// Starts the processes that outlive the daemon. Without it, the tunnel, the relay and the resolvers' sockets end
+    /// with this process, and there is no proxy.
     pub companions: Option<Launcher>,
 }
 

@@ -15,7 +15,6 @@
 //! Read first: [`Net`], then `sandbox`, `bridge` and [`dataplane`].
 
 mod config;
-mod datagrams;
 mod error;
 mod firewall;
 mod guard;
@@ -30,6 +29,8 @@ mod dns;
 mod probe;
 mod proxy_sockets;
 mod publish;
+mod reach;
+mod relay;
 mod removal;
 mod sandbox;
 mod sorted;
@@ -45,7 +46,7 @@ pub mod link;
 pub mod nft;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
-use async_recursion::async_recursion as boxed;
+use skep_boxed::boxed;
 
 pub use config::{AddressPool, AnswerFn, NetConfig};
 pub use error::{NetError, Result};
@@ -53,5 +54,6 @@ pub use net::Net;
 pub use preflight::{firewall_obstacles, has_free_subnet};
 pub use probe::missing_features;
 pub use proxy_sockets::ProxySockets;
+pub use relay::RelayService;
 pub use removal::remove_from_host;
 pub use tunnel::TunnelService;

@@ -1,7 +1,7 @@
 //! The crate's API: every call from outside goes through [`Net`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -328,6 +328,15 @@ impl Net {
         ProbeReport { amiss, ..report }
     }
 
+    /// Returns whether each of these tasks on overlays answers this host. Those that it cannot send to are left out.
+    /// Takes up to three seconds.
+    #[boxed]
+    pub async fn reach(&self, tasks: &[SocketAddrV4]) -> BTreeMap<SocketAddrV4, bool> {
+        let tries = Vec::from_iter(tasks.iter().map(|task| crate::reach::answers(&self.host.proxy_sockets, *task)));
+        let answers = futures_util::future::join_all(tries).await;
+        tasks.iter().zip(answers).filter_map(|(task, answer)| Some((*task, answer.ok()?))).collect()
+    }
+
     /// Finds rules and settings of this host that block containers' packets, and checks whether a container reaches an
     /// address of another host.
     async fn examine(&self, other: Option<SocketAddr>) -> Vec<Finding> {
@@ -392,6 +401,7 @@ impl Net {
                 proxy.end();
             }
             host.keeper.release(&|_| true);
+            host.dataplane.relay.end();
         })
         .await;
         self.host.dataplane.end_tunnel().await;

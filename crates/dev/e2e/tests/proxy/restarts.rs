@@ -1,7 +1,10 @@
 //! Traffic goes on while daemons restart, die or are replaced by another build.
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::os::fd::AsFd;
 use std::os::unix::fs::symlink;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use skep_e2e::load::{self, Load};
@@ -21,6 +24,32 @@ fn stop_daemon(lab: &Lab, node: usize) {
     eventually(LATER, "the daemon has stopped", || lab.on(node, &["test", "-e", "/run/skep.pid"]).code != 0);
 }
 
+/// The file of a lab's daemons, which a test can replace.
+struct Program {
+    path: PathBuf,
+    _folder: tempfile::TempDir,
+}
+
+impl Program {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        // A program with this name is the daemon.
+        let path = folder.path().join("dockerd");
+        symlink(skep_binary().canonicalize().expect("the program exists"), &path).expect("a link");
+        Self { path, _folder: folder }
+    }
+
+    fn swarm(&self, workers: &str) -> Option<Swarm> {
+        Swarm::of(Lab::up(&["--managers", "1", "--workers", workers, "--daemon", &self.path.to_string_lossy()]))
+    }
+
+    /// Puts a copy in its place, which counts as another build.
+    fn replace(&self) {
+        std::fs::remove_file(&self.path).expect("the link is removed");
+        std::fs::copy(skep_binary(), &self.path).expect("the program is copied");
+    }
+}
+
 #[track_caller]
 fn check(loads: &[Load], what: &str) {
     for load in loads {
@@ -32,14 +61,10 @@ fn check(loads: &[Load], what: &str) {
 
 #[test]
 fn no_request_is_lost_while_daemons_restart_die_and_are_upgraded() {
-    let folder = tempfile::tempdir().unwrap();
-    // A program with this name is the daemon.
-    let program = folder.path().join("dockerd");
-    symlink(skep_binary().canonicalize().unwrap(), &program).unwrap();
-    let lab = Lab::up(&["--managers", "1", "--workers", "1", "--daemon", program.to_str().unwrap()]);
-    let Some(swarm) = Swarm::of(lab) else { return };
+    let program = Program::new();
+    let Some(swarm) = program.swarm("1") else { return };
     let lab = &swarm.lab;
-    for name in ["skep-proxy", "skep-tunnel", "skep-sockets"] {
+    for name in ["skep-proxy", "skep-relay", "skep-tunnel", "skep-sockets"] {
         assert_eq!(pids(lab, 2, name), [""; 0], "{name} runs only when it is needed");
     }
     // The second host's proxy reaches the task over the encrypted overlay.
@@ -71,8 +96,7 @@ fn no_request_is_lost_while_daemons_restart_die_and_are_upgraded() {
     }
     assert_eq!([1, 2].map(processes), first);
 
-    std::fs::remove_file(&program).unwrap();
-    std::fs::copy(skep_binary(), &program).unwrap();
+    program.replace();
     lab.lab(&["restart", "node2"]).ok();
     eventually(LATER, "a new tunnel, and a new proxy beside the old one", || {
         let [proxies, tunnels] = processes(2);
@@ -92,6 +116,66 @@ fn no_request_is_lost_while_daemons_restart_die_and_are_upgraded() {
     lab.docker(2, "swarm leave").ok();
     swarm.sh("docker service rm web").ok();
     eventually(LATER, "unused processes end", || [1, 2].map(processes).concat().concat().is_empty());
+}
+
+#[test]
+fn ipv6_clients_of_published_ports_lose_nothing_while_the_daemon_restarts_dies_and_is_upgraded() {
+    let program = Program::new();
+    let Some(swarm) = program.swarm("0") else { return };
+    let lab = &swarm.lab;
+    swarm.sh("docker service create -d --name web -p 8080:80 -p 8080:80/udp skep/whoami").ok();
+    swarm.sh("docker run -d --name plain -p 8081:80 -p 8081:80/udp skep/whoami").ok();
+    let ports = [8080, 8081].map(|port| SocketAddr::from((Ipv6Addr::LOCALHOST, port)));
+    let is_served = || on_host(lab, || ports.iter().all(|port| load::get(*port).is_ok() && answers_datagrams(*port)));
+    eventually(LATER, "both ports answer", is_served);
+    let loads = [on_host(lab, || Load::start(2, Duration::from_millis(8), &ports, load::get))];
+    // These requests run until the last byte of their bodies arrives.
+    let slow = on_host(lab, || ports.map(|port| TcpStream::connect(port).unwrap()));
+    for mut stream in &slow {
+        stream.write_all(b"POST / HTTP/1.1\r\nHost: web\r\nConnection: close\r\nContent-Length: 2\r\n\r\nx").unwrap();
+    }
+
+    stop_daemon(lab, 1);
+    check(&loads, "without a daemon");
+    eventually(LATER, "datagrams pass without a daemon", is_served);
+    lab.lab(&["restart", "node1"]).ok();
+    check(&loads, "after a restart");
+    lab.kill_daemon(1);
+    check(&loads, "after kill -9");
+    program.replace();
+    lab.lab(&["restart", "node1"]).ok();
+    eventually(LATER, "a new relay beside the old one", || pids(lab, 1, "skep-relay").len() == 2);
+    for mut stream in slow {
+        stream.write_all(b"y").unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+    }
+    eventually(LATER, "the old relay ends with its last connection", || pids(lab, 1, "skep-relay").len() == 1);
+    check(&loads, "after an upgrade");
+    drop(loads);
+
+    lab.on(1, &["pkill", "-9", "-x", "skep-relay"]).ok();
+    eventually(LATER, "a killed relay is replaced", is_served);
+    swarm.change("docker service rm web");
+    swarm.sh("docker rm -f plain").ok();
+    eventually(LATER, "the unused relay ends", || pids(lab, 1, "skep-relay").is_empty());
+}
+
+/// Runs `work` in the first host's network namespace. Its sockets and threads stay there.
+fn on_host<T: Send>(lab: &Lab, work: impl FnOnce() -> T + Send) -> T {
+    let namespace = std::fs::File::open(format!("/run/netns/skep-{}-node1", lab.name())).expect("the namespace exists");
+    let inside = || {
+        rustix::thread::move_into_link_name_space(namespace.as_fd(), None).expect("the namespace is entered");
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(inside).join().expect("the work does not panic"))
+}
+
+fn answers_datagrams(port: SocketAddr) -> bool {
+    let socket = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).expect("a socket");
+    socket.set_read_timeout(Some(Duration::from_secs(1))).expect("a time limit");
+    socket.send_to(b"hello", port).and_then(|_| socket.recv(&mut [0; 2048])).is_ok()
 }
 
 /// Sends a request on a new connection.

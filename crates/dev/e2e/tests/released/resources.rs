@@ -119,7 +119,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
     // Only managers read resources, so a worker can still go back.
     hosts.install(lab, 4, &released(DECEMBER));
     // The manual has this step for going back. A lab's daemon starts again at once, so it is restarted after it.
-    lab.on(4, &["pkill", "-x", "skep-(proxy|tunnel|sockets)"]).ok();
+    lab.on(4, &["pkill", "-x", "skep-(proxy|relay|tunnel|sockets)"]).ok();
     hosts.install(lab, 4, &released(DECEMBER));
     shell.change("docker service update -d --label-add skep.http=web.test,back.test web");
     shell.soon("TO=$NODE4 get https://back.test", "Hostname");

@@ -3,10 +3,10 @@
 use std::io;
 use std::process::ExitCode;
 
-use skep_net::TunnelService;
 use skep_net::link::Namespace;
+use skep_net::{RelayService, TunnelService};
 use skep_node::ProxyService;
-use skep_os::companion::{KEEPER, KeptSockets, PROXY, TUNNEL, serve};
+use skep_os::companion::{KEEPER, KeptSockets, PROXY, RELAY, TUNNEL, serve};
 
 use super::logging;
 
@@ -22,6 +22,7 @@ pub(crate) fn main(mut words: impl Iterator<Item = String>) -> ExitCode {
     let served = match name.as_str() {
         KEEPER => serve(c"skep-sockets", &mut KeptSockets::default()),
         PROXY => serve(c"skep-proxy", &mut ProxyService::default()),
+        RELAY => serve(c"skep-relay", &mut RelayService::default()),
         TUNNEL => Namespace::current().and_then(|host| serve(c"skep-tunnel", &mut TunnelService::new(host))),
         _ => Err(io::Error::other("only the daemon runs this command")),
     };

@@ -12,7 +12,6 @@
 //! A packet that still has a VIP as its destination after translation has no backend and is refused. (`reject` does
 //! nothing in a nat chain, and before translation it would cut the connections of draining backends.)
 
-mod order;
 pub(crate) mod rings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +25,6 @@ use crate::nft::{
     Verdict,
 };
 
-pub(crate) use order::order;
 use rings::{Destination, Rings, elements};
 
 const VIPS: &str = "vips";

@@ -130,7 +130,7 @@ impl State {
         };
         let host = &self.config.host;
         if self.mesh.is_none() {
-            match Mesh::open(host, &self.config.tag) {
+            match Mesh::open(host, &self.config.tag, self.relay.clone()) {
                 Ok(mesh) => self.mesh = Some((id.clone(), mesh)),
                 Err(error) => report.failures.push(sentence(&error)),
             }

@@ -46,6 +46,7 @@ use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 use crate::local_address::LocalAddress;
 use crate::overlay::{MemberFilter, Overlay, Underlay};
+use crate::relay::Relay;
 use crate::tunnel::TunnelHandle;
 
 /// Prefix of the names of the files at which overlay namespaces are mounted.
@@ -110,12 +111,16 @@ pub struct ApplyReport {
 pub struct Dataplane {
     state: Arc<Mutex<State>>,
     pub(crate) local_address: LocalAddress,
+    /// The host's only relay, which also serves the ports of containers.
+    pub(crate) relay: Relay,
 }
 
 impl Dataplane {
     pub fn new(config: DataplaneConfig) -> Self {
         let local_address = LocalAddress::new(config.host.clone());
+        let relay = Relay::find(config.companions.as_ref());
         let state = State {
+            relay: relay.clone(),
             tunnel: TunnelHandle::new(&config.host, config.companions.as_ref()),
             config,
             local_address: local_address.clone(),
@@ -131,7 +136,7 @@ impl Dataplane {
             containers: BTreeMap::new(),
             mesh: None,
         };
-        Self { state: Arc::new(Mutex::new(state)), local_address }
+        Self { state: Arc::new(Mutex::new(state)), local_address, relay }
     }
 
     /// Brings the kernel in line with `plan`. Idempotent. The first call after a start adopts what an earlier daemon
@@ -224,6 +229,7 @@ struct State {
     overlays: BTreeMap<NetworkId, Overlay>,
     /// Reasons why overlays of the plan do not exist, or cannot reach other hosts.
     failed_overlays: BTreeMap<NetworkId, String>,
+    relay: Relay,
     tunnel: TunnelHandle,
     /// True while the tunnel carries all encrypted overlays, and there is one.
     is_tunnel_open: bool,

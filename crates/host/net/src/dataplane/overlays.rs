@@ -33,6 +33,8 @@ impl State {
             report.note(removed, || "remove rules of an earlier run".to_owned());
         }
         if self.plan.ingress.is_none() {
+            let released = ingress::release_stale_ports(&self.relay).map(|()| 0);
+            report.note(released, || "release the ports of an earlier run".to_owned());
             let removed = ingress::remove_stale(&self.config.host, &self.config.tag);
             report.note(removed, || "remove the mesh of an earlier run".to_owned());
         }

@@ -108,8 +108,6 @@ impl Host {
         let firewall6 = Firewall::open(&namespace, Family::Ip6, &config.tag)?;
         let host_firewall =
             HostFirewall::open(&namespace, &config.tag).map_err(failed_to("open the host's firewall"))?;
-        let state =
-            State { networks, sandboxes: BTreeMap::new(), ports: Ports::new(), firewall, firewall6, host_firewall };
         let dataplane = Dataplane::new(DataplaneConfig {
             exec_root: config.exec_root.clone(),
             tag: config.tag.clone(),
@@ -118,6 +116,8 @@ impl Host {
             kernel_without: config.kernel_without.clone(),
             companions: config.companions.clone(),
         });
+        let ports = Ports::new(dataplane.relay.clone());
+        let state = State { networks, sandboxes: BTreeMap::new(), ports, firewall, firewall6, host_firewall };
         if let Some(launcher) = &config.companions {
             state.ports.proxy.find_process(launcher);
         }

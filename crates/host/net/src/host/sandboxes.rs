@@ -399,6 +399,7 @@ impl Host {
         self.closing.cancel();
         self.tasks.close();
         self.tasks.wait().await;
+        self.dataplane.relay.leave();
         let mut state = self.state();
         let containers: Vec<ContainerId> = state.sandboxes.keys().cloned().collect();
         for container in containers {
@@ -497,6 +498,7 @@ impl Host {
         }
         Sockets::release(&self.keeper, &|id| !containers.contains(id));
         self.keeper.renew();
+        self.state().ports.release_stale();
         let prefix = format!("v{}", self.config.tag);
         let found = self.namespace.links().list_prefix(&prefix).context(|| "list links".to_owned())?;
         for link in found.into_iter().filter(|link| !links.contains(&link.name)) {

@@ -10,17 +10,15 @@
 //! connection, which it recognizes by the MAC ([`task`]). In the host's own namespace the ingress network has other
 //! addresses than its own, and so hides no network of the host ([`alias`]).
 //!
-//! The daemon relays what rules cannot translate (`relay`, `datagrams`): all traffic of IPv6 clients, and TCP
+//! The module `relay` carries what rules cannot translate: all traffic of IPv6 clients, and TCP
 //! connections to ports whose tasks want a PROXY protocol header.
 //!
-//! Decides the rules ([`rules`]), the leg ([`leg`]) and the reserved ports ([`reserve`]). Must not know which services
+//! Decides the rules ([`rules`]), the leg ([`leg`]) and the reserved ports (`reserve`). Must not know which services
 //! there are.
 
 pub mod alias;
-mod datagrams;
 pub mod leg;
-mod relay;
-pub mod reserve;
+mod reserve;
 pub mod rules;
 pub mod task;
 
@@ -38,6 +36,7 @@ use crate::conntrack::Conntrack;
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
 use crate::overlay::Overlay;
+use crate::relay::{Owner, Relay};
 
 use rules::{MeshRules, SourceMode};
 
@@ -55,8 +54,6 @@ pub struct Mesh {
     wanted: Table,
     applied: Option<Table>,
     reserved: reserve::ReservedPorts,
-    relays: relay::Relays,
-    datagrams: datagrams::Relays,
 }
 
 /// Result of an update of the mesh.
@@ -76,7 +73,7 @@ fn table_prefix(tag: &str) -> String {
 }
 
 impl Mesh {
-    pub fn open(host: &Namespace, tag: &str) -> Result<Self, NftError> {
+    pub(crate) fn open(host: &Namespace, tag: &str, relay: Relay) -> Result<Self, NftError> {
         let mut nft = NftSocket::open(host.fd())?;
         let prefix = table_prefix(tag);
         let wanted = Table::new(Family::Ip, fresh_name(&mut nft, Family::Ip, &prefix)?, Ownership::Shared);
@@ -90,9 +87,7 @@ impl Mesh {
             rules: MeshRules::default(),
             wanted,
             applied: None,
-            reserved: reserve::ReservedPorts::default(),
-            relays: relay::Relays::new(alias::of),
-            datagrams: datagrams::Relays::new(leg::name(tag), alias::of),
+            reserved: reserve::ReservedPorts::new(relay),
         })
     }
 
@@ -115,19 +110,9 @@ impl Mesh {
             plan.ports.iter().filter(|(_, port)| !port.is_ceded).map(|(key, port)| (*key, port.clone())).collect()
         });
         let with_sockets = without_ceded.as_ref().unwrap_or(&plan.ports);
-        let (changes, failures) = self.reserved.reserve(host, &self.leg, with_sockets);
+        let (changes, failures) = self.reserved.update(host, &self.leg, with_sockets);
         update.changes += changes;
         update.failures.extend(failures);
-        let of = |wanted: Protocol| {
-            let ports = with_sockets.iter().filter(move |((protocol, _), _)| *protocol == wanted);
-            ports.map(|((_, port), plan)| (*port, plan))
-        };
-        let streams = self.relays.update(of(Protocol::Tcp), |port| self.reserved.socket((Protocol::Tcp, port)));
-        let datagrams = self.datagrams.update(of(Protocol::Udp), |port| self.reserved.socket((Protocol::Udp, port)));
-        for (changes, failures) in [streams, datagrams] {
-            update.changes += changes;
-            update.failures.extend(failures);
-        }
         self.rules.prepare(&mut self.wanted, &self.leg, address, mode);
         update.dropped = self.rules.update(&mut self.wanted, &plan.ports);
         match self.commit() {
@@ -157,7 +142,7 @@ impl Mesh {
 
     /// Resets relayed connections to dead backends. The kernel deals with all others.
     pub fn cut(&self, dead: &BTreeSet<Ipv4Addr>) {
-        self.relays.cut(dead);
+        self.reserved.cut(dead);
     }
 
     /// Returns whether the rules are in force and unchanged.
@@ -187,6 +172,9 @@ impl Mesh {
 
     /// Removes the mesh from this host.
     pub fn remove(mut self, overlay: Option<&Overlay>) -> Result<usize, NftError> {
+        if let Err(error) = self.reserved.release() {
+            tracing::warn!(%error, "failed to release the published ports of the mesh");
+        }
         if let Some(overlay) = overlay
             && let Err(error) = overlay.detach(leg::KEY)
         {
@@ -203,6 +191,12 @@ pub fn remove_stale(host: &Namespace, tag: &str) -> io::Result<usize> {
     let mut nft = NftSocket::open(host.fd()).map_err(io::Error::other)?;
     remove_others(&mut nft, Family::Netdev, &leg::table_name(tag), "").map_err(io::Error::other)?;
     Ok(removed + remove_others(&mut nft, Family::Ip, &table_prefix(tag), "").map_err(io::Error::other)?)
+}
+
+/// Releases the ports that the relay has kept for the mesh of an earlier daemon.
+pub(crate) fn release_stale_ports(relay: &Relay) -> io::Result<()> {
+    relay.remove_stale(Owner::Mesh);
+    relay.commit()
 }
 
 /// Connections to these endpoints of the ingress network that the host's namespace must forget.

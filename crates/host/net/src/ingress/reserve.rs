@@ -1,25 +1,26 @@
 //! Reservation of published ports. The daemon binds them, so that another process that wants one gets an error instead
-//! of no connections. These sockets receive only what no rule translates.
+//! of no connections. These sockets receive only what no rule translates, and the relay serves them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
-use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt::BindToDevice;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+use skep_model::plan::{Backend, MeshPort};
 use skep_model::service::Protocol;
 
-use super::Ports;
+use super::{Ports, alias};
 use crate::link::Namespace;
+use crate::relay::{Owner, Relay, Route, refuse_datagrams, socket_name};
 
 type Port = (Protocol, u16);
 
 /// Ports reserved by this daemon.
-#[derive(Debug, Default)]
-pub struct ReservedPorts {
+#[derive(Debug)]
+pub(super) struct ReservedPorts {
+    relay: Relay,
     reserved: BTreeMap<Port, ReservedPort>,
     /// Ports that other processes have. Every call tries them again.
     taken: BTreeSet<Port>,
@@ -29,25 +30,64 @@ pub struct ReservedPorts {
 #[derive(Debug)]
 struct ReservedPort {
     /// For TCP, the socket of both IP versions. For UDP, that of IPv6, or `None` on a host without it.
-    relayed: Option<OwnedFd>,
+    relayed: Option<Arc<OwnedFd>>,
+    /// The plan that the relay has for the port.
+    plan: Option<MeshPort>,
     /// UDP socket of IPv4.
     _four: Option<OwnedFd>,
 }
 
 impl ReservedPorts {
-    /// Reserves exactly these ports. Returns the number of ports reserved or released, and the failures in words.
-    pub fn reserve(&mut self, host: &Namespace, leg: &str, wanted: &Ports) -> (usize, Vec<String>) {
+    pub(super) fn new(relay: Relay) -> Self {
+        Self { relay, reserved: BTreeMap::new(), taken: BTreeSet::new(), wanted: BTreeSet::new() }
+    }
+
+    /// Reserves and relays exactly these ports. Returns the number of ports reserved or released, and the failures in
+    /// words.
+    pub(super) fn update(&mut self, host: &Namespace, leg: &str, wanted: &Ports) -> (usize, Vec<String>) {
+        let (changes, mut failures) = self.reserve(host, leg, wanted);
+        for (port, reserved) in &mut self.reserved {
+            let changed = wanted.get(port).filter(|plan| reserved.plan.as_ref() != Some(plan));
+            if let (Some(plan), Some(socket)) = (changed, &reserved.relayed) {
+                self.relay.put(name_of(*port), socket.clone(), route_of(port.0, plan, leg));
+                reserved.plan = Some(plan.clone());
+            }
+        }
+        failures.extend(self.commit().err().map(|error| format!("cannot relay published ports: {error}")));
+        (changes, failures)
+    }
+
+    /// Resets relayed connections to dead backends.
+    pub(super) fn cut(&self, dead: &BTreeSet<Ipv4Addr>) {
+        self.relay.cut(&dead.iter().map(|backend| alias::of(*backend).into()).collect::<Vec<_>>());
+    }
+
+    /// Releases all ports. Dropping the value leaves them with the relay, for the next daemon.
+    pub(super) fn release(self) -> io::Result<()> {
+        self.reserved.keys().for_each(|port| self.relay.remove(&name_of(*port)));
+        self.commit()
+    }
+
+    fn commit(&self) -> io::Result<()> {
+        self.relay.remove_stale(Owner::Mesh);
+        self.relay.commit()
+    }
+
+    fn reserve(&mut self, host: &Namespace, leg: &str, wanted: &Ports) -> (usize, Vec<String>) {
         let mut failures = Vec::new();
         if self.wanted.iter().eq(wanted.keys()) && self.taken.is_empty() {
             return (0, failures);
         }
-        let before = self.reserved.len();
-        self.reserved.retain(|port, _| wanted.contains_key(port));
-        let mut changes = before - self.reserved.len();
+        let mut changes = 0;
+        for (port, _) in self.reserved.extract_if(.., |port, _| !wanted.contains_key(port)) {
+            self.relay.remove(&name_of(port));
+            changes += 1;
+        }
         let missing: Vec<Port> = wanted.keys().filter(|port| !self.reserved.contains_key(*port)).copied().collect();
         self.taken.clear();
+        let bind = |port: &Port| (*port, bind_port(*port, leg, self.relay.socket(&name_of(*port))));
         // All in one visit to the namespace, because a visit costs a thread.
-        let bound = host.run(|| missing.iter().map(|port| (*port, bind_port(*port, leg))).collect::<Vec<_>>());
+        let bound = host.run(|| missing.iter().map(bind).collect::<Vec<_>>());
         match bound {
             Ok(bound) => {
                 for (port, result) in bound {
@@ -71,10 +111,20 @@ impl ReservedPorts {
     }
 }
 
-impl ReservedPorts {
-    /// Socket that receives what no rule translates.
-    pub fn socket(&self, port: Port) -> Option<&OwnedFd> {
-        self.reserved.get(&port)?.relayed.as_ref()
+fn name_of((protocol, port): Port) -> String {
+    socket_name(Owner::Mesh, protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))
+}
+
+fn route_of(protocol: Protocol, plan: &MeshPort, leg: &str) -> Route {
+    let reached = |backend: &Backend| SocketAddr::from((alias::of(backend.address), backend.port));
+    Route {
+        owner: Owner::Mesh,
+        protocol,
+        backends: plan.ring.backends.iter().map(reached).collect(),
+        by_client: plan.ring.by_client,
+        proxy_protocol: plan.proxy_protocol,
+        loopback_only: plan.loopback_only,
+        mesh_leg: Some(leg.to_owned()),
     }
 }
 
@@ -82,21 +132,9 @@ fn failure_text((protocol, port): &Port, reason: &str) -> String {
     format!("published port {port}/{protocol} could not be reserved on this host: {reason}")
 }
 
-/// Makes the kernel refuse datagrams to a bound socket, at once and as if there were none, while the socket keeps the
-/// port. It is bound to the mesh's leg, which has no IPv6 and takes no new connections.
-pub(super) fn refuse(socket: &impl AsFd, leg: &str) {
-    if let Err(error) = setsockopt(socket, BindToDevice, &leg.into()) {
-        tracing::debug!(%error, "cannot refuse datagrams that reach no task; they are lost");
-    }
-}
-
-/// Lets a socket receive from all interfaces, or only at loopback addresses. Undoes [`refuse`].
-pub(super) fn accept(socket: &impl AsFd, loopback_only: bool) -> io::Result<()> {
-    Ok(setsockopt(socket, BindToDevice, &OsString::from(if loopback_only { "lo" } else { "" }))?)
-}
-
-/// Binds without listening, for both IP versions if the host has them. SCTP ports are not reserved.
-fn bind_port((protocol, port): Port, leg: &str) -> io::Result<Option<ReservedPort>> {
+/// Binds without listening, for both IP versions if the host has them. SCTP ports are not reserved. `kept` is the
+/// socket that the relay has kept for an earlier daemon.
+fn bind_port((protocol, port): Port, leg: &str, kept: Option<Arc<OwnedFd>>) -> io::Result<Option<ReservedPort>> {
     let (six, four) =
         (SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)), SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
     // An IP version may be missing, but a taken port is an error.
@@ -106,18 +144,22 @@ fn bind_port((protocol, port): Port, leg: &str) -> io::Result<Option<ReservedPor
     };
     match protocol {
         Protocol::Tcp => {
-            let both = there(bind_stream(six))?;
-            let socket = both.map_or_else(|| bind_stream(four), Ok)?;
-            Ok(Some(ReservedPort { relayed: Some(socket), _four: None }))
+            let socket = match kept {
+                Some(kept) => kept,
+                None => Arc::new(there(bind_stream(six))?.map_or_else(|| bind_stream(four), Ok)?),
+            };
+            Ok(Some(ReservedPort { relayed: Some(socket), plan: None, _four: None }))
         }
         // Two sockets, since one for both IP versions could not refuse the datagrams of only one.
         Protocol::Udp => {
             let _four = Some(bind_datagrams(four)?);
             // Nobody reads it, so a datagram that no rule translates must be refused.
-            _four.iter().for_each(|socket| refuse(socket, leg));
-            let relayed = there(bind_datagrams(six))?;
-            relayed.iter().for_each(|socket| refuse(socket, leg));
-            Ok(Some(ReservedPort { relayed, _four }))
+            _four.iter().for_each(|socket| refuse_datagrams(socket, leg));
+            let relayed = match kept {
+                Some(kept) => Some(kept),
+                None => there(bind_datagrams(six))?.inspect(|socket| refuse_datagrams(socket, leg)).map(Arc::new),
+            };
+            Ok(Some(ReservedPort { relayed, plan: None, _four }))
         }
         Protocol::Sctp => Ok(None),
     }
@@ -126,7 +168,7 @@ fn bind_port((protocol, port): Port, leg: &str) -> io::Result<Option<ReservedPor
 fn bind_stream(address: SocketAddr) -> rustix::io::Result<OwnedFd> {
     let socket = socket_with(family(address), SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     match bind(&socket, &address) {
-        // With this option, ending connections that an earlier daemon relayed do not block the port. Another listener
+        // With this option, ending connections that were relayed earlier do not block the port. Another listener
         // still does.
         Err(rustix::io::Errno::ADDRINUSE) => {
             sockopt::set_socket_reuseaddr(&socket, true)?;

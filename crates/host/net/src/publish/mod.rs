@@ -2,7 +2,7 @@
 //!
 //! An IPv4 socket receives nothing: [`crate::bridge::rules`] redirect packets before they reach it. It keeps other
 //! programs from taking the port, and shows if another program already has it. An IPv6 socket does receive what no rule
-//! translates, and [`relay`] serves it. Must not know about rules.
+//! translates, and [`crate::relay`] serves it. Must not know about rules.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,9 +17,10 @@ use skep_model::{ContainerId, EndpointId};
 use crate::bridge::rules::Published;
 use crate::error::{NetError, Result};
 use crate::proxy_sockets::ProxySockets;
+use crate::relay::{Owner, Relay};
 
 pub(crate) mod ceded;
-mod relay;
+mod relayed;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,7 @@ const DEFAULT_RANGE: (u16, u16) = (49153, 65535);
 enum BoundSocket {
     Tcp(TcpListener),
     Udp(UdpSocket),
-    Relay(relay::Relay),
+    Relayed(relayed::RelayedPort),
     /// For SCTP: a socket would load the kernel's module, which the rules do not need. Also for a port whose
     /// socket the proxy has.
     None,
@@ -55,6 +56,7 @@ pub(crate) struct Ports {
     ephemeral: (u16, u16),
     next: u16,
     ceded: CededPorts,
+    relay: Relay,
     pub(crate) proxy: Arc<ProxySockets>,
 }
 
@@ -70,19 +72,20 @@ pub(crate) struct Target<'a> {
 }
 
 impl Ports {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(relay: Relay) -> Self {
         let ephemeral = ephemeral_range().unwrap_or(DEFAULT_RANGE);
         Self {
             reserved: BTreeMap::new(),
             ephemeral,
             next: ephemeral.0,
             ceded: CededPorts::default(),
+            relay,
             proxy: Arc::default(),
         }
     }
 
     /// Reserves all requested ports, or none. A port without a host address is published for both IP versions, as in
-    /// Docker. Must be called in a runtime, which serves the IPv6 ports.
+    /// Docker.
     pub(crate) fn publish(&mut self, target: &Target<'_>, requests: &[PublishRequest]) -> Result<Vec<PublishedPort>> {
         let mut taken = Vec::new();
         for request in requests {
@@ -92,10 +95,12 @@ impl Ports {
                     for key in taken {
                         self.reserved.remove(&key);
                     }
+                    self.update_relay();
                     return Err(error);
                 }
             }
         }
+        self.update_relay();
         Ok(taken
             .iter()
             .filter_map(|key| self.reserved.get(key))
@@ -118,7 +123,21 @@ impl Ports {
             }
             keep
         });
+        self.update_relay();
         released
+    }
+
+    /// Releases the ports that the relay has kept for containers which have ended since the last daemon.
+    pub(crate) fn release_stale(&self) {
+        self.relay.remove_stale(Owner::Container);
+        self.update_relay();
+    }
+
+    /// A failure does not fail the container, whose other clients are served by the rules.
+    fn update_relay(&self) {
+        if let Err(error) = self.relay.commit() {
+            tracing::warn!(%error, "cannot relay published ports, so IPv6 clients may not reach them");
+        }
     }
 
     pub(crate) fn published(&self) -> impl Iterator<Item = Published> {
@@ -138,7 +157,7 @@ impl Ports {
             if reserved.is_in(ceded) {
                 reserved.socket = BoundSocket::None;
             } else if reserved.is_in(&before) {
-                match occupy(&self.proxy, *key, reserved.inside) {
+                match occupy(&self.proxy, &self.relay, *key, reserved.inside) {
                     Ok(socket) => reserved.socket = socket,
                     Err(error) => {
                         failures.push(format!("cannot give port {} back to {}: {error}", key.1, reserved.name))
@@ -146,6 +165,7 @@ impl Ports {
                 }
             }
         }
+        self.update_relay();
         Some(failures)
     }
 
@@ -231,7 +251,7 @@ impl Ports {
         let inside = SocketAddr::new(address, request.container_port);
         let key = (request.protocol, port, host_ip);
         let is_ceded = request.protocol == Protocol::Tcp && self.ceded.includes(target.name, port);
-        let bound = if is_ceded { Ok(BoundSocket::None) } else { occupy(&self.proxy, key, inside) };
+        let bound = if is_ceded { Ok(BoundSocket::None) } else { occupy(&self.proxy, &self.relay, key, inside) };
         let socket = bound.map_err(|error| {
             let host = SocketAddr::new(host_ip, port);
             let protocol = request.protocol.as_str();
@@ -267,14 +287,19 @@ impl ReservedPort {
 }
 
 /// Binds a port of the host, which the proxy gives up if it has it.
-fn occupy(proxy: &ProxySockets, (protocol, port, host_ip): Key, inside: SocketAddr) -> io::Result<BoundSocket> {
+fn occupy(
+    proxy: &ProxySockets,
+    relay: &Relay,
+    (protocol, port, host_ip): Key,
+    inside: SocketAddr,
+) -> io::Result<BoundSocket> {
     if protocol == Protocol::Tcp {
         proxy.reclaim(&[port]);
     }
     match host_ip {
         IpAddr::V4(address) => bind(protocol, SocketAddrV4::new(address, port)),
         IpAddr::V6(_) if protocol == Protocol::Sctp => Ok(BoundSocket::None),
-        IpAddr::V6(address) => relay::start(protocol, address, port, inside).map(BoundSocket::Relay),
+        IpAddr::V6(address) => relayed::bind(relay, protocol, (address, port).into(), inside).map(BoundSocket::Relayed),
     }
 }
 

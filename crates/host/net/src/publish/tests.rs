@@ -19,7 +19,7 @@ fn publish(ports: &mut Ports, container: u128, requests: &[PublishRequest]) -> R
 
 #[tokio::test]
 async fn a_published_port_is_taken_until_it_is_released() {
-    let mut ports = Ports::new();
+    let mut ports = Ports::new(Relay::find(None));
     let first = publish(&mut ports, 1, &[request((0, 0), Protocol::Tcp), request((0, 0), Protocol::Udp)]).unwrap();
     let port = first[0].host_port;
     assert!(port >= ports.ephemeral.0);
@@ -38,7 +38,7 @@ async fn a_published_port_is_taken_until_it_is_released() {
 
 #[tokio::test]
 async fn a_port_of_another_program_is_refused_and_none_stays_reserved() {
-    let mut ports = Ports::new();
+    let mut ports = Ports::new(Relay::find(None));
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = stranger.local_addr().unwrap().port();
     let requests = [request((0, 0), Protocol::Udp), request((port, port), Protocol::Tcp)];
@@ -52,7 +52,7 @@ async fn a_port_of_another_program_is_refused_and_none_stays_reserved() {
 
 #[tokio::test]
 async fn an_sctp_port_is_given_to_one_container() {
-    let mut ports = Ports::new();
+    let mut ports = Ports::new(Relay::find(None));
     publish(&mut ports, 1, &[request((9, 9), Protocol::Sctp)]).unwrap();
     let error = publish(&mut ports, 2, &[request((9, 9), Protocol::Sctp)]).unwrap_err();
     assert!(error.to_string().contains("port is already allocated"), "{error}");
@@ -82,7 +82,7 @@ async fn echo() -> u16 {
 async fn an_ipv6_port_is_relayed_to_the_container_until_it_is_released() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    let mut ports = Ports::new();
+    let mut ports = Ports::new(Relay::find(None));
     let inside = echo().await;
     let asked = |protocol, host_ip| PublishRequest { container_port: inside, host_ip, ..request((0, 0), protocol) };
     let both = publish(&mut ports, 1, &[asked(Protocol::Tcp, None), asked(Protocol::Udp, None)]).unwrap();

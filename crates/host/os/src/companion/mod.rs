@@ -20,5 +20,7 @@ pub use wire::Sockets;
 pub const TUNNEL: &str = "tunnel";
 /// Name of the companion that is the HTTP and TLS proxy.
 pub const PROXY: &str = "proxy";
+/// Name of the companion that serves published ports where no rule of the kernel can.
+pub const RELAY: &str = "relay";
 /// Name of the companion that keeps the daemon's own sockets open.
 pub const KEEPER: &str = "sockets";

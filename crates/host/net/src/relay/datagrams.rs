@@ -2,12 +2,10 @@
 //! userland proxy, the backend sees the host as its client. The client gets answers from the address that it wrote to.
 //!
 //! A client keeps its backend while datagrams flow and the port still has that backend.
-//!
-//! Decides which backend a client's datagrams go to, and for how long. Must not know why a port is relayed.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV6};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +13,15 @@ use std::time::Duration;
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn6, recvmsg, sendmsg, setsockopt, sockopt,
 };
-use skep_model::plan::{Backend, Ring};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::balance::order;
+use super::route::Route;
 
 /// Clients relayed at one time, each with a socket.
-pub(crate) const MAX_CLIENTS: usize = 4096;
+pub(super) const MAX_CLIENTS: usize = 4096;
 /// Time after which a client without datagrams is forgotten (as in Docker's proxy).
 const IDLE: Duration = Duration::from_secs(90);
 /// Datagrams queued per client.
@@ -41,21 +38,22 @@ struct Flow {
 }
 
 struct Client {
-    backend: Backend,
+    backend: SocketAddr,
     queue: mpsc::Sender<Vec<u8>>,
 }
 
 /// Prepares a bound IPv6 socket for [`relay`]. Must be called within a runtime.
-pub(crate) fn prepare(socket: OwnedFd) -> io::Result<UdpSocket> {
+pub(super) fn prepare(socket: OwnedFd) -> io::Result<UdpSocket> {
     setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
     let socket = std::net::UdpSocket::from(socket);
     socket.set_nonblocking(true)?;
     UdpSocket::from_std(socket)
 }
 
-/// Runs until the sender of `ring` is dropped. Each client takes a permit of `permits`; without one its datagrams are
+/// Runs until the sender of `route` is dropped. Each client takes a permit of `permits`; without one its datagrams are
 /// lost.
-pub(crate) async fn relay(socket: Arc<UdpSocket>, mut ring: watch::Receiver<Ring<Backend>>, permits: Arc<Semaphore>) {
+pub(super) async fn relay(socket: UdpSocket, mut route: watch::Receiver<Route>, permits: Arc<Semaphore>) {
+    let socket = Arc::new(socket);
     let mut clients: BTreeMap<Flow, Client> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM];
@@ -64,12 +62,13 @@ pub(crate) async fn relay(socket: Arc<UdpSocket>, mut ring: watch::Receiver<Ring
         tokio::select! {
             // Changes come first, so that no datagram goes to a backend that was removed.
             biased;
-            changed = ring.changed() => {
+            changed = route.changed() => {
                 if changed.is_err() {
-                    return;
+                    // The clients' tasks have the socket, too.
+                    return tasks.shutdown().await;
                 }
-                let ring = ring.borrow_and_update();
-                clients.retain(|_, entry| ring.backends.contains(&entry.backend));
+                let route = route.borrow_and_update();
+                clients.retain(|_, entry| route.backends.contains(&entry.backend));
             }
             Some(ended) = tasks.join_next() => {
                 if let Ok(flow) = ended && clients.get(&flow).is_some_and(|entry| entry.queue.is_closed()) {
@@ -93,7 +92,7 @@ pub(crate) async fn relay(socket: Arc<UdpSocket>, mut ring: watch::Receiver<Ring
                 };
                 full = false;
                 turn = turn.wrapping_add(1);
-                let first = order(&ring.borrow(), turn, flow.client.ip().to_canonical()).first().copied();
+                let first = route.borrow().order(turn, flow.client.ip().to_canonical()).first().copied();
                 let Some(backend) = first else { continue };
                 let (queue, queued) = mpsc::channel(QUEUE);
                 let _ = queue.try_send(datagram);
@@ -116,11 +115,11 @@ pub(crate) async fn relay(socket: Arc<UdpSocket>, mut ring: watch::Receiver<Ring
 async fn serve(
     socket: &UdpSocket,
     flow: Flow,
-    backend: Backend,
+    backend: SocketAddr,
     mut queued: mpsc::Receiver<Vec<u8>>,
 ) -> io::Result<()> {
     let own = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
-    own.connect((backend.address, backend.port)).await?;
+    own.connect(backend).await?;
     let mut buffer = Vec::with_capacity(DATAGRAM);
     loop {
         buffer.clear();

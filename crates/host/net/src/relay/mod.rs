@@ -1,0 +1,146 @@
+//! Relay for the traffic to published ports that no rule can translate: that of IPv6 clients to IPv4 backends, and
+//! connections that must begin with a PROXY protocol header.
+//!
+//! ```text
+//!   client --> host:8080 --> skep-relay --> a task on the ingress network, or a container on a bridge
+//! ```
+//!
+//! The daemon binds the sockets, and a companion process serves them, so that the traffic outlives the daemon (ADR
+//! 0035). Decides which backend gets a client, and when to give up. Must not know why a port is relayed.
+//!
+//! Read first: [`Relay`] (the daemon's side), then [`RelayService`] (the process).
+
+mod datagrams;
+mod route;
+mod service;
+mod streams;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex};
+
+use skep_model::service::Protocol;
+use skep_os::companion::{Companion, Launcher, RELAY, Service, Sockets};
+use skep_os::locked;
+
+use route::Routes;
+pub(crate) use route::{Owner, Route};
+pub use service::RelayService;
+pub(crate) use service::refuse_datagrams;
+
+/// Names a bound socket. Other builds read the name.
+pub(crate) fn socket_name(owner: Owner, protocol: Protocol, address: SocketAddr) -> String {
+    format!("{}{protocol} {address}", owner.prefix())
+}
+
+/// The daemon's handle of the relay. Changes take effect at [`Self::commit`]. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Relay(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    place: Place,
+    /// The sockets that have a route, and those of an earlier daemon, which keep the route that it gave them.
+    sockets: Sockets,
+    routes: Routes,
+    has_changes: bool,
+}
+
+#[derive(Debug)]
+enum Place {
+    /// The relay runs in this process and ends with it.
+    Here(Box<RelayService>),
+    Apart(Companion),
+    /// The daemon is stopping, and changes nothing any more.
+    Left,
+}
+
+impl Relay {
+    /// Blocks. Takes over the sockets of an earlier daemon. Without a launcher, the relay runs in this process.
+    pub(crate) fn find(launcher: Option<&Launcher>) -> Self {
+        let companion = launcher.map(|launcher| Companion::find(launcher, RELAY));
+        let sockets = companion.as_ref().map_or_else(Sockets::new, Companion::sockets);
+        let place = companion.map_or_else(|| Place::Here(Box::default()), Place::Apart);
+        Self(Arc::new(Mutex::new(State { place, sockets, routes: Routes::new(), has_changes: false })))
+    }
+
+    /// Returns the socket that the relay has under this name. Its port cannot be bound a second time.
+    pub(crate) fn socket(&self, name: &str) -> Option<Arc<OwnedFd>> {
+        locked(&self.0).sockets.get(name).cloned()
+    }
+
+    pub(crate) fn put(&self, name: String, socket: Arc<OwnedFd>, route: Route) {
+        let mut state = locked(&self.0);
+        state.sockets.insert(name.clone(), socket);
+        state.routes.insert(name, route);
+        state.has_changes = true;
+    }
+
+    pub(crate) fn remove(&self, name: &str) {
+        let mut state = locked(&self.0);
+        state.routes.remove(name);
+        state.has_changes |= state.sockets.remove(name).is_some();
+    }
+
+    /// Removes this owner's sockets that an earlier daemon has left, and that have not been given a route again.
+    pub(crate) fn remove_stale(&self, owner: Owner) {
+        let State { sockets, routes, has_changes, .. } = &mut *locked(&self.0);
+        if sockets.len() > routes.len() {
+            let is_stale = |name: &str| name.starts_with(owner.prefix()) && !routes.contains_key(name);
+            *has_changes |= sockets.extract_if(.., |name, _| is_stale(name)).count() > 0;
+        }
+    }
+
+    /// Blocks until the changes are in force, and removed ports are free. After a failure the next call tries again.
+    pub(crate) fn commit(&self) -> io::Result<()> {
+        let State { place, sockets, routes, has_changes } = &mut *locked(&self.0);
+        if !*has_changes {
+            return Ok(());
+        }
+        match place {
+            Place::Here(service) => service.follow(routes, sockets)?,
+            Place::Apart(companion) if sockets.is_empty() => companion.end(),
+            Place::Apart(companion) => companion.set(serde_json::to_vec(routes)?, sockets.clone())?,
+            Place::Left => {}
+        }
+        *has_changes = false;
+        Ok(())
+    }
+
+    /// Blocks. Resets the connections to dead backends.
+    pub(crate) fn cut(&self, dead: &[IpAddr]) {
+        if dead.is_empty() {
+            return;
+        }
+        match &locked(&self.0).place {
+            Place::Here(service) => service.cut(dead),
+            // A process that does not answer is replaced, which ends all its connections.
+            Place::Apart(companion) => _ = serde_json::to_vec(dead).map(|question| companion.ask(question)),
+            Place::Left => {}
+        }
+    }
+
+    /// Blocks. Leaves the companion process as it is, for the next daemon.
+    pub(crate) fn leave(&self) {
+        self.take_place();
+    }
+
+    /// Blocks. Ends the companion process.
+    pub(crate) fn end(&self) {
+        match self.take_place() {
+            Place::Here(mut service) => service.close(),
+            Place::Apart(companion) => companion.end(),
+            Place::Left => {}
+        }
+    }
+
+    fn take_place(&self) -> Place {
+        let mut state = locked(&self.0);
+        state.sockets.clear();
+        state.routes.clear();
+        std::mem::replace(&mut state.place, Place::Left)
+    }
+}
