@@ -188,3 +188,21 @@ fn the_first_line_names_the_cause_of_every_breakage_of_a_shop() {
     create("db-late", "--constraint node.hostname==node2 --mount type=bind,src=/srv,dst=/data busybox true");
     names_cause("db-late", "node2 is down, and no other node satisfies `node.hostname==node2`");
 }
+
+#[test]
+fn a_firewall_between_the_hosts_is_found_on_the_way_of_the_mesh_and_of_the_proxy() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    let create = "docker service create -d --constraint node.hostname==node2";
+    shell.sh(&format!("{create} --name meshed -p 8080:80 skep/whoami; docker network create -d overlay net")).ok();
+    shell.sh(&format!("{create} --name routed --network net -l skep.http=http://web skep/whoami")).ok();
+    for service in ["meshed", "routed"] {
+        await_words(&shell.lab, service, &["Nothing is wrong", "the network from node1 to 1 running task"]);
+    }
+    let firewall = "table ip own { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }";
+    shell.lab.on(2, &["nft", firewall]).ok();
+    for service in ["meshed", "routed"] {
+        let (is_well, said) = explain(&shell.lab, 1, &["--exit-code", service]);
+        let cause = format!("Requests that arrive on node1 do not reach {service}.1 on node2.");
+        assert!(!is_well && said.starts_with(&cause), "{said}");
+    }
+}

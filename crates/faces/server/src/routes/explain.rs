@@ -44,7 +44,7 @@ async fn explain(State(state): State<ServerState>, door: Door, Path(id): Path<St
     let reports = join_all(requests.iter().map(|(node_id, request)| ask(&state, node_id, request))).await;
     let reports = reports.into_iter().map(|report| report.map_err(|error| error.message));
     let reports = BTreeMap::from_iter(requests.into_keys().zip(reports));
-    let mut explanation = state.node().service_explain(&door.caller(), &view, &service, reports);
+    let mut explanation = state.node().service_explain(&door.caller(), &view, &service, reports).await;
     explain_deploy(&view, &mut explanation, now());
     Ok(Json(explanation))
 }

@@ -10,6 +10,7 @@ mod place;
 pub mod probes;
 mod routes;
 mod storage;
+mod ways;
 mod words;
 
 #[cfg(test)]

@@ -31,6 +31,11 @@ type Answer = Result<(Build, Vec<Listener>), &'static str>;
 
 /// Explains a service that publishes 8080:3000 and has a task on each of two nodes, which answer in turn.
 fn probed(of_hosts: [Answer; 2], named: Option<Build>) -> Explanation {
+    reached(of_hosts, named, &[true, true])
+}
+
+/// The same, with the answers to the manager's packets.
+fn reached(of_hosts: [Answer; 2], named: Option<Build>, of_tasks: &[bool]) -> Explanation {
     let mut world = World::new(2);
     let id = world.create("web", |spec| {
         replicas(spec, 2);
@@ -41,6 +46,8 @@ fn probed(of_hosts: [Answer; 2], named: Option<Build>) -> Explanation {
     world.settle();
     let service = world.view().service(&id).unwrap();
     let mut answers = Answers { named, ..Answers::default() };
+    answers.reach.from = "here".into();
+    answers.reach.answers = probes::destinations(world.view(), service).into_iter().zip(of_tasks.to_vec()).collect();
     let requests = probes::requests(world.view(), service);
     assert_eq!(requests.len(), 2);
     for ((node, request), answer) in requests.into_iter().zip(of_hosts) {
@@ -69,6 +76,15 @@ fn a_port_without_a_listener_is_named_with_the_open_ones() {
     assert!(cause(&listening(Listener { is_loopback: true, ..tcp(3000) })).contains("localhost (127.0.0.1) only"));
     let well = listening(tcp(3000));
     assert!(well.as_asked && well.checked.contains(&"listeners on port 3000 in 2 running tasks".into()), "{well:?}");
+}
+
+#[test]
+fn a_task_that_packets_do_not_reach_is_named_and_one_that_was_not_tried_is_listed() {
+    let with = |of_tasks| reached([(); 2].map(|()| Ok((build("a", 1), vec![tcp(3000)]))), None, of_tasks);
+    assert!(with(&[true, true]).checked.contains(&"the network from here to 2 running tasks".into()));
+    assert!(cause(&with(&[false, false])).starts_with("Requests that arrive on here do not reach web.1 and web.2 on "));
+    let untried = with(&[]);
+    assert!(untried.as_asked && untried.not_checked.contains(&"the network from here to web.1 and web.2".into()));
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Checks of running tasks that only their hosts can make: the ports that they listen on, and the builds that they run.
+//! Checks of running tasks that need a host: the ports that they listen on, the way to them, and their builds.
 //!
-//! [`requests`] says whom to ask, and [`judge`] adds the answers to an explanation. A task without an answer is listed
-//! as not checked.
+//! [`requests`] says whom to ask, [`destinations`] where to send packets, and [`judge`] adds the answers to an
+//! explanation. A task without an answer is listed as not checked.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use skep_model::NodeId;
@@ -15,8 +16,9 @@ use skep_model::service::{Protocol, Service};
 use skep_model::task::{Task, TaskState};
 use skep_store::View;
 
+pub use super::ways::Reach;
 use super::words::{count, hosts, list, names, shortened};
-use super::{finding, routes};
+use super::{finding, routes, ways};
 
 /// The built-in image is each host's own program, so it differs between releases.
 const BUILTIN_IMAGE: &str = "skep/whoami";
@@ -27,6 +29,7 @@ pub struct Answers {
     pub hosts: BTreeMap<NodeId, Result<TaskProbeReport, String>>,
     /// The image that [`image_name`] stands for on this manager.
     pub named: Option<Build>,
+    pub reach: Reach,
 }
 
 type Probed<'a> = (Arc<Task>, &'a ProbedContainer);
@@ -67,6 +70,12 @@ pub fn requests(view: &View, service: &Service) -> BTreeMap<NodeId, TaskProbeReq
     requests
 }
 
+/// Returns the addresses at which the mesh and the proxy reach running tasks, each with a TCP port that they use.
+pub fn destinations(view: &View, service: &Service) -> Vec<SocketAddrV4> {
+    let entrances = ways::entrances(view, service);
+    running(view, service).take(MAX_PROBED).flat_map(|task| ways::destinations(&entrances, task)).collect()
+}
+
 pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mut Explanation) {
     let mut probed = Vec::new();
     let mut missed = BTreeMap::<&str, Vec<Arc<Task>>>::new();
@@ -88,6 +97,13 @@ pub fn judge(view: &View, service: &Service, answers: &Answers, explanation: &mu
         targets(view, service).into_iter().partition(|target| target.protocol == Protocol::Sctp);
     explanation.findings.extend(targets.iter().flat_map(|target| unreachable(target, &probed)));
     explanation.findings.extend(other_builds(view, service, &probed, answers.named.as_ref()));
+    ways::judge(
+        view,
+        service,
+        &Vec::from_iter(probed.iter().map(|(task, _)| task.clone())),
+        &answers.reach,
+        explanation,
+    );
     explanation.findings.sort_by_key(|finding| finding.about);
     explanation.as_asked &= explanation.findings.is_empty();
 

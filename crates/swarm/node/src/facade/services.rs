@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skep_access::Caller;
 use skep_cluster::Result;
-use skep_control::probes::{self, Answers};
+use skep_control::probes::{self, Answers, Reach};
 use skep_model::NodeId;
 use skep_model::access::Role;
 use skep_model::explain::{Build, Explanation, ProbedContainer, TaskProbeReport, TaskProbeRequest};
@@ -12,6 +12,7 @@ use skep_model::service::Service;
 use skep_store::View;
 
 use super::{Node, listeners};
+use crate::boxed;
 use crate::clock::now;
 
 impl Node {
@@ -43,20 +44,29 @@ impl Node {
 
     /// Explains in sentences why a service is not in its desired state, as far as the caller may know. `hosts` has each
     /// host's report, or the reason why there is none.
-    pub fn service_explain(
+    #[boxed]
+    pub async fn service_explain(
         &self,
         caller: &Caller,
         view: &View,
         service: &Service,
         hosts: BTreeMap<NodeId, std::result::Result<TaskProbeReport, String>>,
     ) -> Explanation {
+        let reach = self.try_tasks(view, service).await;
         let mut explanation = skep_control::explain(view, service, now());
         let named = probes::image_name(service).and_then(|name| self.build_named(name));
-        probes::judge(view, service, &Answers { hosts, named }, &mut explanation);
+        probes::judge(view, service, &Answers { hosts, named, reach }, &mut explanation);
         if caller.role != Role::Admin {
             skep_access::redact::explanation(&mut explanation, view);
         }
         explanation
+    }
+
+    async fn try_tasks(&self, view: &View, service: &Service) -> Reach {
+        let own = self.info().node_id.and_then(|id| view.node(&id));
+        let (Some(own), Some(net)) = (own, self.inner.net_if_any()) else { return Reach::default() };
+        let answers = net.reach(&probes::destinations(view, service)).await;
+        Reach { from: own.description.hostname.clone(), answers }
     }
 
     /// `reference` is an id, a name or an unambiguous prefix of an id.

@@ -1,0 +1,73 @@
+//! Judges whether a manager's packets have reached a service's tasks, on the networks that its requests take.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+
+use skep_model::NetworkId;
+use skep_model::explain::{Explanation, Topic};
+use skep_model::service::{Protocol, Service};
+use skep_model::task::Task;
+use skep_model::traffic::Traffic;
+use skep_store::View;
+
+use super::words::{count, hosts, names};
+use super::{finding, routes};
+use crate::routing::Routing;
+
+/// Results of a manager's packets to tasks.
+#[derive(Default)]
+pub struct Reach {
+    /// The manager's host name.
+    pub from: String,
+    /// True for a destination that has answered. One to which nothing could be sent is missing.
+    pub answers: BTreeMap<SocketAddrV4, bool>,
+}
+
+/// Networks on which every host sends requests to a service, each with one of the tasks' TCP ports.
+type Entrances = BTreeMap<NetworkId, u16>;
+
+pub(super) fn entrances(view: &View, service: &Service) -> Entrances {
+    let stays_on_host = Traffic::of(&service.spec.labels).local;
+    let published = service.spec.ingress_ports().find(|port| port.protocol == Protocol::Tcp && !stays_on_host);
+    let of_mesh = view.ingress_network().zip(published).map(|(network, port)| (network.id.clone(), port.target_port));
+    let routed_network = Routing::of(view).services.get(&service.id).and_then(|routed| routed.network.clone());
+    let of_proxy = routed_network.zip(routes::target_ports(view, service).pop_first());
+    of_mesh.into_iter().chain(of_proxy).collect()
+}
+
+pub(super) fn destinations(entrances: &Entrances, task: &Task) -> impl Iterator<Item = SocketAddrV4> {
+    task.networks.iter().filter_map(|own| Some(SocketAddrV4::new(own.address.addr(), *entrances.get(&own.network_id)?)))
+}
+
+pub(super) fn judge(view: &View, service: &Service, tasks: &[Arc<Task>], reach: &Reach, explanation: &mut Explanation) {
+    let entrances = entrances(view, service);
+    let mut tried = 0;
+    let mut untried = Vec::new();
+    let mut silent = Vec::new();
+    for task in tasks {
+        let answers = Vec::from_iter(destinations(&entrances, task).map(|to| reach.answers.get(&to).copied()));
+        if answers.contains(&Some(false)) {
+            silent.push(task.clone());
+        }
+        if answers.contains(&None) {
+            untried.push(task.clone());
+        } else if !answers.is_empty() {
+            tried += 1;
+        }
+    }
+    let from = &reach.from;
+    if tried > 0 {
+        explanation.checked.push(format!("the network from {from} to {}", count(tried, "running task")));
+    }
+    if !untried.is_empty() {
+        explanation.not_checked.push(format!("the network from {from} to {}", names(&untried)));
+    }
+    if !silent.is_empty() {
+        let says =
+            format!("Requests that arrive on {from} do not reach {} on {}.", names(&silent), hosts(view, &silent));
+        let advice =
+            "A firewall may drop the overlay's UDP packets between the hosts. `skep network doctor` names the port.";
+        explanation.findings.push(finding(Topic::Route, says, advice));
+    }
+}
