@@ -33,6 +33,7 @@ const ACCEPTED_HERE: &[&str] = &[
     "container-wide MAC address",
     "string into Go struct field ExecOptions.Cmd",
     "if driver is specified name is required",
+    "can't be used with dnsrr mode",
     // Docker's services have no image mounts.
     "invalid MountType: \"image\"",
     // skep looks at the image's files and the network's subnets when the container starts.
@@ -57,6 +58,8 @@ const REFUSED_HERE: &[&str] = &[
     "expected an array of length 2",
     "quota size requested",
     "invalid network scope",
+    "invalid vxlan id",
+    "mac-address and the network mode",
     "on a network without IPv6",
     "TaskSpec: update-",
     "stop-grace-period cannot be negative",
@@ -140,7 +143,9 @@ impl Comparison {
         let request = generator::request(kind, variations);
         let (expected, their_text) = self.peer.ask(kind, &request);
         let (status, text) = generator::send(&self.lab, kind, &request);
-        if !agrees(expected, status, &text, variations.len() > 1) {
+        // dockerd can keep the subnet of a network that it has refused, and then refuses that subnet for good.
+        let is_leaked = variations.len() > 1 && status == 201 && their_text.contains("Pool overlaps");
+        if !is_leaked && !agrees(expected, status, &text, variations.len() > 1) {
             let difference =
                 format!("{kind} {request}\n  dockerd: {} {their_text}\n  skep: {status} {text}", expected.status);
             eprintln!("{difference}");

@@ -31,7 +31,7 @@ pub(super) fn merge(config: &mut ContainerConfig, image: &ContainerConfig) {
             config.entrypoint.clone_from(&image.entrypoint);
         }
     }
-    if config.entrypoint.as_ref().is_some_and(|list| list.0.first().is_some_and(String::is_empty)) {
+    if config.entrypoint.as_ref().is_some_and(|list| list.0 == [""]) {
         // `--entrypoint ""` removes the image's entrypoint.
         config.entrypoint = None;
     }
@@ -111,5 +111,7 @@ mod tests {
         assert_eq!(run.unwrap(), "/entry x");
         let (run, _) = check(ContainerConfig { entrypoint: words(&["/own"]), ..ContainerConfig::default() });
         assert_eq!(run.unwrap(), "/own ", "an own entrypoint leaves the image's command out");
+        let (run, _) = check(ContainerConfig { entrypoint: words(&["", "x"]), ..ContainerConfig::default() });
+        assert_eq!(run.unwrap(), " x", "only a lone empty word removes the entrypoint");
     }
 }
