@@ -284,19 +284,26 @@ fn a_peer_that_sends_an_endless_layer_fills_nothing_and_is_shunned() {
 
 #[test]
 fn new_containers_rotate_their_logs_unless_the_daemon_or_their_options_lift_the_limit() {
+    // Returns the options that the API shows, and whether 21 MB of output have made a second file.
     let limits = |lab: &Lab, flags: &str| {
-        let id = lab.docker(1, &format!("run -d {flags} busybox true")).ok();
-        lab.docker(1, &format!("inspect -f {{{{.HostConfig.LogConfig.Config}}}} {id}")).ok()
+        // JSON has six bytes for a zero.
+        let id = lab.docker(1, &format!("run -d {flags} busybox head -c 3600000 /dev/zero")).ok();
+        let field = |path: &str| lab.docker(1, &format!("inspect -f {{{{{path}}}}} {id}")).ok();
+        let log = field(".LogPath");
+        let has_rotated = || std::path::Path::new(&format!("{log}.1")).exists();
+        let is_large = || std::fs::metadata(&log).is_ok_and(|file| file.len() > 21_000_000);
+        eventually(LATER, "the output is logged", || has_rotated() || is_large());
+        format!("{} {}", field(".HostConfig.LogConfig.Config"), if has_rotated() { "rotated" } else { "whole" })
     };
     let lab = Lab::host(&[]);
     if lab.is_dockerd() {
         return;
     }
     // conformance: differs | docker run without --log-opt | the log rotates, at five files of 20 MB
-    assert_eq!(limits(&lab, ""), "map[max-file:5 max-size:20m]");
-    assert_eq!(limits(&lab, "--log-opt max-size=unlimited"), "map[]");
+    assert_eq!(limits(&lab, ""), "map[] rotated");
+    assert_eq!(limits(&lab, "--log-opt max-size=unlimited"), "map[] whole");
     drop(lab);
     let lab = Lab::host(&["--log-opt", "max-size=unlimited"]);
-    assert_eq!(limits(&lab, ""), "map[]");
-    assert_eq!(limits(&lab, "--log-opt max-size=1m"), "map[max-size:1m]");
+    assert_eq!(limits(&lab, ""), "map[] whole");
+    assert_eq!(limits(&lab, "--log-opt max-size=1m --log-opt max-file=2"), "map[max-file:2 max-size:1m] rotated");
 }

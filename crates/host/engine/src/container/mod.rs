@@ -221,6 +221,9 @@ pub struct ContainerRecord {
     /// overlayfs directories, for `GraphDriver`: lower (top first, joined by `:`), upper, merged, work.
     #[serde(skip)]
     pub graph: GraphDirs,
+    /// True if the log rotates although its options name no size.
+    #[serde(default)]
+    pub has_default_log_limit: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -287,6 +290,7 @@ impl ContainerRecord {
             exec_ids: Vec::new(),
             graph: GraphDirs::default(),
             id,
+            has_default_log_limit: false,
         }
     }
 }

@@ -44,6 +44,7 @@ impl Engine {
         normalize(&mut config);
         let mut warnings = self.validate(&config, &mut host_config)?;
         warnings.extend(warning);
+        let has_default_log_limit = crate::logs::choose_default_limit(&mut host_config.log_config);
         self.resolve_links(&mut host_config)?;
 
         let id = ContainerId::from_bits(rand::random());
@@ -71,6 +72,7 @@ impl Engine {
             path,
             args,
             mounts,
+            has_default_log_limit,
             ..ContainerRecord::new(id.clone(), name.clone(), &dir)
         };
         let saved = {

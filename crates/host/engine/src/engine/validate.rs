@@ -39,7 +39,6 @@ impl Engine {
                 host.log_config.config.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
-        crate::logs::limit_by_default(&mut host.log_config);
         crate::logs::check(&host.log_config)?;
         if host.network_mode.is_empty() {
             "default".clone_into(&mut host.network_mode);

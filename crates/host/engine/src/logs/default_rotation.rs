@@ -1,31 +1,38 @@
 //! The size limit that a new container's `json-file` log gets unless its options name one.
 //!
-//! The limit is written into the container's settings when it is created. So `docker inspect` shows it, and containers
-//! that an earlier release created keep every line.
+//! A flag in the container's record turns the limit on, so containers that an earlier release created keep every line.
+//! The options stay as they were sent, because clients compare them.
+
+use std::collections::BTreeMap;
 
 use skep_model::container::LogConfig;
 
+/// Options that rotate a log file.
+pub(super) const FILE: [&str; 3] = ["max-size", "max-file", "compress"];
 /// The same as the defaults of the driver `local`.
 const MAX_SIZE: &str = "20m";
 const MAX_FILE: &str = "5";
 /// Value of `max-size` for a single file without a limit.
 const UNLIMITED: &str = "unlimited";
 
-/// Call this after the daemon's options have been merged in.
-pub(crate) fn limit_by_default(log: &mut LogConfig) {
+/// Returns true if a new container gets the limit. Call this after the daemon's options have been merged in.
+pub(crate) fn choose_default_limit(log: &mut LogConfig) -> bool {
     if log.driver != "json-file" {
-        return;
+        return false;
     }
-    let options = &mut log.config;
-    match options.get("max-size").map(String::as_str) {
+    let Some(size) = log.config.get("max-size") else { return true };
+    if size == UNLIMITED {
         // Stored in Docker's form, which earlier releases read, too.
-        Some(UNLIMITED) => options.retain(|name, _| !super::options::FILE.contains(&name.as_str())),
-        Some(_) => {}
-        None => {
-            options.insert("max-size".to_owned(), MAX_SIZE.to_owned());
-            options.entry("max-file".to_owned()).or_insert_with(|| MAX_FILE.to_owned());
-        }
+        log.config.retain(|name, _| !FILE.contains(&name.as_str()));
     }
+    false
+}
+
+pub(super) fn with_default_limit(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut options = options.clone();
+    options.insert("max-size".to_owned(), MAX_SIZE.to_owned());
+    options.entry("max-file".to_owned()).or_insert_with(|| MAX_FILE.to_owned());
+    options
 }
 
 #[cfg(test)]
@@ -35,7 +42,9 @@ mod tests {
     fn completed(driver: &str, options: &[(&str, &str)]) -> String {
         let config = options.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let mut log = LogConfig { driver: driver.to_owned(), config };
-        limit_by_default(&mut log);
+        if choose_default_limit(&mut log) {
+            log.config = with_default_limit(&log.config);
+        }
         log.config.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
 

@@ -19,7 +19,7 @@ mod tag;
 mod tls;
 mod writer;
 
-pub(crate) use default_rotation::limit_by_default;
+pub(crate) use default_rotation::choose_default_limit;
 pub(crate) use options::{check, readable, settings};
 pub(crate) use reader::LogReader;
 pub(crate) use remote::Remote;

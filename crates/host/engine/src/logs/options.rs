@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use skep_model::container::LogConfig;
 use skep_model::size::parse_size;
 
+use super::default_rotation::{FILE, with_default_limit};
 use super::fluentd::{self, Fluentd};
 use super::gelf::{self, Gelf};
 use super::journald::Journald;
@@ -33,7 +34,6 @@ enum Driver {
 /// Options of all drivers (moby `builtInLogOpts`). Those for the cache only matter to drivers that keep no log.
 const SHARED: [&str; 6] =
     ["mode", "max-buffer-size", "cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"];
-pub(super) const FILE: [&str; 3] = ["max-size", "max-file", "compress"];
 /// Options that add attributes to every line.
 const ATTRIBUTES: [&str; 5] = ["labels", "labels-regex", "env", "env-regex", "tag"];
 const SYSLOG: [&str; 3] = ["syslog-address", "syslog-facility", "syslog-format"];
@@ -161,6 +161,7 @@ pub(crate) fn settings(record: &ContainerRecord) -> Result<Option<Settings>> {
         let driver = Driver::named(&config.driver).map_err(|e| e.to_string())?;
         let rotation = match driver {
             Driver::None => return Ok(None),
+            Driver::JsonFile if record.has_default_log_limit => Some(json_file(&with_default_limit(options))?),
             Driver::JsonFile => Some(json_file(options)?),
             Driver::Local => Some(local(options, "")?),
             _ if !keeps(config) => None,
