@@ -54,9 +54,11 @@ impl Resets {
 
 /// Merges `over` into `base`. Neither need have passed the check of the schema.
 pub(crate) fn merge(reader: &mut Reader, shape: &Shape, base: &mut Node, mut over: Node) -> Result<(), Problem> {
-    // A later file may have a single text where the first must have a list.
-    if matches!(shape, Shape::Either(Form::Names | Form::DependsOn, ..) | Shape::Pairs(_)) && over.as_str().is_some() {
-        expand_form(reader, Form::OneItem, &mut over)?;
+    // A single text counts as a list here. Only the first file must pass the schema by itself.
+    if matches!(shape, Shape::Either(Form::Names | Form::DependsOn, ..) | Shape::Pairs(_)) && !over.is_null() {
+        for side in [&mut *base, &mut over].into_iter().filter(|side| side.as_str().is_some()) {
+            expand_form(reader, Form::OneItem, side)?;
+        }
     }
     match shape {
         _ if replaces(shape, base, &over) => {
