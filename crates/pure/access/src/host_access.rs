@@ -41,7 +41,7 @@ pub(crate) fn of(extras: &Extras) -> Vec<HostAccess<'_>> {
     let Extras {
         privileged, devices, device_requests, device_cgroup_rules, unmasked_paths, pid_mode, ipc_mode, uts_mode,
         userns_mode, cgroupns_mode, cgroup_parent, oom_kill_disable, cpu_shares, blkio_weight, mac_address, tmpfs,
-        annotations,
+        annotations, blkio_device_weights,
         patient_start: _, resolves_own_names: _, image_volumes: _, container_name: _, no_entrypoint: _, domainname: _,
         expose: _, no_network: _, runtime: _, shm_size: _, storage_opt: _, memory_reservation: _, cpu_period: _,
         cpu_quota: _, cpuset_cpus: _, blkio_read_bps: _, blkio_write_bps: _, blkio_read_iops: _, blkio_write_iops: _,
@@ -65,6 +65,9 @@ pub(crate) fn of(extras: &Extras) -> Vec<HostAccess<'_>> {
     found.extend(devices.iter().map(HostAccess::Device));
     found.extend(device_requests.iter().map(HostAccess::DeviceRequest));
     found.extend(device_cgroup_rules.iter().map(|rule| HostAccess::Setting("device_cgroup_rules", rule.clone())));
+    for device in blkio_device_weights.iter().filter(|device| device.weight > DEFAULT_BLKIO_WEIGHT) {
+        found.push(HostAccess::Setting("blkio_config.weight_device", format!("{}:{}", device.path, device.weight)));
+    }
     let is_plain =
         |option: &str| PLAIN_TMPFS_OPTIONS.contains(&option.split_once('=').map_or(option, |(name, _)| name));
     let unusual = tmpfs.iter().filter(|(_, options)| !options.split(',').all(is_plain));

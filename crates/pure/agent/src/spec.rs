@@ -67,14 +67,11 @@ pub fn pull(task: &Task) -> PullRequest {
     PullRequest { image: container.image.clone(), auth: container.pull_auth.clone() }
 }
 
-/// Returns the images that the task mounts. The credentials go only to the registry of the task's own image.
+/// Returns the images that the task mounts.
 pub fn mounted_images(task: &Task) -> Vec<PullRequest> {
     let container = &task.spec.container;
-    let registry = |image: &str| image.parse::<Reference>().ok().map(|name| name.domain);
-    let request = |image: &str| PullRequest {
-        image: image.to_owned(),
-        auth: container.pull_auth.clone().filter(|_| registry(image) == registry(&container.image)),
-    };
+    let request =
+        |image: &str| PullRequest { image: image.to_owned(), auth: container.credentials_for(image).cloned() };
     container.named_images().skip(1).map(request).collect()
 }
 

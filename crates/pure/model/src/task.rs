@@ -267,6 +267,13 @@ impl ContainerSpec {
         std::iter::once(self.image.as_str()).chain(mounted.map(|mount| mount.source.as_str()))
     }
 
+    /// The credentials for one of [`Self::images`]. They go only to the registry of the container's own image.
+    pub fn credentials_for(&self, image: &str) -> Option<&crate::secret::SecretBytes> {
+        let registry = |image: &str| image.parse::<crate::reference::Reference>().ok().map(|name| name.domain);
+        let is_named = self.named_images().any(|named| named == image);
+        self.pull_auth.as_ref().filter(|_| is_named && registry(image) == registry(&self.image))
+    }
+
     /// Same as [`Self::named_images`], each with its mount's target. The container's own image has an empty one.
     pub fn named_images_mut(&mut self) -> impl Iterator<Item = (&str, &mut String)> {
         let mounted = self.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Image);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::container::{DeviceMapping, DeviceRequest, ThrottleDevice};
+use crate::container::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -99,6 +99,8 @@ pub struct Extras {
     pub cpuset_cpus: String,
     #[serde(skip_serializing_if = "is_default")]
     pub blkio_weight: u16,
+    #[serde(skip_serializing_if = "is_default")]
+    pub blkio_device_weights: Vec<WeightDevice>,
     #[serde(skip_serializing_if = "is_default")]
     pub blkio_read_bps: Vec<ThrottleDevice>,
     #[serde(skip_serializing_if = "is_default")]

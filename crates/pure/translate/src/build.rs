@@ -94,6 +94,22 @@ impl Images {
         label_image(wish);
         Ok(())
     }
+
+    /// A built image has another name in the swarm, so its mount would get a registry's image instead.
+    fn check_mounts(&self, input: &Input<'_>, service: &Node) -> Result<()> {
+        let mounts = service.list("volumes").iter().filter(|item| item.text("type") == Some("image"));
+        for source in mounts.filter_map(|item| item.get("source")) {
+            let name = scalar(source);
+            let is_built = name.parse::<Reference>().is_ok_and(|image| self.built.contains_key(&image.familiar()));
+            if is_built || input.project.root.find(&["services", &name, "build"]).is_some() {
+                let remedy = "copy its files in the Dockerfile, or push it and mount it by that name";
+                return Err(
+                    input.refuse(source, format!("an image that the project builds cannot be mounted: {remedy}"))
+                );
+            }
+        }
+        Ok(())
+    }
 }
 
 pub(crate) fn label_image(wish: &mut ServiceWish) {
@@ -145,6 +161,7 @@ pub(crate) fn assign_images(input: &Input<'_>, services: &mut [Service<'_>]) -> 
             .ok_or_else(|| input.refuse_key(service.node, "a service needs an `image` or a `build`"))?;
         images.assign(input, name, &mut service.wish)?;
     }
+    services.iter().try_for_each(|service| images.check_mounts(input, service.node))?;
     images.builds = in_order(pending);
     Ok(images)
 }

@@ -1,7 +1,7 @@
 //! The keys that concern a task's host: privileges, namespaces, devices and settings of its cgroup.
 
 use skep_compose::{Files, Node, path};
-use skep_model::container::{DeviceMapping, DeviceRequest, ThrottleDevice};
+use skep_model::container::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
 use skep_model::extras::{Extras, RUNTIMES};
 use skep_model::task::{AppArmor, Privileges, Seccomp};
 
@@ -150,8 +150,13 @@ fn add_devices(node: &Node, extras: &mut Extras) {
 }
 
 fn add_block_limits(input: &Input<'_>, limits: &Node, extras: &mut Extras) -> Result<()> {
-    let weight = u16::try_from(int(limits, "weight"));
-    extras.blkio_weight = weight.map_err(|_| input.refuse_key(limits, "weight must be from 10 to 1000"))?;
+    let weight = |of: &Node| {
+        u16::try_from(int(of, "weight")).map_err(|_| input.refuse_key(limits, "weight must be from 10 to 1000"))
+    };
+    extras.blkio_weight = weight(limits)?;
+    for device in limits.list("weight_device") {
+        extras.blkio_device_weights.push(WeightDevice { path: string(device, "path"), weight: weight(device)? });
+    }
     let limit =
         |device: &Node| ThrottleDevice { path: string(device, "path"), rate: int(device, "rate").unsigned_abs() };
     let list = |key: &str| -> Vec<ThrottleDevice> { limits.list(key).iter().map(limit).collect() };

@@ -1,4 +1,4 @@
-//! The key `volumes` of a service: named and anonymous volumes, folders of the host, and tmpfs.
+//! The key `volumes` of a service: named and anonymous volumes, folders of the host, tmpfs and images.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,13 +26,14 @@ pub(crate) fn translate(input: &Input<'_>, local: &LocalFiles<'_>, service: &mut
             consistency: string(item, "consistency"),
             ..Mount::default()
         };
-        let mount = match input.word(item, "type", &["volume", "bind", "tmpfs"])? {
+        let mount = match input.word(item, "type", &["volume", "bind", "tmpfs", "image"])? {
             Some(1) if local::source(input, item).is_some() => {
                 local.mount(input, item, service)?;
                 continue;
             }
             Some(1) => bind(input, item, base)?,
             Some(2) => Mount { kind: MountKind::Tmpfs, tmpfs: item.get("tmpfs").map(tmpfs), ..base },
+            Some(3) => image(item, base),
             Some(_) | None => volume(input, item, &service.wish.spec.name, base)?,
         };
         service.wish.spec.task.container.mounts.push(mount);
@@ -47,6 +48,11 @@ pub(crate) fn external_volumes(input: &Input<'_>) -> BTreeSet<String> {
     let definitions = keys.filter_map(|key| input.project.root.find(&["volumes", key]));
     let names = definitions.filter(|volume| volume.flag("external")).map(|volume| string(volume, "name"));
     names.filter(|name| is_volume_name(name)).collect()
+}
+
+fn image(item: &Node, base: Mount) -> Mount {
+    let image_subpath = item.get("image").map_or_else(String::new, |options| string(options, "subpath"));
+    Mount { kind: MountKind::Image, source: string(item, "source"), read_only: true, image_subpath, ..base }
 }
 
 fn tmpfs(options: &Node) -> TmpfsOptions {

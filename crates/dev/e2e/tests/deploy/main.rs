@@ -4,6 +4,7 @@ mod clients;
 mod failures;
 mod files;
 mod git;
+mod images;
 mod project;
 mod releases;
 mod settings;

@@ -56,6 +56,14 @@ fn an_operator_keeps_the_privileges_of_a_service_and_adds_none() {
         (|spec| extras(spec).oom_kill_disable = true, "oom_kill_disable"),
         (|spec| extras(spec).cpu_shares = 1025, "cpu_shares: 1025"),
         (|spec| extras(spec).blkio_weight = 1000, "blkio_config.weight"),
+        (
+            |spec| {
+                extras(spec)
+                    .blkio_device_weights
+                    .push(skep_model::container::WeightDevice { path: "/dev/sda".into(), weight: 1000 })
+            },
+            "blkio_config.weight_device",
+        ),
         (|spec| extras(spec).mac_address = "02:00:00:00:00:01".into(), "mac_address"),
         (|spec| extras(spec).device_cgroup_rules.push("b 8:* rwm".into()), "device_cgroup_rules: b 8:* rwm"),
         (|spec| extras(spec).device_requests.push(DeviceRequest::default()), "these GPUs"),

@@ -36,6 +36,10 @@ fn surroundings() -> Vec<(&'static str, Value)> {
     let rates = json!({ "device_read_bps": rate, "device_read_iops": rate, "device_write_bps": rate, "device_write_iops": rate });
     vec![
         ("services.*.blkio_config.device_", web(json!({ "blkio_config": rates }))),
+        (
+            "services.*.blkio_config.weight_device",
+            web(json!({ "blkio_config": { "weight_device": [{ "path": "/dev/sda", "weight": 10 }] } })),
+        ),
         ("services.*.build.", web(json!({ "build": { "context": "." } }))),
         ("services.*.build.secrets", web(json!({ "build": { "secrets": [{ "source": "first" }] } }))),
         ("services.*.build.secrets", defined("secrets")),
@@ -67,6 +71,10 @@ fn surroundings() -> Vec<(&'static str, Value)> {
         ("services.*.pre_start.[].per_replica", web(json!({ "deploy": { "mode": "global" } }))),
         ("services.*.volumes", web(json!({ "volumes": [{ "type": "volume", "target": "/data" }] }))),
         ("services.*.volumes.[].source", json!({ "volumes": { "second": {} } })),
+        (
+            "services.*.volumes.[].image",
+            web(json!({ "volumes": [{ "type": "image", "source": "model", "target": "/a" }] })),
+        ),
         ("services.*.volumes.[].tmpfs", web(json!({ "volumes": [{ "type": "tmpfs", "target": "/data" }] }))),
         (
             "services.*.volumes.[].bind",
@@ -91,8 +99,6 @@ fn whole_value(path: &str) -> Option<Value> {
         "models" if path == "models" => json!({ "text": { "model": "a" } }),
         "provider" => json!({ "type": "a" }),
         "credential_spec" => json!({ "file": "a" }),
-        "weight_device" => json!([{ "path": "/dev/sda", "weight": 10 }]),
-        "image" if path.contains("volumes") => json!({ "subpath": "a" }),
         "develop" => json!({ "watch": [{ "path": ".", "action": "restart" }] }),
         _ => return None,
     })
@@ -241,8 +247,11 @@ fn the_page_of_keys_names_every_key_and_has_the_tables_of_the_code() {
         [("Refused keys", "reason and way out", REFUSED), ("Keys without effect", "reason", WITHOUT_EFFECT)]
     {
         writeln!(tables, "\n## {title}\n\n| key | {heading} |\n|---|---|").unwrap();
-        for (path, reason) in table {
-            writeln!(tables, "| `{}` | {reason} |", path.replace(".[]", "").trim_start_matches("services.*.")).unwrap();
+        let mut rows =
+            Vec::from_iter(table.iter().map(|(path, reason)| (path.trim_start_matches("services.*."), reason)));
+        rows.dedup();
+        for (key, reason) in rows {
+            writeln!(tables, "| `{}` | {reason} |", key.replace(".[]", "")).unwrap();
         }
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/compose.md");

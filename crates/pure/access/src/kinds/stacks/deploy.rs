@@ -66,6 +66,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
             spec.labels.insert(STACK_LABEL.to_owned(), wish.name.clone());
             spec.task.container.image = pin.image;
             spec.task.container.pull_auth = pin.credentials;
+            pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
             volumes::add_of_image(&mut spec, &wish.name, &pin.volumes, service.has_own_order);
             let declared_replicas = replicas(&spec);
             let mut entry =

@@ -1,4 +1,4 @@
-//! Pins the image of each service of a deploy. A tag keeps its pin until the file names another one, or the user asks.
+//! Pins the images of each service of a deploy. A tag keeps its pin until the file changes it, or the user asks.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use skep_model::secret::SecretBytes;
 use skep_model::service::ServiceSpec;
 use skep_model::stack::StackService;
 use skep_model::stack::wish::{Built, Pull, ServiceWish};
+use skep_model::task::ContainerSpec;
 
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, Facts, ImageQuery};
@@ -81,23 +82,71 @@ impl<'a> Pins<'a> {
             entry.declared_image == declared || (image.digest.is_some() && entry.spec.task.container.image == declared)
         };
         let last = earlier.iter().find(is_same).map(|entry| Pin { declared: declared.clone(), ..kept(entry) });
-        let may_have_moved = image.digest.is_none() && (self.deployment.pull || wish.pull != Pull::IfChanged);
+        let last = match last {
+            Some(last) if !self.may_have_moved(wish, &image) => return Ok(last),
+            last => last,
+        };
         let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never || wish.built.is_some() };
-        match (last, self.facts.images.get(&query)) {
-            (Some(last), _) if !may_have_moved => Ok(last),
-            (last, None) => {
+        Ok(match self.look_up(query, credentials.as_ref())? {
+            Some((image, volumes)) => Pin { declared, image, volumes, credentials },
+            None => last.unwrap_or_else(|| unpinned(declared)),
+        })
+    }
+
+    /// Pins the images that a container mounts, by the same rules. Call it once the container has its own pin.
+    pub(super) fn pin_mounts(
+        &mut self,
+        wish: &ServiceWish,
+        earlier: &[&StackService],
+        container: &mut ContainerSpec,
+    ) -> Result<()> {
+        let sources = Vec::from_iter(container.named_images().skip(1));
+        let mut pinned = Vec::new();
+        for source in sources {
+            let image: Reference =
+                source.parse().map_err(|error| Denied::BadRequest(format!("the image {source:?}: {error}")))?;
+            let is_same = |pin: Reference| {
+                let has_digest = image.digest.is_none() || pin.digest == image.digest;
+                pin.name() == image.name() && pin.tag_or_latest() == image.tag_or_latest() && has_digest
+            };
+            let mut mounted = earlier.iter().flat_map(|entry| entry.spec.task.container.named_images().skip(1));
+            let last = mounted.find(|pin| pin.parse().is_ok_and(is_same));
+            let found = if last.is_none() || self.may_have_moved(wish, &image) {
+                let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never };
+                self.look_up(query, container.credentials_for(source))?
+            } else {
+                None
+            };
+            pinned.push(found.map_or_else(|| last.unwrap_or(source).to_owned(), |(image, _)| image));
+        }
+        container.named_images_mut().skip(1).zip(pinned).for_each(|((_, source), pin)| *source = pin);
+        Ok(())
+    }
+
+    fn may_have_moved(&self, wish: &ServiceWish, image: &Reference) -> bool {
+        image.digest.is_none() && (self.deployment.pull || wish.pull != Pull::IfChanged)
+    }
+
+    /// Returns the pinned name and the paths of the image's `VOLUME`s, or `None` while the facts lack them.
+    fn look_up(
+        &mut self,
+        query: ImageQuery,
+        credentials: Option<&SecretBytes>,
+    ) -> Result<Option<(String, Vec<String>)>> {
+        match self.facts.images.get(&query) {
+            None => {
                 let known = self.lacking.entry(query).or_default();
-                *known = known.take().or_else(|| credentials.clone());
-                Ok(last.unwrap_or_else(|| unpinned(declared)))
+                *known = known.take().or_else(|| credentials.cloned());
+                Ok(None)
             }
-            (_, Some(Err(reason))) => Err(Denied::BadRequest(format!(
-                "cannot find the image {declared}: {reason}. Check its name; a private one needs --with-registry-auth"
+            Some(Err(reason)) => Err(Denied::BadRequest(format!(
+                "cannot find the image {}: {reason}. Check its name; a private one needs --with-registry-auth",
+                query.image.familiar()
             ))),
-            (_, Some(Ok(found))) => {
+            Some(Ok(found)) => {
                 let digest = query.image.digest.clone().or_else(|| found.digest.clone());
                 let tag = query.image.tag_or_latest().map(str::to_owned);
-                let image = Reference { digest, tag, ..query.image }.familiar();
-                Ok(Pin { declared, image, volumes: found.volumes.clone(), credentials })
+                Ok(Some((Reference { digest, tag, ..query.image }.familiar(), found.volumes.clone())))
             }
         }
     }
