@@ -44,6 +44,13 @@ impl Shell {
         Ran::new(script.to_owned(), self.script(script).output().expect("sh runs"))
     }
 
+    /// Starts a script on a host, in a new folder, and does not wait for it.
+    pub fn serve(&self, host: usize, folder: &str, script: &str) {
+        self.write(&format!("{folder}.sh"), script);
+        let start = format!("cd $PWD/{folder}; setsid sh -e ../{folder}.sh </dev/null >../{folder}.log 2>&1 &");
+        self.sh(&format!("mkdir {folder}; skep lab exec --name $LAB node{host} -- sh -c \"{start}\"")).ok();
+    }
+
     pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.folder.path().join(name), text).expect("the file is written");
     }

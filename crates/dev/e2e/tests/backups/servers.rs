@@ -20,13 +20,6 @@ impl Target {
 }
 
 impl Swarm {
-    /// Starts a script on a host, in a new folder, and does not wait for it.
-    fn serve(&self, host: usize, folder: &str, script: &str) {
-        self.write(&format!("{folder}.sh"), script);
-        let start = format!("cd $PWD/{folder}; setsid sh -e ../{folder}.sh </dev/null >../{folder}.log 2>&1 &");
-        self.sh(&format!("mkdir {folder}; skep lab exec --name $LAB node{host} -- sh -c \"{start}\"")).ok();
-    }
-
     /// Starts a server with the bucket `backups`, and gives later scripts its keys.
     pub(crate) fn start_s3(&mut self, host: usize) -> Target {
         self.sh("weed version").ok();

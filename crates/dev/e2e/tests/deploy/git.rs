@@ -67,7 +67,14 @@ fn a_push_deploys_a_broken_commit_is_tried_once_and_a_rollback_holds() {
     project.edit("compose.yaml", "version 2; exec sleep 1d", "no such table; exit 7");
     tried(&project, &commit(&project, "Broken"));
     has(&end_of(3), &[r#""ExitCode":3"#, r#""Lines":["no such table"]"#]);
-    has(&project.sh(&api("/metrics")).ok(), &[r#"skep_stack_deploy_failed{stack="shop"} 1"#]);
+    let metrics = project.sh(&api("/metrics")).ok();
+    let of_stack = [("deploy_failed", 1), ("deploying", 0), ("desired_tasks", 1), ("git_failing", 0), ("revision", 3)];
+    for (name, value) in of_stack {
+        has(&metrics, &[&format!("skep_stack_{name}{{stack=\"shop\"}} {value}\n")]);
+    }
+    for name in ["desired", "running"] {
+        shell.soon(&api("/metrics"), &format!("skep_service_{name}_tasks{{service=\"shop_web\",stack=\"shop\"}} 1\n"));
+    }
 
     // An error that comes and goes shows that the leader has looked again.
     let look_again = |revision: u32| {
@@ -155,4 +162,64 @@ fn a_webhook_builds_and_deploys_in_the_present_role_of_an_operator() {
     }
     shell.sh("skep token rm ci").ok();
     shell.soon(&format!("{} -X POST; {}", api("/skep/stacks/shop/git/check"), api("/skep/stacks")), "no longer valid");
+}
+
+#[test]
+fn a_private_repository_is_read_over_ssh_only_with_both_keys() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = Project::new(&shell, "shop", COMPOSE);
+    commit(&project, "First");
+    shell.sh("for key in host user other; do ssh-keygen -q -t ed25519 -N '' -C '' -f $key; done").ok();
+    let folder = shell.folder.path().display();
+    let options = format!("-h {folder}/host -o AuthorizedKeysFile={folder}/user.pub -o StrictModes=no -o PidFile=none");
+    shell.serve(1, "sshd", &format!("mkdir -p /run/sshd; exec /usr/sbin/sshd -D -e -f /dev/null {options}"));
+    shell.soon("cat sshd.log", "Server listening");
+    let deploy = |code: i32, credentials: &str, url: &str| {
+        shell.sh(&format!("({credentials}) >credentials")).ok();
+        project.exits(code, &format!("{DEPLOY} -p shop --git {url}#main --git-credentials-file ../credentials"))
+    };
+    has(&deploy(1, "cat user; echo $NODE1 $(cat other.pub)", "root@$NODE1:$PWD"), &["unknown or has changed"]);
+    has(&deploy(1, "cat other; ssh-keyscan $NODE1", "root@$NODE1:$PWD"), &["Permission denied"]);
+    deploy(0, "cat user; ssh-keyscan $NODE1", "root@$NODE1:$PWD");
+    deploy(0, "(cat user; ssh-keyscan $NODE1) | sed 's/$/\\r/'", "ssh://root@$NODE1$PWD");
+    has(&project.exits(0, "skep stack history shop"), &["First"]);
+}
+
+/// Terminates TLS and asks for a password, in front of git's own CGI program.
+const HAPROXY: &str = "
+userlist users
+  user x-access-token insecure-password hunter2
+listen git
+  mode http
+  bind :8443 ssl crt ../server.pem
+  http-request auth unless { http_auth(users) }
+  server cgi 127.0.0.1:8000
+";
+
+#[test]
+fn a_private_repository_is_read_over_https_only_with_its_token_and_a_trusted_certificate() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = Project::new(&shell, "shop", COMPOSE);
+    commit(&project, "First");
+    let folder = shell.folder.path().display();
+    shell.write("haproxy.cfg", HAPROXY);
+    shell.write("git", &format!("#!/bin/sh\nGIT_PROJECT_ROOT={folder} GIT_HTTP_EXPORT_ALL=1 exec git http-backend"));
+    let certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=git \
+        -addext subjectAltName=IP:$NODE1 -out server.pem -keyout server.pem.key";
+    shell.sh(certificate).ok();
+    let servers =
+        "install -D ../git cgi-bin/git; busybox httpd -p 127.0.0.1:8000; exec haproxy -n 50 -f ../haproxy.cfg";
+    shell.serve(1, "https", servers);
+    shell.soon("get --cacert server.pem https://$NODE1:8443", "401");
+    let deploy = |code: i32, token: &str| {
+        shell.write("token", token);
+        let url = "https://$NODE1:8443/cgi-bin/git/shop#main";
+        project.exits(code, &format!("{DEPLOY} -p shop --git {url} --git-credentials-file ../token"))
+    };
+    has(&deploy(1, "hunter2"), &["certificate", "update-ca-certificates"]);
+    // A lab's host has mounts of its own.
+    shell.lab.on(1, &["mount", "--bind", &format!("{folder}/server.pem"), "/etc/ssl/certs/ca-certificates.crt"]).ok();
+    has(&deploy(1, "wrong"), &["has refused them"]);
+    deploy(0, "hunter2\n");
+    has(&project.exits(0, "skep stack history shop"), &["First"]);
 }
