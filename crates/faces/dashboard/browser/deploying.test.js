@@ -56,6 +56,25 @@ test("a pasted file shows the loader's error at its line, and deploys nothing", 
   await press("Discard");
 });
 
+test("a dropped folder becomes the draft, with its subfolders and without .git", async () => {
+  for (const folder of ["settings", ".git"]) {
+    mkdirSync(`notes/${folder}`, { recursive: true });
+    writeFileSync(`notes/${folder}/app.env`, "A=1");
+  }
+  writeFileSync("notes/compose.yaml", "services: { app: { image: busybox, env_file: settings/app.env } }");
+  const box = await page.locator(".workbench").boundingBox();
+  assert(box);
+  const data = { items: [], files: [`${process.cwd()}/notes`], dragOperationsMask: 1 };
+  const session = await page.context().newCDPSession(page);
+  for (const type of /** @type {const} */ (["dragEnter", "dragOver", "drop"])) {
+    await session.send("Input.dispatchDragEvent", { type, x: box.x + box.width / 2, y: box.y + 50, data });
+  }
+  await sees("settings/app.env", ".files");
+  await sees("The files are valid: 1 service");
+  assert.doesNotMatch(await page.locator(".files").innerText(), /\.git/);
+  await press("Discard");
+});
+
 test("an uploaded folder is planned, rolled out, and drawn", async () => {
   mkdirSync("blog/bin", { recursive: true });
   const files = {

@@ -79,13 +79,32 @@ export async function confirm(values = {}, outcome = "") {
   await (outcome ? sees(outcome, "dialog") : dialog.waitFor({ state: "detached" }));
 }
 
+const DESKTOP = { width: 1280, height: 800 };
+const PHONE = { width: 390, height: 800 };
+
 /**
- * Checks the page for accessibility and width. SKEP_SCREENSHOTS names a folder for its picture.
+ * Saves the page in light, in dark and on a phone, and leaves it as it was.
+ * @param {string} path without an ending
+ */
+async function savePictures(path) {
+  const size = page.viewportSize() ?? DESKTOP;
+  const wasDark = await page.evaluate(() => matchMedia("(prefers-color-scheme: dark)").matches);
+  for (const kind of ["light", "dark", "narrow"]) {
+    await page.emulateMedia({ colorScheme: kind === "dark" ? "dark" : "light" });
+    await page.setViewportSize(kind === "narrow" ? PHONE : DESKTOP);
+    await page.screenshot({ path: `${path}.${kind}.png`, animations: "disabled" });
+  }
+  await page.emulateMedia({ colorScheme: wasDark ? "dark" : "light" });
+  await page.setViewportSize(size);
+}
+
+/**
+ * Checks the page for accessibility and width. SKEP_SCREENSHOTS names a folder for its pictures.
  * @param {string} name
  */
 export async function look(name) {
   await page.waitForFunction(() => !document.querySelector("[aria-busy]"));
-  if (process.env.SKEP_SCREENSHOTS) await page.screenshot({ path: `${process.env.SKEP_SCREENSHOTS}/${name}.png` });
+  if (process.env.SKEP_SCREENSHOTS) await savePictures(`${process.env.SKEP_SCREENSHOTS}/${name}`);
   if (await page.evaluate("!window.axe")) await page.evaluate(axe.source);
   /** @type {axe.Result[]} */
   const violations = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then((it) => it.violations)");

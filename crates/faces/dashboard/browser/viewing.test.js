@@ -25,6 +25,7 @@ test("a service that cannot run is explained, and becomes an alert", async () =>
   await look("explain");
   await open("Alerts");
   await sees("task-failing/large");
+  await look("alerts");
 });
 
 test("a task that keeps crashing is explained also while it runs", async () => {
@@ -41,6 +42,8 @@ test("logs are merged over nodes, live, searchable also in ended tasks, and stay
   for (const node of ["node1", "node2", "node3"]) await sees(`@${node} up on ${node}`);
   sh(`docker exec shop_web.2 sh -c 'printf "\\033[31mNeedle\\033[0m ${MARKUP}\\n" >/proc/1/fd/1'`);
   await sees(`Needle ${MARKUP}`);
+  // Nothing listens where the service's route leads.
+  await sees("running", ".heading .badge.warning");
   await look("logs");
   sh("docker kill shop_web.2");
   await follow("History");
@@ -48,6 +51,7 @@ test("logs are merged over nodes, live, searchable also in ended tasks, and stay
   await open("Logs");
   await page.getByLabel("Search logs").fill("needle");
   await sees(/1 line\..*shop_web\.2@node. Needle/);
+  await look("all-logs");
 });
 
 test("a terminal opens in a task on a worker, and its shell ends with it", async () => {
@@ -98,6 +102,7 @@ test("every page has its objects from all nodes", async () => {
     Images: /rare.*node3/,
     Disks: /node3.*MiB/,
     Settings: /alerts.delay.*1s/,
+    Accounts: "ada",
     Volumes: MARKUP,
   })) {
     await open(title);

@@ -21,6 +21,12 @@ import { action, field } from "../parts/dialog.js";
 import { ageColumn, NODE_COLUMN, sizeColumn, table } from "../parts/table.js";
 import { Terminal } from "../parts/terminal.js";
 
+/**
+ * Shortens the ids in the name of a task's container.
+ * @param {Json} container
+ */
+const shortName = (container) => container.Names[0].slice(1).replace(/(\.[a-z0-9]{6})[a-z0-9]{19}\b/g, "$1");
+
 /** @param {PageProps} props */
 export const Containers = ({ path }) =>
   path[1] ? html`<${Container} key=${path[1]} path=${path} />` : html`<${ContainerList} />`;
@@ -43,7 +49,7 @@ function ContainerList() {
       "containers",
       useNodes("/containers/json?all=1"),
       [
-        ["Name", (it) => it.Names[0].slice(1), (it) => link(href(it), it.Names[0].slice(1))],
+        ["Name", (it) => it.Names[0].slice(1), (it) => link(href(it), shortName(it))],
         NODE_COLUMN,
         ["Status", (it) => it.Status, (it) => badge(it.Status, stateOf(it))],
         ["Image", (it) => it.Image.split("@")[0]],

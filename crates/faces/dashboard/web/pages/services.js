@@ -10,7 +10,6 @@ import {
   button,
   empty,
   heading,
-  healthBadge,
   healthCell,
   inspection,
   link,
@@ -20,6 +19,7 @@ import {
   prose,
   stackLink,
   tabs,
+  tonedBadge,
   trail,
 } from "../parts/basics.js";
 import { Charts } from "../parts/charts.js";
@@ -93,6 +93,12 @@ export function ServiceTable({ rows }) {
 /** @type {(title: string, items?: string[]) => unknown} */
 const checks = (title, items) => items && html`<p class="dim">${title}: ${items.join("; ")}.</p>`;
 
+/** @param {Explanation} explanation */
+const allChecks = ({ Checked, NotChecked }) => html`
+  <details><summary class="dim">What was checked</summary>
+    ${checks("Checked", Checked)} ${checks("Not checked", NotChecked)}
+  </details>`;
+
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
   const { id, Name, Stack } = service;
@@ -103,7 +109,9 @@ function Service({ service, view }) {
   const findings = explained.length === 0 && service.Finding ? [service.Finding] : explained;
   const { data, error } = useGet(`/services/${id}`, swarm.Index);
   const sentences = findings.map((it) => `${it.Says} ${it.Advice ?? ""}`);
-  const { Summary, Tone } = service.Health;
+  const { State, Summary, Tone } = service.Health;
+  // The explanation has also asked the hosts, which the health of the lists has not.
+  const tone = Tone === "good" && findings.length > 0 ? "warning" : Tone;
   if (Summary && !findings.some(({ Says }) => Summary.includes(Says))) sentences.unshift(Summary);
   const views = {
     Tasks: taskTable(tasksBy("Service")(id)),
@@ -115,14 +123,13 @@ function Service({ service, view }) {
   };
   return html`
     ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
-    ${heading(Name, healthBadge(service.Health), mayChange(Stack) && ACTIONS.map((draw) => draw(service)))}
+    ${heading(Name, tonedBadge(State, tone), mayChange(Stack) && ACTIONS.map((draw) => draw(service)))}
     ${meta(replicas(service), service.Image, service.Ports, link(url`#/overview/${id}`, "Show on the nodes"))}
-    ${sentences.length > 0 && html`<p class="note ${Tone === "good" ? "warning" : Tone}">${prose(sentences.join("\n"))}</p>`}
+    ${sentences.length > 0 && html`<div class="note ${tone}">${sentences.map((text) => html`<p>${prose(text)}</p>`)}</div>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}
     ${explanation?.Past && html`<p class="dim">${explanation.Past.join(" ")}</p>`}
-    ${checks("Checked", explanation?.Checked)}
-    ${checks("Not checked", explanation?.NotChecked)}
+    ${explanation && allChecks(explanation)}
     ${tabs(url`#/services/${id}`, view, views)}`;
 }

@@ -6,7 +6,6 @@ import { useGet } from "../lib/load.js";
 import { swarm, used } from "../lib/swarm.js";
 import {
   ago,
-  badge,
   button,
   copyable,
   failure,
@@ -19,6 +18,7 @@ import {
   stackLink,
   tabs,
   tonedBadge,
+  toneOfTask,
   trail,
 } from "../parts/basics.js";
 import { Charts } from "../parts/charts.js";
@@ -35,7 +35,7 @@ const COLUMNS = [
     "State",
     (it) => `${it.State} ${it.Error}`.trim(),
     (it) => [
-      it.Outdated ? tonedBadge(`${it.State}, outdated`, "warning") : badge(it.State),
+      it.Outdated ? tonedBadge(`${it.State}, outdated`, "warning") : tonedBadge(it.State, toneOfTask(it.State)),
       it.Error && html`<small>${it.Error}</small>`,
     ],
   ],
@@ -122,7 +122,7 @@ function Task({ id, view }) {
   const service = swarm.Services.get(task.Service);
   return html`
     ${trail(stackLink(service?.Stack), service && link(url`#/services/${service.id}`, service.Name))}
-    ${heading(task.Name, badge(task.State), mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
+    ${heading(task.Name, tonedBadge(task.State, toneOfTask(task.State)), mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
     ${meta(nodeLink(task.Node), task.Image, ago(task.Since))}
     ${failure(task.Error)} ${tabs(url`#/tasks/${id}`, view, views)}`;
 }

@@ -64,12 +64,18 @@ export const empty = (name, title, advice, action) => html`
   <div class="card stack empty">${icon(name)}<b>${title}</b>${advice && html`<p class="dim">${advice}</p>`}${action}</div>`;
 
 /** @param {string} state of a task, node, container or volume */
-export function toneOf(state) {
+function toneOf(state) {
   if (/^(running|ready|active|complete)$/.test(state)) return "good";
   if (/^(down|failed|rejected|dead)$/.test(state)) return "bad";
   if (/^(new|assigned|accepted|preparing|starting|stopping|moving)$/.test(state)) return "busy";
   return /^(shutdown|exited|created|unused)$/.test(state) ? "idle" : "warning";
 }
+
+/**
+ * A task that is `ready` does not run yet, unlike a node or a volume.
+ * @param {string} state
+ */
+export const toneOfTask = (state) => (state === "ready" ? "busy" : toneOf(state));
 
 /** @type {(text: string, tone: Tone) => Content} */
 export const tonedBadge = (text, tone) => html`<span class="badge ${tone}">${text}</span>`;

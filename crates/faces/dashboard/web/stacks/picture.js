@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { byName, bytes, percent } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { swarm, tasksBy, used } from "../lib/swarm.js";
-import { healthBadge, link, toneOf } from "../parts/basics.js";
+import { healthBadge, link, toneOfTask } from "../parts/basics.js";
 import { icon } from "../parts/icons.js";
 import { layOut } from "./layout.js";
 
@@ -37,7 +37,7 @@ function mountStrip({ Kind, Source, Target }, volumes) {
 /** @param {TaskRow} task */
 function taskDot({ id, Name, State, Node, Image, Outdated }) {
   const label = `${Name}: ${Outdated ? "outdated" : State} on ${swarm.Nodes.get(Node)?.Name ?? "no node"}, ${Image}`;
-  return html`<span key=${id} class="dot ${Outdated ? "warning" : toneOf(State)}" role="img" aria-label=${label} title=${label} />`;
+  return html`<span key=${id} class="dot ${Outdated ? "warning" : toneOfTask(State)}" role="img" aria-label=${label} title=${label} />`;
 }
 
 /** @type {(member: StackMember, detail: StackDetail, tasks: TaskRow[]) => Content} */
