@@ -16,7 +16,7 @@ use super::{Figures, ImageTar, median};
 
 /// Name, and the pattern of its command line. Their ports follow each other from 80 and from 443.
 const PROXIES: [(&str, &str); 5] = [
-    ("skep", "^[^ ]+ daemon --"),
+    ("skep", "^[^ ]+ (daemon --|companion proxy )"),
     ("traefik", "^traefik "),
     ("caddy", "^caddy "),
     ("nginx", "^nginx: "),

@@ -74,12 +74,13 @@ fn spec(replicas: u64, not_on: Option<&str>) -> Value {
     })
 }
 
-/// Work that a host's daemon has done since its start.
+/// Work that a host's daemon and its companion processes have done since their start.
+#[derive(Default)]
 pub(super) struct Work {
     /// Number of context switches, by the path of the thread.
     switches: BTreeMap<PathBuf, f64>,
     pub(super) ms: f64,
-    /// Its anonymous memory now.
+    /// Their anonymous memory now.
     pub(super) heap_kib: f64,
     written: f64,
 }
@@ -91,25 +92,28 @@ impl Work {
     }
 
     pub(super) fn of(host: &Host) -> anyhow::Result<Self> {
-        let process = daemon_of(host)?;
+        let mut work = Self::default();
+        let daemon = daemon_of(host)?;
+        companions_of(&daemon)?.iter().chain([&daemon]).try_for_each(|process| work.add(process))?;
+        Ok(work)
+    }
+
+    fn add(&mut self, process: &str) -> anyhow::Result<()> {
         let read = |name: &str| std::fs::read_to_string(format!("{process}/{name}"));
-        let mut switches = BTreeMap::new();
         for thread in std::fs::read_dir(format!("{process}/task"))?.flatten() {
             // A thread may have just ended. Its switches do not matter.
             let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
             let count = number(&status, "voluntary_ctxt_switches:") + number(&status, "nonvoluntary_ctxt_switches:");
-            switches.insert(thread.path(), count);
+            self.switches.insert(thread.path(), count);
         }
         let stat = read("stat")?;
         let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
         let ticks = |at: usize| fields.get(at).and_then(|t| t.parse::<f64>().ok()).context("no such field in stat");
         // User and system time in hundredths of a second.
-        Ok(Self {
-            switches,
-            heap_kib: number(&read("status")?, "RssAnon:"),
-            ms: (ticks(11)? + ticks(12)?) * 10.0,
-            written: number(&read("io")?, "write_bytes:"),
-        })
+        self.ms += (ticks(11)? + ticks(12)?) * 10.0;
+        self.heap_kib += number(&read("status")?, "RssAnon:");
+        self.written += number(&read("io")?, "write_bytes:");
+        Ok(())
     }
 }
 
@@ -131,4 +135,11 @@ fn daemon_of(host: &Host) -> anyhow::Result<String> {
         }
     }
     anyhow::bail!("{} has no daemon", host.name)
+}
+
+/// The directories in `/proc` of a daemon's companion processes, which share its PID namespace.
+fn companions_of(daemon: &str) -> anyhow::Result<Vec<String>> {
+    let same_host = ["--ns", daemon.trim_start_matches("/proc/"), "--nslist", "pid"];
+    let found = std::process::Command::new("pgrep").args(same_host).args(["-f", "^skep companion "]).output()?;
+    Ok(String::from_utf8(found.stdout)?.lines().map(|pid| format!("/proc/{pid}")).collect())
 }

@@ -165,8 +165,11 @@ fn secrets(api: &mut Api, put: &mut impl FnMut(String, f64)) -> anyhow::Result<(
 /// Proportional memory of the manager's daemon processes, in MiB: of everything in its PID namespace that is not in a
 /// container.
 fn host_memory_mib(lab: &Lab, daemon: Option<&str>) -> anyhow::Result<f64> {
-    let pattern =
-        if daemon.is_some() { "^(dockerd|containerd|.*/containerd-shim)" } else { "^[^ ]+ (daemon|supervisor) --" };
+    let pattern = if daemon.is_some() {
+        "^(dockerd|containerd|.*/containerd-shim)"
+    } else {
+        "^[^ ]+ (daemon --|supervisor --|companion )"
+    };
     let script = format!(
         "t=0; for p in $(pgrep -f '{pattern}'); do k=$(awk '/^Pss:/{{print $2}}' /proc/$p/smaps_rollup 2>/dev/null); t=$((t+${{k:-0}})); done; echo $t"
     );
