@@ -105,3 +105,10 @@ fn metrics_have_the_names_of_dockerd() {
     }
     assert!(!get("/version").contains("ApiVersion"), "the port must not serve the API");
 }
+
+#[test]
+fn a_socket_that_is_named_twice_is_served() {
+    let host = "unix:///run/twice.sock";
+    let lab = Lab::up(&["--workers", "0", "--no-swarm", "--", "-H", host, "-H", host]);
+    assert_eq!(lab.on(1, &["curl", "-sS", "--unix-socket", "/run/twice.sock", "http://skep/_ping"]).ok(), "OK");
+}

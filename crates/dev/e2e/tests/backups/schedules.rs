@@ -25,6 +25,16 @@ fn a_schedule_saves_tries_a_restore_and_thins_out_without_disturbing_the_task() 
     // Retention also keeps the snapshot that was tried.
     eventually(LATER, "old snapshots are removed", || (2..=3).contains(&swarm.snapshots("rows").len()));
     assert!(!swarm.snapshots("_swarm").is_empty());
+    let metrics = swarm.sh("curl -sS --unix-socket ${HOST1#unix://} http://skep/metrics").ok();
+    let reading = |name: &str| -> u64 {
+        let series = format!("skep_{name}{{volume=\"rows\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).expect(&series)
+    };
+    assert_eq!(
+        ["backup_failing", "backup_overdue", "volume_waiting_tasks", "volume_failed_moves"].map(reading),
+        [0; 4]
+    );
+    assert!(!["backup_timestamp_seconds", "backup_size_bytes", "trial_timestamp_seconds"].map(reading).contains(&0));
 
     assert_eq!(swarm.container(1, "db"), container);
     let filters = "--filter event=start --filter event=pause --filter event=die";

@@ -124,3 +124,14 @@ fn a_stack_on_two_hosts_is_saved_at_one_moment_and_thawed_when_a_daemon_dies_or_
     let lines = swarm.lines(2, "game_pong");
     eventually(LATER, "the tasks take turns again", || swarm.lines(2, "game_pong") > lines + 10);
 }
+
+#[test]
+fn a_snapshot_names_the_last_good_revision_of_its_stack() {
+    let Some(swarm) = Swarm::of(Lab::swarm(1, 0)) else { return };
+    swarm.set_target("$PWD/target");
+    let service = "{image: busybox, command: 'sleep $TIME', stop_grace_period: 0s, volumes: ['rows:/data']}";
+    swarm.write("compose.yaml", &format!("services: {{db: {service}}}\nvolumes: {{rows: }}"));
+    swarm.sh("for TIME in 1d 2d; do export TIME; skep deploy -p shop --monitor 0s; done").ok();
+    swarm.sh("skep volume backup shop_rows").ok();
+    assert_eq!(swarm.sh("skep volume snapshots --format {{.Revision}} shop_rows").ok(), "2");
+}

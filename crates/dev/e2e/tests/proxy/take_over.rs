@@ -97,6 +97,28 @@ fn traefik_is_taken_over_and_given_back_without_a_lost_request_or_a_new_certific
 }
 
 #[test]
+fn a_plain_traefik_on_a_worker_keeps_its_ports_if_a_route_fails_in_the_proxy() {
+    let Some(swarm) = Swarm::start(1, 1) else { return };
+    if swarm.sh("command -v traefik").code != 0 {
+        eprintln!("skipped: Traefik is not installed");
+        return;
+    }
+    // This server is in Traefik's own network namespace, where the proxy does not find it.
+    swarm.write("dynamic.toml", &DYNAMIC.replace("http://web", "http://127.0.0.1:81"));
+    swarm
+        .sh("export DOCKER_HOST=$HOST2
+        docker run -d --name edge -p 80:8000 -v $(command -v traefik):/traefik -v /lib:/lib:ro -v /lib64:/lib64:ro \
+            -v $PWD/dynamic.toml:/dynamic.toml --entrypoint /traefik echo --global.checkNewVersion=false \
+            --entryPoints.web.address=:8000 --providers.file.filename=/dynamic.toml
+        docker run -d --network container:edge skep/whoami --port 81")
+        .ok();
+    swarm.soon("TO=$NODE2 get site.test", "Hostname");
+    let said = swarm.sh("skep proxy take-over --yes --node node2 edge").fails("the ports stay with Traefik");
+    assert!(said.contains("answered 200 through Traefik, and 502 through the proxy"), "{said}");
+    swarm.says("TO=$NODE2 get site.test", "Hostname");
+}
+
+#[test]
 fn a_container_is_routed_on_its_host_and_a_worker_takes_no_route_of_a_service() {
     let Some(swarm) = Swarm::start(1, 1) else { return };
     let run = format!("docker -H unix://{} run -d --expose 80", swarm.lab.socket(2));

@@ -82,6 +82,9 @@ fn a_home_that_dies_during_an_update_leaves_a_whole_standby_no_older_than_it_say
     await_file(&swarm.data(home, "rows").join("trapped"));
     await_standby(&swarm, "rows", standby);
     write_through(&swarm, "rows", home, standby, "committed");
+    let metrics = "curl -sS --unix-socket ${HOST1#unix://} http://skep/metrics";
+    swarm.soon(metrics, r#"skep_standby_failing{volume="rows"} 0"#);
+    swarm.sh(&format!("{metrics} | grep 'skep_standby_timestamp_seconds.*rows.* [1-9]'")).ok();
     assert!(!swarm.has_volume(standby, "rows"));
 
     // A freeze waits for a stop that is under way. So the next update stays open, with its live rounds on the disk.

@@ -105,6 +105,22 @@ async fn an_authentication_server_decides_and_only_its_listed_headers_reach_the_
 }
 
 #[tokio::test]
+async fn the_user_that_an_authentication_server_names_is_logged() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("access.log");
+    let [task, gate] = ["task", "gate"].map(Server::start);
+    let labels = format!(
+        "{APP} R.app.middlewares=sso M.sso.forwardauth.address=http://{}/sign-in M.sso.forwardauth.headerfield=x-user",
+        gate.address
+    );
+    let host = Host::new(&format!("accesslog.format=json accesslog.filepath={}", log.display()));
+    host.deploy(&[(&labels, &[&task])]);
+    host.send("GET", "app/page", &[("cookie", "session=good"), ("x-user", "root")], "").await;
+    let has_user = async || std::fs::read_to_string(&log).is_ok_and(|line| line.contains(r#""ClientUsername":"ann""#));
+    until("the request is logged with its user", has_user).await;
+}
+
+#[tokio::test]
 async fn an_allow_list_goes_by_the_address_of_the_connection() {
     let task = Server::start("a");
     for (allowed, status) in [("192.0.2.0/24", 403), ("127.0.0.1", 200)] {
