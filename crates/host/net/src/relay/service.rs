@@ -219,8 +219,10 @@ fn open(socket: &OwnedFd, route: &Route) -> io::Result<()> {
 /// Makes the kernel refuse clients, while the socket keeps its port.
 fn refuse(socket: &OwnedFd, route: &Route) {
     if route.protocol == Protocol::Tcp {
-        // The first call fails if the socket does not listen.
-        let _ = rustix::net::shutdown(socket, Shutdown::Both);
+        // A socket that does not listen would keep the mark of a shutdown, and pass it on to all its connections.
+        if sockopt::socket_acceptconn(socket) == Ok(true) {
+            let _ = rustix::net::shutdown(socket, Shutdown::Both);
+        }
         let _ = sockopt::set_socket_reuseaddr(socket, false);
     } else if let Some(leg) = &route.mesh_leg {
         refuse_datagrams(socket, leg);

@@ -55,6 +55,8 @@ async fn a_port_follows_its_backends_and_refuses_without_them() {
     let (sockets, port) = bound();
     let (one, two) = (serve(2).await, serve(3).await);
     let mut relay = RelayService::default();
+    // A new service has its port before it has tasks.
+    relay.follow(&routes(&[]), &sockets).unwrap();
     relay.follow(&routes(&[one, two]), &sockets).unwrap();
     let (mut kept, first) = ask(port).await.unwrap();
     assert_ne!(ask(port).await.unwrap().1, first, "the next one");
