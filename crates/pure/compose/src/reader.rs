@@ -133,7 +133,7 @@ impl<'a> Reader<'a> {
             return Err(file.problem(format!("the project reads files more than {} times: split it", limits::FILES)));
         }
         if role == Role::Compose && self.sources.iter().any(|source| source.path == path && source.role != role) {
-            // An error in it would show its line.
+            // A syntax error would quote a line of it, which may have a password.
             return Err(file.problem("this is an env file, so it cannot be read as a Compose file"));
         }
         let bytes = self.files.read(&path, limits::FILE_BYTES).map_err(|error| {

@@ -35,7 +35,7 @@ const UPLOADED: &str = "uploaded";
 const MAX_PASSES: usize = 5;
 /// Bytes that are copied in the time that it takes to open a file.
 const COST_OF_A_FILE: u64 = 32 << 10;
-/// A rest that is copied within a tenth of a second is not worth another pass.
+/// Size of changed files that needs no further pass, because it is copied within a tenth of a second.
 const SMALL_REST: u64 = 32 << 20;
 
 /// Returns the stored data, and the moment of the freeze.

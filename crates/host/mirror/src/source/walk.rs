@@ -39,7 +39,7 @@ struct OpenFolder {
 }
 
 struct Level {
-    /// The folder's path is this much of the walk's.
+    /// Length of the folder's path, which is a prefix of the walk's current path.
     path_length: usize,
     subfolders: Vec<Box<[u8]>>,
 }
