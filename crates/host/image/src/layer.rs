@@ -45,7 +45,7 @@ pub(super) struct Layer {
 pub(super) enum Source {
     /// Blob from a registry or an archive, or one that was pushed. Registries know it by this digest.
     Blob { compression: Compression, digest: Digest, size_bytes: u64 },
-    /// A tar that this host has compressed to save space. No registry knows these bytes.
+    /// A tar that a host has compressed to save space. No registry knows these bytes.
     Kept,
     /// A single file in the layer's directory, from which the tar is created (`pack::single_file`).
     SingleFile { name: String },
@@ -198,6 +198,14 @@ impl Layers {
         let layer = unpack_and_keep(tar, &scratch)?;
         let lease = lease(std::slice::from_ref(&layer.diff_id));
         Ok((self.place(&scratch, layer)?.diff_id.clone(), lease))
+    }
+
+    /// Unpacks `tar`, which is read from the scratch file `compressed`, and keeps that file as the layer's own copy.
+    pub(super) fn register_compressed(&self, tar: impl Read, compressed: &Path) -> Result<DiffId, ImageError> {
+        let scratch = self.scratch()?;
+        let layer = Layer { source: Source::Kept, ..unpack_beside(tar, compressed, &scratch)? };
+        fs::rename(compressed, scratch.join("blob")).map_err(ImageError::io("keep", compressed))?;
+        Ok(self.place(&scratch, layer)?.diff_id.clone())
     }
 
     /// Makes an overlay's upper directory a layer by renaming it. `lease` runs before garbage collection can see it.

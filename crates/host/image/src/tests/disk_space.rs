@@ -133,6 +133,21 @@ async fn a_right_layer_that_does_not_fit_is_a_full_disk_until_room_is_made() {
 }
 
 #[tokio::test]
+async fn a_received_layer_is_kept_as_it_was_compressed_unless_it_is_padded() {
+    const SKIPPABLE_FRAME: [u8; 4] = [0x50, 0x2a, 0x4d, 0x18];
+    let tar = tar_with(1);
+    for (padding, is_kept) in [(8_u32, true), (2 << 20, false)] {
+        let disk = SmallDisk::new().await;
+        let mut data = zstd::encode_all(&tar[..], 1).unwrap();
+        data.extend([&SKIPPABLE_FRAME[..], &padding.to_le_bytes(), &vec![0; padding as usize]].concat());
+        let _lease = disk.receive(&tar, &data, false).await.0.unwrap();
+        let stored = std::fs::read(disk.store.inner.layers.blob_path(&Digest::of(&tar))).unwrap();
+        assert_eq!(stored == data, is_kept);
+        assert!(zstd::decode_all(&stored[..]).unwrap() == tar);
+    }
+}
+
+#[tokio::test]
 async fn unpacking_stops_at_the_reserve() {
     let disk = SmallDisk::new().await;
     disk.fill(26);

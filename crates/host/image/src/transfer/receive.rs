@@ -13,7 +13,7 @@ use skep_model::size::format_bytes;
 use skep_os::try_blocking;
 
 use crate::archive::BodyReader;
-use crate::compress::{HashReader, decompress};
+use crate::compress::{Compression, HashReader, decompress};
 use crate::disk::Scratch;
 use crate::error::ImageError;
 use crate::id::{DiffId, Digest};
@@ -58,10 +58,12 @@ impl ImageStore {
             self.ensure_room(id.short(), stored_bytes.saturating_add(checked.sent_bytes)).await?;
             checked = self.transfer(id, from, Allowance { bytes: checked.sent_bytes, floor: Mark::Reserve }).await?;
         }
+        // zstd adds less than this to data that it cannot compress. More is padding, which must not stay on the disk.
+        let is_compact = checked.sent_bytes.saturating_sub(checked.tar_bytes) <= checked.tar_bytes / 100;
         let spool = checked.spool.ok_or_else(|| self.no_room(id.short(), checked.sent_bytes))?;
         self.ensure_room(id.short(), stored_bytes).await?;
         let (store, id) = (self.clone(), id.clone());
-        try_blocking(move || store.unpack_checked(id, blob, &spool)).await?;
+        try_blocking(move || store.unpack_checked(id, blob, &spool, is_compact)).await?;
         Ok(lease)
     }
 
@@ -97,7 +99,7 @@ impl ImageStore {
         }
     }
 
-    fn unpack_checked(&self, id: DiffId, blob: Option<Digest>, spool: &Scratch) -> Result<()> {
+    fn unpack_checked(&self, id: DiffId, blob: Option<Digest>, spool: &Scratch, is_compact: bool) -> Result<()> {
         let layers = &self.inner.layers;
         let file = &spool.join(BLOB);
         // A registry's blob is kept as it is, so that a push of the image has the same digest.
@@ -108,8 +110,14 @@ impl ImageStore {
             }
         }
         let sent = File::open(file).map_err(ImageError::io("open", file))?;
-        let (_, tar) = decompress(sent).map_err(ImageError::io("read", file))?;
-        match layers.register_new(AboveReserve { store: self, tar }, |_| ())?.0 {
+        let (compression, tar) = decompress(sent).map_err(ImageError::io("read", file))?;
+        let tar = AboveReserve { store: self, tar };
+        let unpacked = if compression == Compression::Zstd && is_compact {
+            layers.register_compressed(tar, file)?
+        } else {
+            layers.register_new(tar, |_| ())?.0
+        };
+        match unpacked {
             actual if actual == id => Ok(()),
             actual => Err(ImageError::DiffIdMismatch { expected: id.to_string(), actual: actual.to_string() }),
         }
