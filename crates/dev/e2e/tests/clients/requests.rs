@@ -121,7 +121,7 @@ fn agrees(expected: Expected, status: u16, text: &str, is_combined: bool) -> boo
     let is_unsupported = status == 501 && text.contains("not supported");
     match expected.status {
         // A combination may have a second fault.
-        _ if expected.is_accepted_here => status < 300 || is_combined && is_refused,
+        _ if expected.is_accepted_here => status < 300 || is_combined && (is_refused || is_unsupported),
         same if same == status => true,
         _ if is_unsupported || REFUSED_HERE.iter().any(|part| text.contains(part)) => true,
         // dockerd has no class for some of its users' mistakes.
