@@ -72,14 +72,16 @@ async fn a_new_leader_calls_nodes_unknown_until_it_hears_of_them() {
     let old = id(&hosts[0]);
     let mut events = hosts[2].node.events(crate::EventsFrom::Now).unwrap().1;
     hosts[0].node.inner.abandon();
-    let mut seen = Vec::new();
+    let mut seen: Vec<(String, String)> = Vec::new();
     eventually("the others are ready under another leader, the old one down", 30, || {
         while let Ok(event) = events.try_recv() {
             let Some(event) = event else { continue };
             let word = |key: &str| event.attributes.get(key).cloned();
             seen.extend(word("name").zip(word("state.new")));
         }
-        state(&hosts[2], &old).0 == NodeState::Down
+        // An event arrives after the state that it reports.
+        seen.iter().any(|(_, state)| state == "down")
+            && state(&hosts[2], &old).0 == NodeState::Down
             && [1, 2, 3].iter().all(|n| state(&hosts[2], &id(&hosts[*n])).0 == NodeState::Ready)
     })
     .await;
