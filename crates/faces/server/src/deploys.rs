@@ -12,6 +12,7 @@ use crate::state::ServerState;
 pub(crate) fn start(state: &ServerState) {
     let following = skep_deployer::follow_branches(state.deployer().clone(), Arc::new(state.clone()));
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(following));
+    tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_deployer::update_images(state.node().clone())));
 }
 
 impl Host for ServerState {

@@ -15,6 +15,7 @@ pub(crate) fn start(state: &ServerState) {
         let fetch = move |node_id: NodeId, path: &'static str| fetch(caller.clone(), node_id, path).boxed();
         skep_observer::take_samples(sampling.observer(), &fetch, sampling.stop()).await;
     });
+    tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::keep_run_output(state.node().clone())));
     let alerting = state.clone();
     tokio::spawn(
         async move { alerting.stop().run_until_cancelled(skep_observer::send_alerts(alerting.observer())).await },

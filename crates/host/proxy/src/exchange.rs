@@ -105,8 +105,8 @@ pub(crate) struct Exchange<'a> {
     /// True if the request reached a balancer and no backend has answered it.
     pub(crate) is_unanswered: bool,
     pub(crate) user: String,
-    /// Slots that the request holds in `inflightreq` limits. Dropping them frees them.
-    pub(crate) slots: Vec<Arc<()>>,
+    /// Slots that the request holds in `inflightreq` limits and in its service's load. Dropping them frees them.
+    pub(crate) slots: Vec<Arc<dyn Send + Sync>>,
     /// The way to the client for responses with a status of 1xx. Requests that the proxy makes itself have none.
     pub(crate) interim: Option<Arc<Interim>>,
 }

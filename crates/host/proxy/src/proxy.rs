@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit};
+use skep_model::load::RequestLoad;
 use skep_os::locked;
 use skep_routes::settings::{Listen, Side};
 use tokio::sync::Semaphore;
@@ -95,6 +96,11 @@ impl Proxy {
             }
         }
         all
+    }
+
+    /// Returns the load of each measured service since the last call, by name.
+    pub fn take_loads(&self) -> BTreeMap<String, RequestLoad> {
+        self.shared.live.load().gauges.iter().map(|(name, gauge)| (name.clone(), gauge.read())).collect()
     }
 
     /// Frees all ports at once. Current requests go on.

@@ -158,7 +158,7 @@ pub(crate) struct Recorded {
     bytes: u64,
     line: Option<(Log, Box<Line>)>,
     /// The request's slots in `inflightreq` limits, which it holds until the response has been sent.
-    slots: Vec<Arc<()>>,
+    slots: Vec<Arc<dyn Send + Sync>>,
 }
 
 impl Recorded {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::RandomState;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use skep_model::secret::Secret;
 use skep_routes::config::Config;
 use skep_routes::middleware::breaker::Circuit;
 use skep_routes::middleware::limits::Buckets;
-use skep_routes::service::ServiceKind;
+use skep_routes::service::{Location, Scheme, Server, ServiceKind};
 
 use crate::access_log::{self, Log};
 use crate::dashboard::DashboardSlot;
@@ -21,6 +22,7 @@ use crate::metrics::Counts;
 use crate::tls::server::Tls;
 use crate::upstream::Sockets;
 use crate::upstream::balancer::Balancer;
+use crate::upstream::gauge::Gauge;
 
 /// Everything that one host's proxy is told to do.
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub struct Plan {
     pub ports: BTreeSet<u16>,
     pub hostname: String,
     pub dashboard: Arc<DashboardSlot>,
+    /// The daemon's datagram socket, which takes the name of a service to wake.
+    pub wake_socket: PathBuf,
 }
 
 pub(crate) type LiveTable = Arc<ArcSwap<Table>>;
@@ -43,6 +47,8 @@ pub(crate) struct Table {
     pub(crate) routers: Vec<Arc<RouterState>>,
     /// State of each service, at its position in the configuration.
     pub(crate) balancers: Vec<Arc<Balancer>>,
+    /// By the name of the swarm's service, which can have several balancers.
+    pub(crate) gauges: BTreeMap<String, Arc<Gauge>>,
     pub(crate) tls: Arc<Tls>,
     pub(crate) log: Option<Log>,
     pub(crate) hostname: Option<HeaderValue>,
@@ -76,6 +82,12 @@ impl Table {
         let kept_states = new.routers.iter().map(|router| states.remove(&(&router.name, &router.entry_point)));
         let routers = kept_states.map(|kept| kept.cloned().unwrap_or_default()).collect();
 
+        let gauges = self.gauges_for(&plan);
+        // A call between services is counted by the calling proxy.
+        let gauge_of = |server: &Server| match &server.location {
+            Location::Pool(name) if server.scheme != Scheme::FromPeer => gauges.get(name).cloned(),
+            Location::Pool(_) | Location::Host(_) => None,
+        };
         let mut unused: HashMap<_, Vec<_>> = HashMap::new();
         for (service, balancer) in old.services.iter().zip(&self.balancers).rev() {
             unused.entry(&service.name).or_default().push(balancer);
@@ -83,10 +95,12 @@ impl Table {
         let balancers = new.services.iter().map(|service| {
             let balancer = unused.get_mut(&service.name).and_then(Vec::pop).cloned().unwrap_or_default();
             let servers = if let ServiceKind::Balancer(own) = &service.kind { &own.servers[..] } else { &[] };
+            balancer.gauge.store(servers.iter().find_map(gauge_of));
             balancer.update(servers, &plan.endpoints, sockets);
             balancer
         });
         let balancers = balancers.collect();
+        self.gauges.values().for_each(|gauge| gauge.backends_changed());
         unused.values().flatten().for_each(|balancer| balancer.update(&[], &plan.endpoints, sockets));
 
         let keeps_tls = plan.secrets == self.plan.secrets && new.settings.tls_options == old.settings.tls_options;
@@ -97,7 +111,25 @@ impl Table {
             let started = access_log::start(new.settings.access_log.clone()?);
             started.inspect_err(|error| tracing::warn!(%error, "cannot start the access log")).ok()
         });
-        Self { hostname: plan.hostname.parse().ok(), plan, routers, balancers, tls, log, is_retiring: false.into() }
+        Self {
+            hostname: plan.hostname.parse().ok(),
+            plan,
+            routers,
+            balancers,
+            gauges,
+            tls,
+            log,
+            is_retiring: false.into(),
+        }
+    }
+
+    fn gauges_for(&self, plan: &Plan) -> BTreeMap<String, Arc<Gauge>> {
+        let gauges = plan.endpoints.meters.iter().map(|(name, meter)| {
+            let earlier = self.gauges.get(name).map(Arc::as_ref);
+            let gauge = Gauge::new(name, meter, plan.endpoints.canaries.clone(), plan.wake_socket.clone(), earlier);
+            (name.clone(), Arc::new(gauge))
+        });
+        gauges.collect()
     }
 }
 

@@ -41,10 +41,21 @@ pub(crate) async fn relay(
     client: &Client,
 ) -> Result<(), ConnectionError> {
     let mut failing_since = None;
+    let mut metered = forward::Metered::of(balancer, client.address.ip());
     let (mut upstream, version) = loop {
-        if let Some(backend) = balancer.next(None) {
+        if let Some(metered) = &mut metered {
+            if !metered.wake().await {
+                return Err(ConnectionError::NoBackend);
+            }
+            metered.begin();
+        }
+        if let Some(backend) =
+            metered.as_mut().and_then(|metered| metered.by_share(None)).or_else(|| balancer.next(None))
+        {
             let dial = Box::pin(backend.dial(backend.server.port));
-            match backend.while_alive(dial, || balancer.has_backend_up()).await {
+            let dialled = backend.while_alive(dial, || balancer.has_backend_up()).await;
+            metered.iter_mut().for_each(|metered| metered.attempted(&backend, !matches!(dialled, Some(Ok(_)))));
+            match dialled {
                 Some(Ok(upstream)) => break (upstream, backend.server.transport.proxy_protocol),
                 _ => backend.mark_down(),
             }

@@ -10,8 +10,8 @@ use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
-    accounts, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, proxy, resources, restores,
-    rollbacks, services, sessions, settings, stacks, standbys, swarm, volumes,
+    accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, proxy, quotas,
+    resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, volumes,
 };
 use crate::request::Request;
 
@@ -24,6 +24,12 @@ use crate::request::Request;
 pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Result<Admitted, Denied> {
     let request = &Request { view, caller, facts };
     check_role(request, intent)?;
+    let admitted = by_kind(request, intent)?;
+    quotas::enforce(request, automation::needing_its_format(view, admitted))
+}
+
+fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
+    let view = request.view;
     let as_edit = |admitted| stacks::edits::note(view, admitted);
     match intent {
         Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_edit),
@@ -35,6 +41,11 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
         }
         Intent::RollBackFailedUpdate { service_id, status } => rollbacks::after_failure(request, service_id, status),
         Intent::RemoveService { reference } => services::remove(request, reference).and_then(as_edit),
+        Intent::RunNow { reference } => automation::run_now(request, reference),
+        Intent::PromoteCanary { reference } => automation::promote(request, reference),
+        Intent::InstallImage { service_id } => stacks::image_update::install(request, service_id),
+        Intent::SetQuota { stack, quota } => quotas::set(request, stack, *quota),
+
         Intent::CreateBlob { kind, name, labels, data, templating } => {
             blobs::create(request, *kind, name, labels, data, templating.as_deref())
         }
@@ -93,6 +104,8 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::UpdateService { .. }
         | Intent::RollBackService { .. }
         | Intent::RemoveService { .. }
+        | Intent::RunNow { .. }
+        | Intent::PromoteCanary { .. }
         | Intent::CreateBlob { .. }
         | Intent::UpdateBlob { .. }
         | Intent::RemoveBlob { .. }

@@ -37,6 +37,13 @@ pub enum Intent {
     /// The leader takes the failure action of an update, with the rights of whoever chose that action.
     RollBackFailedUpdate { service_id: ServiceId, status: UpdateStatus },
     RemoveService { reference: String },
+    /// Runs a scheduled service now.
+    RunNow { reference: String },
+    /// Lets the service's canary pass at once.
+    PromoteCanary { reference: String },
+    /// The leader gives a service the newer image in its record.
+    InstallImage { service_id: ServiceId },
+    SetQuota { stack: String, quota: skep_model::quota::Quota },
 
     CreateBlob { kind: BlobKind, name: String, labels: Labels, data: SecretBytes, templating: Option<String> },
     /// Only the labels may change. An empty `name` or `data` counts as unchanged.

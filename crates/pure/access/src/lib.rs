@@ -55,6 +55,8 @@ pub use intent::{
 pub use kinds::backup_target::NO_BACKUP_TARGET;
 pub use kinds::git;
 pub use kinds::proxy::with_credentials as proxy_settings_with_credentials;
+pub use kinds::quotas::quota_rows;
+pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::volumes::check_has_homes;

@@ -9,6 +9,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 
+use skep_model::automation::placement::{APART_LABEL, OUTSIDE, PlacementRules, WITH_LABEL};
 use skep_model::container::Ulimit;
 use skep_model::generic::GenericResource;
 use skep_model::network::HOST_NETWORKS;
@@ -66,6 +67,9 @@ pub(crate) enum Privilege<'a> {
     /// Routes count only as a whole: a part could lack the middleware that guards the rest.
     Routes(BTreeSet<(&'a str, &'a str)>),
     Replicas(u64),
+    Priority(i32),
+    /// The label and a name in it. `apart` moves the other service's tasks, and `with` steers them.
+    Affinity(&'static str, String),
     /// The name, without tag and digest, of an image that another stack has built.
     Image(String),
     OwnProxy,
@@ -113,6 +117,8 @@ impl fmt::Display for Privilege<'_> {
             Self::Port { published, .. } => write!(f, "the published port {published}"),
             Self::Routes(_) => f.write_str("these routes"),
             Self::Replicas(count) => write!(f, "{count} replicas"),
+            Self::Priority(number) => write!(f, "the priority {number}"),
+            Self::Affinity(label, name) => write!(f, "{label}={name}"),
             Self::Image(name) => write!(f, "the image {name}"),
             Self::OwnProxy => f.write_str("a proxy of its own"),
             Self::LogDriver(_) => f.write_str("these log options"),
@@ -171,6 +177,13 @@ impl<'a> Boundary<'a> {
         found.extend((!routes.is_empty()).then_some(Privilege::Routes(routes)));
         if let Mode::Replicated { replicas: count } | Mode::ReplicatedJob { max_concurrent: count, .. } = spec.mode {
             found.extend((count > MAX_REPLICAS).then_some(Privilege::Replicas(count)));
+        }
+        if let Some(PlacementRules { with, apart, priority, .. }) = self.view.policy(spec) {
+            found.extend((priority != 0).then_some(Privilege::Priority(priority)));
+            for (label, names) in [(WITH_LABEL, with), (APART_LABEL, apart)] {
+                let outside = names.into_iter().filter(|name| name.starts_with(OUTSIDE));
+                found.extend(outside.map(|name| Privilege::Affinity(label, name)));
+            }
         }
         let images = spec.task.container.named_images().filter_map(|image| image.parse::<Reference>().ok());
         let foreign = images.filter(|image| stack_of(image).is_some_and(|stack| !self.stacks.contains(stack)));

@@ -157,7 +157,8 @@ struct ServingEndpoint<'a> {
 /// Endpoints that may get new connections, by service and address.
 fn serving<'a>(set: &'a AssignmentSet, network: &'a NetworkId) -> BTreeMap<ServiceId, Vec<ServingEndpoint<'a>>> {
     let mut out: BTreeMap<ServiceId, Vec<ServingEndpoint<'a>>> = BTreeMap::new();
-    for (task, endpoint) in endpoints(set, network).filter(|(_, e)| e.serving) {
+    for (task, endpoint) in endpoints(set, network).filter(|(task, e)| e.serving && !set.is_canary(&e.service_id, task))
+    {
         let node = &endpoint.node_id;
         let weight = set.nodes.get(node).map_or(1, |node| node.weight);
         let one = ServingEndpoint { address: endpoint.address, task, node, weight };

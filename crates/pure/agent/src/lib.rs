@@ -30,4 +30,5 @@ pub mod session;
 pub mod dataplane;
 pub mod dns;
 pub mod fence;
+pub mod load;
 pub mod proxy;

@@ -23,7 +23,9 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
             all.pools.insert(service.name.clone(), vec![member]);
         }
     }
-    for ((network, _), task) in &set.endpoints {
+    let counted = set.meters.iter().filter(|(_, meter)| meter.counts_requests);
+    all.meters.extend(counted.filter_map(|(id, meter)| Some((set.routed.get(id)?.name.clone(), meter.clone()))));
+    for ((network, task_id), task) in &set.endpoints {
         let is_local = task.node_id == *self_node;
         if let Some(service) =
             set.routed.get(&task.service_id).filter(|service| service.network.as_ref() == Some(network))
@@ -35,6 +37,7 @@ pub fn endpoints(set: &AssignmentSet, self_node: &NodeId) -> Endpoints {
                 proxy: address(set, &task.node_id, network),
             };
             all.pools.entry(service.name.clone()).or_default().push(member);
+            all.canaries.extend(set.is_canary(&task.service_id, task_id).then_some(task.address));
         }
         if is_local && east_west.contains(network) {
             all.callers.extend(

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
+use skep_model::automation::AutomationRecord;
 use skep_model::proxy::ProxySettings;
 use skep_model::resource::Resource;
 use skep_model::settings::Settings;
@@ -69,14 +70,17 @@ impl Dirty {
                     self.world = true;
                 }
             }
+            Object::Resource(..) if event.is_about::<AutomationRecord>() => self.services.extend(event.name().parse()),
             Object::Resource(old, new) => {
                 self.resources = true;
                 // A migration may begin only in one phase of a deploy.
                 self.everything |= changes_phase(old.as_deref(), new.as_deref());
                 // Tasks of any service may have waited for the volume's move.
                 self.everything |= event.is_about::<Volume>();
-                // Routes decide which networks hosts join, and the settings have the failover delay.
-                self.world |= event.is_about::<ProxySettings>() || event.is_about::<Settings>();
+                // The settings have the failover delay, and decide whether the labels of other tools count.
+                self.everything |= event.is_about::<Settings>();
+                // Routes decide which networks hosts join.
+                self.world |= event.is_about::<ProxySettings>();
             }
             Object::Secret(..) | Object::Config(..) => {}
         }

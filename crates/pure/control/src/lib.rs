@@ -12,7 +12,7 @@
 //! where the last one stopped.
 //!
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
-//! [`volumes`] (data), [`stacks`] (deploys).
+//! [`volumes`] (data), [`stacks`] (deploys), [`automation`] (load and images).
 #![forbid(unsafe_code)]
 
 mod claim;
@@ -30,6 +30,7 @@ mod allocate;
 mod resources;
 mod schedule;
 
+pub mod automation;
 pub mod certificates;
 pub mod dispatch;
 pub mod doctor;

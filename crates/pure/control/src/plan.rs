@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::automation::{AutomationRecord, Feature};
 use skep_model::resource::{Resource, ResourceKey};
+use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_model::{MAX_BATCH_BYTES, MAX_CHANGES_PER_BATCH, TaskId, Timestamp};
 use skep_store::{Batch, Change, Refused, Store, View};
@@ -69,6 +71,17 @@ impl Plan {
     /// Plans a change. Returns false, and leaves it out, if it cannot be applied.
     pub(crate) fn push(&mut self, change: Change) -> bool {
         self.try_push(change).is_ok()
+    }
+
+    /// Plans a change of the service's record of automation.
+    pub(crate) fn edit_automation(&mut self, service: &Service, edit: impl FnOnce(&mut AutomationRecord)) {
+        self.push(self.view().edit_automation(service, edit));
+    }
+
+    /// Records a decision for people.
+    pub(crate) fn note(&mut self, service: &Service, feature: Feature, text: &str) {
+        let now = self.now;
+        self.edit_automation(service, |record| record.note(feature, now, text));
     }
 
     /// Plans a change, or returns why it cannot be applied.

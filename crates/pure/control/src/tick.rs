@@ -26,6 +26,7 @@ pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
         schedule::enforce_requirements(&mut plan);
     }
     orchestrate::reconcile(&mut plan, dirty, ctx.ids);
+    schedule::move_tasks(&mut plan, dirty, ctx.ids);
     volumes::register(&mut plan, dirty, ctx.ids);
     allocate::tasks(&mut plan);
     let placed = schedule::assign(plan.view(), plan.now());

@@ -10,16 +10,23 @@ use std::time::Duration;
 
 use skep_model::assignment::TaskReport;
 use skep_model::images::HostImages;
+use skep_model::load::LoadReport;
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, View};
 
+use crate::automation::Loads;
 use crate::ctx::Ctx;
 use crate::plan::split;
 use crate::reconcile_queue::ReconcileQueue;
 use crate::stacks::images;
 use crate::tick::tick;
 use crate::volumes;
+
+/// In a swarm with more services, the periodic check of everything would be most of an idle leader's work.
+const MANY_SERVICES: usize = 100;
+/// Longest time between two such checks: with many services, or while inputs keep ending the wait.
+const LONGEST_PERIOD: Duration = Duration::from_mins(2);
 
 /// Input from sessions for the log. `T` identifies who waits for the changes of a new session.
 #[derive(Clone, Debug)]
@@ -29,6 +36,7 @@ pub enum Input<T> {
     Reports(Vec<TaskReport>),
     Volumes(NodeId, Box<HostVolumes>),
     Images(NodeId, Box<HostImages>),
+    Load(NodeId, LoadReport),
 }
 
 #[derive(Debug)]
@@ -65,6 +73,11 @@ pub struct Writer<T> {
     /// The latest report of each host that is not in the log yet. Before the migration none can be written.
     volumes: BTreeMap<NodeId, Box<HostVolumes>>,
     images: BTreeMap<NodeId, Box<HostImages>>,
+    loads: Loads,
+    /// True if a wait has run to its end since the last step.
+    has_rested: bool,
+    /// Time of the last decision about everything.
+    checked_at: Timestamp,
     queue: VecDeque<(Kind, Batch)>,
     in_flight: Option<(Kind, Vec<Change>)>,
     /// Sessions whose changes are in the queue or being written.
@@ -81,6 +94,9 @@ impl<T> Writer<T> {
             inbox,
             volumes: BTreeMap::new(),
             images: BTreeMap::new(),
+            loads: Loads::default(),
+            has_rested: false,
+            checked_at: Timestamp::ZERO,
             queue,
             in_flight: None,
             waiting,
@@ -103,7 +119,7 @@ impl<T> Writer<T> {
 
     /// Records that the time of a [`Step::Wait`] has passed.
     pub fn due(&mut self) {
-        self.reconcile.mark_all();
+        self.has_rested = true;
     }
 
     /// Returns the next step; `None` while a batch is being written.
@@ -114,9 +130,16 @@ impl<T> Writer<T> {
         if self.queue.is_empty() {
             self.gather(view, ctx);
         }
+        let is_overdue = ctx.now < self.checked_at || ctx.now.since(self.checked_at) >= LONGEST_PERIOD;
+        if (std::mem::take(&mut self.has_rested) && view.services().nth(MANY_SERVICES).is_none()) || is_overdue {
+            self.reconcile.mark_all();
+        }
         if self.queue.is_empty()
             && let Some(dirty) = self.reconcile.take(ctx.now)
         {
+            if dirty.everything {
+                self.checked_at = ctx.now;
+            }
             let decision = tick(view, &dirty, ctx);
             self.reconcile.decided(&decision);
             let batches = split(decision.changes, ctx.now, self.term).into_iter();
@@ -142,6 +165,7 @@ impl<T> Writer<T> {
                 }
                 Input::Reports(more) => reports.extend(more),
                 Input::Volumes(node, volumes) => drop(self.volumes.insert(node, volumes)),
+                Input::Load(node, report) => self.loads.report(node, report),
                 Input::Images(node, report) => drop(self.images.insert(node, report)),
             }
         }
@@ -158,6 +182,8 @@ impl<T> Writer<T> {
             let batches = split(changes.collect(), ctx.now, self.term).into_iter();
             self.queue.extend(batches.map(|batch| (Kind::Together, batch)));
         }
+        let measured = split(self.loads.decide(view, ctx), ctx.now, self.term).into_iter();
+        self.queue.extend(measured.map(|batch| (Kind::Together, batch)));
         // A manager of an older release cannot store the port, and the report must not wait for its upgrade.
         for report in reports.iter_mut().filter(|_| !view.is_migrated()) {
             report.status.container.iter_mut().for_each(|container| container.exposed_port = None);

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::RunOrder;
 use crate::images::ImageOrder;
+use crate::load::Meter;
 use crate::network::Network;
 use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
@@ -54,6 +55,9 @@ pub struct AssignmentSet {
     /// Orders about the images of stacks, by the image's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, ImageOrder>,
+    /// Services whose load the node measures.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub meters: BTreeMap<ServiceId, Meter>,
     /// Services that the proxy routes to. Every node has their networks.
     pub routed: BTreeMap<ServiceId, Arc<RoutedService>>,
     pub proxy_settings: Labels,
@@ -168,6 +172,8 @@ pub struct AssignmentKeys {
     pub runs: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub meters: Vec<ServiceId>,
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
@@ -228,6 +234,7 @@ macro_rules! each_table {
         $do!(homed);
         $do!(runs);
         $do!(images);
+        $do!(meters);
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);
@@ -236,6 +243,12 @@ macro_rules! each_table {
 }
 
 impl AssignmentSet {
+    /// Whether the task is a canary. Only the proxy sends requests to one, because only it can count errors.
+    pub fn is_canary(&self, service: &ServiceId, task: &TaskId) -> bool {
+        let share = self.meters.get(service).and_then(|meter| meter.canary.as_ref());
+        share.is_some_and(|share| share.tasks.contains(task))
+    }
+
     /// Returns the change that turns `self` into `new`.
     pub fn diff(&self, new: &Self) -> AssignmentChange {
         let mut change = AssignmentChange::default();

@@ -22,6 +22,9 @@ pub struct Explanation {
     /// The homes of its volumes, in sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
+    /// The state and the last decision of each feature of its automation, in sentences.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub automation: Vec<String>,
     /// Recent events that are over, in sentences. They do not count against `as_asked`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub past: Vec<String>,
@@ -119,6 +122,8 @@ pub enum Topic {
     Node,
     /// Requests to a route or a published port do not reach the tasks.
     Route,
+    /// A schedule, autoscaling or another feature of automation needs a person.
+    Automation,
     /// The service's storage was left behind. Among the risks: it could be, or could get two writers.
     Data,
 }

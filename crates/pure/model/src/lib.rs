@@ -49,10 +49,12 @@ pub mod volume_owner;
 
 pub mod access;
 pub mod alerts;
+pub mod automation;
 pub mod backup;
 pub mod certificate;
 mod job_state;
 pub mod overview;
+pub mod quota;
 pub mod resource;
 pub mod settings;
 mod snapshot;
@@ -60,6 +62,7 @@ pub mod usage;
 
 pub mod assignment;
 pub mod dns;
+pub mod load;
 pub mod plan;
 pub mod proxy;
 pub mod proxy_protocol;

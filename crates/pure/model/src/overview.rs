@@ -1,5 +1,6 @@
 //! The messages of `GET /skep/watch` and `GET /skep/logs`, which the dashboard and `skep top` show.
 
+mod automation;
 mod backups;
 mod stacks;
 mod volumes;
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::automation::{AutomationDetail, AutomationRow, DecisionRow, QuotaAmounts, QuotaRow, ScheduledRunRow};
 pub use self::backups::{BackupRow, FailedBackup, JobRow, RunRow, SnapshotRow, TargetRow};
 pub use self::stacks::{
     BlobRow, DeployEnd, DeployProgress, FailureReport, GateRow, GitRow, Health, MountRow, ProgressRow, RevisionRow,
@@ -80,6 +82,7 @@ pub struct ServiceRow {
     pub failing: bool,
     /// True if it is failing only because tasks wait for their volumes, whose rows have the reason.
     pub lacks_data: bool,
+    pub automation: Vec<AutomationRow>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

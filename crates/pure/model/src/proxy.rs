@@ -100,6 +100,10 @@ pub struct Endpoints {
     pub callers: BTreeMap<Ipv4Addr, String>,
     /// The addresses at which this proxy takes east-west requests from others.
     pub own: BTreeSet<Ipv4Addr>,
+    /// Services whose requests are counted, by name.
+    pub meters: BTreeMap<String, crate::load::Meter>,
+    /// The tasks in `pools` that are canaries.
+    pub canaries: BTreeSet<Ipv4Addr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

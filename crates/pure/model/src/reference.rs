@@ -81,6 +81,13 @@ impl fmt::Display for Reference {
     }
 }
 
+/// Cuts the digest in an image's name to twelve digits, for a sentence.
+pub fn shortened(image: &str) -> String {
+    image
+        .split_once("@sha256:")
+        .map_or_else(|| image.to_owned(), |(name, digest)| format!("{name}@sha256:{digest:.12}"))
+}
+
 fn is_tag(text: &str) -> bool {
     let mut bytes = text.bytes();
     bytes.next().is_some_and(|b| b.is_ascii_alphanumeric() || b == b'_')

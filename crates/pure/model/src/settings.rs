@@ -52,6 +52,7 @@ settings! {
     OIDC_CLAIM: "oidc.claim", "groups", Kind::Text, "Claim whose values give the roles, or its path";
     OIDC_ROLES: "oidc.roles", "", Kind::Roles, "VALUE=ROLE, separated by semicolons";
     OIDC_EMAIL_DOMAINS: "oidc.email-domains", "", Kind::Text, "Domains whose addresses count as verified";
+    OTHER_TOOLS: "automation.other-tools", "false", Kind::Switch, "Labels of swarm-cronjob, Shepherd and others work";
     METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep a day of usage";
     ALERTS_WEBHOOK: "alerts.webhook", "", HTTP, "URL that gets alerts as JSON";
     ALERTS_NTFY: "alerts.ntfy", "", HTTP, "URL of an ntfy topic";

@@ -235,6 +235,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     update_deadline(&spec.labels)?;
     task(&spec.task)?;
     crate::extras::check::service(spec)?;
+    crate::automation::check(spec, &spec.labels)?;
     let negative = |count: u64| i64::try_from(count).is_err();
     match spec.mode {
         Mode::Replicated { replicas } if negative(replicas) => {

@@ -41,6 +41,10 @@ pub fn problems(overview: &Overview, certificates: &[Validity], settings: &Setti
         let reason = service.finding.as_ref().map_or("Its tasks have failed repeatedly.", |it| &it.says);
         add("task-failing", &service.name, format!("Service {} is failing. {reason}", service.name));
     }
+    let automated = each(&overview.services).flat_map(|(_, service)| &service.automation);
+    for row in automated.filter(|row| !row.problem.is_empty()) {
+        add(&format!("automation-{}", row.feature), &row.service, format!("Service {}: {}", row.service, row.problem));
+    }
     for (name, stack) in each(&overview.stacks) {
         if !stack.deploy_failure.is_empty() {
             add("deploy-failed", name, format!("The deploy of stack {name} failed. {}", stack.deploy_failure));

@@ -155,6 +155,9 @@ pub(crate) fn of_service(
         _ if row.failing => {
             Some(health("failing", Tone::Bad, finding.as_deref().unwrap_or("Its tasks have failed repeatedly.")))
         }
+        Some(UpdateState::Updating) if view.holding_trial(service).is_some() => view
+            .holding_trial(service)
+            .map(|trial| health("canary", Tone::Busy, format!("Its canary has {}.", trial.counts))),
         Some(UpdateState::Updating) => Some(health("updating", Tone::Busy, updated())),
         _ => deploy.and_then(|deploy| deploy.of_pending(&row.name)),
     };
@@ -165,6 +168,14 @@ pub(crate) fn of_service(
         Mode::ReplicatedJob { total_completions, .. } => completed >= total_completions,
         _ => row.desired == 0,
     };
+    let problem = row.automation.iter().map(|feature| &feature.problem).find(|problem| !problem.is_empty());
+    if view.is_scheduled(&service.spec) {
+        return match problem {
+            Some(problem) => health("needs attention", Tone::Warning, problem),
+            None if row.desired > 0 => health("running", Tone::Busy, "A run is under way."),
+            None => health("scheduled", Tone::Good, "It waits for its next run."),
+        };
+    }
     match service.spec.mode.is_job() {
         true if has_completed => health("completed", Tone::Good, ""),
         true => health("running", Tone::Busy, "The job has not completed yet."),
@@ -172,6 +183,8 @@ pub(crate) fn of_service(
         false if update.is_some_and(|update| update.state == UpdateState::RollbackCompleted) => {
             health("rolled back", Tone::Warning, "Its last update was rolled back.")
         }
+        false if problem.is_some() => health("needs attention", Tone::Warning, problem.cloned().unwrap_or_default()),
+        false if view.scaled_count(service) == Some(0) => health("asleep", Tone::Good, "The next request wakes it."),
         false if row.desired == 0 => health("stopped", Tone::Idle, "No task is wanted."),
         false => health("running", Tone::Good, ""),
     }

@@ -61,14 +61,16 @@ pub(crate) fn ports(service: &Service) -> Vec<String> {
 pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy>, now: Timestamp) -> ServiceRow {
     let (spec, counts) = (&service.spec, task_counts(view, service));
     let is_absorbed = deploy.is_some_and(|deploy| deploy.has_absorbed(service));
-    let failing = !is_absorbed && is_failing(view, service, &counts, &BTreeSet::new(), now);
+    let is_scheduled = view.is_scheduled(spec);
+    // A failed run is a problem of the schedule, and has an alert of its own.
+    let failing = !is_absorbed && !is_scheduled && is_failing(view, service, &counts, &BTreeSet::new(), now);
     let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
     let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
     let row = ServiceRow {
         name: spec.name.clone(),
         stack: stack_of(service).to_owned(),
         image: image(&spec.task),
-        mode: mode_word(spec.mode).to_owned(),
+        mode: if is_scheduled { "scheduled" } else { mode_word(spec.mode) }.to_owned(),
         running: counts.running,
         desired: counts.desired,
         ports: ports(service).join(", "),
@@ -76,6 +78,7 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
         finding: is_incomplete.then(|| first_finding(view, service, now)).flatten(),
         failing,
         lacks_data,
+        automation: skep_control::automation::describe(view, service),
     };
     ServiceRow { health: health::of_service(view, service, &row, counts.completed, deploy), ..row }
 }
@@ -181,14 +184,17 @@ pub struct TaskCounts {
 pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
     let present = || view.tasks_of_service(&service.id).filter(|task| !is_away(view, task));
     let count = |wanted: &dyn Fn(&Task) -> bool| present().filter(|task| wanted(task)).count() as u64;
+    let timetable = view.timetable(&service.id);
+    let iteration = timetable.map_or(service.job_iteration(), |timetable| timetable.last_started()?.iteration);
     let is_job = service.spec.mode.is_job();
     // Ignore tasks of a job's earlier iterations.
-    let current = |t: &Task| !is_job || t.job_iteration == service.job_iteration();
+    let current = |t: &Task| !is_job || t.job_iteration == iteration;
     TaskCounts {
         // Tasks that must stop, or whose host is gone, do not count (moby 31999).
         running: count(&|t| t.status.state == TaskState::Running && t.is_wanted() && current(t)),
         desired: match service.spec.mode {
-            Mode::Replicated { replicas } => replicas,
+            _ if timetable.is_some() => count(&Task::is_live),
+            Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),
             Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
             Mode::Global => count(&|t| t.desired_state == TaskState::Running),
             Mode::GlobalJob => count(&|t| {

@@ -84,6 +84,11 @@ impl Rule {
         Expression::parse(text, &|call| read(&call, scope)).map(Self)
     }
 
+    /// Parses a rule with the functions of an HTTP router.
+    pub fn for_requests(text: &str) -> Result<Self> {
+        Self::parse(text, Scope::Http)
+    }
+
     pub(crate) fn all(rules: impl IntoIterator<Item = Self>) -> Self {
         Self(Expression::All(rules.into_iter().map(|rule| rule.0).collect()))
     }

@@ -393,12 +393,17 @@ impl Entry {
             self.view.all_exist(spec)?;
         }
         let (index, at) = (self.index, self.at);
+        // The old tasks still serve, so their spec stays the one to return to.
+        let is_on_trial = self.view.holding_trial(&old).is_some();
         self.with_service(id, |s| {
             if let Some(job) = &mut s.job_status {
                 *job = JobStatus { iteration: job.iteration + 1, last_execution: at };
             }
-            s.previous_spec = Some(Box::new(std::mem::replace(&mut s.spec, spec.clone())));
-            s.previous_spec_version = Some(s.spec_version);
+            let replaced = std::mem::replace(&mut s.spec, spec.clone());
+            if !is_on_trial {
+                s.previous_spec = Some(Box::new(replaced));
+                s.previous_spec_version = Some(s.spec_version);
+            }
             s.update_status = None;
             // Every update of a job runs it again, and `spec_version` tells the runs apart.
             if s.job_status.is_some() || !same_template(&old.spec, spec) {

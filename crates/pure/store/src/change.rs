@@ -118,10 +118,11 @@ pub struct NewTask {
     pub id: TaskId,
     pub service_id: ServiceId,
     /// Must be the service's `spec_version` when applied, so that no task is made from a template that its maker did
-    /// not see.
+    /// not see. While a canary runs, it may be the previous one.
     pub spec_version: u64,
     pub slot: Option<u64>,
-    /// Node of a global service's task, from the start; for others only with `state` Assigned.
+    /// Node of a global service's task, from the start; also of a task that is moved. For others only with
+    /// `state` Assigned.
     pub node_id: Option<NodeId>,
     pub desired_state: TaskState,
     /// New, Pending (allocated) or Assigned.

@@ -12,6 +12,7 @@ pub mod view;
 
 mod address;
 pub mod apply;
+mod automation;
 mod blobs;
 mod derived;
 mod hidden_secrets;

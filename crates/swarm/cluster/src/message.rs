@@ -128,6 +128,8 @@ pub enum Up {
     Volumes(Box<HostVolumes>),
     /// The host's answer to its orders about images, whole. Only for a leader that set [`Welcome::takes_images`].
     Images(Box<HostImages>),
+    /// Sent only while the assignments have a meter, which no leader of an older release orders.
+    Load(skep_model::load::LoadReport),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -72,9 +72,7 @@ pub async fn follow_branches(deployer: Arc<Deployer>, host: Arc<dyn Host>) {
 
 /// Returns `None` unless this host leads, and some stack follows a branch.
 fn view_of_leader(node: &Node) -> Option<View> {
-    let view = node.view().ok().filter(|view| view.all::<GitSource>().next().is_some())?;
-    let leader = node.managers().leader?;
-    (node.info().node_id == Some(leader)).then_some(view)
+    node.view_as_leader().filter(|view| view.all::<GitSource>().next().is_some())
 }
 
 /// Makes the leader look at a stack's branch now. Any manager can ask. Returns false if the stack follows no branch.

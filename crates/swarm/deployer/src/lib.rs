@@ -1,5 +1,5 @@
 //! Turns Compose files into deploys on a manager: those that a client sends, and those of a git commit. On the leader
-//! it follows the branches that stacks name (ADR 0034).
+//! it follows the branches that stacks name (ADR 0034), and the registries of services that ask for updates.
 //!
 //! ```text
 //!   Bundle ------------------------------+
@@ -19,9 +19,11 @@ mod context;
 mod deployer;
 mod follow;
 mod git;
+mod image_updates;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
 use skep_boxed::boxed;
 
 pub use deployer::{Author, Deployer, Host, Purpose, Ready};
 pub use follow::{ask_to_look, follow_branches};
+pub use image_updates::update_images;

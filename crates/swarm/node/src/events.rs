@@ -1,4 +1,4 @@
-//! Docker's swarm events and those of stacks, derived from the store's.
+//! Docker's swarm events and those of stacks and automation, derived from the store's.
 
 mod stacks;
 
@@ -9,13 +9,14 @@ use std::sync::{Mutex, PoisonError};
 
 use skep_cluster::{NodeError, Result};
 use skep_model::Timestamp;
+use skep_model::automation::AutomationRecord;
 use skep_store::{Action, Object, ObjectKind};
 use tokio::sync::{broadcast, watch};
 
 /// Number of kept events: a client can be this far behind when it resumes or reads.
 const KEPT: usize = 4096;
 
-/// Docker's event types with scope `swarm`, and skep's own for stacks.
+/// Docker's event types with scope `swarm`, and skep's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventKind {
     Service,
@@ -24,6 +25,7 @@ pub enum EventKind {
     Secret,
     Config,
     Stack,
+    Automation,
 }
 
 impl EventKind {
@@ -35,6 +37,7 @@ impl EventKind {
             Self::Secret => "secret",
             Self::Config => "config",
             Self::Stack => "stack",
+            Self::Automation => "automation",
         }
     }
 }
@@ -106,8 +109,25 @@ pub struct SwarmEvent {
 }
 
 impl SwarmEvent {
+    /// Returns the event of new decisions of automation. Those of one log entry share an event.
+    fn of_decisions(event: &skep_store::Event, cursor: EventCursor) -> Option<Self> {
+        let Object::Resource(old, new) = &event.object else { return None };
+        let [old, new] = [old, new].map(|resource| Some(resource.as_ref()?.of_kind::<AutomationRecord>()?.spec));
+        let notes = new?.notes_since(old);
+        let attributes = BTreeMap::from([
+            ("name".to_owned(), new?.service_name.clone()),
+            ("feature".to_owned(), notes.last()?.feature.as_str().to_owned()),
+            ("decision".to_owned(), Vec::from_iter(notes.iter().map(|note| note.text.as_str())).join(" ")),
+        ]);
+        let (kind, action) = (EventKind::Automation, EventAction::Update);
+        Some(Self { kind, action, id: event.name(), attributes, at: event.at, cursor })
+    }
+
     /// Returns `None` for events that are not reported.
     fn from_store(event: &skep_store::Event, cursor: EventCursor) -> Option<Self> {
+        if event.is_about::<AutomationRecord>() {
+            return Self::of_decisions(event, cursor);
+        }
         if let Object::Resource(old, new) = &event.object {
             let (action, attributes) = stacks::describe(old.as_deref(), new.as_deref())?;
             let kind = EventKind::Stack;

@@ -111,6 +111,8 @@ impl Member {
         let in_force = watch::Sender::new(InForce::None);
         let volume_report = watch::Sender::new(VolumeReport::None);
         let image_report = watch::Sender::new(ImageReport::None);
+        let (loads, meter) = crate::agent_loop::measure_load(executor.clone(), assignments.subscribe());
+        tasks.spawn(cancel.clone().run_until_cancelled_owned(meter));
         let session = SessionLoop {
             node_id: node_id.clone(),
             tls: tls.clone(),
@@ -121,6 +123,7 @@ impl Member {
             reports: reports.clone(),
             volumes: volume_report.subscribe(),
             images: image_report.subscribe(),
+            loads,
             assignments: assignments.clone(),
             gossip: gossip.clone(),
             in_force: in_force.subscribe(),

@@ -8,6 +8,7 @@
 
 mod alerts;
 mod observer;
+mod run_output;
 mod sampler;
 
 // Every public async function returns its future in a box: a plain one is compiled again in each crate that awaits it.
@@ -15,4 +16,5 @@ use skep_boxed::boxed;
 
 pub use alerts::send_alerts;
 pub use observer::{Observer, seconds};
+pub use run_output::keep_run_output;
 pub use sampler::{Fetch, HISTORY_PATH, SAMPLE_PATH, sample, take_samples};

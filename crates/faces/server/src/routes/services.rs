@@ -1,6 +1,7 @@
 //! Services.
 
 use axum::extract::State;
+use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -164,8 +165,20 @@ async fn update(
     Ok(Json(ServiceUpdateResponse { warnings: Some(warnings).filter(|warnings| !warnings.is_empty()) }))
 }
 
-async fn inspect(State(state): State<ServerState>, Path(id): Path<String>, query: Params) -> Result<Json<Service>> {
-    let service = to_docker(&state.node().view()?, &state.node().service_inspect(&id)?);
+async fn inspect(
+    State(state): State<ServerState>,
+    Path(id): Path<String>,
+    query: Params,
+    headers: HeaderMap,
+) -> Result<Json<Service>> {
+    let view = state.node().view()?;
+    let mut stored = state.node().service_inspect(&id)?;
+    // After a write the docker CLI waits for the tasks of the mode that it reads here. Only its `inspect` asks for defaults.
+    let is_cli = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
+    if is_cli && !query.flag("insertDefaults") {
+        stored.spec.mode = view.awaited_mode(&stored);
+    }
+    let service = to_docker(&view, &stored);
     Ok(Json(if query.flag("insertDefaults") { service.with_defaults() } else { service }))
 }
 

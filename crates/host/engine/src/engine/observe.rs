@@ -57,6 +57,16 @@ impl Engine {
         Ok(Stats { id: container.id.to_string(), name: container.name(), current, previous })
     }
 
+    /// Returns the processor time of a running container, which is far cheaper than a whole reading. Blocks.
+    pub fn cpu_time(&self, key: &str) -> Option<Duration> {
+        let cgroup = self.cgroup(&*self.inspect(key).ok()?);
+        let time = match cgroup.is_v2() {
+            true => Duration::from_micros(cgroup.field("cpu", "cpu.stat", "usage_usec")),
+            false => Duration::from_nanos(cgroup.number("cpuacct", "cpuacct.usage")),
+        };
+        (!time.is_zero()).then_some(time)
+    }
+
     /// Returns one reading of each container that runs. Blocks.
     pub fn sample_all(&self) -> Vec<(Arc<ContainerRecord>, StatsSample)> {
         let running = self.list(ListOptions { all: false }).into_iter().filter(|record| record.state.pid > 0);

@@ -57,6 +57,31 @@ impl ImageStore {
         Ok(Some(top.digest))
     }
 
+    /// Returns all tags of a repository.
+    #[boxed]
+    pub async fn tags_in_registry(&self, name: &Reference, auth: Option<RegistryAuth>) -> Result<Vec<String>> {
+        Session::find_tags(&self.inner.registries.settings(), name, auth.as_ref()).await
+    }
+
+    /// Returns the architecture and digest of each manifest for Linux. Without an index, the architecture is empty.
+    #[boxed]
+    pub async fn manifests_in_registry(
+        &self,
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Vec<(String, String)>> {
+        let by = name.digest.as_deref().or(name.tag_or_latest()).unwrap_or_default();
+        let (_, top) = self.find_manifest(name, auth.as_ref(), by).await?;
+        let Document::Index(index) = Document::parse(&top.bytes)? else {
+            return Ok(vec![(String::new(), top.digest.to_string())]);
+        };
+        let manifests = index.manifests.into_iter().filter_map(|entry| match entry.platform {
+            None => Some((String::new(), entry.digest.to_string())),
+            Some(platform) => (platform.os == "linux").then(|| (platform.architecture, entry.digest.to_string())),
+        });
+        Ok(manifests.collect())
+    }
+
     /// Looks an image up at its registry. The volumes are those for this host's platform, or else for the first.
     #[boxed]
     pub async fn look_up(&self, reference: &Reference, auth: Option<RegistryAuth>) -> Result<LookedUp> {

@@ -13,6 +13,7 @@ use skep_routes::header;
 use skep_routes::service::Scheme;
 use tokio::time::{sleep, timeout};
 
+use super::metered::Metered;
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::Exchange;
 use crate::upstream::backend::Backend;
@@ -41,7 +42,7 @@ pub(super) fn copy(request: &Request) -> Option<Request> {
 pub(crate) async fn wait_for_backend(balancer: &Balancer, since: &mut Option<Instant>) -> bool {
     let is_first = since.is_none();
     let goes_on = since.get_or_insert_with(Instant::now).elapsed() < HOLD
-        && (balancer.is_worth_waiting_for() || balancer.has_backend_up());
+        && (balancer.is_worth_waiting_for() || balancer.has_backend_up() || balancer.is_asleep());
     if goes_on && !is_first {
         sleep(PAUSE).await;
     }
@@ -51,6 +52,7 @@ pub(crate) async fn wait_for_backend(balancer: &Balancer, since: &mut Option<Ins
 pub(super) async fn send(
     exchange: &mut Exchange<'_>,
     balancer: &Balancer,
+    metered: &mut Option<Metered<'_>>,
     replaces_host: bool,
     sticky: Option<u64>,
     request: &mut Request,
@@ -64,12 +66,19 @@ pub(super) async fn send(
     let mut deliveries = if callee.is_some() { 1 } else { exchange.retry.map_or(DELIVERIES, |retry| retry.attempts) };
     exchange.is_unanswered = true;
     loop {
+        if let Some(metered) = metered {
+            exchange.backend.iter().for_each(|backend| metered.attempted(backend, true));
+            if !metered.wake().await {
+                return body::error(StatusCode::SERVICE_UNAVAILABLE, "the service is asleep\n");
+            }
+            metered.begin();
+        }
         let failed = exchange.backend.take().map(|backend| backend.id);
         let chosen = match callee {
             Some(address) => balancer.task(address),
             None => {
                 let remembered = sticky.and_then(|id| balancer.find(|backend| backend.id == id && backend.is_up()));
-                remembered.or_else(|| balancer.next(failed))
+                remembered.or_else(|| metered.as_mut()?.by_share(failed)).or_else(|| balancer.next(failed))
             }
         };
         let Some(backend) = chosen else {

@@ -1,7 +1,9 @@
 //! Sends a request to a service. Weighted and mirrored services pass it on to others, until it reaches a balancer.
 
 mod attempts;
+mod metered;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{COOKIE, SET_COOKIE, UPGRADE};
@@ -13,6 +15,7 @@ use skep_routes::service::{ServiceKind, Sticky};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::attempts::wait_for_backend;
+pub(crate) use self::metered::Metered;
 use crate::body::{self, Request, Response};
 use crate::exchange::Exchange;
 use crate::table::Table;
@@ -61,7 +64,17 @@ pub(crate) async fn send(exchange: &mut Exchange<'_>, mut service: usize, mut re
             ServiceKind::Balancer(options) => {
                 let asked = cookie(request.headers(), options.sticky.as_ref());
                 let balancer = &table.balancers[service];
-                let response = attempts::send(exchange, balancer, options.replaces_host, asked, &mut request).await;
+                let mut metered = Metered::of(balancer, exchange.client.address.ip());
+                metered.iter_mut().for_each(|metered| metered.look_at(&mut request));
+                let response =
+                    attempts::send(exchange, balancer, &mut metered, options.replaces_host, asked, &mut request).await;
+                if let Some(mut metered) = metered {
+                    exchange
+                        .backend
+                        .iter()
+                        .for_each(|backend| metered.attempted(backend, response.status().is_server_error()));
+                    exchange.slots.push(Arc::new(metered.flight));
+                }
                 exchange.backend.iter().for_each(|backend| stick(&options.sticky, asked, backend.id));
                 break response;
             }
@@ -83,7 +96,9 @@ pub(crate) fn choose(table: &Table, service: usize, shares: &[(usize, u32)], ask
     let services = &table.plan.config.services;
     let turn = table.balancers[service].next_turn();
     let is_up = |child: usize| {
-        table.balancers[child].has_backend_up() || !matches!(services[child].kind, ServiceKind::Balancer(_))
+        table.balancers[child].has_backend_up()
+            || table.balancers[child].is_asleep()
+            || !matches!(services[child].kind, ServiceKind::Balancer(_))
     };
     let up = shares.iter().copied().filter(|(child, weight)| *weight > 0 && is_up(*child));
     let stuck =

@@ -98,7 +98,7 @@ impl Backend {
         self.is_healthy.load(Relaxed) && !self.is_down.load(Relaxed)
     }
 
-    pub(super) fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         self.task.is_some() && !self.was_reached.load(Relaxed) && self.added_at.elapsed() < START_PERIOD
     }
 

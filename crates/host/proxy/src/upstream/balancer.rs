@@ -6,12 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use skep_model::proxy::{Endpoints, PoolMember};
 use skep_os::locked;
 use skep_routes::service::{Location, Scheme, Server};
 
 use super::backend::{Backend, Sockets};
+use super::gauge::Gauge;
 use super::health;
 
 /// Time after a service's last task stopped in which requests wait for its replacement.
@@ -22,6 +23,8 @@ pub(crate) struct Balancer {
     backends: ArcSwap<Vec<Arc<Backend>>>,
     turn: AtomicU64,
     gap: Mutex<Gap>,
+    /// Present if the service's requests are counted.
+    pub(crate) gauge: ArcSwapOption<Gauge>,
 }
 
 /// The time in which a service has no backend, as during a stop-first update.
@@ -113,6 +116,18 @@ impl Balancer {
         let up = healthy.clone().filter(|(backend, _)| backend.is_up());
         let best = weighted(turn, up.clone().filter(|(backend, _)| Some(backend.id) != avoided));
         best.or_else(|| weighted(turn, up)).or_else(|| weighted(turn, healthy)).cloned()
+    }
+
+    /// Chooses among some of the backends that are up.
+    pub(crate) fn next_among(&self, is_wanted: impl Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
+        let backends = self.backends.load();
+        let up = backends.iter().filter(|backend| backend.is_up() && is_wanted(backend));
+        weighted(self.next_turn(), up.map(|backend| (backend, backend.server.weight))).cloned()
+    }
+
+    /// Whether the service has no task, and a request would start one.
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.backends.load().is_empty() && self.gauge.load().as_ref().is_some_and(|gauge| gauge.meter.may_sleep)
     }
 
     pub(crate) fn has_backend_up(&self) -> bool {

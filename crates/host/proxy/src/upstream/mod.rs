@@ -2,6 +2,7 @@
 
 pub(crate) mod backend;
 pub(crate) mod balancer;
+pub(crate) mod gauge;
 mod health;
 pub(crate) mod pool;
 

@@ -2,6 +2,7 @@
 //! expensive fact last.
 
 pub(crate) mod accounts;
+pub(crate) mod automation;
 pub(crate) mod backup_target;
 pub(crate) mod backups;
 pub(crate) mod blobs;
@@ -12,6 +13,7 @@ pub(crate) mod join_tokens;
 pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod proxy;
+pub(crate) mod quotas;
 pub(crate) mod resources;
 pub(crate) mod restores;
 pub(crate) mod rollbacks;

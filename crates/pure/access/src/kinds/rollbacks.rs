@@ -6,11 +6,13 @@
 use std::collections::BTreeSet;
 
 use skep_model::access::Role;
+use skep_model::automation::canary::Canary;
 use skep_model::service::{Chooser, FailureAction, ServiceSpec, UpdateConfig, UpdateState, UpdateStatus};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey};
 
 use super::accounts::has_operator;
+use super::quotas;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::operator::{Operator, labelled_objects};
@@ -41,18 +43,20 @@ pub(crate) fn after_failure(request: &Request<'_>, service_id: &ServiceId, statu
     let view = request.view;
     let service = view.find_service(service_id.as_str())?;
     let previous = service.previous_spec.as_deref().ok_or_else(|| no_previous_spec(service_id))?;
-    if rolling_back_config(&service.spec).is_none() {
+    let is_automated = view.policy::<Canary>(&service.spec).is_some() || view.is_installing_image(service);
+    if rolling_back_config(&service.spec).is_none() && !is_automated {
         return Err(Denied::precondition(format!("the failure action of service {service_id} is not rollback")));
     }
     let stack = service.spec.labels.get(STACK_LABEL);
-    let is_admins_choice = match service.spec.rollback_chosen_by {
+    let is_admins_choice = match service.spec.rollback_chosen_by.filter(|_| !is_automated) {
         Some(chooser) => chooser == Chooser::Admin,
-        // An older release stored the action. Only a stack without operators is sure to have it from an admin.
+        // A label or an older release chose it. Only a stack without operators is sure to have that from an admin.
         None => !stack.into_iter().chain(previous.labels.get(STACK_LABEL)).any(|stack| has_operator(view, stack)),
     };
     if !is_admins_choice {
         let stacks: BTreeSet<String> = stack.into_iter().cloned().collect();
         Operator { stacks: &stacks, view }.may_run(previous, Some(&service.spec)).map_err(Denied::Forbidden)?;
+        quotas::may_write(view, previous).map_err(Denied::Forbidden)?;
     }
     let change = Change::RollbackService { service_id: service.id.clone(), status: status.clone(), automatic: true };
     request.admit_update(ObjectKey::Service(service.id.clone()), service.meta.version, vec![change])

@@ -13,7 +13,7 @@ use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
-use super::{backup_target, followed_images, networks, rollbacks};
+use super::{automation, backup_target, followed_images, networks, rollbacks};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -33,12 +33,12 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     if spec.name.is_empty() {
         spec.name = skep_model::names::invent(request.facts.id);
     }
-    check(&spec)?;
+    check(request.view, &spec)?;
     resolve(request.view, &mut spec)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
-    let mut pitfalls = pitfalls(request.view, &spec);
+    let mut pitfalls = pitfalls(request, &spec);
     pitfalls.extend(followed_images::pin(request, &mut spec, None, false)?);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
@@ -58,6 +58,7 @@ pub(crate) fn update(
     request.authorize(|operator| operator.owns(&present.labels))?;
     let mut spec = spec.clone();
     name_host_networks(request, &mut spec)?;
+    automation::keep_mode(request.view, &mut spec, service);
     carry_over(&mut spec, present, &|name| Some(request.view.find_network(name).ok()?.id.to_string()));
     if spec.task.container.pull_auth.is_none() {
         inherit_credentials(request, &mut spec, service, credentials)?;
@@ -66,7 +67,7 @@ pub(crate) fn update(
         operator.confine_volumes(&mut spec, Some(present));
         operator.may_run(&spec, Some(present))
     })?;
-    check(&spec)?;
+    check(request.view, &spec)?;
     if spec.name != present.name {
         return Err(unimplemented("renaming services is not supported"));
     }
@@ -81,7 +82,7 @@ pub(crate) fn update(
     }
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollbacks::record_chooser(request, &mut spec, Some(present));
-    let mut pitfalls = pitfalls(request.view, &spec);
+    let mut pitfalls = pitfalls(request, &spec);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     let used = labelled_objects(&spec);
     let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
@@ -97,7 +98,8 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
 }
 
 /// Returns warnings about settings that are valid, but may not do what their user expects.
-pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
+pub(super) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> Vec<String> {
+    let view = request.view;
     let diverging = written_by_several(spec).map(|name| {
         format!(
             "several replicas write to the volume {name}, and each node has its own copy of it. Name it \
@@ -107,6 +109,7 @@ pub(super) fn pitfalls(view: &View, spec: &ServiceSpec) -> Vec<String> {
     });
     let mut warnings = labels::warnings(Object::Container, &spec.task.container.labels);
     warnings.extend(diverging);
+    warnings.extend(automation::pitfalls(view, spec, request.facts.now));
     warnings.extend(backup_target::warn_if_missing(view, spec));
     warnings.extend(warn_if_dashboard_gives_way(view, spec));
     warnings
@@ -169,9 +172,10 @@ fn inherit_credentials(
     Ok(())
 }
 
-/// Validates the parts of a spec that do not depend on the View.
-pub(super) fn check(spec: &ServiceSpec) -> Result<()> {
+/// Validates the parts of a spec that name no other object.
+pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     validate::service(spec)?;
+    automation::check(view, spec)?;
     skep_routes::check_labels(&spec.labels).map_err(Denied::Invalid)?;
     skep_agent::spec::check_templates(spec).map_err(Denied::Invalid)?;
     // swarmkit returns this error without a code, and moby answers 500 for it.

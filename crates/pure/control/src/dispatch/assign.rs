@@ -19,6 +19,7 @@ use skep_store::{AddressOwner, Event, Object, View};
 
 use super::guards::{add_guards, may_change_guards};
 use super::proxy_secrets;
+use crate::automation::Meters;
 use crate::routing::Routing;
 use crate::stacks::ImageOrders;
 use crate::volumes::{self, Orders};
@@ -86,6 +87,7 @@ impl<'a> Assigner<'a> {
         }
         self.orders.add(node_id, &mut set);
         set.images.clone_from(ImageOrders::of(self.view).of_node(node_id));
+        set.meters.clone_from(&Meters::of(self.view).0);
         add_guards(self.view, &mut set);
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::images::HostImages;
+use skep_model::load::LoadReport;
 use skep_model::node::{Node, NodeDescription, NodeState, Role};
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
@@ -25,6 +26,7 @@ use super::{
     Affected, Answers, Assigner, Balancers, Gossip, LiveClock, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD,
     Pace, PortProbe, RECONNECT,
 };
+use crate::automation::Meters;
 use crate::membership;
 use crate::stacks::images::{ImageOrders, concerns_orders};
 use crate::writer::Input;
@@ -42,6 +44,7 @@ pub enum Heard {
     Volumes(Box<HostVolumes>),
     /// The node's answer to its orders about images, whole. It is sent like the volumes.
     Images(Box<HostImages>),
+    Load(LoadReport),
     /// The node's balancers comply with the message of this number.
     Applied(u64),
     /// The node missed a message and needs the whole set.
@@ -172,7 +175,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn note(&mut self, events: &[Event]) {
         for event in events {
             self.news.affected.note(event);
-            self.news.images |= concerns_orders(event);
+            self.news.images |= concerns_orders(event) || Meters::depend_on(event);
             self.news.everywhere |= match &event.object {
                 Object::Cluster(..) => true,
                 Object::Node(Some(old), Some(new)) => old.manager != new.manager || old.spec.role != new.spec.role,
@@ -255,6 +258,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 (!reports.is_empty()).then_some(Input::Reports(reports))
             }
             Heard::Volumes(volumes) => Some(Input::Volumes(node.clone(), volumes)),
+            Heard::Load(report) => Some(Input::Load(node.clone(), report)),
             Heard::Images(images) => Some(Input::Images(node.clone(), images)),
             Heard::Applied(sequence) => {
                 self.balancers.applied(node, sequence);
@@ -413,9 +417,10 @@ impl<S: Clone + PartialEq> Sessions<S> {
         self.balancers.retain(|id| self.open.contains_key(id));
         let due = if news.applied { self.balancers.due(view) } else { BTreeSet::new() };
         let image_orders = ImageOrders::of(view);
+        let meters = Meters::of(view);
         let wants = |id: &NodeId, session: &Session<S>| {
             let is_due = news.everywhere || session.needs_all || news.affected.contains(id) || due.contains(id);
-            is_due || session.sent.images != *image_orders.of_node(id)
+            is_due || session.sent.images != *image_orders.of_node(id) || session.sent.meters != meters.0
         };
         if !self.open.iter().any(|(id, session)| wants(id, session)) {
             return Vec::new();

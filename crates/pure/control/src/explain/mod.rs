@@ -4,6 +4,7 @@
 //! checks that need an answer from the tasks' hosts are in [`probes`].
 
 mod advice;
+mod automation;
 mod homes;
 mod past;
 mod place;
@@ -44,10 +45,12 @@ const NOT_PROCESSED: &str = "the leader has not processed it yet";
 
 /// Explains the state of a service and its tasks as of `now`.
 pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
-    let about = ServiceContext::new(view, service, now);
+    let effective = view.effective(service);
+    let about = ServiceContext::new(view, &effective, now);
     let mut explanation = about.present();
     about.past(&mut explanation);
     explanation.findings.extend(routes::findings(view, service));
+    automation::add(view, service, now, &mut explanation);
     explanation.findings.sort_by_key(|finding| finding.about);
     explanation.checked.push("its tasks, their nodes and volumes, its last update and recent failures".to_owned());
     routes::list_checks(view, service, &mut explanation);
@@ -57,7 +60,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
 
 /// Leaves out the past, and the routes, which take long to compile.
 pub fn explain_tasks(view: &View, service: &Service, now: Timestamp) -> Explanation {
-    ServiceContext::new(view, service, now).present()
+    ServiceContext::new(view, &view.effective(service), now).present()
 }
 
 fn finding(about: Topic, says: impl Into<String>, advice: impl Into<String>) -> Finding {
@@ -101,7 +104,10 @@ impl<'a> ServiceContext<'a> {
         let (summary, complete) = self.summary();
         let mut findings = Vec::new();
         self.update(&mut findings);
-        self.ended(&mut findings);
+        // The history of a schedule says how its runs have ended.
+        if self.view.timetable(&self.service.id).is_none() {
+            self.ended(&mut findings);
+        }
         self.without_address(&mut findings);
         self.without_data(&mut findings);
         self.without_node(&mut findings);
@@ -145,6 +151,12 @@ impl<'a> ServiceContext<'a> {
         let on = if on.is_empty() { String::new() } else { format!(", on {on}") };
         let busy = running.len();
         match self.service.spec.mode {
+            _ if self.view.timetable(&self.service.id).is_some() => {
+                (format!("{name}: scheduled, {} running{on}.", count(busy, "task")), true)
+            }
+            Mode::Replicated { replicas: 0 } if self.view.scaled_count(self.service).is_some() => {
+                (format!("{name}: asleep until the next request."), true)
+            }
             Mode::Replicated { replicas: 0 } => (format!("{name}: no replicas wanted."), busy == 0),
             Mode::Replicated { replicas } => {
                 let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);

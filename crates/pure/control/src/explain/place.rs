@@ -146,6 +146,14 @@ impl ServiceContext<'_> {
                 placement.max_replicas
             ));
         }
+        if Refusal::With.is_in(error) {
+            advice.push("It needs a node with a task of each service in skep.place.with.".to_owned());
+        }
+        if Refusal::Apart.is_in(error) {
+            advice.push(
+                "skep.place.apart holds both ways; `skep automation ls` shows the services that have it.".to_owned(),
+            );
+        }
         if Refusal::Disk.is_in(error) {
             let full = self.view.nodes().filter(|node| disk::is_nearly_full(node));
             let full: Vec<String> = full.map(|node| words::hostname(node).to_owned()).collect();

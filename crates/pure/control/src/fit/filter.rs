@@ -21,6 +21,8 @@ pub(crate) enum Refusal {
     Address,
     HostPort,
     MaxReplicas,
+    With,
+    Apart,
     /// Not in swarmkit. It comes last, so that it means that the node fits in every other way.
     Disk,
 }
@@ -38,6 +40,8 @@ impl Refusal {
             Self::Address => "missing host address",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
+            Self::With => "skep.place.with not satisfied",
+            Self::Apart => "skep.place.apart not satisfied",
             Self::Disk => "disk nearly full",
         }
     }
@@ -87,6 +91,10 @@ impl Requirements {
             Some(Refusal::HostPort)
         } else if self.max_replicas > 0 && u64::from(own) >= self.max_replicas {
             Some(Refusal::MaxReplicas)
+        } else if self.relation.as_ref().is_some_and(|relation| relation.lacks_company(&load.tenants)) {
+            Some(Refusal::With)
+        } else if self.relation.as_ref().is_some_and(|relation| relation.has_wrong_company(&load.tenants)) {
+            Some(Refusal::Apart)
         } else if load.is_nearly_full {
             Some(Refusal::Disk)
         } else {

@@ -3,9 +3,11 @@
 
 mod constraint;
 mod destinations;
+mod eviction;
 mod filter;
 mod hardware;
 mod node_loads;
+mod relations;
 mod requirements;
 mod vacancies;
 
@@ -15,11 +17,12 @@ use skep_model::service::ServiceSpec;
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_store::{SlotKey, View};
 
-pub(crate) use constraint::Check;
+pub(crate) use constraint::{Check, normal_architecture};
 pub(crate) use destinations::Destinations;
 pub(crate) use filter::Refusal;
 pub(crate) use hardware::Hardware;
 pub(crate) use node_loads::{Load, NodeLoads, ServicePlacement};
+pub(crate) use relations::{Relations, named_service};
 pub(crate) use requirements::Requirements;
 pub(crate) use vacancies::{Vacancies, may_move};
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 use skep_model::generic::{GenericResource, GenericStock};
 use skep_model::node::{Availability, Node, NodeState};
 use skep_model::task::{Task, TaskState};
-use skep_model::{NodeId, ServiceId, Timestamp};
+use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{FailureRecord, View};
 
+use super::relations::Relations;
 use super::requirements::{HostPort, Requirements, host_ports};
 
 /// A node with this many failures of one service within the window is chosen last (swarmkit's `maxFailures`).
@@ -29,6 +30,8 @@ pub(crate) struct Load {
     pub(crate) host_ports: BTreeSet<HostPort>,
     /// Number of tasks of all services, without those that are stopping.
     pub(crate) total: u32,
+    /// The service of each live task that is in [`Relations`].
+    pub(crate) tenants: Vec<ServiceId>,
 }
 
 impl Load {
@@ -44,6 +47,7 @@ impl Load {
             node: node.clone(),
             host_ports: BTreeSet::new(),
             total: 0,
+            tenants: Vec::new(),
         }
     }
 
@@ -61,6 +65,7 @@ impl Load {
         let given = self.generic.choose(&requirements.generic).unwrap_or_default();
         self.generic.take(&given);
         self.host_ports.extend(requirements.host_ports.iter().copied());
+        self.tenants.extend(requirements.relation.iter().map(|relation| relation.service.clone()));
         given
     }
 
@@ -85,6 +90,8 @@ pub(crate) struct NodeLoads {
     order: BTreeSet<(u32, usize)>,
     /// For each service to place: the position of the node of each live task.
     own: BTreeMap<ServiceId, Vec<usize>>,
+    /// Tasks that this decision stops to make room. Their resources are free only once they have ended.
+    pub(super) evicted: BTreeSet<TaskId>,
 }
 
 /// Placement of one service. Both vectors have the positions of `NodeLoads::loads`.
@@ -99,11 +106,15 @@ impl NodeLoads {
     /// Collects the load of all nodes, to place tasks of `services`.
     pub(crate) fn new<'a>(view: &View, services: impl Iterator<Item = &'a ServiceId>) -> Self {
         let mut own: BTreeMap<_, _> = services.map(|id| (id.clone(), Vec::new())).collect();
+        let relations = Relations::of(view);
         let loads = view.nodes().enumerate().map(|(position, node)| {
             let mut load = Load::empty(node);
             // Tasks that are not assigned yet count once they are placed.
             for task in view.tasks_of_node(&node.id).filter(|t| t.status.state >= TaskState::Assigned) {
                 load.add(task);
+                if task.is_live() && relations.get(&task.service_id).is_some() {
+                    load.tenants.push(task.service_id.clone());
+                }
                 if let Some(own) = own.get_mut(&task.service_id).filter(|_| task.is_live()) {
                     own.push(position);
                 }
@@ -111,7 +122,12 @@ impl NodeLoads {
             load
         });
         let loads: Vec<Load> = loads.collect();
-        Self { order: loads.iter().enumerate().map(|(node, load)| (load.total, node)).collect(), loads, own }
+        Self {
+            order: loads.iter().enumerate().map(|(node, load)| (load.total, node)).collect(),
+            loads,
+            own,
+            evicted: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn position(&self, node: &NodeId) -> Option<usize> {

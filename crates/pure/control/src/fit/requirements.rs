@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use skep_model::ServiceId;
 use skep_model::constraint::Constraint;
 use skep_model::generic::GenericResource;
 use skep_model::kernel;
@@ -12,6 +14,7 @@ use skep_store::View;
 
 use super::constraint::Check;
 use super::hardware::Hardware;
+use super::relations::{Relation, Relations};
 
 /// A port on a host, with its address; `None` is all.
 pub(crate) type HostPort = (Protocol, u16, Option<IpAddr>);
@@ -31,18 +34,30 @@ pub(crate) struct Requirements {
     pub(crate) host_ports: BTreeSet<HostPort>,
     pub(crate) max_replicas: u64,
     pub(crate) preferences: Vec<String>,
+    /// See [`Self::related`].
+    pub(crate) relation: Option<Arc<Relation>>,
 }
 
 impl Requirements {
     /// Includes what the task's networks need.
     pub(crate) fn of_task(view: &View, task: &Task) -> Result<Self, String> {
-        let mut requirements = Self::of(&task.spec, &task.ports)?;
+        let mut requirements = Self::of(&task.spec, &task.ports)?.related(view, &task.service_id);
         let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
         for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
             requirements.kernel.insert(kernel::VXLAN);
             requirements.kernel.extend(spec.is_encrypted().then_some(kernel::TUN));
         }
         Ok(requirements)
+    }
+
+    /// Adds the service's affinities, which are not part of its template.
+    pub(crate) fn related(self, view: &View, service: &ServiceId) -> Self {
+        Self { relation: Relations::of(view).get(service).cloned(), ..self }
+    }
+
+    /// Adds the constraints of the services with which the task shares a volume.
+    pub(crate) fn add_constraints<'a>(&mut self, texts: impl IntoIterator<Item = &'a String>) {
+        self.constraints.extend(texts.into_iter().filter_map(|text| text.parse::<Constraint>().ok()).map(Check::from));
     }
 
     pub(crate) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Result<Self, String> {
@@ -61,6 +76,7 @@ impl Requirements {
             host_ports: host_ports(ports),
             max_replicas: placement.max_replicas,
             preferences: placement.preferences,
+            relation: None,
         })
     }
 }

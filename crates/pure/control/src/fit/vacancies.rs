@@ -13,6 +13,7 @@ use super::requirements::Requirements;
 
 /// Room on the nodes that are up, for the tasks of those that are down.
 pub(crate) struct Vacancies {
+    view: View,
     nodes: NodeLoads,
     placements: BTreeMap<ServiceId, ServicePlacement>,
 }
@@ -21,16 +22,19 @@ impl Vacancies {
     pub(crate) fn new(view: &View) -> Self {
         let down = view.nodes().filter(|node| node.status.state == NodeState::Down);
         let services = down.flat_map(|node| view.tasks_of_node(&node.id)).map(|task| &task.service_id);
-        Self { nodes: NodeLoads::new(view, services), placements: BTreeMap::new() }
+        Self { view: view.clone(), nodes: NodeLoads::new(view, services), placements: BTreeMap::new() }
     }
 
     /// Takes the room for the task's replacement. Returns false if no node has any.
     pub(crate) fn take(&mut self, service: &Service, task: &Task) -> bool {
         let Ok(requirements) = Requirements::of(&service.spec.task, &task.ports) else { return false };
+        let requirements = requirements.related(&self.view, &service.id);
         let nodes = &mut self.nodes;
         let placement = self.placements.entry(service.id.clone()).or_insert_with(|| nodes.placement(&service.id));
         let fits = |node: &usize| requirements.refusal(&nodes.loads()[*node], placement.own[*node]).is_none();
-        let Some(node) = nodes.order().iter().map(|(_, node)| *node).find(fits) else { return false };
+        let Some(node) = nodes.order().iter().map(|(_, node)| *node).find(fits) else {
+            return nodes.make_room(&self.view, &service.id, placement, &requirements, None).is_some();
+        };
         nodes.place(node, placement, &requirements);
         true
     }

@@ -3,9 +3,12 @@
 //! Each service is reconciled on its own, from the View alone. Its tasks are grouped by slot ([`slot`]), ended tasks
 //! are replaced ([`restart`]), the number of slots is corrected ([`replicated`], [`global`], [`job`]), slots with an
 //! old template are updated ([`update`]), old tasks are deleted ([`reap`]), some tasks wait for a node that is down
-//! ([`away`]), and some must not run twice ([`fence`]).
+//! ([`away`]), and some must not run twice ([`fence`]). Automation decides first: when a scheduled job runs ([`cron`]),
+//! and whether a new template must pass a trial ([`canary`]).
 
 mod away;
+mod canary;
+mod cron;
 mod fence;
 mod global;
 mod job;
@@ -17,6 +20,8 @@ mod update;
 
 use std::collections::BTreeSet;
 
+use skep_model::automation::cron::Cron;
+use skep_model::automation::scale::Scaling;
 use skep_model::node::{Availability, Node, NodeState};
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
@@ -63,10 +68,43 @@ struct ServiceReconciler<'a> {
 
 impl ServiceReconciler<'_> {
     fn reconcile(&mut self, service: &Service) {
-        // This comes first, because a rollback changes the template that everything else depends on.
-        self.check_update(service);
+        // These come first, because a rollback changes the template that everything else depends on.
+        self.judge_canary(service);
         let Some(service) = self.plan.view().service(&service.id).cloned() else { return };
-        let service = &*service;
+        if self.plan.view().holding_trial(&service).is_none() {
+            self.check_update(&service);
+        }
+        let Some(stored) = self.plan.view().service(&service.id).cloned() else { return };
+        self.store_count(&stored);
+        if let Some(cron) = self.plan.view().policy::<Cron>(&stored.spec) {
+            return self.scheduled(&stored, &cron);
+        }
+        self.forget_schedule(&stored);
+        let service = self.plan.view().effective(&stored);
+        if let Some(previous) = self.plan.view().before_canary(&service) {
+            return self.with_canary(&service, &previous);
+        }
+        self.fill_slots(&service);
+        if !service.spec.mode.is_job() {
+            self.update(&service);
+        }
+        self.start_due(&service);
+        reap::history(self.plan, &service);
+    }
+
+    /// Stores the count of a scaled service, so that the replicas of a later spec do not change it.
+    fn store_count(&mut self, service: &Service) {
+        let stored = self.plan.view().automation(&service.id).and_then(|record| record.scaling);
+        let obstacle = stored.and_then(|scaling| scaling.obstacle);
+        let count = self.plan.view().scaled_count(service);
+        let scaling = count.map(|count| Scaling { count, spec_version: service.spec_version, obstacle });
+        if scaling != stored {
+            self.plan.edit_automation(service, |record| record.scaling = scaling);
+        }
+    }
+
+    /// Replaces ended tasks, and corrects the number of slots.
+    fn fill_slots(&mut self, service: &Service) {
         self.fenced = fence::applies(self.plan.view(), service);
         match service.spec.mode {
             Mode::Replicated { replicas } => {
@@ -92,11 +130,6 @@ impl ServiceReconciler<'_> {
                 }
             }
         }
-        if !service.spec.mode.is_job() {
-            self.update(service);
-        }
-        self.start_due(service);
-        reap::history(self.plan, service);
     }
 
     fn desire(&mut self, task: &TaskId, desired_state: TaskState) {

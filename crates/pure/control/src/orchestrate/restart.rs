@@ -9,7 +9,7 @@ use skep_model::service::{Service, UpdateOrder};
 use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task, TaskState};
 use skep_store::SlotKey;
 
-use super::slot::{Slot, slots};
+use super::slot::{Slot, slots, version_on_trial};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over, may_keep, on_lost_node};
 use crate::plan::Plan;
 use crate::stacks::is_migration;
@@ -71,9 +71,10 @@ impl ServiceReconciler<'_> {
         // replace it.
         let is_new = |t: &Task| t.spec_version == service.spec_version;
         let outdated = |t: &Task| is_new(old) && !old.status.state.is_terminal() && !is_new(t);
+        let on_trial = version_on_trial(view, &service.id);
         let taken = view
             .tasks_of_slot(&service.id, &slot.key)
-            .filter(|t| t.id != old.id && t.is_live() && !outdated(t))
+            .filter(|t| t.id != old.id && t.is_live() && !outdated(t) && Some(t.spec_version) != on_trial)
             .any(|t| t.node_id.as_ref().is_none_or(|id| may_keep(view.node(id))));
         // A job's task that was given up with its node may have completed, which is reported only now.
         let complete = service.spec.mode.is_job()

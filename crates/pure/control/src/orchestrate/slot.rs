@@ -43,17 +43,24 @@ pub(super) fn ended_by_itself(state: TaskState) -> bool {
     matches!(state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
-/// All slots that have or had a task, in order, without tasks that are being removed.
+/// All slots that have or had a task, in order, without tasks that are being removed, and without canaries.
 pub(super) fn slots(view: &View, service: &ServiceId) -> BTreeMap<SlotKey, Slot> {
     let mut out: BTreeMap<SlotKey, Slot> = BTreeMap::new();
-    for task in view.tasks_of_service(service).filter(|t| t.desired_state < TaskState::Remove) {
+    let on_trial = version_on_trial(view, service);
+    let counts = |task: &&Arc<Task>| task.desired_state < TaskState::Remove && Some(task.spec_version) != on_trial;
+    for task in view.tasks_of_service(service).filter(counts) {
         if let Some(key) = SlotKey::of(task) {
             out.entry(key.clone()).or_insert_with(|| Slot { key, tasks: Vec::new() }).tasks.push(task.clone());
         }
     }
     for slot in out.values_mut() {
         // Of two tasks created at the same instant, the one that is still wanted is the later.
-        slot.tasks.sort_by_key(|t| (t.meta.created_at, t.is_wanted(), t.id.clone()));
+        slot.tasks.sort_by_key(|t| (t.job_iteration, t.meta.created_at, t.is_wanted(), t.id.clone()));
     }
     out
+}
+
+/// The `spec_version` of the service's canaries, while it has any.
+pub(super) fn version_on_trial(view: &View, service: &ServiceId) -> Option<u64> {
+    Some(view.holding_trial(view.service(service)?)?.spec_version)
 }

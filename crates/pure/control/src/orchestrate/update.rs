@@ -11,6 +11,7 @@ use skep_model::Timestamp;
 use skep_model::service::{
     DEFAULT_UPDATE_MONITOR, FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
+use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::{Change, SlotKey, View};
@@ -47,7 +48,9 @@ impl ServiceReconciler<'_> {
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => return,
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => {}
             None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
-                if dirty.is_empty() {
+                // A new image is monitored even if no old task runs, as in a service that was asleep.
+                let is_new_image = state.is_none() && self.plan.view().is_installing_image(service);
+                if dirty.is_empty() && !is_new_image {
                     return;
                 }
                 self.set_status(service, status(UpdateState::Updating, now, "update in progress"));
@@ -102,19 +105,21 @@ impl ServiceReconciler<'_> {
         }
     }
 
-    fn set_status(&mut self, service: &Service, status: UpdateStatus) {
+    pub(super) fn set_status(&mut self, service: &Service, status: UpdateStatus) {
         self.plan.push(Change::SetUpdateStatus { service_id: service.id.clone(), status: Some(status) });
     }
 
     /// Stops the other tasks of a slot once a new one runs. If none runs yet, stops those before the newest running
     /// one: an update that started that task first may have been followed by another before it could stop them.
-    fn retire_old(&mut self, service: &Service, slots: &[&Slot]) {
+    pub(super) fn retire_old(&mut self, service: &Service, slots: &[&Slot]) {
+        let moves = self.plan.view().automation(&service.id).and_then(|record| record.moves.as_ref());
+        let moved = moves.and_then(|moves| moves.current.as_ref()).map(|current| current.task.clone());
         for slot in slots {
-            // A task on a draining node stays until its replacement runs, so it does not count as running here,
+            // A task that is moved or drained stays until its replacement runs, so it does not count as running here,
             // unless it waits there for its data to move: no replacement comes before that.
             let view = self.plan.view();
             let is_kept = |t: &Task| t.node_id.as_ref().is_some_and(|id| may_keep(view.node(id)));
-            let stays = |t: &Task| is_kept(t) || stays_for_its_move(view, t);
+            let stays = |t: &Task| (is_kept(t) && moved.as_ref() != Some(&t.id)) || stays_for_its_move(view, t);
             let live: Vec<&Arc<Task>> = slot.live().collect();
             let runs = |t: &Task| t.status.state == TaskState::Running && stays(t);
             let is_new = |t: &Task| t.spec_version == service.spec_version;
@@ -160,7 +165,12 @@ impl ServiceReconciler<'_> {
             | UpdateState::RollbackPaused
             | UpdateState::RollbackCompleted => return,
         };
-        let config = config(service, update.state);
+        let mut config = config(service, update.state);
+        if self.plan.view().is_installing_image(service) && config.failure_action != FailureAction::Rollback {
+            // The new image may have upgraded the files in a volume, so that the old one would harm them.
+            let has_data = written_by(&service.spec.task.container).next().is_some();
+            config.failure_action = if has_data { FailureAction::Pause } else { FailureAction::Rollback };
+        }
         let monitor = config.monitor.unwrap_or(DEFAULT_UPDATE_MONITOR);
         let now = self.plan.now();
         let all = slots(self.plan.view(), &service.id);
@@ -207,7 +217,7 @@ impl ServiceReconciler<'_> {
     }
 
     /// Plans the return to the previous spec. The error is the reason why the update must pause instead.
-    fn roll_back(&mut self, service: &Service, status: UpdateStatus) -> Result<(), String> {
+    pub(super) fn roll_back(&mut self, service: &Service, status: UpdateStatus) -> Result<(), String> {
         let intent = Intent::RollBackFailedUpdate { service_id: service.id.clone(), status };
         let facts = Facts { now: self.plan.now(), ..Facts::default() };
         let is_planned = match admit(self.plan.view(), &Caller::OWNER, &intent, &facts) {
@@ -244,7 +254,7 @@ impl ServiceReconciler<'_> {
     }
 }
 
-fn status(state: UpdateState, started_at: Timestamp, message: &str) -> UpdateStatus {
+pub(super) fn status(state: UpdateState, started_at: Timestamp, message: &str) -> UpdateStatus {
     UpdateStatus { state, started_at, completed_at: None, message: message.into() }
 }
 
@@ -287,7 +297,7 @@ fn attempts<'a>(service: &'a Service, slot: &'a Slot) -> impl Iterator<Item = &'
 }
 
 /// When a task that does not run yet is given up. An update must not wait forever for a node or an image.
-fn due(service: &Service, task: &Task) -> Timestamp {
+pub(super) fn due(service: &Service, task: &Task) -> Timestamp {
     let patience = update_deadline(&service.spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE);
     let old_task_stops = if task.replaces.is_some() { extra_grace(task) } else { Duration::ZERO };
     task.start_after.unwrap_or(task.meta.created_at).plus(old_task_stops).plus(patience)

@@ -6,12 +6,16 @@
 mod enforce;
 mod explain;
 mod full_disk;
+mod groups;
+mod moves;
+mod priority;
 mod spread;
 mod with_volumes;
 
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,15 +26,16 @@ use skep_store::{Change, View};
 
 pub(crate) use enforce::enforce_requirements;
 use full_disk::Home;
+pub(crate) use moves::move_tasks;
 use spread::Candidates;
 
-use crate::fit::{NodeLoads, Refusal, Requirements, ServicePlacement};
+use crate::fit::{NodeLoads, Refusal, Relations, Requirements, ServicePlacement};
 use crate::stacks::is_rolling_out;
 
 /// Waiting tasks of one template, each with its position among all waiting tasks.
 #[derive(Default)]
 struct Template<'a> {
-    /// Tasks of global services, which already have their node.
+    /// Tasks that already have their node: those of global services, and those that are moved.
     fixed: Vec<(usize, &'a Task)>,
     free: Vec<(usize, &'a Task)>,
 }
@@ -64,27 +69,41 @@ pub(crate) fn assign(view: &View, now: Timestamp) -> Vec<Change> {
     }
     let nodes = NodeLoads::new(view, services.keys().copied());
     let nearly_full = (0..nodes.loads().len()).filter(|node| nodes.loads()[*node].is_nearly_full).collect();
-    let mut placer = Placer { nodes, nearly_full, outcomes: vec![None; waiting.len()], new_homes: BTreeMap::new() };
+    let mut placer = Placer {
+        nodes,
+        nearly_full,
+        outcomes: vec![None; waiting.len()],
+        new_homes: BTreeMap::new(),
+        evictions: Vec::new(),
+    };
     // A deploy's new services go by name. Their ids are random, so a plan could not foresee an order by id.
     let deployed_name =
         |id| view.service(id).filter(|service| is_rolling_out(view, service)).map(|found| &found.spec.name);
     let mut services = Vec::from_iter(services);
-    services.sort_by_cached_key(|(id, _)| deployed_name(id));
+    let relations = Relations::of(view);
+    // A service has a larger group than each of its followers, so it is placed before them.
+    services.sort_by_cached_key(|(id, _)| {
+        (Reverse((relations.priority(id), relations.group_of(id).len())), deployed_name(id))
+    });
     for (service, templates) in services {
         let mut placement = placer.nodes.placement(service);
         for (spec_version, Template { fixed, free }) in templates {
             placement.mark_failing(&placer.nodes, view.failures(service), spec_version, now);
-            for (place, task) in fixed {
+            for &(place, task) in &fixed {
                 placer.outcomes[place] = placer.fixed(view, &mut placement, task);
             }
             placer.free(view, &mut placement, &free);
+            if relations.may_evict(service) {
+                placer.evict_for(view, &mut placement, &[fixed, free].concat());
+            }
         }
     }
-    let Placer { nodes, outcomes, new_homes, .. } = placer;
+    let Placer { nodes, outcomes, new_homes, evictions, .. } = placer;
     // The homes come first, so that no task is assigned without them if the decision needs several log entries.
     let homes = new_homes.into_iter().filter_map(|(name, node)| with_volumes::give_home(view, &name, node));
     homes
         .chain(waiting.into_iter().zip(outcomes).filter_map(|(task, outcome)| change(&nodes, task, outcome?)))
+        .chain(priority::changes(view, &evictions, now))
         .collect()
 }
 
@@ -114,10 +133,11 @@ struct Placer {
     outcomes: Vec<Option<Outcome>>,
     /// Volumes that get their home in this decision, by name.
     new_homes: BTreeMap<String, NodeId>,
+    evictions: Vec<priority::Evicted>,
 }
 
 impl Placer {
-    /// Places a global service's task. Its node is given and only has to fit.
+    /// Places a task whose node is given and only has to fit.
     fn fixed(&mut self, view: &View, placement: &mut ServicePlacement, task: &Task) -> Option<Outcome> {
         let node = self.nodes.position(task.node_id.as_ref()?)?;
         let checked = Requirements::of_task(view, task).and_then(|requirements| {
@@ -144,7 +164,8 @@ impl Placer {
         let mut candidates = Candidates::new(&self.nodes, placement, &requirements);
         let mut explanation = None;
         for (place, task) in tasks {
-            if let Some(outcome) = self.with_volumes(view, placement, &requirements, task) {
+            let by_data = self.with_volumes(view, placement, &requirements, task);
+            if let Some(outcome) = by_data.or_else(|| self.with_followers(view, placement, &requirements)) {
                 self.outcomes[*place] = Some(outcome);
                 // The ranks of the nodes have changed behind the back of `candidates`.
                 candidates = Candidates::new(&self.nodes, placement, &requirements);

@@ -157,7 +157,7 @@ impl Candidates {
 }
 
 /// Value of a preference on a node: empty if the node lacks the label, or if the preference names no label.
-fn value<'a>(preference: &str, node: &'a Node) -> &'a str {
+pub(super) fn value<'a>(preference: &str, node: &'a Node) -> &'a str {
     let labels = [("node.labels.", &node.spec.labels), ("engine.labels.", &node.description.engine_labels)];
     let named = |prefix: &str| match preference.get(..prefix.len()) {
         Some(head) if head.eq_ignore_ascii_case(prefix) => Some(&preference[prefix.len()..]),

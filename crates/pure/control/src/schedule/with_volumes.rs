@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::NodeId;
-use skep_model::constraint::Constraint;
+
 use skep_model::node::NodeState;
 use skep_model::task::Task;
 use skep_model::volume::{Home, HostVolumes, Origin, Volume};
@@ -11,7 +11,7 @@ use skep_store::{Change, View};
 
 use super::spread::Candidates;
 use super::{Outcome, Placer, explain};
-use crate::fit::{Check, Refusal, Requirements, ServicePlacement};
+use crate::fit::{Refusal, Requirements, ServicePlacement};
 use crate::volumes::{self, Place};
 
 impl Placer {
@@ -36,9 +36,8 @@ impl Placer {
             }
             Place::New { constraints, preferred, unplaced } => {
                 let mut requirements = requirements.clone();
-                let parsed = constraints.iter().filter_map(|text| text.parse::<Constraint>().ok());
-                requirements.constraints.extend(parsed.map(Check::from));
-                (self.anew(placement, &requirements, &preferred), unplaced)
+                requirements.add_constraints(&constraints);
+                (self.anew(view, placement, &requirements, &preferred), unplaced)
             }
         };
         if let Outcome::Placed(node, _) = &outcome {
@@ -58,6 +57,8 @@ impl Placer {
     ) -> Result<Outcome, String> {
         let node = self.nodes.position(home).ok_or_else(|| format!("{home}, which was removed"))?;
         let (mut load, mut checked) = (self.nodes.loads()[node].clone(), requirements.clone());
+        // The task has no other place, so the other service has to move.
+        checked.relation = None;
         if is_excused {
             load.open = load.node.status.state == NodeState::Ready;
             checked.constraints.clear();
@@ -70,6 +71,7 @@ impl Placer {
 
     fn anew(
         &mut self,
+        view: &View,
         placement: &mut ServicePlacement,
         requirements: &Requirements,
         preferred: &BTreeSet<NodeId>,
@@ -78,6 +80,9 @@ impl Placer {
         let preferred = preferred.iter().filter_map(|node| self.nodes.position(node)).filter(fits);
         if let Some(node) = preferred.min_by_key(|node| (placement.own[*node], self.nodes.loads()[*node].total)) {
             return Outcome::Placed(node, self.nodes.place(node, placement, requirements));
+        }
+        if let Some(outcome) = self.with_followers(view, placement, requirements) {
+            return outcome;
         }
         match Candidates::new(&self.nodes, placement, requirements).next(&mut self.nodes, placement, requirements) {
             Some((node, generic)) => Outcome::Placed(node, generic),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::Timestamp;
+use skep_model::automation::canary::Canary;
 use skep_model::node::{Availability, Node, NodeState};
 use skep_model::proxy::HTTP_LABEL;
 use skep_model::service::{DEFAULT_UPDATE_MONITOR, FailureAction, Mode, Service, ServiceSpec, UpdateState};
@@ -38,6 +39,8 @@ pub(super) struct Health {
     pub(super) all_run_since: Timestamp,
     /// A task's node has not reported to this leader yet, so the task may have ended.
     has_silent_node: bool,
+    /// Time that a canary adds to an update.
+    trial: Duration,
 }
 
 /// The rules by which a deploy judges one service.
@@ -56,11 +59,11 @@ pub fn is_healthy(view: &View, service: &Service) -> bool {
 }
 
 /// Time that one task gets to run.
-pub(super) fn patience(spec: &ServiceSpec) -> Duration {
+pub(crate) fn patience(spec: &ServiceSpec) -> Duration {
     update_deadline(&spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE)
 }
 
-pub(super) fn monitor(spec: &ServiceSpec) -> Duration {
+pub(crate) fn monitor(spec: &ServiceSpec) -> Duration {
     spec.update.and_then(|update| update.monitor).unwrap_or(DEFAULT_UPDATE_MONITOR)
 }
 
@@ -91,6 +94,10 @@ fn slots<'a>(view: &'a View, service: &Service) -> BTreeMap<SlotKey, Vec<&'a Tas
 
 impl Health {
     pub(super) fn of(view: &View, service: &Service) -> Self {
+        // A deploy neither starts a scheduled run nor waits for one.
+        if view.is_scheduled(&service.spec) {
+            return Self::default();
+        }
         let fits = fits_statically(&service.spec.task);
         let takes_task = |node: &Node| {
             let is_too_young = service.job_status.is_some_and(|job| node.meta.created_at >= job.last_execution);
@@ -102,14 +109,15 @@ impl Health {
             SlotKey::Node(id) => view.node(id).is_some_and(|node| takes_task(node)),
         };
         let wanted = match service.spec.mode {
-            Mode::Replicated { replicas } => replicas,
+            Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),
             Mode::ReplicatedJob { total_completions, .. } => total_completions,
             Mode::Global | Mode::GlobalJob => view.nodes().map(|node| u64::from(takes_task(node))).sum(),
         };
         let is_old = |task: &Task| task.is_live() && task.spec_version != service.spec_version;
         let mut tasks = view.tasks_of_service(&service.id);
         let has_old_tasks = tasks.any(|task| is_old(task) && SlotKey::of(task).is_some_and(|key| counts(&key)));
-        let mut health = Self { wanted, has_old_tasks, ..Self::default() };
+        let trial = view.policy::<Canary>(&service.spec).map_or(Duration::ZERO, |canary| canary.duration);
+        let mut health = Self { wanted, has_old_tasks, trial, ..Self::default() };
         for (_, tasks) in slots(view, service).iter().filter(|(key, _)| counts(key)) {
             health.add_slot(view, service, tasks);
         }
@@ -158,13 +166,16 @@ impl Health {
         let delay = spec.update.map_or(Duration::ZERO, |update| update.delay);
         let for_each_slot = patience(spec).saturating_add(grace).saturating_add(delay);
         let slots = u32::try_from(self.ready + 1).unwrap_or(u32::MAX);
-        (!self.meets(Condition::Healthy)).then(|| since.plus(for_each_slot.saturating_mul(slots)))
+        (!self.meets(Condition::Healthy)).then(|| since.plus(self.trial).plus(for_each_slot.saturating_mul(slots)))
     }
 }
 
 impl Watch {
     /// Returns the reason why the service has failed the deploy, if it has.
     pub(super) fn failure(self, view: &View, service: &Service, health: &Health, now: Timestamp) -> Option<Failure> {
+        if view.is_scheduled(&service.spec) {
+            return None;
+        }
         let slots = slots(view, service);
         let tasks = || slots.values().flatten().copied();
         let fail = |task: Option<&Task>, what: String| {

@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::NodeId;
+use skep_model::automation::AutomationRecord;
+use skep_model::automation::images::{ImageStage, ImageWatch};
 use skep_model::images::{HostImages, ImageOrder, pin_of};
 use skep_model::node::Node;
 use skep_model::resource::{Owner, Resource};
@@ -98,6 +100,7 @@ impl ImageOrders {
 
     fn compute(view: &View) -> Self {
         let mut orders = Self::default();
+        orders.fetch_updates(view);
         let kept = kept_images(view);
         if kept.is_empty() {
             return orders;
@@ -140,6 +143,25 @@ impl ImageOrders {
         }
     }
 
+    /// Has the nodes of a service's tasks pull the newer image that it is about to get.
+    fn fetch_updates(&mut self, view: &View) {
+        for record in view.all::<AutomationRecord>() {
+            let Some(ImageWatch { stage: ImageStage::Fetching(attempt), candidate: Some(candidate), .. }) =
+                &record.spec.image
+            else {
+                continue;
+            };
+            let Ok(service) = view.find_service(record.name) else { continue };
+            let auth = &service.spec.task.container.pull_auth;
+            let is_same_image =
+                record.spec.image.iter().all(|watch| watch.running == service.spec.task.container.image);
+            let live = view.tasks_of_service(&service.id).filter(|task| task.is_live() && is_same_image);
+            for node in live.filter_map(|task| task.node_id.as_ref()) {
+                self.add(node, &candidate.image, ImageOrder::Fetch { attempt: *attempt, auth: auth.clone() });
+            }
+        }
+    }
+
     fn fetch_for(&mut self, view: &View, revision: &Revision, holdings: &Holdings<'_>) {
         let attempt = attempt_of(view, revision);
         for Need { image, auth, lacking, .. } in needs(view, revision, holdings) {
@@ -171,6 +193,7 @@ pub(crate) fn concerns_orders(event: &Event) -> bool {
         || event.is_about::<Stack>()
         || event.is_about::<Revision>()
         || event.is_about::<HostImages>()
+        || event.is_about::<AutomationRecord>()
 }
 
 /// Returns the change that stores a node's report, unless it is stored already or beyond the limit.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_model::STACK_LABEL;
 use skep_model::node::NodeState;
 use skep_model::service::Service;
-use skep_model::stack::{Content, Phase, Stack};
+use skep_model::stack::{Content, Origin, Phase, Stack};
 use skep_model::task::Task;
 use skep_store::View;
 
@@ -23,6 +23,15 @@ pub(crate) fn service_of<'a>(view: &'a View, stack: &str, name: &str) -> Option<
 /// Whether a deploy of the service's stack is under way. The deploy then decides about a rollback, not the service.
 pub(crate) fn is_rolling_out(view: &View, service: &Service) -> bool {
     stack_of(service).and_then(|stack| view.get::<Stack>(stack)).is_some_and(|stack| stack.status.rollout.is_some())
+}
+
+/// Whether the service's stack is returning to an earlier revision, after a failure or on request.
+pub(crate) fn is_going_back(view: &View, service: &Service) -> bool {
+    let Some(stack) = stack_of(service).and_then(|stack| view.get::<Stack>(stack)) else { return false };
+    stack.status.rollout.as_ref().is_some_and(|rollout| {
+        let origin = view.revision(stack.name, rollout.revision).map(|revision| &revision.origin);
+        matches!(rollout.phase, Phase::TakingBack { .. }) || matches!(origin, Some(Origin::Rollback { .. }))
+    })
 }
 
 /// Whether the service is a job that others wait for. Its task is never replaced, because it may have run.

@@ -28,11 +28,11 @@ use skep_model::stack::{Ended, Failure, Origin, Outcome, Phase, Revision, Rollou
 use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
-pub(crate) use self::health::has_ended_well;
 pub use self::health::is_healthy;
+pub(crate) use self::health::{has_ended_well, monitor, patience};
 use self::images::Readiness;
 pub use self::images::{ImageOrders, kept_images};
-pub(crate) use self::lookup::{in_order, is_barred_migration, is_migration, is_rolling_out, service_of};
+pub(crate) use self::lookup::{in_order, is_barred_migration, is_going_back, is_migration, is_rolling_out, service_of};
 pub use self::progress::{ServiceProgress, Step, progress};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use skep_model::automation::cron::is_one_off;
 use skep_model::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use skep_model::stack::{Condition, Failure, Outcome, Revision, Rollout};
 use skep_model::task::TaskState;
@@ -82,7 +83,7 @@ impl<'a> TakeBack<'a> {
         let (stack, now) = (self.failed.stack.as_str(), self.plan.now());
         let Some(old) = self.good.content.services.get(name) else { return false };
         let live = service_of(self.view, stack, name);
-        if old.spec.mode.is_job() {
+        if is_one_off(&old.spec) {
             if !live.is_some_and(|live| live.spec.mode.is_job()) {
                 self.left.push(format!("The job {name} is not made again, because that would run it."));
             }

@@ -138,7 +138,7 @@ impl Group<'_> {
 /// The slots that have a task, or a single `None` for a service without tasks. A job that has ended has none, so that
 /// its constraints no longer hold the data in place.
 fn slots(view: &View, service: &Service) -> BTreeSet<Option<u64>> {
-    let is_job = service.spec.mode.is_job();
+    let is_job = service.spec.mode.is_job() || view.is_scheduled(&service.spec);
     let tasks = view.tasks_of_service(&service.id).filter(|t| if is_job { t.is_live() } else { t.is_wanted() });
     let slots: BTreeSet<_> = tasks.map(|task| task.slot).collect();
     if slots.is_empty() && !is_job { BTreeSet::from([None]) } else { slots }

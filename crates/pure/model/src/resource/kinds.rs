@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
+use crate::automation::AutomationRecord;
 use crate::backup::{BackupHistory, BackupRun, BackupTarget, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
 use crate::images::HostImages;
 use crate::proxy::ProxySettings;
+use crate::quota::{Quota, QuotaStatus};
 use crate::settings::Settings;
 use crate::stack::git::{GitSource, GitStatus};
 use crate::stack::{Revision, Stack, StackStatus};
@@ -84,4 +86,6 @@ kinds! {
     "revision": spec Revision, status (), format 2;
     "host-images": spec HostImages, status (), format 2;
     "git-source": spec GitSource, status GitStatus, format 2;
+    "automation": spec AutomationRecord, status (), format 2;
+    "quota": spec Quota, status QuotaStatus, format 2;
 }

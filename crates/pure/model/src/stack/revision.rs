@@ -45,6 +45,10 @@ pub enum Origin {
     Rotation {
         name: String,
     },
+    /// A newer image from a registry.
+    ImageUpdate {
+        image: String,
+    },
     /// The services as a deploy found them, made by `docker stack deploy` or edited since the last revision. It is
     /// never the wanted revision; a failure of the next one returns to it.
     Found,

@@ -23,6 +23,7 @@ pub fn history(view: &View, name: &str) -> Vec<RevisionRow> {
             Origin::Files => ("files", "deploy from files".to_owned(), ""),
             Origin::Git { commit, subject } => ("git", subject.clone(), commit.as_str()),
             Origin::Rollback { to } => ("rollback", format!("rollback to revision {to}"), ""),
+            Origin::ImageUpdate { image } => ("image update", skep_model::reference::shortened(image), ""),
             Origin::Rotation { name } => ("rotation", format!("new value of {name}"), ""),
             Origin::Found => ("found", "the services as they were found".to_owned(), ""),
         };

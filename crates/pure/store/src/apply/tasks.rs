@@ -16,9 +16,14 @@ use crate::restart::SlotKey;
 
 impl Entry {
     pub(super) fn create_task(&mut self, new: &NewTask) -> Done {
-        let Some(service) = self.view.service(&new.service_id).cloned() else {
+        let Some(mut service) = self.view.service(&new.service_id).cloned() else {
             return Err(Refused::Stale(format!("service {} is gone", new.service_id)));
         };
+        if service.spec_version != new.spec_version
+            && let Some(previous) = self.view.before_canary(&service)
+        {
+            service = Arc::new(previous);
+        }
         if service.spec_version != new.spec_version {
             return Err(Refused::Stale(format!("service {} has another template", new.service_id)));
         }
@@ -33,7 +38,14 @@ impl Entry {
         }
         self.claim_all(&new.id, &new.networks)?;
         let template = self.template(&service);
-        let task = task_of(&service, template, new, self.created());
+        let mut task = task_of(&service, template, new, self.created());
+        if let Some(run) = self.view.timetable(&service.id).and_then(|timetable| timetable.last_started()) {
+            task.job_iteration = run.iteration;
+            // Each run has all attempts of the restart policy.
+            if let Some(slot) = SlotKey::of(&task).filter(|_| !new.restart) {
+                self.view.restarts.remove(&(service.id.clone(), slot));
+            }
+        }
         if new.restart
             && let Some(slot) = SlotKey::of(&task)
         {

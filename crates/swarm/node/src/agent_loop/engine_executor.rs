@@ -330,6 +330,10 @@ impl Executor for EngineExecutor {
         self.engine.create(request).await.map(|created| created.id.to_string()).map_err(|error| error.to_string())
     }
 
+    fn cpu_time(&self, container_id: &str) -> Option<Duration> {
+        self.engine.cpu_time(container_id)
+    }
+
     fn has_shared_volume(&self, container_id: &str) -> bool {
         let Ok(record) = self.engine.inspect(container_id) else { return false };
         let written = record.mounts.iter().filter(|mount| mount.rw && mount.kind == "volume");

@@ -60,6 +60,10 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String>;
     /// Whether other hosts may reach a volume that the container writes to.
     fn has_shared_volume(&self, container_id: &str) -> bool;
+    /// Returns the processor time that a container has used, if it can be read. Blocks.
+    fn cpu_time(&self, _container_id: &str) -> Option<Duration> {
+        None
+    }
     /// Reads a volume's marker from the disk.
     async fn volume_marker(&self, _name: &str) -> Option<Marker> {
         None

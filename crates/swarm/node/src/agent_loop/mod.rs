@@ -10,6 +10,7 @@
 mod engine_executor;
 mod executor;
 mod inventory;
+mod load;
 mod log_feed;
 mod peers;
 mod plane;
@@ -25,6 +26,7 @@ pub(crate) use engine_executor::EngineExecutor;
 pub(crate) use executor::Executor;
 #[cfg(test)]
 pub(crate) use executor::{LogLine, LogLines, TaskContext};
+pub(crate) use load::measure as measure_load;
 pub(crate) use plane::run as run_plane;
 pub(crate) use reports::SharedReports;
 pub(crate) use session::{Assignments, ImageReport, InForce, LEADER_HEADER, REMOVED, SessionLoop, VolumeReport};

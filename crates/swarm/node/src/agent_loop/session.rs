@@ -16,12 +16,13 @@ use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, pack, unpack};
 use skep_model::assignment::AssignmentSet;
 use skep_model::images::HostImages;
+use skep_model::load::LoadReport;
 use skep_model::node::{NodeDescription, Role};
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, SessionId};
 use skep_store::Format;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -78,6 +79,8 @@ pub(crate) struct SessionLoop {
     pub(crate) reports: Arc<SharedReports>,
     pub(crate) volumes: watch::Receiver<VolumeReport>,
     pub(crate) images: watch::Receiver<ImageReport>,
+    /// A report that finds no session is dropped, because it would be out of date in the next.
+    pub(crate) loads: broadcast::Sender<LoadReport>,
     pub(crate) assignments: watch::Sender<Option<Assignments>>,
     pub(crate) gossip: Gossip,
     /// The assignments that new connections follow.
@@ -264,6 +267,7 @@ impl SessionLoop {
         let mut images = self.images.clone();
         images.mark_changed();
         let mut leader_takes_images = false;
+        let mut loads = self.loads.subscribe();
         self.reports.send_all_again();
         loop {
             let wakes_at = session.wakes_at(began.elapsed(), |heartbeat| match is_rarely_heard {
@@ -339,6 +343,9 @@ impl SessionLoop {
                         return Ended::Broken("the stream was closed".into());
                     }
                 }
+                Ok(report) = loads.recv() => if up.send(pack(&Up::Load(report))).await.is_err() {
+                    return Ended::Broken("the stream was closed".into());
+                },
                 () = self.reports.changed() => loop {
                     let reports = self.reports.take();
                     if reports.is_empty() {

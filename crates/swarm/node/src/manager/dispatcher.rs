@@ -393,6 +393,7 @@ impl State {
             Up::Resync => Heard::Resync,
             Up::Volumes(volumes) => Heard::Volumes(volumes),
             Up::Images(images) => Heard::Images(images),
+            Up::Load(report) => Heard::Load(report),
             Up::Hello(_) => return,
         };
         let (view, times) = (self.consensus.view(), (self.began.elapsed(), now()));

@@ -5,11 +5,13 @@ pub(crate) mod certificates;
 pub(crate) mod containers;
 mod process;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
+use skep_model::load::RequestLoad;
 use skep_net::ProxySockets;
 use skep_os::companion::{Companion, Sockets};
 use skep_os::locked;
@@ -65,6 +67,7 @@ impl HostProxy {
             overlays: self.sockets.overlays(),
             hostname: self.hostname.get(),
             dashboard_socket: self.dashboard_socket().unwrap_or_default(),
+            wake_socket: self.wake_socket().unwrap_or_default(),
             authority: None,
         });
         self.send(&mut sent)
@@ -103,15 +106,27 @@ impl HostProxy {
         Some(self.sockets.process()?.launcher().socket("dashboard"))
     }
 
+    pub(crate) fn wake_socket(&self) -> Option<PathBuf> {
+        Some(self.sockets.process()?.launcher().socket("wake"))
+    }
+
+    /// See [`skep_proxy::Proxy::take_loads`]. It is empty if the proxy does not answer.
+    pub(crate) fn take_loads(&self) -> BTreeMap<String, RequestLoad> {
+        self.ask(&Question { takes_loads: true, ..Question::default() }).loads
+    }
+
     fn status(&self, dashboard_name: &str, wants_counts: bool) -> Status {
-        let question =
-            skep_store::messagepack::encode(&Question { dashboard_name: dashboard_name.to_owned(), wants_counts });
+        self.ask(&Question { dashboard_name: dashboard_name.to_owned(), wants_counts, takes_loads: false })
+    }
+
+    fn ask(&self, question: &Question) -> Status {
+        let question = skep_store::messagepack::encode(question);
         let answer = self.sockets.process().zip(question.ok()).and_then(|(process, question)| process.ask(question));
         answer.and_then(|answer| skep_store::messagepack::decode(&answer).ok()).unwrap_or_default()
     }
 
     /// See [`AssignmentSet::proxy_ports`].
-    fn ports(&self) -> std::collections::BTreeMap<u16, Option<String>> {
+    fn ports(&self) -> BTreeMap<u16, Option<String>> {
         locked(&self.sent).inputs.as_ref().map(|inputs| inputs.routes.proxy_ports.clone()).unwrap_or_default()
     }
 

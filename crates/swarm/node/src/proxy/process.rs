@@ -1,5 +1,6 @@
 //! The proxy's process: compiles the inputs that the daemon sends, and answers its questions (ADR 0035).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use skep_model::assignment::AssignmentSet;
+use skep_model::load::RequestLoad;
 use skep_model::proxy::{Endpoints, RoutedService, files};
 use skep_net::ProxySockets;
 use skep_os::companion::{self, Service};
@@ -32,15 +34,18 @@ pub(super) struct Inputs {
     pub(super) hostname: String,
     /// The daemon's socket for the dashboard's requests.
     pub(super) dashboard_socket: PathBuf,
+    /// See [`Plan::wake_socket`].
+    pub(super) wake_socket: PathBuf,
     /// Key and certificate of the swarm's local authority as PEM, on a manager that serves the dashboard.
     pub(super) authority: Option<String>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Question {
     /// Name or address at which a client would look for the dashboard.
     pub(super) dashboard_name: String,
     pub(super) wants_counts: bool,
+    pub(super) takes_loads: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -52,6 +57,7 @@ pub(super) struct Status {
     /// True if an entry point gives requests for [`Question::dashboard_name`] to the dashboard.
     pub(super) is_dashboard_name: bool,
     pub(super) counts: Vec<RouterCounts>,
+    pub(super) loads: BTreeMap<String, RequestLoad>,
 }
 
 struct NetSockets(Arc<ProxySockets>);
@@ -93,7 +99,7 @@ impl Default for ProxyService {
 
 impl Service for ProxyService {
     fn set(&mut self, inputs: &[u8], inherited: companion::Sockets) -> io::Result<()> {
-        let Inputs { routes, endpoints, overlays, hostname, dashboard_socket, authority } =
+        let Inputs { routes, endpoints, overlays, hostname, dashboard_socket, wake_socket, authority } =
             skep_store::messagepack::decode(inputs).map_err(io::Error::other)?;
         let has_changed = self.routes != routes;
         if has_changed {
@@ -112,6 +118,7 @@ impl Service for ProxyService {
             ports: free_ports.map(|(port, _)| *port).collect(),
             hostname,
             dashboard: self.dashboard.clone(),
+            wake_socket,
         };
         self.sockets.inherit(inherited);
         let applied = self.proxy.apply(plan);
@@ -133,6 +140,7 @@ impl Service for ProxyService {
             failures: failures.collect(),
             dashboard: self.config.dashboard.clone(),
             is_dashboard_name: entry_points.any(|entry| self.config.is_dashboard(entry, &question.dashboard_name, "")),
+            loads: if question.takes_loads { self.proxy.take_loads() } else { BTreeMap::new() },
             counts: if question.wants_counts { self.proxy.counts() } else { Vec::new() },
         };
         skep_store::messagepack::encode(&status).map_err(io::Error::other)

@@ -76,6 +76,12 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         content.services.insert(name.clone(), admitted.map_err(|denied| denied.about("service", name))?);
     }
     clashes::check(request, &present, &content)?;
+    let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));
+    if let Some((name, _)) = scheduled.find(|(name, _)| content.is_migration(name)) {
+        return Err(Denied::BadRequest(format!(
+            "{name} has a schedule, so a deploy does not run it, and no service can wait for its completion"
+        )));
+    }
     check_external_volumes(request.view, wish)?;
     pins.require_all()?;
     reruns::decide(&present, &mut content, Jobs::Run);
@@ -83,7 +89,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     let Uploads { mut steps, mut warnings, .. } = uploads;
     let written = content.services.iter().filter(|(name, entry)| present.live_spec(name) != Some(&entry.spec));
     for (name, entry) in written {
-        warnings.extend(pitfalls(request.view, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
+        warnings.extend(pitfalls(request, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
     }
     let draft = Draft {
         origin: deployment.origin.clone(),

@@ -9,6 +9,7 @@
 mod clashes;
 pub(crate) mod deploy;
 pub(crate) mod edits;
+pub(crate) mod image_update;
 mod images;
 pub(crate) mod present;
 pub(crate) mod removal;

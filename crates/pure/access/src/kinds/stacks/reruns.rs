@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_model::automation::cron::is_one_off;
 use skep_model::node::NodeState;
 use skep_model::service::{Service, ServiceSpec, UpdateState};
 use skep_model::stack::{Condition, Content};
@@ -19,7 +20,7 @@ pub(super) enum Jobs {
 }
 
 pub(super) fn decide(present: &Present<'_>, content: &mut Content, jobs: Jobs) {
-    let may_rerun = |name: &str| present.live_spec(name).is_some_and(|live| jobs == Jobs::Run || !live.mode.is_job());
+    let may_rerun = |name: &str| present.live_spec(name).is_some_and(|live| jobs == Jobs::Run || !is_one_off(live));
     let is_changed = |spec: &ServiceSpec| present.live_spec(&spec.name).is_none_or(|live| !runs_alike(spec, live));
     let specs = || content.services.iter().map(|(name, entry)| (name.as_str(), &entry.spec));
     let changed = BTreeSet::from_iter(specs().filter(|(_, spec)| is_changed(spec)).map(|(name, _)| name));
@@ -55,7 +56,7 @@ pub(super) fn decide(present: &Present<'_>, content: &mut Content, jobs: Jobs) {
         match has_new_spec.get(name) {
             Some(false) => entry.spec.task.force_update = live.task.force_update.wrapping_add(1),
             // Any write runs a job again, even one of new credentials or labels.
-            None if live.mode.is_job() => entry.spec.clone_from(live),
+            None if is_one_off(live) => entry.spec.clone_from(live),
             Some(true) | None => {}
         }
     }
@@ -63,7 +64,7 @@ pub(super) fn decide(present: &Present<'_>, content: &mut Content, jobs: Jobs) {
 
 /// Whether writing `spec` over `other` is no reason for new tasks.
 fn runs_alike(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let is_same_mode = match spec.mode.is_job() {
+    let is_same_mode = match is_one_off(spec) {
         true => spec.mode == other.mode && spec.labels == other.labels,
         false => std::mem::discriminant(&spec.mode) == std::mem::discriminant(&other.mode),
     };
@@ -90,7 +91,10 @@ fn is_due(present: &Present<'_>, spec: &ServiceSpec) -> bool {
     let is_paused = matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused));
     // Only new tasks get an address on the ingress network, and a label alone replaces none.
     let joins_ingress = spec.is_on_ingress() && !service.spec.is_on_ingress();
-    is_owed || is_paused || joins_ingress || has_failed_for_good(present.view, service)
+    is_owed
+        || is_paused
+        || joins_ingress
+        || (!present.view.is_scheduled(spec) && has_failed_for_good(present.view, service))
 }
 
 /// Whether a slot's last task has failed, and nothing has replaced it.
@@ -105,7 +109,7 @@ fn has_failed_for_good(view: &View, service: &Service) -> bool {
         node.is_some_and(|node| node.is_none_or(|node| node.status.state == NodeState::Down))
     };
     slots.values().any(|tasks| {
-        if service.spec.mode.is_job() {
+        if is_one_off(&service.spec) {
             return !tasks
                 .iter()
                 .any(|task| task.status.state == TaskState::Complete || (task.is_live() && !is_lost(task)));
@@ -126,10 +130,10 @@ fn has_begun(view: &View, job: &Service) -> bool {
 pub(super) fn keep_jobs(present: &Present<'_>, content: &mut Content) {
     let mut left_out = BTreeSet::new();
     content.services.retain(|name, entry| {
-        if !entry.spec.mode.is_job() {
+        if !is_one_off(&entry.spec) {
             return true;
         }
-        let job = present.live.get(name.as_str()).filter(|service| service.spec.mode.is_job());
+        let job = present.live.get(name.as_str()).filter(|service| is_one_off(&service.spec));
         let Some(job) = job.filter(|job| has_begun(present.view, job) && !has_failed_for_good(present.view, job))
         else {
             left_out.insert(name.clone());

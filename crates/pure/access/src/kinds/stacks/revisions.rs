@@ -1,5 +1,6 @@
 //! Makes a checked content the wanted revision, unless nothing would change.
 
+use skep_model::automation::cron::is_one_off;
 use skep_model::resource::{Owner, Resource, ResourceKey};
 use skep_model::stack::{Content, Origin, Outcome, Revision, Source, Stack, StackService};
 use skep_store::{Batch, Change, ObjectKey};
@@ -108,7 +109,7 @@ fn must_record_found(request: &Request<'_>, present: &Present<'_>) -> bool {
         return !present.live.is_empty() || present.good.is_some();
     }
     let old_specs = present.good.iter().flat_map(|good| good.content.services.values()).map(|entry| &entry.spec);
-    old_specs.filter(|old| !old.mode.is_job()).any(|old| {
+    old_specs.filter(|old| !is_one_off(old)).any(|old| {
         let live = present.live_spec(&old.name);
         live != Some(old) && request.authorize(|operator| operator.may_run(old, live)).is_err()
     })

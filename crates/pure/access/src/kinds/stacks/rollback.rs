@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_model::automation::cron::is_one_off;
 use skep_model::reference::Reference;
 use skep_model::service::ServiceSpec;
 use skep_model::stack::{Origin, Revision, Stack};
@@ -47,7 +48,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
     let on_uploaded = Request { view: &after, ..*request };
 
     let base = present.base();
-    for (name, entry) in content.services.iter_mut().filter(|(_, entry)| !entry.spec.mode.is_job()) {
+    for (name, entry) in content.services.iter_mut().filter(|(_, entry)| !is_one_off(&entry.spec)) {
         let spec = &mut entry.spec;
         for attachment in spec.task.networks.iter_mut().chain(&mut spec.networks) {
             if let Some(id) = new_ids.get(&attachment.target) {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::automation::cron::is_one_off;
 use skep_model::secret::{SecretBytes, VersionOrigin};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::stack::{Origin, Outcome, Stack};
@@ -92,7 +93,7 @@ fn create(request: &Request<'_>, kind: BlobKind, name: &str, data: &SecretBytes)
 fn users<'a>(view: &'a View, kind: BlobKind, name: &str) -> (BTreeSet<&'a str>, Vec<&'a Service>) {
     let uses = |spec: &ServiceSpec| {
         let container = &spec.task.container;
-        !spec.mode.is_job()
+        !is_one_off(spec)
             && match kind {
                 BlobKind::Secret => container.secrets.iter().any(|used| used.secret_name == name),
                 BlobKind::Config => container.configs.iter().any(|used| used.config_name == name),
@@ -114,10 +115,12 @@ fn users<'a>(view: &'a View, kind: BlobKind, name: &str) -> (BTreeSet<&'a str>, 
 impl Target<'_> {
     /// Returns whether the spec had another version.
     fn put_into(&self, spec: &mut ServiceSpec) -> bool {
+        if is_one_off(spec) {
+            return false;
+        }
         let container = &mut spec.task.container;
         let mut has_changed = false;
         match &self.id {
-            _ if spec.mode.is_job() => {}
             BlobId::Secret(id) => {
                 for used in container.secrets.iter_mut().filter(|used| used.secret_name == self.name) {
                     has_changed |= std::mem::replace(&mut used.secret_id, id.clone()) != *id;

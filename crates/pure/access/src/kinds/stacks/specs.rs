@@ -37,7 +37,7 @@ pub(super) fn admit(
         operator.may_run(spec, live)?;
         if live.is_some() { Ok(()) } else { operator.may_name(&spec.name) }
     })?;
-    services::check(spec)?;
+    services::check(request.view, spec)?;
     rollbacks::record_chooser(request, spec, live);
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::backup::{BackupHistory, SWARM_STATE};
+use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::schedule::Schedule;
 
 use super::run::Scene;
@@ -12,8 +13,6 @@ use crate::volumes::policies;
 
 /// Time for which a failure is shown if no schedule will try again.
 const FAILURE_SHOWN: Duration = Duration::from_hours(24);
-/// A stored time that is further ahead than this comes from a wrong clock, and would hold the schedule up.
-const CLOCK_MARGIN: Duration = Duration::from_hours(1);
 
 /// Enters the schedules that the labels and the target give, and empties the histories of volumes that are gone.
 pub(super) fn follow_policies(scene: &mut Scene<'_>) {

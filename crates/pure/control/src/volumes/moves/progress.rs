@@ -111,7 +111,8 @@ fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>)
         let Some(slot) = used.slot.map(SlotKey::Slot) else { return false };
         view.tasks_of_slot(&used.service.id, &slot).any(|task| task.is_live() && task.status.state >= least)
     };
-    if group.uses.iter().any(|used| used.service.spec.mode.is_job() && has_task(used, TaskState::Assigned)) {
+    let is_job = |used: &Use| used.service.spec.mode.is_job() || view.is_scheduled(&used.service.spec);
+    if group.uses.iter().any(|used| is_job(used) && has_task(used, TaskState::Assigned)) {
         return false;
     }
     for sibling in group.uses.iter().flat_map(|used| uses.of_service(&used.service.id)) {

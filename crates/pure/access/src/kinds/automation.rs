@@ -1,0 +1,126 @@
+//! The rules for a spec's labels of automation, and the requests that steer it.
+
+use skep_model::Timestamp;
+use skep_model::automation::canary::{self, TrialVerdict};
+use skep_model::automation::cron::{Cron, Timetable};
+use skep_model::automation::placement::PlacementRules;
+use skep_model::automation::scale::{self, Scale};
+use skep_model::automation::{Feature, is_asked_for, other_tools};
+use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::settings::{OTHER_TOOLS, Settings};
+use skep_routes::rule::Rule;
+use skep_routes::selection::may_have_routes;
+use skep_store::{Change, Format, ObjectKey, View};
+
+use crate::admitted::Admitted;
+use crate::denied::{Denied, Result};
+use crate::request::Request;
+
+/// Checks what `validate` cannot know: routes, and whether other tools' labels count.
+pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
+    if view.replaces_other_tools() {
+        other_tools::translate(spec)?;
+    }
+    let scale = view.policy::<Scale>(spec).filter(Scale::needs_proxy);
+    if let Some(rule) = scale.as_ref().and_then(|scale| scale.ignore.as_ref()) {
+        let form = "must be a rule such as Path(`/health`)";
+        Rule::for_requests(rule)
+            .map_err(|error| Denied::Invalid(format!("label {}: {form}: {error}", scale::IGNORE_LABEL)))?;
+    }
+    let counted_for = scale.map(|_| scale::LABEL).or(spec.labels.contains_key(canary::LABEL).then_some(canary::LABEL));
+    match counted_for.filter(|_| !may_have_routes(spec)) {
+        None => Ok(()),
+        Some(label) => Err(Denied::Invalid(format!(
+            "label {label}: it needs the service's requests to pass the proxy; add skep.http or skep.east-west"
+        ))),
+    }
+}
+
+/// Has a batch that switches automation on refused while a host runs a release that would ignore it.
+pub(crate) fn needing_its_format(view: &View, mut admitted: Admitted) -> Admitted {
+    let switches_on = |change: &Change| match change {
+        Change::CreateService(service) => is_asked_for(&service.spec.labels),
+        Change::SetServiceSpec { spec, .. } => is_asked_for(&spec.labels),
+        Change::Put(resource) => {
+            resource.of_kind::<Settings>().is_some_and(|settings| settings.spec.is_on(OTHER_TOOLS))
+        }
+        _ => false,
+    };
+    if view.needs().workers < Format::RESOURCES && admitted.batch.changes.iter().any(switches_on) {
+        admitted.batch = admitted.batch.needing_on_workers(Format::RESOURCES);
+    }
+    admitted
+}
+
+/// The docker CLI sends back the mode that it was shown, which is [`View::awaited_mode`]. That changes no spec.
+pub(super) fn keep_mode(view: &View, spec: &mut ServiceSpec, present: &Service) {
+    let is_automated = view.is_scheduled(spec) || view.policy::<Scale>(spec).is_some();
+    if spec.mode == view.awaited_mode(present) && (is_automated || spec.mode.is_job()) {
+        spec.mode = present.spec.mode;
+    }
+}
+
+/// Returns warnings about labels that may not do what their user expects.
+pub(super) fn pitfalls(view: &View, spec: &ServiceSpec, now: Timestamp) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let present = view.find_service(&spec.name).ok().map(|service| &service.spec);
+    let schedule_of = |spec| view.policy::<Cron>(spec)?.schedule;
+    if let Some(schedule) = schedule_of(spec).filter(|new| present.and_then(schedule_of).as_ref() != Some(new)) {
+        warnings.push(format!("the service runs next at {}", schedule.upcoming(now).join(", ")));
+    }
+    if view.is_scheduled(spec) && matches!(spec.mode, Mode::Global | Mode::GlobalJob) {
+        warnings.push("it has no task until its run is due, so give the docker CLI --detach".to_owned());
+    }
+    let is_scaled = |spec| view.policy::<Scale>(spec).is_some();
+    if is_scaled(spec) && present.is_some_and(|present| is_scaled(present) && present.mode != spec.mode) {
+        warnings.push(format!("the replicas count only without the label {}; change its bounds instead", scale::LABEL));
+    }
+    let reserved = spec.task.resources.as_ref().and_then(|resources| resources.reservations).unwrap_or_default();
+    let has_priority = view.policy::<PlacementRules>(spec).is_some_and(|rules| rules.priority != 0);
+    if has_priority && reserved.nano_cpus == 0 && reserved.memory_bytes == 0 {
+        warnings
+            .push("skep.priority causes no eviction, because the service reserves neither CPU nor memory".to_owned());
+    }
+    if let Some(Ok(translation)) = view.replaces_other_tools().then(|| other_tools::translate(spec)) {
+        let unused = Vec::from_iter(translation.unused.into_keys()).join(", ");
+        warnings.extend((!unused.is_empty()).then(|| format!("skep does not carry out these labels: {unused:.300}")));
+    }
+    warnings
+}
+
+/// The reply's id is the lowest number that the run can get.
+pub(crate) fn run_now(request: &Request<'_>, reference: &str) -> Result<Admitted> {
+    let view = request.view;
+    let service = view.find_service(reference)?;
+    let name = &service.spec.name;
+    request.authorize(|operator| operator.owns(&service.spec.labels))?;
+    if !view.is_scheduled(&service.spec) {
+        return Err(Denied::BadRequest(format!("the service {name} has no schedule: give it the label skep.cron")));
+    }
+    let number = view.timetable(&service.id).map_or(1, Timetable::next_number);
+    let change = view.edit_automation(service, |record| record.timetable.get_or_insert_default().is_requested = true);
+    let admitted = request.admit_as("service.run", name, vec![change]).creating(&number);
+    Ok(request.owning([ObjectKey::Service(service.id.clone())], admitted))
+}
+
+pub(crate) fn promote(request: &Request<'_>, reference: &str) -> Result<Admitted> {
+    let view = request.view;
+    let service = view.find_service(reference)?;
+    let name = &service.spec.name;
+    request.authorize(|operator| operator.owns(&service.spec.labels))?;
+    let Some(trial) = view.holding_trial(service).filter(|trial| trial.verdict.is_none()) else {
+        return Err(Denied::BadRequest(format!(
+            "the service {name} has no canary on trial; see `skep automation history {name}`"
+        )));
+    };
+    let change = view.edit_automation(service, |record| {
+        record.trial.get_or_insert_default().verdict = Some(TrialVerdict::Passed);
+        record.note(
+            Feature::Canary,
+            request.facts.now,
+            &format!("A user promoted the canary, which had {}.", trial.counts),
+        );
+    });
+    Ok(request
+        .owning([ObjectKey::Service(service.id.clone())], request.admit_as("service.promote", name, vec![change])))
+}

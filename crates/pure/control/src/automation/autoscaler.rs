@@ -1,0 +1,160 @@
+//! Turns one service's load over time into its number of tasks.
+//!
+//! The wish is the whole load divided by the target. It is never a multiple of the present count, or the extra tasks of
+//! an update would feed back. A missing measurement is unknown, not zero: it allows more tasks, but never fewer.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::automation::scale::{Obstacle, Scale};
+use skep_model::time::in_words;
+
+/// The load is averaged over this time, or over the cooldown if that is shorter.
+const LONG_WINDOW: Duration = Duration::from_secs(60);
+/// In a burst the average over this time counts, too. It is also the time for which one step up is limited.
+const SHORT_WINDOW: Duration = Duration::from_secs(6);
+/// A burst is a load of this many times what the tasks are meant for.
+const BURST: f64 = 2.0;
+/// A load that is this near to the target changes nothing.
+const TOLERANCE: f64 = 0.1;
+/// A step up doubles the count, or adds this many tasks.
+const STEP: u64 = 4;
+/// One sample can be an accident.
+const MIN_SAMPLES: usize = 2;
+
+/// The sums over all hosts at one time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) at: Timestamp,
+    pub(super) cores: f64,
+    pub(super) in_flight: f64,
+    /// False if a host or a task is missing in the sums.
+    pub(super) is_complete: bool,
+}
+
+/// The state of the service's tasks.
+#[derive(Clone, Copy)]
+pub(super) struct Tasks {
+    pub(super) count: u64,
+    /// Tasks of the last step do not run yet, so its effect is unknown.
+    pub(super) are_starting: bool,
+    pub(super) are_updating: bool,
+}
+
+pub(super) struct Advice {
+    pub(super) count: u64,
+    pub(super) obstacle: Option<Obstacle>,
+    /// The measurement that led to it, as a clause.
+    pub(super) reason: String,
+}
+
+/// It lives only in the leader's memory. A new one takes nothing away for one cooldown.
+pub(super) struct Autoscaler {
+    samples: VecDeque<Sample>,
+    /// The wishes within the cooldown that no later one has reached, so the first is the highest.
+    wishes: VecDeque<(Timestamp, u64)>,
+    burst_until: Timestamp,
+    /// The start of the last step up, and the count before it.
+    step: (Timestamp, u64),
+    count: u64,
+    complete_at: Timestamp,
+    /// True if a request was in flight on some host since the last sample.
+    pub(super) was_used: bool,
+}
+
+impl Autoscaler {
+    pub(super) fn new(now: Timestamp) -> Self {
+        Self {
+            samples: VecDeque::new(),
+            wishes: VecDeque::new(),
+            burst_until: Timestamp::ZERO,
+            step: (Timestamp::ZERO, 0),
+            count: 0,
+            complete_at: now,
+            was_used: false,
+        }
+    }
+
+    pub(super) fn advise(&mut self, scale: &Scale, tasks: Tasks, sample: Sample) -> Advice {
+        let (now, count) = (sample.at, tasks.count);
+        let window = LONG_WINDOW.min(scale.cooldown);
+        self.samples.retain(|earlier| now.since(earlier.at) < window);
+        self.samples.push_back(sample);
+        if sample.is_complete {
+            self.complete_at = now;
+        }
+        let (wish, reason) = self.wish(scale, count, window, now);
+        // An idle task uses some CPU, so only requests keep a service awake.
+        let is_idle = !std::mem::take(&mut self.was_used) && scale.may_sleep();
+        let wish = if is_idle { 0 } else { wish.max(1) };
+        let has_grown = std::mem::replace(&mut self.count, count) < count;
+        let is_doubtful = tasks.are_updating || self.samples.iter().any(|sample| !sample.is_complete);
+        let highest = self.remember(if has_grown || is_doubtful { wish.max(count) } else { wish }, scale.cooldown, now);
+
+        let obstacle = if now.since(self.complete_at) > LONG_WINDOW + scale.warm_up {
+            Some(Obstacle::Unmeasured)
+        } else {
+            (highest > scale.max && count == scale.max).then_some(Obstacle::AtMaximum)
+        };
+        let cooldown = in_words(scale.cooldown);
+        let (count, reason) = if count == 0 && wish > 0 {
+            (1, "a request has arrived".to_owned())
+        } else if wish > count && !tasks.are_starting && self.samples.len() >= MIN_SAMPLES {
+            (wish.min(self.step_limit(count, now)), reason)
+        } else if highest == 0 {
+            (0, format!("no request was in flight for {cooldown}"))
+        } else if highest < count {
+            (highest, format!("{reason}, and it has needed no more tasks for {cooldown}"))
+        } else {
+            (count, reason)
+        };
+        Advice { count: count.clamp(scale.min, scale.max), obstacle, reason }
+    }
+
+    /// Returns the highest count that a target asks for, with the measurement.
+    fn wish(&mut self, scale: &Scale, count: u64, window: Duration, now: Timestamp) -> (u64, String) {
+        type Measure = fn(&Sample) -> f64;
+        let targets: [(Option<f64>, &str, Measure); 2] = [
+            (scale.cpu, "cores", |sample| sample.cores),
+            (scale.requests, "requests in flight", |sample| sample.in_flight),
+        ];
+        let mut highest = (0, String::new());
+        for (target, unit, measure) in targets {
+            let Some(target) = target else { continue };
+            let [short, long] = [SHORT_WINDOW.min(window), window].map(|window| {
+                let recent = self.samples.iter().filter(|sample| now.since(sample.at) < window);
+                (recent.clone().map(measure).sum::<f64>() / recent.count() as f64, window)
+            });
+            let capacity = target * count.max(1) as f64;
+            if short.0 >= BURST * capacity {
+                self.burst_until = now.plus(window);
+            }
+            let (load, window) = if now < self.burst_until && short.0 > long.0 { short } else { long };
+            let wish = if (load / capacity - 1.0).abs() <= TOLERANCE { count } else { (load / target).ceil() as u64 };
+            if wish >= highest.0 {
+                let time = in_words(window);
+                highest = (
+                    wish,
+                    format!("the load was {load:.2} {unit} over {time}, with a target of {target} for each task"),
+                );
+            }
+        }
+        highest
+    }
+
+    /// Adds a wish, and returns the highest within the cooldown.
+    fn remember(&mut self, wish: u64, cooldown: Duration, now: Timestamp) -> u64 {
+        self.wishes.retain(|(at, earlier)| now.since(*at) < cooldown && *earlier > wish);
+        self.wishes.push_back((now, wish));
+        self.wishes[0].1
+    }
+
+    fn step_limit(&mut self, count: u64, now: Timestamp) -> u64 {
+        if now.since(self.step.0) >= SHORT_WINDOW {
+            self.step = (now, count);
+        }
+        let before = self.step.1;
+        (before + before.max(STEP)).max(count)
+    }
+}

@@ -1,0 +1,18 @@
+//! The parts of automation that need more than the View: measured load, and registries (ADR 0038).
+//!
+//! ```text
+//!   View --meters--> hosts --LoadReport--> Loads --> the count and the canary's errors in the service's record
+//!   View --images::next--> a look at the registry, a backup, a new revision
+//! ```
+//!
+//! Schedules and canaries are in `orchestrate`, moves and evictions in `schedule`. [`describe()`] tells people about all.
+
+mod autoscaler;
+mod describe;
+pub mod images;
+mod loads;
+mod meters;
+
+pub use self::describe::{describe, detail};
+pub(crate) use self::loads::Loads;
+pub(crate) use self::meters::Meters;

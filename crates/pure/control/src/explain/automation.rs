@@ -1,0 +1,25 @@
+//! Adds the state, the last decision and the problem of each feature of automation.
+
+use std::collections::BTreeMap;
+
+use skep_model::Timestamp;
+use skep_model::explain::{Explanation, Topic};
+use skep_model::service::Service;
+use skep_store::View;
+
+use super::finding;
+use super::words::span;
+use crate::automation::describe;
+
+pub(super) fn add(view: &View, service: &Service, now: Timestamp, explanation: &mut Explanation) {
+    for row in describe(view, service) {
+        explanation.automation.push(format!("Automation, {} ({}): {}.", row.feature, row.rule, row.state));
+        if !row.problem.is_empty() {
+            let advice = format!("`skep automation history {}` lists the decisions.", row.service);
+            explanation.findings.push(finding(Topic::Automation, row.problem, advice));
+        }
+    }
+    let notes = view.automation(&service.id).into_iter().flat_map(|record| &record.notes);
+    let last = BTreeMap::from_iter(notes.map(|note| (note.feature, note)));
+    explanation.automation.extend(last.values().map(|note| format!("{} ago: {}", span(now.since(note.at)), note.text)));
+}

@@ -1,0 +1,150 @@
+//! Finds the fewest tasks of a lower priority whose CPU and memory make room for a task.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use skep_model::storage::written_by;
+use skep_model::task::{Task, TaskState};
+use skep_model::{NodeId, ServiceId};
+use skep_store::View;
+
+use super::node_loads::{Load, NodeLoads, ServicePlacement};
+use super::relations::Relations;
+use super::requirements::Requirements;
+
+/// Limit of the sets of one size that the search keeps. Beyond it, the result may have a task too many.
+const MAX_ALTERNATIVES: usize = 64;
+
+/// Billionths of a core, and bytes.
+type Amount = [i64; 2];
+
+pub(crate) struct Eviction {
+    /// Position of the node in [`NodeLoads`].
+    pub(crate) node: usize,
+    /// Empty if enough tasks are stopping already.
+    pub(crate) victims: Vec<Arc<Task>>,
+}
+
+impl NodeLoads {
+    /// Chooses a node, and keeps the room there for the task. So the victims' replacements cannot take it back.
+    pub(crate) fn make_room(
+        &mut self,
+        view: &View,
+        service: &ServiceId,
+        placement: &mut ServicePlacement,
+        requirements: &Requirements,
+        only_on: Option<&NodeId>,
+    ) -> Option<Eviction> {
+        let relations = Relations::of(view);
+        if !relations.may_evict(service) {
+            return None;
+        }
+        let possible = self.loads().iter().enumerate().filter(|(node, load)| {
+            let emptied = Load { free_nano_cpus: i64::MAX, free_memory_bytes: i64::MAX, ..(*load).clone() };
+            only_on.is_none_or(|only| *only == load.node.id)
+                && requirements.refusal(&emptied, placement.own[*node]).is_none()
+        });
+        let evictions = possible.filter_map(|(node, load)| {
+            Some(Eviction { node, victims: self.victims(view, service, requirements, load)? })
+        });
+        let best = evictions.min_by_key(|Eviction { node, victims }| {
+            (victims.len(), victims.iter().map(|task| relations.priority(&task.service_id)).max(), placement.own[*node])
+        })?;
+        self.evicted.extend(best.victims.iter().map(|task| task.id.clone()));
+        self.place(best.node, placement, requirements);
+        Some(best)
+    }
+
+    fn victims(
+        &self,
+        view: &View,
+        service: &ServiceId,
+        requirements: &Requirements,
+        load: &Load,
+    ) -> Option<Vec<Arc<Task>>> {
+        let relations = Relations::of(view);
+        let wanted = requirements.reserved;
+        let mut lacking = [
+            wanted.nano_cpus.saturating_sub(load.free_nano_cpus),
+            wanted.memory_bytes.saturating_sub(load.free_memory_bytes),
+        ];
+        let mut lower = Vec::new();
+        let is_present = |task: &&Arc<Task>| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+        for task in view.tasks_of_node(&load.node.id).filter(is_present) {
+            if !task.is_wanted() || self.evicted.contains(&task.id) {
+                lacking = less(lacking, reserved(task));
+            } else if relations.priority(&task.service_id) < relations.priority(service)
+                && can_start_elsewhere(task)
+                && !relations.group_of(&task.service_id).contains(service)
+            {
+                lower.push(task);
+            }
+        }
+        lower.sort_by_key(|task| (relations.priority(&task.service_id), Reverse(task.meta.created_at)));
+        let chosen = fewest(&Vec::from_iter(lower.iter().map(|task| reserved(task))), lacking)?;
+        Some(chosen.into_iter().map(|position| lower[position].clone()).collect())
+    }
+}
+
+/// A global task has no other node, a job would run twice, and a task with data would wait for its node.
+fn can_start_elsewhere(task: &Task) -> bool {
+    task.slot.is_some() && task.job_iteration.is_none() && written_by(&task.spec.container).next().is_none()
+}
+
+fn reserved(task: &Task) -> Amount {
+    let reserved = task.spec.resources.as_ref().and_then(|resources| resources.reservations).unwrap_or_default();
+    [reserved.nano_cpus, reserved.memory_bytes]
+}
+
+fn less(lacking: Amount, freed: Amount) -> Amount {
+    [0, 1].map(|part| lacking[part].saturating_sub(freed[part]).max(0))
+}
+
+/// Returns the positions of the fewest amounts that cover `lacking`. Among equally few, earlier ones are preferred.
+fn fewest(amounts: &[Amount], lacking: Amount) -> Option<Vec<usize>> {
+    const NOTHING: Amount = [0, 0];
+    let is_as_good = |one: Amount, other: Amount| less(one, other) == NOTHING;
+    // For each size, the sets that no other set of that size beats, each with what it leaves lacking.
+    let mut by_size = vec![vec![(less(lacking, NOTHING), Vec::new())]];
+    let is_solved = |sets: &Vec<(Amount, Vec<usize>)>| sets.iter().any(|(left, _)| *left == NOTHING);
+    for (position, amount) in amounts.iter().enumerate().filter(|(_, amount)| **amount != NOTHING) {
+        if !by_size.iter().any(is_solved) {
+            by_size.push(Vec::new());
+        }
+        for size in (1..by_size.len()).rev() {
+            let (smaller, larger) = by_size.split_at_mut(size);
+            let sets = &mut larger[0];
+            for (left, chosen) in &smaller[size - 1] {
+                let left = less(*left, *amount);
+                if !sets.iter().any(|(other, _)| is_as_good(*other, left)) {
+                    sets.retain(|(other, _)| !is_as_good(left, *other));
+                    sets.push((left, [chosen, &[position][..]].concat()));
+                    sets.truncate(MAX_ALTERNATIVES);
+                }
+            }
+        }
+    }
+    by_size.into_iter().flatten().find(|(left, _)| *left == NOTHING).map(|(_, chosen)| chosen)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn no_smaller_set_of_victims_makes_room(
+            amounts in prop::collection::vec([0..9_i64, 0..9_i64], 0..8),
+            lacking in [-3..25_i64, -3..25_i64],
+        ) {
+            let covers = |set: &Vec<usize>| (0..2).all(|part| set.iter().map(|one| amounts[*one][part]).sum::<i64>() >= lacking[part]);
+            let subset = |bits: u32| Vec::from_iter((0..amounts.len()).filter(|one| bits & (1 << one) != 0));
+            let smallest = (0..1 << amounts.len()).map(subset).filter(covers).map(|set| set.len()).min();
+            let found = fewest(&amounts, lacking);
+            prop_assert!(found.iter().all(covers));
+            prop_assert_eq!(found.map(|set| set.len()), smallest);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Places a task that other services must be with: where they are, or else where they fit as well.
+
+use std::cmp::Reverse;
+
+use skep_model::ServiceId;
+use skep_store::View;
+
+use super::{Outcome, Placer};
+use crate::fit::{Load, Relations, Requirements, ServicePlacement};
+
+impl Placer {
+    /// Returns `None` if the task has no followers, or if they make no node better than another.
+    pub(super) fn with_followers(
+        &mut self,
+        view: &View,
+        placement: &mut ServicePlacement,
+        requirements: &Requirements,
+    ) -> Option<Outcome> {
+        let relation = requirements.relation.as_ref().filter(|relation| !relation.followers.is_empty())?;
+        let followers = share_of_followers(view, &relation.service);
+        let takes_group = |load: &Load| {
+            let mut load = load.clone();
+            load.reserve(requirements);
+            followers.iter().all(|(id, follower, share)| {
+                let present = load.tenants.iter().filter(|tenant| *tenant == id).count();
+                (present..*share).all(|own| {
+                    let fits = follower.refusal(&load, own as u32).is_none();
+                    load.reserve(follower);
+                    fits
+                })
+            })
+        };
+        let loads = self.nodes.loads().iter().enumerate();
+        let fitting = loads.filter(|(node, load)| requirements.refusal(load, placement.own[*node]).is_none());
+        let merits = Vec::from_iter(fitting.map(|(node, load)| {
+            let is_missed = placement.own[node] == 0 && load.tenants.iter().any(|id| relation.followers.contains(id));
+            ((takes_group(load), is_missed), node)
+        }));
+        let rank = |node: usize| (placement.own[node], self.nodes.loads()[node].total);
+        let (merit, node) =
+            *merits.iter().min_by_key(|(merit, node)| (placement.failing[*node], Reverse(*merit), rank(*node)))?;
+        let makes_a_difference = merits.iter().any(|(other, _)| *other != merit);
+        makes_a_difference.then(|| Outcome::Placed(node, self.nodes.place(node, placement, requirements)))
+    }
+}
+
+/// Returns each follower's requirements, and the number of its tasks for one task of the service. A follower comes
+/// before its own followers.
+fn share_of_followers(view: &View, service: &ServiceId) -> Vec<(ServiceId, Requirements, usize)> {
+    let relations = Relations::of(view);
+    let live = |id| view.tasks_of_service(id).filter(|task| task.is_live());
+    let own = live(service).count().max(1);
+    let mut group = Vec::from_iter(relations.group_of(service));
+    group.sort_by_cached_key(|id| Reverse(relations.group_of(id).len()));
+    let shares = group.into_iter().filter_map(|id| {
+        Some((id.clone(), Requirements::of_task(view, live(id).next()?).ok()?, live(id).count().div_ceil(own)))
+    });
+    shares.collect()
+}

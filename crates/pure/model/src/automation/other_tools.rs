@@ -1,0 +1,143 @@
+//! Translates the labels of the tools that people run beside Docker Swarm into skep's own.
+
+use std::collections::BTreeMap;
+
+use super::{cron, images, rules, scale};
+use crate::Labels;
+use crate::error::Invalid;
+use crate::reference::Reference;
+use crate::service::ServiceSpec;
+use crate::text::parse_go_bool;
+
+/// The beginnings of the tools' labels.
+const PREFIXES: [&str; 11] = [
+    "swarm.cronjob.",
+    "ofelia.",
+    "shepherd.",
+    "gantry.",
+    "com.centurylinklabs.watchtower.",
+    "io.containers.autoupdate",
+    "wud.",
+    "diun.",
+    "orbiter",
+    "swarm.autoscaler",
+    "autoscale",
+];
+/// The last parts of the image names of the tools that would act beside skep.
+const IMAGES: [&str; 6] =
+    ["swarm-cronjob", "shepherd", "gantry", "watchtower", "docker-swarm-autoscaler", "swarm-autoscaler"];
+/// Use of a core at which both autoscalers add a task by default.
+const DEFAULT_CPU_PERCENT: f64 = 85.0;
+
+pub struct Translation<'a> {
+    /// The service's labels, with skep's added. One of skep's that the service has goes first.
+    pub labels: Labels,
+    /// The tools' labels that are not carried out.
+    pub unused: BTreeMap<&'a str, &'a str>,
+}
+
+/// Returns the name of the tool that the service runs, if it is one that skep replaces.
+pub fn tool_of(spec: &ServiceSpec) -> Option<&'static str> {
+    let image = &spec.task.container.image;
+    let is_named =
+        |tool: &&str| image.parse::<Reference>().is_ok_and(|name| name.path.rsplit('/').next() == Some(tool));
+    IMAGES.into_iter().filter(|tool| image.contains(tool)).find(is_named)
+}
+
+/// Returns the tools' labels on a service and on its containers.
+pub fn labels_of(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
+    let all = spec.task.container.labels.iter().chain(&spec.labels);
+    let known = all.filter(|(key, _)| PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
+    known.map(|(key, value)| (key.as_str(), value.as_str()))
+}
+
+pub fn translate(spec: &ServiceSpec) -> Result<Translation<'_>, Invalid> {
+    let mut translation = Translation { labels: spec.labels.clone(), unused: labels_of(spec).collect() };
+    // swarm-cronjob does not know the modes of jobs.
+    if !spec.mode.is_job() {
+        translation.schedule();
+    }
+    translation.scale();
+    translation.image();
+    match rules::check(spec, &translation.labels) {
+        Ok(()) => Ok(translation),
+        Err(Invalid(reason)) => Err(Invalid(format!("the labels of another tool cannot be carried out: {reason}"))),
+    }
+}
+
+impl<'a> Translation<'a> {
+    fn take(&mut self, key: &str) -> Option<&'a str> {
+        self.unused.remove(key)
+    }
+
+    /// A value that is no boolean stays among the unused labels.
+    fn switch(&mut self, key: &str) -> Option<bool> {
+        let is_on = parse_go_bool(self.unused.get(key)?)?;
+        self.unused.remove(key);
+        Some(is_on)
+    }
+
+    fn is_on(&mut self, key: &str) -> bool {
+        self.switch(key) == Some(true)
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        self.labels.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
+
+    fn schedule(&mut self) {
+        if !self.is_on("swarm.cronjob.enable") {
+            return;
+        }
+        let schedule = self.take("swarm.cronjob.schedule").unwrap_or_default();
+        self.set(cron::LABEL, schedule);
+        let overlap = if self.is_on("swarm.cronjob.skip-running") { "skip" } else { "replace" };
+        self.set(cron::OVERLAP_LABEL, overlap);
+        if let Some(replicas) = self.take("swarm.cronjob.replicas").filter(|replicas| *replicas != "1") {
+            self.set(cron::TASKS_LABEL, replicas);
+        }
+        if self.is_on("swarm.cronjob.query-registry") {
+            self.set(images::LABEL, "@every 5m");
+        }
+        // Tasks always get the service's credentials, and the tool writes the other label itself.
+        self.take("swarm.cronjob.registry-auth");
+        self.take("swarm.cronjob.scaledown");
+    }
+
+    fn scale(&mut self) {
+        let bounds = if self.is_on("swarm.autoscaler") {
+            ["swarm.autoscaler.minimum", "swarm.autoscaler.maximum"]
+        } else if self.is_on("autoscale") {
+            ["autoscale.minimum_replicas", "autoscale.maximum_replicas"]
+        } else {
+            return;
+        };
+        let [min, max] = bounds.map(|key| self.take(key));
+        // Nothing would wake such a service.
+        let min = min.filter(|min| *min != "0").unwrap_or("1");
+        self.set(scale::LABEL, &format!("{min}..{}", max.unwrap_or_default()));
+        let threshold = self.take("autoscale.cpu_upscale_threshold");
+        let percent =
+            threshold.map_or(Ok(DEFAULT_CPU_PERCENT), |text| text.trim_end_matches('%').parse().or(Err(text)));
+        self.set(scale::CPU_LABEL, &percent.map_or_else(str::to_owned, |percent| (percent / 100.0).to_string()));
+    }
+
+    fn image(&mut self) {
+        let is_shepherds = self.is_on("shepherd.enable");
+        // Gantry takes every service that is not excluded. skep takes none that has not asked.
+        let is_gantrys = self.switch("gantry.services.excluded") == Some(false);
+        let is_watchtowers = self.is_on("com.centurylinklabs.watchtower.enable");
+        let is_only_monitored = self.is_on("com.centurylinklabs.watchtower.monitor-only");
+        let is_podmans = self.unused.get("io.containers.autoupdate") == Some(&"registry");
+        if is_podmans {
+            self.take("io.containers.autoupdate");
+        }
+        let is_watched = [self.is_on("wud.watch"), self.is_on("diun.enable")].contains(&true);
+        let updates = is_shepherds || is_gantrys || is_podmans || (is_watchtowers && !is_only_monitored);
+        if self.labels.contains_key(images::LABEL) || !(updates || is_watched || is_only_monitored) {
+            return;
+        }
+        self.set(images::LABEL, if is_shepherds { "@every 5m" } else { "@daily" });
+        self.set(images::ACTION_LABEL, if updates { "update" } else { "notify" });
+    }
+}
