@@ -4,6 +4,7 @@
 //! Each time is measured from the request until polling `/tasks` every 10 ms shows the wanted state.
 
 mod api;
+mod auto;
 mod backups;
 mod build;
 mod cluster;
@@ -51,6 +52,8 @@ enum Part {
     Network,
     /// Cost of a swarm at rest to its hosts, and of new tasks to hosts that do not run them; skep only
     Idle,
+    /// Waking and scaling a service, 1,000 schedules, and hosts behind NAT; skep only, needs iperf3
+    Auto,
     /// Cost of metrics and speed of the dashboard with 50 hosts and 1,000 tasks; skep only, needs what ./test installs
     Dashboard,
     /// Move, backup and restore of a volume under a writer, beside rsync and restic; skep only, needs both
@@ -206,6 +209,7 @@ impl Run<'_> {
             Part::Http => http::measure(skep, tar, rounds, ours)?,
             Part::Overlays => overlays::measure(skep, tar, ours)?,
             Part::Network => network::measure(skep, options, tar, ours)?,
+            Part::Auto => auto::measure(skep, ours)?,
             Part::Idle => idle::measure(skep, ours)?,
             Part::Dashboard => dashboard::measure(skep, ours)?,
             Part::Volumes => {

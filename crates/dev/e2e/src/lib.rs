@@ -519,13 +519,18 @@ impl Registry {
             .args(["docker-registry", "serve"])
             .arg(&config)
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
+            .stdout(std::fs::File::create(storage.with_extension("log")).expect("a file"))
             .stderr(Stdio::null())
             .spawn()
             .expect("nsenter runs");
         let registry = Self { child, _folder: folder, storage };
         eventually(SOON, "the registry answers", || lab.curl(&format!("http://{}:5000/v2/", lab.address(1))).code == 0);
         registry
+    }
+
+    /// Counts the requests so far that begin with this method and path.
+    pub fn requests(&self, beginning: &str) -> usize {
+        std::fs::read_to_string(self.storage.with_extension("log")).expect("the access log").matches(beginning).count()
     }
 
     /// Directory in which it stores its blobs.

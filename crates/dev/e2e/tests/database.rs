@@ -9,6 +9,20 @@ fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
 }
 
+/// Starts services whose automation works around the database: one of them reads its volume by a schedule.
+fn start_automated_neighbours(lab: &Lab) {
+    let neighbours = [
+        "--name web -l skep.http=http://web.test -l skep.scale=2..4 -l skep.scale.requests=5 -l skep.rebalance=1s \
+         -l skep.canary=10%,5s -l skep.image.update=@hourly skep/whoami",
+        "--name cache -l skep.place.with=db skep/whoami",
+        "--name batch -l skep.place.apart=db skep/whoami",
+        "--name dump -l skep.cron=@every5s --mount src=rows,dst=/rows,ro skep/whoami --help",
+    ];
+    for flags in neighbours {
+        lab.docker(1, &format!("service create --detach {flags}")).ok();
+    }
+}
+
 /// `SKEP_E2E_SEED` chooses other faults. With `SKEP_E2E_MINUTES` it goes on with the next seeds for that long.
 #[test]
 fn a_database_loses_no_row_and_outages_do_not_restart_it() {
@@ -20,7 +34,9 @@ fn a_database_loses_no_row_and_outages_do_not_restart_it() {
     for manager in 1..=3 {
         lab.change(1, &format!("node update --availability drain node{manager}"));
     }
-    let database = Database::start(&lab, "");
+    let database =
+        Database::start(&lab, "-l skep.priority=10 --reserve-memory 64M -l skep.scale=1..1 -l skep.scale.cpu=1");
+    start_automated_neighbours(&lab);
     let end = Instant::now() + Duration::from_secs(60 * number("SKEP_E2E_MINUTES", 0));
     let mut started_at = database.started_at();
     for seed in number("SKEP_E2E_SEED", 1).. {

@@ -1,0 +1,52 @@
+use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
+
+use crate::swarm::{DEPLOY, Swarm};
+
+#[test]
+fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "1", "--", "--insecure-registry", "node1:5000"]);
+    let Some(swarm) = Swarm::of(lab) else { return };
+    let registry = Registry::start(&swarm.lab);
+    let push = |tags: &[&str], script: &str| {
+        let command = format!("CMD trap exit TERM; {script}");
+        let id = swarm.lab.docker_with_input(1, &["import", "--change", &command, "-"], &busybox_tar()).ok();
+        for tag in tags {
+            swarm.sh(&format!("docker tag {id} node1:5000/app:{tag}; docker push node1:5000/app:{tag}")).ok();
+        }
+    };
+    let image = |service: &str| {
+        swarm.sh(&format!("docker service inspect -f '{{{{.Spec.TaskTemplate.ContainerSpec.Image}}}}' {service}")).ok()
+    };
+    let await_polls = || {
+        let before = registry.requests("HEAD /v2/app/manifests/stable");
+        eventually(LATER, "more polls", || registry.requests("HEAD /v2/app/manifests/stable") > before + 3);
+    };
+    push(&["1.4.0", "stable"], "sleep 1000 & wait");
+    swarm.deploy("image-updates", &[("registry.example.com", "node1:5000"), ("0 4 * * *", "@every 1s"), ("3d", "3s")]);
+    let follows = "-l 'skep.image.update=@every 1s' --update-monitor 3s --rollback-monitor 1s node1:5000/app:stable";
+    swarm.sh("mkdir backups; skep backup-target set $PWD/backups").ok();
+    swarm.sh(&format!("docker service create -d --name plain {follows}")).ok();
+    swarm.sh(&format!("docker service create -d --name stateful --mount src=data,dst=/data {follows}")).ok();
+    ["plain", "stateful"].iter().for_each(|service| swarm.lab.await_running(service, 1));
+
+    push(&["2.0.0", "1.5.0", "stable"], "sleep 1001 & wait");
+    ["app_app", "plain", "stateful"].iter().for_each(|service| swarm.await_decision(service, "Updated from"));
+    let pulled = swarm.decisions("app_app", "has been known for").remove(0);
+    assert!(!["for 0 ", "for 1 ", "for 2 "].iter().any(|age| pulled.contains(age)), "{pulled}");
+    swarm.await_decision("stateful", "volumes are backed up");
+    // The file still names 1.4.0. A longer monitor period lets the next image fail within it on a busy machine.
+    swarm.sh(&DEPLOY.replace("500ms", "3s")).ok();
+    let good = ["app_app", "plain"].map(image);
+    assert!(good[0].contains(":1.5.0@"), "{good:?}");
+
+    push(&["1.6.0", "stable"], "exit 1");
+    ["app_app", "plain", "stateful"].iter().for_each(|service| swarm.await_decision(service, "is not tried again"));
+    assert_eq!(["app_app", "plain"].map(image), good);
+    // The new image has run on its data, so a person decides.
+    swarm.says("docker service inspect -f '{{.UpdateStatus.State}}' stateful; docker service rm stateful", "paused");
+    swarm.soon("skep alert ls", "Service plain: The update to");
+    let read = registry.requests("GET /v2/app/manifests/");
+    await_polls();
+    assert_eq!(registry.requests("GET /v2/app/manifests/"), read);
+    assert_eq!(swarm.sh("skep stack history app | grep -c 'image update'").ok(), "2");
+}
