@@ -39,6 +39,26 @@ interface ServiceRow {
   Health: Health;
   Finding: Finding | null;
   Failing: boolean;
+  Automation: AutomationRow[];
+}
+
+type AutomationRow = Record<"Service" | "Feature" | "Rule" | "State" | "Problem", string>;
+type DecisionRow = Record<"Time" | "Feature" | "Decision", string>;
+type QuotaAmounts = Record<"NanoCpus" | "MemoryBytes" | "Replicas", number | null>;
+type QuotaRow = { Stack: string; Limits: QuotaAmounts; Used: QuotaAmounts };
+
+interface ScheduledRunRow extends Record<"Due" | "Started" | "Duration" | "State" | "Reason" | "Node", string> {
+  Run: number;
+  ExitCode: number | null;
+  Output: string | null;
+}
+
+interface AutomationDetail {
+  Features: AutomationRow[];
+  Decisions: DecisionRow[];
+  Runs: ScheduledRunRow[];
+  Upcoming: string[];
+  IsScheduled: boolean;
 }
 
 interface TaskRow {

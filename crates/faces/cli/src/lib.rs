@@ -8,6 +8,7 @@
 mod accounts;
 mod alerts;
 mod api;
+mod automation;
 mod backup;
 mod backup_target;
 mod blob;
@@ -19,8 +20,11 @@ mod disk;
 mod format;
 mod logins;
 mod network;
+mod node;
 mod output;
 mod proxy;
+mod quota;
+mod schedule;
 mod service;
 mod settings;
 mod stack;
@@ -28,6 +32,7 @@ mod swarm;
 mod time;
 mod top;
 mod tunnel;
+mod upgrade;
 mod volume;
 mod with_token;
 
@@ -88,8 +93,18 @@ pub enum Command {
     WithToken(with_token::WithToken),
     /// Commands for swarms that `docker swarm` lacks
     Swarm(Group<swarm::SwarmCommand>),
+    /// Drain a node for maintenance, and bring it back
+    Node(Group<node::NodeCommand>),
     /// Commands for services that `docker service` lacks
     Service(Group<service::ServiceCommand>),
+    /// List and run scheduled services, and read the output of their runs
+    ///
+    /// A label gives a service a schedule: skep.cron="30 2 * * *".
+    Schedule(Group<schedule::ScheduleCommand>),
+    /// See what the swarm does by itself: schedules, autoscaling, placement, image updates and canaries
+    Automation(Group<automation::AutomationCommand>),
+    /// Limit the CPU, memory and replicas that the operators of a stack may deploy
+    Quota(Group<quota::QuotaCommand>),
     /// Commands for networks that `docker network` lacks
     Network(Group<network::NetworkCommand>),
     /// See, move, back up and restore the volumes of services, on all nodes
@@ -130,7 +145,11 @@ impl Command {
             Self::PortForward(it) => it.run().await?,
             Self::WithToken(command) => return command.run().await,
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
+            Self::Node(group) => node::run(Api::of(&group.daemon)?, group.command).await?,
             Self::Service(group) => return service::run(&Api::of(&group.daemon)?, group.command).await,
+            Self::Schedule(group) => return schedule::run(&Api::of(&group.daemon)?, group.command).await,
+            Self::Automation(group) => automation::run(&Api::of(&group.daemon)?, group.command).await?,
+            Self::Quota(group) => quota::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Network(it) => return network::run(&Api::of(&it.daemon)?, it.command).await,
             Self::Volume(group) => volume::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::BackupTarget(group) => backup_target::run(&group.daemon, group.command).await?,

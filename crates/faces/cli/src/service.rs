@@ -5,12 +5,13 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use skep_api::service::Service;
+use skep_model::automation::Feature;
 use skep_model::explain::{Explanation, Finding};
 use skep_model::text::plain;
 
 use crate::api::{Api, escaped};
-use crate::complete;
 use crate::format::Format;
+use crate::{automation, complete};
 
 #[derive(Subcommand)]
 pub enum ServiceCommand {
@@ -27,24 +28,43 @@ pub enum ServiceCommand {
         #[command(flatten)]
         format: Format,
     },
+    /// Let a service's canary pass at once, so that its update goes on
+    Promote {
+        /// Name or id
+        #[arg(add = automation::services_with(Some(Feature::Canary)))]
+        service: String,
+    },
 }
 
 pub(crate) async fn run(api: &Api, command: ServiceCommand) -> anyhow::Result<ExitCode> {
-    let ServiceCommand::Explain { service, exit_code, format } = command;
-    let explanation = explain(api, &service).await?;
-    format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))?;
-    Ok(if exit_code && !explanation.as_asked { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    match command {
+        ServiceCommand::Explain { service, exit_code, format } => {
+            let explanation = explain(api, &service).await?;
+            format.report(&explanation, || writeln!(std::io::stdout(), "{}", lines(&explanation).join("\n")))?;
+            Ok(if exit_code && !explanation.as_asked { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+        }
+        ServiceCommand::Promote { service } => {
+            promote(api, &service).await?;
+            println!("{service}");
+            Ok(ExitCode::SUCCESS)
+        }
+    }
 }
 
 pub(crate) async fn explain(api: &Api, service: &str) -> anyhow::Result<Explanation> {
     api.get(&format!("/skep/services/{}/explain", escaped(service))).await
 }
 
+pub(crate) async fn promote(api: &Api, service: &str) -> anyhow::Result<()> {
+    api.post(&format!("/skep/services/{}/promote", escaped(service)), &()).await.map(drop)
+}
+
 pub(crate) fn lines(explanation: &Explanation) -> Vec<String> {
     let mut findings = Vec::from_iter(&explanation.findings);
     let cause = explanation.cause().map(|position| findings.remove(position));
     let mut state = vec![plain(&explanation.summary)];
-    state.extend(explanation.volumes.iter().chain(&explanation.past).map(|sentence| plain(sentence)));
+    let sentences = explanation.volumes.iter().chain(&explanation.automation).chain(&explanation.past);
+    state.extend(sentences.map(|sentence| plain(sentence)));
     state.extend(explanation.as_asked.then(|| "Nothing is wrong in what was checked.".to_owned()));
 
     let mut paragraphs = Vec::from_iter(cause.map(|cause| paragraph("", cause)));

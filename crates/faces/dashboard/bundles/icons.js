@@ -5,6 +5,7 @@ export {
   Bell,
   Box,
   Boxes,
+  CalendarClock,
   Check,
   CircleAlert,
   CircleUser,

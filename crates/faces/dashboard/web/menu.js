@@ -5,6 +5,7 @@ import { html } from "./lib/html.js";
 import { swarm } from "./lib/swarm.js";
 import { Alerts, AllLogs, Audit, Events } from "./pages/activity.js";
 import { Accounts, Settings, Tokens } from "./pages/admin.js";
+import { Automation } from "./pages/automation.js";
 import { Backups } from "./pages/backups.js";
 import { Containers, Disks, Images } from "./pages/hosts.js";
 import { Domains, Networks } from "./pages/networks.js";
@@ -37,6 +38,7 @@ const GROUPS = [
       { title: "Stacks", icon: "Layers", View: Stacks },
       { title: "Services", icon: "Boxes", View: Services },
       { title: "Tasks", icon: "Box", View: Tasks },
+      { title: "Automation", icon: "CalendarClock", View: Automation },
       { title: "Domains", icon: "Globe", View: Domains },
     ],
   ],

@@ -1,5 +1,6 @@
 //! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
 
+mod automation;
 mod resources;
 mod services;
 mod stacks;
@@ -177,6 +178,8 @@ impl Page {
         self.gauge("swarm_manager_configs_total", &[], view.configs().count());
         self.services(&view);
         self.stacks(&view);
+        self.automation(&view);
+        self.quotas(&view);
         self.volumes(&view);
     }
 }

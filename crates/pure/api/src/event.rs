@@ -109,7 +109,7 @@ impl Message {
             && named("container", "container")
             && named("volume", "volume")
             && named("network", "network")
-            && named("service", "service")
+            && (named("service", "service") || named("service", "automation"))
             && named("node", "node")
             && named("secret", "secret")
             && named("config", "config")

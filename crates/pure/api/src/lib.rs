@@ -32,12 +32,14 @@ pub mod info;
 pub mod volume;
 
 pub mod account;
+pub mod automation;
 pub mod backup;
 pub mod join_token;
 pub mod monitoring;
 pub mod session;
 pub mod settings;
 pub mod stack;
+pub mod upkeep;
 pub mod volume_home;
 
 pub use error::{ConvertError, ErrorResponse};

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod alerts;
+pub mod automation;
 pub mod backups;
 pub mod blobs;
 mod health;
@@ -20,6 +21,7 @@ pub mod search;
 pub mod sentences;
 mod services;
 pub mod stacks;
+pub mod upkeep;
 pub mod volumes;
 
 pub use history::{Chart, History};

@@ -11,7 +11,7 @@ use crate::health::stopped;
 
 type Attributes = BTreeMap<String, String>;
 
-/// Returns the sentence and the colour of one of Docker's events, or of an event of a stack.
+/// Returns the sentence and the colour of one of Docker's events, or of an event of a stack or of automation.
 pub fn event(kind: &str, action: &str, id: &str, attributes: &Attributes) -> (String, Tone) {
     let text = |key: &str| attributes.get(key).map_or("", String::as_str);
     let task = text("com.docker.swarm.task.name").rsplit_once('.').map(|(slot, _)| slot);
@@ -23,6 +23,7 @@ pub fn event(kind: &str, action: &str, id: &str, attributes: &Attributes) -> (St
     // The rest of `exec_start: COMMAND` may have a password.
     let (verb, rest) = action.split_once(": ").unwrap_or((action, ""));
     let (predicate, tone) = match (kind, verb) {
+        ("automation", _) => return (plain(&format!("Service {}: {}", text("name"), text("decision"))), Tone::Idle),
         ("stack", "create" | "update") => of_stack(text("state"), text("revision"), text("reason")),
         ("service" | "node", "update") => of_update(attributes),
         ("node", "create") => ("joined the swarm".to_owned(), Tone::Good),
@@ -111,11 +112,17 @@ pub fn audit(who: &str, what: &str, id: &str, name: &str) -> String {
         "swarm.update" => format!("changed the swarm's {}", if name.is_empty() { "settings" } else { name }),
         "swarm.join-token.rotate" => "replaced the join tokens".to_owned(),
         "swarm.ca.rotate" | "swarm.ca.set" => "changed the swarm's root certificate".to_owned(),
+        "swarm.upgrade" => format!("began to upgrade the swarm with the file {name}"),
+        "swarm.check-upgrade" => format!("had the hosts check the file {name} for an upgrade"),
+        "program.check" => format!("had this host check the file {name}"),
+        "program.install" => format!("had this host install the program {name}"),
         "node.join" => format!("added the node {name} to the swarm"),
         "node.leave" => "left the swarm".to_owned(),
         "node.role" => format!("changed the role of the node {name}"),
         "node.manages" => format!("made the node {name} a manager"),
         "node.manages-no-more" => format!("made the node {name} a worker"),
+        "service.run" => format!("requested a run of the service {name}"),
+        "service.promote" => format!("promoted the canary of the service {name}"),
         "volume.cancel" => format!("cancelled the work on the volume {name}"),
         "volume.discard" => format!("discarded copies of the volume {name}"),
         "stack.follow" => format!("made the stack {name} follow a branch"),

@@ -74,12 +74,12 @@ fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
     let stack = view.get::<Stack>(name);
     let newest = stack.as_ref().and_then(|stack| revision(view, name, stack.spec.wanted));
     let last_change = || members.iter().map(|(service, _)| service.meta.updated_at).max();
-    let lasting = || members.iter().filter(|(service, _)| !service.spec.mode.is_job()).map(|(_, row)| row);
+    let lasting = || members.iter().filter(|(service, _)| is_lasting(view, service)).map(|(_, row)| row);
     let failed = stack.as_ref().filter(|stack| health::standing_failure(stack).is_some());
     let git = view.get::<GitSource>(name).map(|source| git_row(&source));
     StackRow {
         name: name.to_owned(),
-        health: state(stack.as_ref(), members, git.as_ref()),
+        health: state(view, stack.as_ref(), members, git.as_ref()),
         revision: stack.as_ref().map_or(0, |stack| stack.spec.wanted),
         services: members.len() as u64,
         running: lasting().map(|row| row.running).sum(),
@@ -91,6 +91,11 @@ fn row(view: &View, name: &str, members: &[&Member<'_>]) -> StackRow {
         deploy_failure: failed.map(|stack| health::of_revision(stack, stack.spec.wanted).summary).unwrap_or_default(),
         git,
     }
+}
+
+/// Whether the service is meant to keep its tasks running.
+fn is_lasting(view: &View, service: &Service) -> bool {
+    !service.spec.mode.is_job() && !view.is_scheduled(&service.spec)
 }
 
 fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
@@ -107,7 +112,7 @@ fn git_row(source: &Stored<'_, GitSource>) -> GitRow {
 }
 
 /// A deploy that is under way decides. Otherwise the worst of the last deploy, the branch and the services does.
-fn state(stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option<&GitRow>) -> Health {
+fn state(view: &View, stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option<&GitRow>) -> Health {
     let last_deploy = match stack {
         Some(stack) if stack.spec.is_removed => return health("removing", Tone::Busy, "It is being removed."),
         Some(stack) if stack.spec.is_busy(stack.status) => return health::of_revision(stack, stack.spec.wanted),
@@ -115,7 +120,12 @@ fn state(stack: Option<&Stored<'_, Stack>>, members: &[&Member<'_>], git: Option
         None => None,
     };
     let branch = git.filter(|git| !git.error.is_empty()).map(|git| health("behind", Tone::Warning, &git.error));
-    let worst = members.iter().max_by_key(|(service, row)| (row.health.tone, !service.spec.mode.is_job()));
+    let worst = members.iter().max_by_key(|(service, row)| {
+        let is_scheduled = view.is_scheduled(&service.spec);
+        // A scheduled run is no change of the stack. Among good states, that of a service with tasks is the stack's.
+        let tone = if is_scheduled && row.health.tone == Tone::Busy { Tone::Good } else { row.health.tone };
+        (tone, is_lasting(view, service), is_scheduled, row.desired > 0)
+    });
     let of_services = match worst {
         None => health("empty", Tone::Idle, "It has no services."),
         Some((_, row)) if row.health.summary.is_empty() || row.health.tone == Tone::Idle => row.health.clone(),

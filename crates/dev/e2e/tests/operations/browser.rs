@@ -41,3 +41,8 @@ fn the_dashboard_deploys_stacks() {
 fn the_dashboard_knows_its_users() {
     run("access");
 }
+
+#[test]
+fn the_dashboard_steers_automation() {
+    run("automation");
+}

@@ -1,6 +1,7 @@
 //! The dashboard, roles, metrics, alerts and skep's own commands. Docker has none of them.
 
 mod alerts;
+mod automation;
 mod boundaries;
 mod browser;
 mod commands;

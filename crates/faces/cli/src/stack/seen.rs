@@ -98,7 +98,7 @@ impl Seen {
 fn state(service: &ProgressRow) -> String {
     let ready = format!("{} of {} ready", service.ready, service.wanted);
     match service.step.as_str() {
-        "waiting" | "done" if !service.detail.is_empty() => service.detail.clone(),
+        "waiting" | "monitored" | "done" if !service.detail.is_empty() => service.detail.clone(),
         "starting" => format!("starting, {ready}"),
         "monitored" => format!("{ready}, in the monitor period"),
         step => step.to_owned(),

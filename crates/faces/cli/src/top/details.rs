@@ -1,4 +1,6 @@
-//! Loads the pages of `skep top` for events, secrets, a stack's rollout and history, and a single object.
+//! Loads the pages of `skep top` for events, secrets, decisions, a stack's rollout and history, and a single object.
+
+use std::time::Duration;
 
 use serde_json::Value;
 use skep_api::event::Message;
@@ -9,10 +11,11 @@ use tokio::sync::mpsc::Sender;
 use super::pages::{Kind, Row, Target, blob, revision};
 use super::state::News;
 use crate::api::{Api, escaped};
-use crate::{stack, tunnel};
+use crate::{automation, stack, tunnel};
 
 /// The page of events begins this long ago.
 const EVENTS_SINCE: &str = "24h";
+const DECISIONS_REFRESH: Duration = Duration::from_secs(2);
 
 pub(super) async fn inspect(api: &Api, of: &Target) -> anyhow::Result<Vec<String>> {
     let id = escaped(&of.id);
@@ -68,4 +71,19 @@ pub(super) async fn rollout(api: &Api, of: &Target, news: &Sender<News>) -> anyh
         news.send(News::AllRows(lines.iter().map(|line| Row::text(line.render(false))).collect())).await?;
     }
     Ok(())
+}
+
+pub(super) async fn decisions(api: &Api, of: &Target, news: &Sender<News>) -> anyhow::Result<()> {
+    loop {
+        let detail = automation::detail(api, &of.id).await?;
+        let features = detail.features.iter();
+        let mut lines = Vec::from_iter(
+            features.map(|row| format!("{} ({}): {}. {}", row.feature, row.rule, row.state, row.problem)),
+        );
+        lines.push(String::new());
+        lines.extend(detail.decisions.iter().map(|row| format!("{}  {}", row.time, row.decision)));
+        lines.extend(detail.decisions.is_empty().then(|| "There are no decisions.".to_owned()));
+        news.send(News::AllRows(lines.into_iter().map(Row::text).collect())).await?;
+        tokio::time::sleep(DECISIONS_REFRESH).await;
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
+use skep_model::overview::{AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
 use skep_model::usage::Usage;
 
 use crate::time;
@@ -30,6 +30,8 @@ pub(super) enum Action {
     Forward,
     Restart,
     Rollback,
+    RunNow,
+    PromoteCanary,
     Drain,
     Activate,
     Promote,
@@ -92,6 +94,9 @@ pub(super) enum Page {
     Preview(Action, Target, String),
     Logs(Target),
     Explain(Target),
+    /// The services that have automation.
+    Automation,
+    Decisions(Target),
     Events,
     /// The secrets and the configs, without their values.
     Secrets,
@@ -103,7 +108,7 @@ pub(super) enum Page {
 }
 
 /// The pages of `:`. The first nine have the keys 1 to 9.
-pub(super) const JUMPS: [Page; 12] = [
+pub(super) const JUMPS: [Page; 13] = [
     Page::Services(None),
     Page::Tasks(None),
     Page::Nodes,
@@ -116,6 +121,7 @@ pub(super) const JUMPS: [Page; 12] = [
     Page::Snapshots(None),
     Page::Events,
     Page::Secrets,
+    Page::Automation,
 ];
 
 #[derive(Clone, Default)]
@@ -147,6 +153,7 @@ impl Page {
             | Self::Snapshots(Some(of))
             | Self::Logs(of)
             | Self::Explain(of)
+            | Self::Decisions(of)
             | Self::Rollout(of)
             | Self::History(of)
             | Self::Inspect(of)
@@ -172,6 +179,7 @@ impl Page {
                 &["HOSTNAME", "STATUS", "AVAILABILITY", "ROLE", "TASKS", "CPU %", "MEM %", "DISK %", "RESERVED CPU/MEM"]
             }
             Self::Stacks => &["NAME", "STATE", "REVISION", "SERVICES", "TASKS", "DEPLOYED", "BY", "REASON"],
+            Self::Automation => &["SERVICE", "FEATURES", "STATE", "RULES"],
             Self::Secrets => &["NAME", "KIND", "VERSION", "UPDATED", "USED BY"],
             Self::History(_) => &["REVISION", "STATE", "CREATED", "BY", "DESCRIPTION", "REASON"],
             Self::Containers => &["NAME", "NODE", "STATUS", "IMAGE"],
@@ -182,7 +190,7 @@ impl Page {
             }
             Self::Snapshots(_) => &["VOLUME", "ID", "TIME", "AGE", "CONSISTENCY", "SIZE", "HOST"],
             Self::Join | Self::Volume(_) | Self::Preview(..) | Self::Logs(_) | Self::Explain(_) | Self::Help => &[],
-            Self::Events | Self::Rollout(_) | Self::Inspect(_) => &[],
+            Self::Events | Self::Decisions(_) | Self::Rollout(_) | Self::Inspect(_) => &[],
         }
     }
 
@@ -191,6 +199,7 @@ impl Page {
         Some(match self {
             Self::Services(of) => services(swarm, of.as_ref()),
             Self::Tasks(of) => tasks(swarm, of.as_ref()),
+            Self::Automation => automation(swarm),
             Self::Nodes => nodes(swarm),
             Self::Stacks => stacks(swarm),
             Self::Alerts => each(&swarm.alerts).map(|(id, text)| Row::new(Kind::None, id, &[id, text])).collect(),
@@ -237,6 +246,17 @@ fn services(swarm: &Overview, stack: Option<&Target>) -> Vec<Row> {
         let (cpu, memory) = (percent(usage.cpu, 1.0), bytes(usage.memory));
         let cells = [&*it.name, &it.mode, &replicas, &it.health.state, &cpu, &memory, &it.image, &it.ports];
         Row { usage, is_unwell: it.failing || it.health.tone >= Tone::Warning, ..Row::new(Kind::Service, id, &cells) }
+    });
+    rows.collect()
+}
+
+fn automation(swarm: &Overview) -> Vec<Row> {
+    let automated = each(&swarm.services).filter(|(_, service)| !service.automation.is_empty());
+    let rows = automated.map(|(id, service)| {
+        let all = |part: fn(&AutomationRow) -> &str| Vec::from_iter(service.automation.iter().map(part)).join("; ");
+        let cells = [&*service.name, &all(|row| &row.feature), &all(|row| &row.state), &all(|row| &row.rule)];
+        let is_unwell = service.automation.iter().any(|row| !row.problem.is_empty());
+        Row { is_unwell, ..Row::new(Kind::Service, id, &cells) }
     });
     rows.collect()
 }

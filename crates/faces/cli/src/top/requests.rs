@@ -22,7 +22,7 @@ use super::pages::{Action, Kind, Page, Row, Target, bytes, snapshot};
 use super::state::News;
 use crate::api::{Api, escaped};
 use crate::volume::{self, Sacrifice, backups, runs};
-use crate::{service, swarm, tunnel};
+use crate::{schedule, service, swarm, tunnel};
 
 pub(super) const WATCH: &str = "/skep/watch";
 /// The daemon sends a message every 10 seconds.
@@ -64,6 +64,7 @@ pub(super) async fn load(api: Api, page: Page, news: Sender<News>) {
         }
         Page::Inspect(of) => details::inspect(&api, &of).await,
         Page::Events => details::events(&api, &news).await.map(|()| Vec::new()),
+        Page::Decisions(of) => details::decisions(&api, &of, &news).await.map(|()| Vec::new()),
         Page::Secrets => details::blobs(&api, &news).await.map(|()| Vec::new()),
         Page::Rollout(of) => details::rollout(&api, &of, &news).await.map(|()| Vec::new()),
         Page::History(of) => details::history(&api, &of, &news).await.map(|()| Vec::new()),
@@ -219,6 +220,14 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         return tunnel::forward(api, target.node.as_deref(), &target.id, Ipv4Addr::LOCALHOST.into(), ports, report)
             .await;
     }
+    if action == Action::RunNow {
+        schedule::request(&api, &target.id).await?;
+        return Ok(format!("A run of {} is requested.", target.name));
+    }
+    if action == Action::PromoteCanary {
+        service::promote(&api, &target.id).await?;
+        return Ok(format!("The canary of {} has passed.", target.name));
+    }
     if action == Action::Move {
         volume::request_move(&api, &target.id, input.to_owned()).await?;
         return Ok(format!("The move of {} is requested.", target.name));
@@ -256,6 +265,7 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         Action::Demote => spec["Role"] = json!("worker"),
         Action::Forward | Action::Move | Action::PromoteCopy | Action::Forget | Action::DiscardCopies => {}
         Action::BackUp | Action::Cancel | Action::Restore | Action::RestoreAs => {}
+        Action::RunNow | Action::PromoteCanary => {}
     }
     api.post(&path, &spec).await?;
     Ok(format!("{} is being updated.", target.name))

@@ -1,11 +1,12 @@
 //! Lays the state out as the lines of a screen. Every text passes through [`fit`], which makes it plain.
 
 use crossterm::style::{StyledContent, Stylize};
+use skep_model::automation::Feature;
 use skep_model::overview::each;
 use skep_model::text::plain;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::pages::{Action, Kind, Row, problem};
+use super::pages::{Action, Kind, Page, Row, problem};
 use super::state::{Prompt, State};
 
 pub(super) type Line = StyledContent<String>;
@@ -87,7 +88,11 @@ fn summary(State { swarm, host, is_connected, .. }: &State) -> String {
 /// The last notice, or the progress or problem of the selection.
 fn remark(State { swarm, place, notice, .. }: &State) -> &str {
     let id = &place.selected.id;
-    let of_service = || Some(&swarm.services.get(id)?.as_ref()?.finding.as_ref()?.says);
+    let of_service = || {
+        let service = swarm.services.get(id)?.as_ref()?;
+        let of_automation = service.automation.iter().map(|row| &row.problem).find(|problem| !problem.is_empty());
+        service.finding.as_ref().map(|finding| &finding.says).or(of_automation)
+    };
     let of_node = || Some(&swarm.nodes.get(id)?.as_ref()?.problem);
     let of_volume = || {
         let volume = swarm.volumes.get(id).filter(|_| place.selected.kind == Kind::Volume)?.as_ref()?;
@@ -106,6 +111,8 @@ fn last_line(state: &State) -> String {
         Kind::None => "Esc back",
         Kind::Stack => "Enter services  r rollout  h history  l logs  i inspect",
         Kind::Secret | Kind::Config => "i inspect",
+        Kind::Service if state.place.page == Page::Automation => "Enter decisions  N run now  P promote  l logs",
+        Kind::Service if state.selection_has(Feature::Schedule) => "a runs  N run now  l logs  e explain  i inspect",
         Kind::Service => "Enter tasks  l logs  e explain  i inspect  S scale  R restart",
         Kind::Task => "l logs  s shell  f forward  i inspect",
         Kind::Container => "s shell  f forward  i inspect",
@@ -125,6 +132,8 @@ fn last_line(state: &State) -> String {
             format!("Node with the copy of {} (none for the standby): {input}_", volume.name)
         }
         Some((Prompt::Ask(_, volume), input)) => format!("Node with the copy of {}: {input}_", volume.name),
+        Some((Prompt::Confirm(Action::RunNow, service), _)) => format!("Run {} now? [y/N]", service.name),
+        Some((Prompt::Confirm(Action::PromoteCanary, of), _)) => format!("Promote the canary of {}? [y/N]", of.name),
         Some((Prompt::Confirm(Action::BackUp, volume), _)) => format!("Back up {} now? [y/N]", volume.name),
         Some((Prompt::Confirm(Action::Cancel, volume), _)) => format!("Cancel the work on {}? [y/N]", volume.name),
         Some((Prompt::Confirm(Action::RestoreAs, of), name)) => format!("Restore {} as {name}? [y/N]", of.name),
@@ -140,9 +149,9 @@ fn last_line(state: &State) -> String {
 #[cfg(test)]
 mod tests {
     use crossterm::event::KeyCode;
-    use skep_model::overview::{Health, NodeRow, SnapshotRow, StackRow, Tone, VolumeRow};
+    use skep_model::overview::{AutomationRow, Health, NodeRow, ServiceRow, SnapshotRow, StackRow, Tone, VolumeRow};
 
-    use super::super::pages::{Page, snapshot};
+    use super::super::pages::snapshot;
     use super::super::state::{Effect, News};
     use super::*;
 
@@ -207,6 +216,20 @@ mod tests {
         assert!(matches!(press(&mut state, "r"), Some(Effect::Load(Page::Rollout(of))) if of.id == "shop"));
         state.press(KeyCode::Esc);
         assert!(matches!(press(&mut state, "i"), Some(Effect::Load(Page::Inspect(of))) if of.id == "shop"));
+    }
+
+    #[test]
+    fn a_scheduled_service_is_run_but_not_scaled() {
+        let mut state = State::new(String::new());
+        let automation = vec![AutomationRow { feature: "schedule".into(), ..AutomationRow::default() }];
+        state.swarm.services.insert("plain".into(), Some(ServiceRow::default()));
+        state.swarm.services.insert("report".into(), Some(ServiceRow { automation, ..ServiceRow::default() }));
+        press(&mut state, ":auto");
+        state.press(KeyCode::Enter);
+        press(&mut state, "S");
+        assert!(state.prompt.is_none() && state.notice.contains("Press N"));
+        assert!(matches!(press(&mut state, "Ny"), Some(Effect::Act(Action::RunNow, of, _)) if of.id == "report"));
+        assert!(matches!(state.press(KeyCode::Enter), Some(Effect::Load(Page::Decisions(_)))));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crossterm::event::KeyCode;
+use skep_model::automation::Feature;
 use skep_model::overview::Overview;
 
 use super::pages::{Action, JUMPS, Kind, Page, Row, Target};
@@ -188,6 +189,8 @@ impl State {
     fn on_selection(&mut self, letter: char) -> Option<Effect> {
         let target = self.place.selected.clone();
         let action = match (target.kind, letter) {
+            (Kind::Service, '\n') if self.place.page == Page::Automation => return self.open(Page::Decisions(target)),
+            (Kind::Service, 'a') => return self.open(Page::Decisions(target)),
             (Kind::Stack, '\n') => return self.open(Page::Services(Some(target))),
             (Kind::Service | Kind::Node, '\n') => return self.open(Page::Tasks(Some(target))),
             (Kind::Stack | Kind::Service | Kind::Task, '\n' | 'l') => return self.open(Page::Logs(target)),
@@ -200,6 +203,14 @@ impl State {
             (Kind::Volume, 's') => return self.open(Page::Snapshots(Some(target))),
             (Kind::Task | Kind::Container, 's') => return Some(Effect::Shell(target)),
             (Kind::Task | Kind::Container, 'f') => Action::Forward,
+            (Kind::Service, 'S') if self.selection_has(Feature::Scale) => {
+                return self.decline("Its tasks follow the load. Change the bounds in its label skep.scale.");
+            }
+            (Kind::Service, 'S' | 'R') if self.selection_has(Feature::Schedule) => {
+                return self.decline("It has tasks only during a run. Press N to run it now.");
+            }
+            (Kind::Service, 'N') => Action::RunNow,
+            (Kind::Service, 'P') => Action::PromoteCanary,
             (Kind::Service, 'S') => Action::Scale,
             (Kind::Service, 'R') => Action::Restart,
             (Kind::Service, 'B') => Action::Rollback,
@@ -221,6 +232,17 @@ impl State {
             return self.confirm(action, target, String::new());
         }
         self.prompt = Some((Prompt::Ask(action, target), String::new()));
+        None
+    }
+
+    /// Whether the selected service has this feature of automation.
+    pub(super) fn selection_has(&self, feature: Feature) -> bool {
+        let service = self.swarm.services.get(&self.place.selected.id).and_then(Option::as_ref);
+        service.is_some_and(|service| service.automation.iter().any(|row| row.feature == feature.as_str()))
+    }
+
+    fn decline(&mut self, reason: &str) -> Option<Effect> {
+        reason.clone_into(&mut self.notice);
         None
     }
 

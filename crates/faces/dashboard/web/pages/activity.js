@@ -25,6 +25,7 @@ const sentence = (text, tone = "idle") => html`<p class="sentence"><span class="
  * @param {Json} event
  */
 function subject({ Type, Actor: { ID, Attributes } }) {
+  if (Type === "automation" && swarm.Services.has(ID)) return link(url`#/services/${ID}/automation`, Attributes.name);
   const key = Type === "stack" ? Attributes.name : ID;
   const rows = { stack: swarm.Stacks, service: swarm.Services, node: swarm.Nodes }[/** @type {string} */ (Type)];
   return rows?.has(key) ? link(url`#/${Type}s/${key}`, Attributes.name) : Attributes.name;

@@ -25,12 +25,13 @@ import {
 import { Charts } from "../parts/charts.js";
 import { tell } from "../parts/dialog.js";
 import { Logs } from "../parts/logs.js";
-import { changeImage, removal, restart, rollBack, scale, setImage } from "../parts/service-actions.js";
+import { changeImage, promote, removal, restart, rollBack, runNow, scale, setImage } from "../parts/service-actions.js";
 import { SpecEditor } from "../parts/spec-editor.js";
 import { sizeColumn, table } from "../parts/table.js";
+import { ServiceAutomation } from "./automation.js";
 import { TaskHistory, taskTable } from "./tasks.js";
 
-const ACTIONS = [scale, changeImage, restart, rollBack, removal];
+const ACTIONS = [runNow, promote, scale, changeImage, restart, rollBack, removal];
 
 /** @param {PageProps} props */
 export function Services({ path: [id, view] }) {
@@ -41,7 +42,7 @@ export function Services({ path: [id, view] }) {
 
 /** @param {ServiceRow} service */
 const replicas = ({ Mode, Running, Desired }) =>
-  Mode.endsWith("job") ? "job" : `${Running}/${Desired}${Mode === "global" ? " global" : ""}`;
+  /job|scheduled/.test(Mode) ? "job" : `${Running}/${Desired}${Mode === "global" ? " global" : ""}`;
 
 /** @param {{ rows: ServiceRow[] }} props */
 export function ServiceTable({ rows }) {
@@ -81,13 +82,13 @@ export function ServiceTable({ rows }) {
   ];
   const none = empty("Boxes", "There are no services.", "Services come from a stack, or from docker service create.");
   return html`
-    ${table("services", { ...newest, data: rows, none }, columns, (it) => mayChange(it.Stack) && [scale(it), restart(it)])}
+    ${table("services", { ...newest, data: rows, none }, columns, (it) => mayChange(it.Stack) && [runNow(it), scale(it), restart(it)])}
     <p>${rows.length > 0 && button("Check for newer images", check)}</p>`;
 }
 
 /**
  * @typedef {{ Findings: Finding[], Risks?: Finding[], Warnings?: string[], Volumes?: string[], Past?: string[],
- *   Checked?: string[], NotChecked?: string[] }} Explanation
+ *   Automation?: string[], Checked?: string[], NotChecked?: string[] }} Explanation
  */
 
 /** @type {(title: string, items?: string[]) => unknown} */
@@ -113,8 +114,11 @@ function Service({ service, view }) {
   // The explanation has also asked the hosts, which the health of the lists has not.
   const tone = Tone === "good" && findings.length > 0 ? "warning" : Tone;
   if (Summary && !findings.some(({ Says }) => Summary.includes(Says))) sentences.unshift(Summary);
+  // A service without such labels has decisions, too, if its tasks were evicted.
+  const hasAutomation = service.Automation.length > 0 || explanation?.Automation;
   const views = {
     Tasks: taskTable(tasksBy("Service")(id)),
+    Automation: hasAutomation && html`<${ServiceAutomation} service=${service} />`,
     Logs: html`<${Logs} of="service=${id}" />`,
     Usage: html`<${Charts} of="service" id=${id} />`,
     History: html`<${TaskHistory} service=${service} />`,
@@ -131,5 +135,5 @@ function Service({ service, view }) {
     ${explanation?.Warnings?.map((warning) => html`<p class="note">Warning: ${warning}.</p>`)}
     ${explanation?.Past && html`<p class="dim">${explanation.Past.join(" ")}</p>`}
     ${explanation && allChecks(explanation)}
-    ${tabs(url`#/services/${id}`, view, views)}`;
+    ${tabs(url`#/services/${id}`, view ?? (service.Mode === "scheduled" ? "automation" : "tasks"), views)}`;
 }

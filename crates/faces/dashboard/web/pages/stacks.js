@@ -27,6 +27,7 @@ import { followedBranch, GitForm } from "../stacks/git.js";
 import { History } from "../stacks/history.js";
 import { Picture } from "../stacks/picture.js";
 import { reviewRollback } from "../stacks/plan.js";
+import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
 import { ServiceTable } from "./services.js";
 
@@ -122,6 +123,7 @@ function Stack({ stack, view }) {
       count(stack.Services, "service"),
       `${stack.Running} of ${count(stack.Desired, "task")} running`,
     )}
+    <${Quota} stack=${Name} />
     ${Health.Summary && !isToldByRollout && html`<p class="note ${Health.Tone}">${Health.Summary}</p>`}
     ${tabs(url`#/stacks/${Name}`, view, { ...views, Overview: [progress, views.Overview] })}`;
 }

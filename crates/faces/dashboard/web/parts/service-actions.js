@@ -1,11 +1,51 @@
 // The buttons that change a service.
-import { get, remove } from "../lib/api.js";
+import { get, post, remove } from "../lib/api.js";
+import { html } from "../lib/html.js";
 import { pinned, specText, update } from "../lib/specs.js";
 import { action, ask, field, reviewButton } from "./dialog.js";
 import { difference } from "./difference.js";
 
+const SCALE_LABEL = "skep.scale";
+
+/**
+ * Autoscaling ignores the replicas of the spec, so the dialog has its bounds instead.
+ * @type {(id: string, name: string) => Promise<void>}
+ */
+async function askForBounds(id, name) {
+  const { Spec } = await get(`/services/${id}`);
+  const [min, max] = Spec.Labels?.[SCALE_LABEL]?.split("..").map(Number) ?? [];
+  const body = html`
+    <p>Its number of tasks follows the load, between the bounds in its label <code>${SCALE_LABEL}</code>.</p>
+    ${field("Minimum", { type: "number", min: 0, defaultValue: min })}
+    ${field("Maximum", { type: "number", min: 1, defaultValue: max })}`;
+  /** @param {Record<string, string>} bounds */
+  const run = ({ Minimum, Maximum }) =>
+    update(`/services/${id}`, (spec) => {
+      spec.Labels = { ...spec.Labels, [SCALE_LABEL]: `${Minimum}..${Maximum}` };
+    });
+  ask({ title: `Scale ${name}`, verb: "Scale", body, run });
+}
+
 /** @param {ServiceRow} service */
-export function scale({ id, Name, Mode, Desired }) {
+export const runNow = ({ id, Name, Mode }) =>
+  Mode === "scheduled" &&
+  action("Run now", Name, "The run starts when no other is under way.", async () => {
+    await post(`/skep/services/${id}/run`);
+    return `A run of ${Name} is requested.`;
+  });
+
+/** @param {ServiceRow} service */
+export const promote = ({ id, Name, Health }) =>
+  Health.State === "canary" &&
+  action("Promote", Name, `${Health.Summary} Promoting ends the trial, and updates all tasks.`, async () => {
+    await post(`/skep/services/${id}/promote`);
+    return `${Name} is being updated.`;
+  });
+
+/** @param {ServiceRow} service */
+export function scale({ id, Name, Mode, Desired, Automation }) {
+  if (Automation.some((row) => row.Feature === "scale"))
+    return reviewButton("Scale", () => askForBounds(id, Name), Name);
   const input = field("Replicas", { type: "number", min: 0, defaultValue: Desired });
   return (
     Mode === "replicated" &&
@@ -18,7 +58,8 @@ export function scale({ id, Name, Mode, Desired }) {
 }
 
 /** @param {ServiceRow} service */
-export function restart({ id, Name }) {
+export function restart({ id, Name, Mode }) {
+  if (Mode === "scheduled") return null;
   const text = "Replaces all tasks by the service's update policy. This also rebalances them over the nodes.";
   return action("Restart", Name, text, () =>
     update(`/services/${id}`, ({ TaskTemplate }) => {

@@ -68,7 +68,7 @@ function card({ ID, ShortName, Service, Gates, Routes, Ports, Mounts, Secrets, C
         <small class="clipped" title=${Image}>${Image}</small>
         <div class="row tasks">
           ${tasks.sort(byName).slice(0, MAX_DOTS).map(taskDot)}
-          <small>${Mode.endsWith("job") ? "job" : `${Running}/${Desired}`}</small><small class="end">${usage}</small>
+          <small>${/job|scheduled/.test(Mode) ? "job" : `${Running}/${Desired}`}</small><small class="end">${usage}</small>
         </div>
         ${Nodes.length > 0 && html`<small class="clipped">on ${Nodes.join(", ")}</small>`}
         ${Health.Summary && html`<p>${Health.Summary}</p>`}

@@ -17,13 +17,14 @@ const UPDATE_STATES: [(UpdateState, &str); 6] = [
     (UpdateState::RollbackCompleted, "rollback_completed"),
 ];
 
-fn labels(service: &Service) -> [(&str, &str); 2] {
+pub(super) fn labels(service: &Service) -> [(&str, &str); 2] {
     [("service", &service.spec.name), ("stack", service.spec.labels.get(STACK_LABEL).map_or("", String::as_str))]
 }
 
 impl Page {
     pub(super) fn services(&mut self, view: &View) {
-        let lasting = view.services().filter(|service| !service.spec.mode.is_job());
+        let lasting =
+            view.services().filter(|service| !service.spec.mode.is_job() && !view.is_scheduled(&service.spec));
         let counted = Vec::from_iter(lasting.map(|service| (service, task_counts(view, service))));
         self.declare("skep_service_desired_tasks", "gauge");
         for (service, counts) in &counted {

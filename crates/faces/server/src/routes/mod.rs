@@ -3,6 +3,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod archive;
+pub(crate) mod automation;
 pub(crate) mod backup;
 pub(crate) mod backup_runs;
 pub(crate) mod backup_target;
@@ -22,6 +23,7 @@ pub(crate) mod monitoring;
 pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod proxy;
+pub(crate) mod quotas;
 pub(crate) mod search;
 pub(crate) mod secrets;
 pub(crate) mod services;
@@ -34,6 +36,7 @@ pub(crate) mod system;
 pub(crate) mod tasks;
 pub(crate) mod tunnels;
 pub(crate) mod unserved;
+pub(crate) mod upkeep;
 pub(crate) mod volume_files;
 pub(crate) mod volume_homes;
 pub(crate) mod volumes;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use skep_control::stacks::{ServiceProgress, Step, is_healthy};
+use skep_model::automation::canary::Canary;
 use skep_model::explain::{Finding, Topic};
 use skep_model::overview::{DeployEnd, DeployProgress, FailureReport, ProgressRow, Tone};
 use skep_model::service::Service;
@@ -88,17 +89,21 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
         let is_news = |finding: &Finding| age >= SLOW_START || matches!(finding.about, Topic::Image | Topic::Failing);
         findings(view, &service.name, now).into_iter().find(is_news).map(|finding| finding.says).unwrap_or_default()
     };
+    let live = service_named(view, &service.name);
+    let trial = live.and_then(|live| trial_in_words(view, live));
     let (step, tone, detail) = match &service.step {
+        Step::Starting | Step::Monitored | Step::Done if trial.is_some() => {
+            ("monitored", Tone::Busy, trial.unwrap_or_default())
+        }
         Step::Waiting(others) if others.is_empty() => ("waiting", Tone::Idle, String::new()),
         Step::Waiting(others) => ("waiting", Tone::Idle, format!("waits for {}", others.join(", "))),
         Step::Starting if age >= STUCK_START => {
-            let advice =
-                service_named(view, &service.name).map(|live| deadline_advice(stack, live)).unwrap_or_default();
+            let advice = live.map(|live| deadline_advice(stack, live)).unwrap_or_default();
             ("starting", Tone::Busy, format!("{} {advice}", reason()).trim().to_owned())
         }
         Step::Starting => ("starting", Tone::Busy, reason()),
         Step::Monitored => ("monitored", Tone::Busy, String::new()),
-        Step::Done => ("done", Tone::Good, String::new()),
+        Step::Done => ("done", Tone::Good, live.map_or("", |live| why_without_tasks(view, live)).to_owned()),
         Step::Failed => ("failed", Tone::Bad, reason()),
         Step::Removing => ("removing", Tone::Busy, String::new()),
     };
@@ -109,6 +114,22 @@ fn running_row(view: &View, stack: &str, service: ServiceProgress, age: Duration
         ready: service.ready,
         wanted: service.wanted,
         detail,
+    }
+}
+
+/// Describes a canary that serves. It has no counts, because a client without a terminal prints each new text.
+fn trial_in_words(view: &View, service: &Service) -> Option<String> {
+    view.holding_trial(service).filter(|trial| trial.verdict.is_none())?.serving_since?;
+    let Canary { percent, duration } = view.policy(&service.spec)?;
+    let name = &service.spec.name;
+    Some(format!("canary with {percent}% for {}, or until `skep service promote {name}`", in_words(duration)))
+}
+
+fn why_without_tasks(view: &View, service: &Service) -> &'static str {
+    match view.scaled_count(service) {
+        Some(0) => "asleep",
+        _ if view.is_scheduled(&service.spec) => "scheduled",
+        _ => "",
     }
 }
 
@@ -133,7 +154,7 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
         let service = service_named(view, name);
         let (step, tone, detail) = match outcome {
             _ if outcome.failure().is_some_and(|failure| failure.service == name) => ("failed", Tone::Bad, ""),
-            Outcome::Deployed => ("done", Tone::Good, ""),
+            Outcome::Deployed => ("done", Tone::Good, service.map_or("", |live| why_without_tasks(view, live))),
             Outcome::TakenBack { .. } => service.map(|_| ("done", Tone::Idle, "as before"))?,
             _ if is_healthy(view, service?) => ("done", Tone::Idle, ""),
             _ => ("starting", Tone::Warning, ""),
@@ -154,6 +175,7 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
 fn ready_and_wanted(view: &View, service: &Service) -> (u64, u64) {
     let counts = task_counts(view, service);
     match service.spec.mode.is_job() {
+        _ if view.is_scheduled(&service.spec) => (0, 0),
         true => (counts.completed, counts.completed.max(counts.desired)),
         false => (counts.running, counts.desired),
     }

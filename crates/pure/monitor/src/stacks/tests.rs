@@ -222,3 +222,19 @@ fn a_migration_that_failed_a_deploy_is_rolled_back_and_not_failing() {
     swarm.want(1, "hunter2", Some(Outcome::TakenBack { failure: failure(), migrations: Vec::new() }));
     assert_eq!(swarm.shown(), "rolled back, stopped, rolled back, deploy-failed/shop");
 }
+
+#[test]
+fn a_stack_is_scheduled_only_if_none_of_its_services_lasts() {
+    let mut swarm = Swarm::with(&[]);
+    let mut add = |id, name, labels: &[(&str, &str)]| {
+        let mut spec = spec(name);
+        spec.labels.extend(labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())));
+        swarm.apply([Change::CreateService(Box::new(Service::new(ServiceId::from_bits(id), spec)))]);
+        swarm.shown()
+    };
+    assert_eq!(add(2, "web", &[("skep.cron", "@daily")]), "scheduled, scheduled");
+    assert_eq!(add(1, "db", &[("skep.scale", "0..1"), ("skep.http", "db.test")]), "asleep, asleep, scheduled");
+    swarm.want(1, "hunter2", Some(Outcome::Deployed));
+    let rows = progress::of(swarm.view(), "shop", 1, NOW).services;
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| row.detail.as_str())), ["asleep", "scheduled"]);
+}

@@ -1,0 +1,10 @@
+//! Bodies of the routes that steer a service's automation.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RunRequested {
+    /// The lowest number that the run can get. It is the first run from this number on that has `Started`.
+    pub run: u64,
+}
