@@ -22,6 +22,7 @@ use crate::volumes::record_report;
 use crate::volumes::tests::Disk;
 use crate::{Ctx, Dirty, SeededIds, membership, tick};
 
+pub(crate) mod automation;
 pub(crate) mod away;
 mod fence;
 mod jobs;

@@ -1,5 +1,6 @@
 //! A swarm for the tests of `admit`: a store, and a host that runs errands at once.
 
+mod automation;
 mod backup_target;
 mod backups;
 mod blobs;
@@ -7,6 +8,7 @@ mod followed_images;
 mod identities;
 mod no_escalation;
 mod privileges;
+mod quotas;
 mod restores;
 mod rollbacks;
 mod services;

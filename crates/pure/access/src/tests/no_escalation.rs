@@ -63,6 +63,8 @@ enum Edit {
     RollBackOnFailure,
     /// A retention, which removes snapshots of every volume that the service writes to.
     Keep(u8),
+    /// A label of automation.
+    Label(&'static str, &'static str),
     DropMounts,
     DropOthers,
 }
@@ -100,9 +102,19 @@ fn steps() -> impl Strategy<Value = Vec<(bool, &'static str, Step)>> {
     let volume = (select(&VOLUMES[..]), select(styles), any::<bool>());
     let deployed = select(vec![Bind, Port, BankSecret, BankNetwork, DropMounts, DropMounts, DropOthers, DropOthers]);
     let deployed = prop_oneof![4 => deployed, 1 => volume.clone().prop_map(|(name, style, read_only)| Volume(name, style, read_only))];
+    let labels = select(vec![
+        Label("skep.priority", "5"),
+        Label("skep.priority", "9"),
+        Label("skep.place.with", "/bank_db"),
+        Label("skep.place.apart", "api,/bank_db"),
+        Label("skep.place.apart", "api"),
+        Label("skep.canary", "10%,5m"),
+    ]);
+    let deployed = prop_oneof![5 => deployed, 1 => labels.clone()];
     let ending = select(vec![Ending::Deployed, Ending::Open, Ending::TakenBack]);
     let step = prop_oneof![
         16 => (deployed, ending).prop_map(|(edit, ending)| Step::Deploy(edit, ending)),
+        4 => labels.prop_map(Step::Edit),
         3 => (1..4_u64).prop_map(Step::RollBackStack),
         4 => select(vec![Bind, Capability, RealTime, Port, Route, BankSecret, BankNetwork]).prop_map(Step::Edit),
         3 => select(vec![Privileged, Device("/dev/fuse"), Device("/dev/sda"), HostProcesses]).prop_map(Step::Edit),
@@ -172,6 +184,7 @@ fn apply(edit: Edit, spec: &mut ServiceSpec, view: &View) {
             spec.update = Some(UpdateConfig { failure_action: FailureAction::Rollback, ..UpdateConfig::default() });
         }
         Edit::Keep(last) => _ = spec.labels.insert(KEEP_LABEL.into(), format!("last={last}")),
+        Edit::Label(key, value) => _ = spec.labels.insert(key.into(), value.into()),
         Edit::DropMounts => container.mounts.clear(),
         Edit::DropOthers => {
             let mounts = std::mem::take(&mut container.mounts);
@@ -360,6 +373,8 @@ impl World {
         let mut reached: BTreeSet<String> =
             settings.iter().filter(|(_, has)| *has).map(|(what, _)| (*what).into()).collect();
         reached.extend(extras.devices.into_iter().map(|device| device.path_on_host));
+        let steering = spec.labels.iter().filter(|(key, value)| *key == "skep.priority" || value.contains("/bank_db"));
+        reached.extend(steering.map(|(key, value)| format!("{key}={value}")));
         let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         reached.extend(ports.map(|port| format!("a port on {}", port.host_text())));
         for mount in container.mounts.iter().filter(|mount| mount.source != "/") {

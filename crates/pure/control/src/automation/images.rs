@@ -26,6 +26,8 @@ use crate::fit::normal_architecture;
 
 /// Time after a due time in which an update may begin. People choose the hour for a reason.
 const WINDOW: Duration = Duration::from_hours(1);
+/// A look within this time after its due time counts as made then, so that an age of one period takes one period.
+const PUNCTUAL: Duration = Duration::from_mins(1);
 const KEPT_REFUSALS: usize = 20;
 
 /// The next thing to do for a service.
@@ -142,10 +144,11 @@ pub fn after_look(
         watch.checked_at = due;
         watch.running.clone_from(&service.spec.task.container.image);
         watch.error = found.as_ref().err().map_or_else(String::new, |error| format!("{error:.300}"));
-        let is_new = note_newest(watch, found.as_ref().ok()?, due);
+        let seen_at = if now.since(due) < PUNCTUAL { due } else { now };
+        let is_new = note_newest(watch, found.as_ref().ok()?, seen_at);
         let (policy, candidate) = policy.zip(watch.candidate.as_mut())?;
-        candidate.first_seen = candidate.first_seen.min(due);
-        let (name, age) = (shortened(&candidate.image), due.since(candidate.first_seen));
+        candidate.first_seen = candidate.first_seen.min(seen_at);
+        let (name, age) = (shortened(&candidate.image), seen_at.since(candidate.first_seen));
         if policy.only_notifies || !is_in_window || age < policy.min_age {
             return is_new.then(|| format!("The registry has a newer image: {name}."));
         }
@@ -156,7 +159,7 @@ pub fn after_look(
 }
 
 /// Returns whether there is a new candidate.
-fn note_newest(watch: &mut ImageWatch, found: &Found, due: Timestamp) -> bool {
+fn note_newest(watch: &mut ImageWatch, found: &Found, seen_at: Timestamp) -> bool {
     if std::mem::replace(&mut watch.newest, found.image.clone()) == found.image {
         return false;
     }
@@ -167,7 +170,7 @@ fn note_newest(watch: &mut ImageWatch, found: &Found, due: Timestamp) -> bool {
     }
     let known_since = earlier.as_ref().filter(|earlier| earlier.content == *offered).map(|earlier| earlier.first_seen);
     watch.outrun = watch.outrun.saturating_add((earlier.is_some() && known_since.is_none()).into());
-    let first_seen = known_since.unwrap_or(due);
+    let first_seen = known_since.unwrap_or(seen_at);
     watch.candidate = Some(ImageCandidate { image: found.image.clone(), content: offered.clone(), first_seen });
     known_since.is_none()
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use skep_model::node::NodeState;
 use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId};
@@ -50,6 +51,10 @@ impl NodeLoads {
         let best = evictions.min_by_key(|Eviction { node, victims }| {
             (victims.len(), victims.iter().map(|task| relations.priority(&task.service_id)).max(), placement.own[*node])
         })?;
+        // A node that a new leader has not heard from may have room, or tasks that are stopping for this one already.
+        if !best.victims.is_empty() && view.nodes().any(|node| node.status.state == NodeState::Unknown) {
+            return None;
+        }
         self.evicted.extend(best.victims.iter().map(|task| task.id.clone()));
         self.place(best.node, placement, requirements);
         Some(best)

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_access::{Caller, Denied, Facts, Intent, admit};
 use skep_model::automation::Feature;
 use skep_model::automation::canary::{Canary, Trial, TrialVerdict};
 use skep_model::load::Comparison;
@@ -30,6 +31,15 @@ impl ServiceReconciler<'_> {
         if let Some(open) = last.as_ref().filter(|trial| trial.verdict.is_none()) {
             self.judge(service, policy, open);
         }
+        // Scaling clears the status of the update, but must not roll out a template that has failed.
+        if let Some(failed @ Trial { verdict: Some(TrialVerdict::Failed(_)), .. }) = &last
+            && policy.is_some()
+            && service.update_status.is_none()
+            && is_about(failed, service)
+            && has_old_tasks(self.plan.view(), service)
+        {
+            self.show_trial(service, failed);
+        }
         let is_untried = last.is_none_or(|trial| trial.spec_version != service.spec_version);
         if let Some(policy) = policy.filter(|_| is_untried && needs_trial(self.plan.view(), service)) {
             let trial = Trial { spec_version: service.spec_version, started_at: self.plan.now(), ..Trial::default() };
@@ -53,8 +63,11 @@ impl ServiceReconciler<'_> {
     }
 
     fn judge(&mut self, service: &Service, policy: Option<Canary>, trial: &Trial) {
-        let (verdict, text) = if trial.spec_version != service.spec_version {
+        let (verdict, text) = if !is_about(trial, service) {
             (TrialVerdict::Superseded, "The canary ended, because the service was updated or rolled back.".to_owned())
+        } else if let Some(reason) = why_previous_is_forbidden(self.plan.view(), service, trial) {
+            let text = format!("The update goes on without a canary, because the old tasks may not be kept: {reason}.");
+            (TrialVerdict::Passed, text)
         } else if let Some(reason) = self.canary_failure(service, trial) {
             // A change of the spec clears the status, without which a failed trial would not hold.
             self.show_trial(service, trial);
@@ -152,15 +165,36 @@ fn canaries(view: &View, service: &Service) -> Vec<Arc<Task>> {
     view.tasks_of_service(&service.id).filter(|task| task.spec_version == service.spec_version).cloned().collect()
 }
 
-/// Whether an update is about to begin, and old tasks run to compare with. A rollback has no trial.
-fn needs_trial(view: &View, service: &Service) -> bool {
+/// A user's write can reach the log just before the trial does. Then the previous spec has the new template, too.
+fn is_about(trial: &Trial, service: &Service) -> bool {
+    trial.spec_version == service.spec_version
+        && service.previous_spec_version.is_some_and(|previous| previous != service.spec_version)
+}
+
+/// A trial starts tasks of the previous spec, so it needs the rights of a rollback. Otherwise an operator's label would
+/// keep a privilege that an admin has taken away.
+fn why_previous_is_forbidden(view: &View, service: &Service, trial: &Trial) -> Option<String> {
+    let status = status(UpdateState::RollbackStarted, trial.started_at, "");
+    let intent = Intent::RollBackFailedUpdate { service_id: service.id.clone(), status };
+    match admit(view, &Caller::OWNER, &intent, &Facts::default()) {
+        Err(Denied::Forbidden(reason)) => Some(reason),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+fn has_old_tasks(view: &View, service: &Service) -> bool {
     let is_old = |task: &Arc<Task>| {
         task.is_wanted()
             && task.status.state == TaskState::Running
             && Some(task.spec_version) == service.previous_spec_version
     };
+    view.tasks_of_service(&service.id).any(is_old)
+}
+
+/// Whether an update is about to begin, and old tasks run to compare with. A rollback has no trial.
+fn needs_trial(view: &View, service: &Service) -> bool {
     service.update_status.is_none()
         && canaries(view, service).is_empty()
-        && view.tasks_of_service(&service.id).any(is_old)
+        && has_old_tasks(view, service)
         && !is_going_back(view, service)
 }

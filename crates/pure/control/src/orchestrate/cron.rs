@@ -16,7 +16,7 @@ use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::{Change, SlotKey, View};
 
-use super::{ServiceReconciler, is_over, reap};
+use super::{ServiceReconciler, is_over, on_lost_node, reap};
 
 impl ServiceReconciler<'_> {
     pub(super) fn scheduled(&mut self, service: &Service, cron: &Cron) {
@@ -152,6 +152,12 @@ impl ServiceReconciler<'_> {
                 .iter()
                 .for_each(|task| self.desire(&task.id, TaskState::Shutdown));
         } else {
+            // A global task would wait for its node, and all later runs with it.
+            for task in tasks_of(self.plan.view(), service, &run) {
+                if task.slot.is_none() && task.is_live() && on_lost_node(self.plan.view(), &task) {
+                    self.desire(&task.id, TaskState::Shutdown);
+                }
+            }
             self.fill_slots(&job);
             self.start_due(&job);
         }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use skep_model::ServiceId;
+use skep_model::task::Task;
 use skep_store::View;
 
 use super::{Outcome, Placer};
@@ -15,6 +16,7 @@ impl Placer {
         view: &View,
         placement: &mut ServicePlacement,
         requirements: &Requirements,
+        task: &Task,
     ) -> Option<Outcome> {
         let relation = requirements.relation.as_ref().filter(|relation| !relation.followers.is_empty())?;
         let followers = share_of_followers(view, &relation.service);
@@ -30,10 +32,14 @@ impl Placer {
                 })
             })
         };
+        // In a start-first update, the old task of the slot is about to leave its followers.
+        let old = view.tasks_of_service(&task.service_id).filter(|other| other.slot == task.slot && other.is_live());
+        let leaving = Vec::from_iter(old.filter_map(|old| self.nodes.position(old.node_id.as_ref()?)));
         let loads = self.nodes.loads().iter().enumerate();
         let fitting = loads.filter(|(node, load)| requirements.refusal(load, placement.own[*node]).is_none());
         let merits = Vec::from_iter(fitting.map(|(node, load)| {
-            let is_missed = placement.own[node] == 0 && load.tenants.iter().any(|id| relation.followers.contains(id));
+            let keeps_task = placement.own[node] > u32::from(leaving.contains(&node));
+            let is_missed = !keeps_task && load.tenants.iter().any(|id| relation.followers.contains(id));
             ((takes_group(load), is_missed), node)
         }));
         let rank = |node: usize| (placement.own[node], self.nodes.loads()[node].total);

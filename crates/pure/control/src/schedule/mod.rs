@@ -165,7 +165,7 @@ impl Placer {
         let mut explanation = None;
         for (place, task) in tasks {
             let by_data = self.with_volumes(view, placement, &requirements, task);
-            if let Some(outcome) = by_data.or_else(|| self.with_followers(view, placement, &requirements)) {
+            if let Some(outcome) = by_data.or_else(|| self.with_followers(view, placement, &requirements, task)) {
                 self.outcomes[*place] = Some(outcome);
                 // The ranks of the nodes have changed behind the back of `candidates`.
                 candidates = Candidates::new(&self.nodes, placement, &requirements);

@@ -71,7 +71,7 @@ fn goes_on(plan: &mut Plan, service: &Service, spec_version: u64, current: &Task
         }
         Some((task, TaskState::Running)) if task.is_wanted() => {
             let monitored_until = plan.at_the_latest(task.meta.updated_at).plus(monitor(&service.spec));
-            if !plan.has_come(monitored_until) || view.task(&current.task).is_some_and(|old| old.is_live()) {
+            if !plan.has_come(monitored_until) {
                 return true;
             }
             None
@@ -158,6 +158,11 @@ fn choose(plan: &mut Plan, nodes: &NodeLoads, service: &Service) -> Option<Choic
         Choice { task: task.clone(), to: to.clone(), sentence }
     };
 
+    // This decision places such a task later, beside its followers if it can.
+    let mut company = relation.with.iter().flatten().flat_map(|other| view.tasks_of_service(other));
+    if company.any(|task| task.is_live() && task.status.state == TaskState::New) {
+        return None;
+    }
     let has_affinity = !relation.with.is_empty() || !relation.apart.is_empty();
     if let Some((task, from)) = tasks.iter().find(|(task, _)| has_affinity && relation.is_broken_by(&view, task)) {
         return Some(choice(task, *from, *targets.first()?, "its node breaks skep.place.with or skep.place.apart"));

@@ -37,7 +37,7 @@ impl Placer {
             Place::New { constraints, preferred, unplaced } => {
                 let mut requirements = requirements.clone();
                 requirements.add_constraints(&constraints);
-                (self.anew(view, placement, &requirements, &preferred), unplaced)
+                (self.anew(view, placement, &requirements, task, &preferred), unplaced)
             }
         };
         if let Outcome::Placed(node, _) = &outcome {
@@ -74,6 +74,7 @@ impl Placer {
         view: &View,
         placement: &mut ServicePlacement,
         requirements: &Requirements,
+        task: &Task,
         preferred: &BTreeSet<NodeId>,
     ) -> Outcome {
         let fits = |node: &usize| requirements.refusal(&self.nodes.loads()[*node], placement.own[*node]).is_none();
@@ -81,7 +82,7 @@ impl Placer {
         if let Some(node) = preferred.min_by_key(|node| (placement.own[*node], self.nodes.loads()[*node].total)) {
             return Outcome::Placed(node, self.nodes.place(node, placement, requirements));
         }
-        if let Some(outcome) = self.with_followers(view, placement, requirements) {
+        if let Some(outcome) = self.with_followers(view, placement, requirements, task) {
             return outcome;
         }
         match Candidates::new(&self.nodes, placement, requirements).next(&mut self.nodes, placement, requirements) {

@@ -1,5 +1,7 @@
 //! Deploys in the small swarm of [`crate::tests`]. Every decision is made by a leader that remembers nothing.
 
+mod automation;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

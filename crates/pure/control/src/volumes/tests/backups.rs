@@ -13,7 +13,10 @@ use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::Change;
 
 use super::{DAY, SECOND, constrain, label, mount, swarm};
+use crate::automation::images::{Step, backing_up};
 use crate::membership;
+use crate::tests::automation::images::{HOURLY, pushed};
+use crate::tests::automation::set_labels;
 use crate::tests::{World, node_id};
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -325,4 +328,32 @@ fn a_swarm_that_is_restored_drops_the_runs_of_its_backup() {
     world.back_up("run", "data");
     world.apply(membership::alone(world.view(), &node_id("n2"), manager(), world.now));
     assert_eq!(world.view().all::<BackupRun>().count(), 0);
+}
+
+#[test]
+fn a_newer_image_is_installed_only_after_a_good_backup() {
+    let mut world = swarm_with_target(2);
+    let id = world.database("db", "data", |spec| {
+        spec.task.container.image = pushed(10);
+        set_labels(spec, HOURLY);
+    });
+    world.follow_registry(&id, 10);
+    for (run, running) in [("bad", 10), ("good", 20)] {
+        world.pass_to_next_hour();
+        assert_eq!(world.follow_registry(&id, 20), Step::BackUp(["data".to_owned()].into()));
+        world.back_up(run, "data");
+        world.apply(vec![backing_up(world.view(), world.view().service(&id).unwrap(), run.to_owned(), world.now)]);
+        assert_eq!((world.follow_registry(&id, 20), world.serving_images(&id)), (Step::Wait(None), pushed(10)));
+        match run {
+            "good" => world.save("data"),
+            _ => world.report_job("data", JobState::Failed("the target is full".into())),
+        }
+        if world.job(SWARM_STATE).is_some() {
+            world.save(SWARM_STATE);
+            world.tidy(SWARM_STATE);
+        }
+        world.follow_registry(&id, 20);
+        world.pass(MINUTE);
+        assert_eq!(world.serving_images(&id), pushed(running));
+    }
 }
