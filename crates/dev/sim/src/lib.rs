@@ -19,7 +19,8 @@
 //! - in half of those worlds also backup targets, the processes that back up and restore, freezes and standbys;
 //! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1;
 //! - in runs of their own (`stack_run`), users who deploy good and bad releases of a stack, roll back, set its secret
-//!   and edit its services.
+//!   and edit its services;
+//! - in others (`automation_run`), clients' load with the hosts' readings of it, and a registry.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
@@ -40,6 +41,7 @@
 //! in the same time. Start with `world`; then read `leader`, `faults`, and one file of `invariants`.
 #![forbid(unsafe_code)]
 
+mod automation_run;
 mod dice;
 mod log;
 mod net;
@@ -52,6 +54,7 @@ mod world;
 
 use std::fmt;
 
+pub use automation_run::run_automation;
 pub use run::{Options, Outcome, run};
 pub use script::play;
 pub use stack_run::run_stacks;

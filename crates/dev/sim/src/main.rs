@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep_sim::{LogKind, Options, Outcome, Tally, run, run_stacks};
+use skep_sim::{LogKind, Options, Outcome, Tally, run, run_automation, run_stacks};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", about = "Run the control plane through simulated bad days")]
@@ -34,19 +34,29 @@ struct Arguments {
     /// Deploy, roll back and edit a stack, instead of the usual requests
     #[arg(long, conflicts_with = "play")]
     stacks: bool,
+    /// Switch every kind of automation on and change load, images and labels, instead of the usual requests
+    #[arg(long, conflicts_with_all = ["play", "stacks"])]
+    automation: bool,
 }
 
 impl Arguments {
     fn run(&self, seed: u64) -> Outcome {
         let log = if self.model { LogKind::Model } else { LogKind::Consensus };
         let options = Options { seed, log, trace: self.trace };
-        if self.stacks { run_stacks(options) } else { run(options) }
+        if self.stacks {
+            run_stacks(options)
+        } else if self.automation {
+            run_automation(options)
+        } else {
+            run(options)
+        }
     }
 
     fn replay(&self, seed: u64) -> String {
         let stacks = if self.stacks { " --stacks" } else { "" };
+        let automation = if self.automation { " --automation" } else { "" };
         let model = if self.model { " --model" } else { "" };
-        format!("cargo xtask sim{stacks} --seed {seed} --trace{model}")
+        format!("cargo xtask sim{stacks}{automation} --seed {seed} --trace{model}")
     }
 }
 

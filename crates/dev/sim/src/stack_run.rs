@@ -33,21 +33,16 @@ pub fn run_stacks(options: Options) -> Outcome {
     world.make_calm();
     settle(&mut world);
     for host in world.all_hosts() {
-        ask_leader(&mut world, Wish::Availability { host, availability: Availability::Active });
+        world.ask_leader(Wish::Availability { host, availability: Availability::Active });
     }
     settle(&mut world);
     deploy_undisturbed(&mut world, &release.changed(false, &mut dice));
     Outcome::of(options.seed, world)
 }
 
-fn ask_leader(world: &mut World, wish: Wish) {
-    let host = world.leading_host().unwrap_or(HostId(0));
-    world.wish(host, wish);
-}
-
 /// Deploys a good release in a calm world, and checks that it runs.
 fn deploy_undisturbed(world: &mut World, release: &Release) {
-    ask_leader(world, Wish::Stack(StackAction::Deploy { release: Box::new(release.clone()), is_undisturbed: true }));
+    world.ask_leader(Wish::Stack(StackAction::Deploy { release: Box::new(release.clone()), is_undisturbed: true }));
     settle(world);
     let view = world.log.view(world.leading_host().unwrap_or(HostId(0)));
     let ending = view

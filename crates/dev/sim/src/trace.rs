@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_model::automation::AutomationRecord;
 use skep_model::node::{Availability, Node, NodeState};
 use skep_model::resource::Resource;
 use skep_model::service::{Service, UpdateState};
@@ -137,7 +138,10 @@ impl Names {
                 Object::Network(Some(old), None) => {
                     lines.push((Detail::Step, format!("network {} is removed", old.spec.name)));
                 }
-                Object::Resource(old, Some(new)) => stack_moved(old.as_deref(), new, &mut lines),
+                Object::Resource(old, Some(new)) => {
+                    stack_moved(old.as_deref(), new, &mut lines);
+                    automation_moved(old.as_deref(), new, &mut lines);
+                }
                 Object::Task(None, None)
                 | Object::Node(..)
                 | Object::Service(..)
@@ -210,6 +214,12 @@ fn stack_moved(old: Option<&Resource>, new: &Resource, lines: &mut Vec<(Detail, 
         };
         lines.push((Detail::Story, format!("revision {number} of {name} is {ending}")));
     }
+}
+
+fn automation_moved(old: Option<&Resource>, new: &Resource, lines: &mut Vec<(Detail, String)>) {
+    let Some(record) = new.of_kind::<AutomationRecord>().map(|stored| stored.spec) else { return };
+    let notes = record.notes_since(old.and_then(Resource::of_kind::<AutomationRecord>).map(|old| old.spec));
+    lines.extend(notes.iter().map(|note| (Detail::Story, format!("{}: {}", record.service_name, note.text))));
 }
 
 fn service_moved(old: &Service, new: &Service, lines: &mut Vec<(Detail, String)>) {

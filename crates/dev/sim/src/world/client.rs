@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use skep_access::Intent;
 use skep_control::{IdSource, membership};
 use skep_model::access::{self, Token};
 use skep_model::cluster::JoinTokens;
@@ -25,6 +26,7 @@ use crate::dice::Dice;
 use crate::log::Failure;
 use crate::node_ids::node_of;
 use crate::trace::Detail;
+use crate::world::automation::admitted;
 use crate::world::backup_requests::BackupAction;
 use crate::world::invariants::{Evidence, TAG};
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
@@ -111,6 +113,18 @@ pub(crate) enum Wish {
         name: String,
         label: &'static str,
         value: String,
+    },
+    /// Sets or removes a label of automation.
+    Label {
+        name: String,
+        label: &'static str,
+        value: Option<&'static str>,
+    },
+    RunNow {
+        name: String,
+    },
+    Promote {
+        name: String,
     },
     /// Creates or replaces an API token.
     Token {
@@ -374,6 +388,18 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             spec.labels.insert((*label).to_owned(), value.clone());
             spec.task.force_update += u64::from(spec.is_on_ingress() && !was_on_ingress);
         }),
+        Wish::Label { name, label, value } => update(name, &|spec| {
+            spec.labels.remove(*label);
+            spec.labels.extend(value.map(|value| ((*label).to_owned(), value.to_owned())));
+        }),
+        Wish::RunNow { name } => {
+            // A second request changes nothing, so it would leave no evidence.
+            view.timetable(&view.find_service(name).ok()?.id).filter(|timetable| !timetable.is_requested)?;
+            Some((admitted(view, &Intent::RunNow { reference: name.clone() }, at)?, Evidence::Automation))
+        }
+        Wish::Promote { name } => {
+            Some((admitted(view, &Intent::PromoteCanary { reference: name.clone() }, at)?, Evidence::Automation))
+        }
         Wish::Token { name } => {
             let token = Token { role: access::Role::Admin, digest: tag.clone(), created_at: at, expires_at: None };
             let stored = view.in_stored_form(Batch::new(at, vec![view.put(Resource::new(name, token))])).ok()?;
@@ -402,6 +428,10 @@ impl World {
         let (number, since) = (self.client.next, self.now);
         self.client.requests.insert(number, Request { wish, made: None, asked: host, since, attempt: 0, call: None });
         self.try_again(number, 0);
+    }
+
+    pub(crate) fn ask_leader(&mut self, wish: Wish) {
+        self.wish(self.leading_host().unwrap_or(HostId(0)), wish);
     }
 
     /// Writes the changes for an attachment call, which the leader has decided.
@@ -560,6 +590,9 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::Secret { name } => format!("create secret {name}"),
         Wish::Rotate => "rotate join tokens".into(),
         Wish::Route { name, label, value } => format!("give {name} the label {label}={value}"),
+        Wish::Label { name, label, value } => format!("set the label {label} of {name} to {value:?}"),
+        Wish::RunNow { name } => format!("run {name} now"),
+        Wish::Promote { name } => format!("promote the canary of {name}"),
         Wish::Token { name } => format!("create {name}"),
         Wish::Migrate => "migrate the state".into(),
         Wish::Place => "a container's place".into(),

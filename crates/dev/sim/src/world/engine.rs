@@ -16,6 +16,9 @@ use crate::world::{Event, World};
 /// Time after which a container that waits for a thaw looks again.
 const THAW_AWAITED: Duration = Duration::from_millis(20);
 
+/// End of the digest of an image whose containers fail at once.
+pub(crate) const BROKEN_DIGEST: &str = "bad";
+
 /// Service and slot of a task that must not run twice.
 pub(crate) type Place = (ServiceId, SlotKey);
 
@@ -29,7 +32,7 @@ pub(crate) enum State {
 #[derive(Clone, Debug)]
 pub(crate) struct Container {
     pub(crate) state: State,
-    image: String,
+    pub(crate) image: String,
     /// Number of the daemon's run that waits for the container's exit.
     watched_in: u64,
     /// Number of starts; must not exceed one.
@@ -115,6 +118,7 @@ fn temper(image: &str) -> Temper {
         "job" => Temper::Job,
         "chore" => Temper::Chore,
         "doomed" => Temper::Doomed,
+        _ if image.ends_with(BROKEN_DIGEST) => Temper::Broken,
         _ => Temper::Steady,
     }
 }

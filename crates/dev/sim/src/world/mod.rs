@@ -2,6 +2,7 @@
 //! due. Events with the same time come in the order in which they were planned.
 
 mod agent;
+mod automation;
 mod backup_load;
 pub(crate) mod backup_requests;
 pub(crate) mod care;
@@ -36,6 +37,7 @@ use skep_model::{ClusterId, TaskId, Timestamp};
 use skep_store::{Batch, Change, Store};
 
 use self::agent::Agent;
+use self::automation::{Automation, AutomationDue};
 use self::chores::{Chore, Chores};
 use self::client::Client;
 use self::faults::Fault;
@@ -81,6 +83,7 @@ pub(crate) enum Event {
     Place { host: HostId, life: u64, what: Due },
     Chore { host: HostId, life: u64, chore: Chore },
     Volumes { host: HostId, life: u64, what: VolumeDue },
+    Automation { host: HostId, life: u64, what: AutomationDue },
     Fault(Fault),
 }
 
@@ -121,6 +124,7 @@ pub(crate) struct World {
     pub(crate) storage: Storage,
     pub(crate) chores: Chores,
     pub(crate) volumes: Volumes,
+    pub(crate) automation: Automation,
     pub(crate) ambush: Option<Ambush>,
     pub(crate) watch: Watch,
     pub(crate) names: crate::trace::Names,
@@ -197,6 +201,7 @@ impl World {
             storage: Storage::default(),
             chores: Chores::new(setup.has_chores, dice.fork()),
             volumes: Volumes::new(count, dice.fork()),
+            automation: Automation::new(dice.fork()),
             ambush: None,
             watch: Watch::new(),
             names: crate::trace::Names::default(),
@@ -289,6 +294,7 @@ impl World {
             | Event::Place { host, .. }
             | Event::Chore { host, .. }
             | Event::Volumes { host, .. }
+            | Event::Automation { host, .. }
             | Event::Leave { host, .. }
             | Event::Join { host }
             | Event::CheckNodes { host, .. } => *host,
@@ -331,6 +337,7 @@ impl World {
             Event::Chore { host, life, chore } if self.lives(host, life) => self.chore_due(host, chore),
             Event::Leave { host, life } if self.lives(host, life) => self.leave(host),
             Event::Volumes { host, life, what } if self.lives(host, life) => self.volumes_due(host, what),
+            Event::Automation { host, life, what } if self.lives(host, life) => self.automation_due(host, what),
             Event::Fault(fault) => self.fault(fault),
             Event::Join { host } => self.join(host),
             Event::LeaseEnds { host, task } => self.lease_ends(host, &task),
@@ -348,6 +355,7 @@ impl World {
             | Event::Place { .. }
             | Event::Chore { .. }
             | Event::Volumes { .. }
+            | Event::Automation { .. }
             | Event::Leave { .. }
             | Event::BeginAgain { .. } => {}
         }
@@ -451,6 +459,7 @@ impl World {
             self.tell(Detail::Story, format!("{host} starts"));
         }
         self.begin_chores(host);
+        self.begin_automation(host);
         if self.hosts[host.0].is_outside {
             return;
         }

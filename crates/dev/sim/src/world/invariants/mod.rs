@@ -3,6 +3,7 @@
 
 mod acknowledged;
 mod addresses;
+mod automation;
 mod histories;
 mod homes;
 mod jobs;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 
 use skep_agent::attachments::Key;
 use skep_model::access::Token;
+use skep_model::automation::AutomationRecord;
 use skep_model::cluster::JoinTokens;
 use skep_model::network::Network;
 use skep_model::node::Node;
@@ -190,6 +192,7 @@ pub(crate) enum Evidence {
     Tokens { tokens: JoinTokens },
     ApiToken { digest: String },
     Volume { name: String },
+    Automation,
 }
 
 impl Evidence {
@@ -215,6 +218,7 @@ impl Evidence {
             (Self::Volume { name }, Object::Resource(_, Some(new))) => {
                 new.of_kind::<Volume>().is_some_and(|volume| volume.name == name)
             }
+            (Self::Automation, _) => event.is_about::<AutomationRecord>(),
             (_, _) => false,
         })
     }
@@ -276,6 +280,7 @@ impl Watch {
                 ("a restore is all or nothing", Box::new(restores::Restores::default())),
                 ("a standby is safe to promote", Box::new(standbys::Standbys::default())),
                 ("a deploy keeps its promises", Box::new(stacks::Stacks::default())),
+                ("automation keeps its limits", Box::new(automation::Limits::default())),
                 ("every reconcile of a settled world is empty", Box::new(quiet::Quiet)),
             ],
             entries: 0,

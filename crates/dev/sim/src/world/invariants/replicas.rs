@@ -19,7 +19,7 @@ impl Invariant for Replicas {
     fn settled(&mut self, world: &Settled) -> Holds {
         let Some((_, view)) = world.managers.first() else { return Ok(()) };
         for service in view.services() {
-            exact(view, service)?;
+            exact(view, &view.effective(service))?;
         }
         let wanted: BTreeSet<_> = view
             .tasks()
@@ -75,6 +75,12 @@ pub(super) fn waiting_for_an_address(view: &View, service: &Service) -> usize {
     view.tasks_of_service(&service.id).filter(|t| t.is_wanted() && t.status.state == TaskState::New).count()
 }
 
+/// Returns the number of pending tasks with a reservation. Only the runs of automation have such tasks.
+fn waiting_for_room(view: &View, service: &Service) -> usize {
+    let pending = view.tasks_of_service(&service.id).filter(|t| t.is_wanted() && t.status.state == TaskState::Pending);
+    pending.filter(|task| task.spec.resources.iter().any(|resources| resources.reservations.is_some())).count()
+}
+
 fn exact(view: &View, service: &Service) -> Holds {
     let name = &service.spec.name;
     let runs = |t: &Task| counts_as_running(view, t) && t.desired_state == TaskState::Running;
@@ -92,7 +98,8 @@ fn exact(view: &View, service: &Service) -> Holds {
     let can_run = open().next().is_some();
     // A paused node keeps its task of a global service, but gets no new one.
     let most = if service.spec.mode == Mode::Global { view.nodes_len() } else { wanted };
-    let waiting = waiting_for_an_address(view, service) + homes::without_a_place(view, service);
+    let waiting =
+        waiting_for_an_address(view, service) + homes::without_a_place(view, service) + waiting_for_room(view, service);
     let least = if may_end(service) || !can_run { 0 } else { wanted.saturating_sub(waiting) };
     if running.len() < least || running.len() > most {
         return Err(format!("{name} has {} running tasks of {wanted}", running.len()));

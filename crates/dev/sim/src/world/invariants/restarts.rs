@@ -24,6 +24,10 @@ impl Invariant for Restarts {
             let (Some(slot), Some(service)) = (SlotKey::of(task), entry.view.service(&task.service_id)) else {
                 continue;
             };
+            // Each run of a schedule counts anew.
+            if entry.view.is_scheduled(&service.spec) {
+                continue;
+            }
             let key = (task.service_id.clone(), slot);
             let now = entry.view.restarts(&key.0, &key.1).map_or((0, 0), |r| (r.spec_version, r.total));
             let seen = self.seen.entry(key.clone()).or_default();
