@@ -52,6 +52,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-os", &["skep-model"]),
     ("skep-client", &[]),
     ("skep-mirror", &[]),
+    ("skep-installer", &["skep-os"]),
     ("skep-backup", &["skep-os", "skep-model"]),
     ("skep-build", &["skep-model"]),
     ("skep-builder", &["skep-build", "skep-engine", "skep-image", "skep-os", "skep-model"]),
@@ -106,6 +107,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep-server",
         &[
+            "skep-installer",
             "skep-access",
             "skep-monitor",
             "skep-observer",
@@ -132,6 +134,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "skep",
         &[
+            "skep-installer",
             "skep-cli",
             "skep-telemetry",
             "skep-model",

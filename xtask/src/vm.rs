@@ -26,6 +26,9 @@ pub(crate) struct Options {
     /// restart
     #[arg(long, requires = "package")]
     swarm: bool,
+    /// Test only `skep swarm upgrade`, by package and by program
+    #[arg(long, conflicts_with = "package")]
+    upgrade: bool,
     /// Directory for the hosts' disks, 3 GiB per release [default: vm in the target folder]
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
@@ -71,6 +74,12 @@ fn ask_hosts(options: &Options, scripts: &Path, folder: &Path, check: &str) -> a
     let mut wrong = Vec::new();
     for (index, suite) in options.suites.iter().enumerate() {
         println!("{suite}:");
+        if options.package.is_none() && call(scripts, "check-upgrade", folder, &[suite]).is_err() {
+            wrong.push(format!("{suite} (upgrade)"));
+        }
+        if options.upgrade {
+            continue;
+        }
         let (host, number) = (format!("check-{suite}"), (index + 1).to_string());
         forget(scripts, folder, &host)?;
         call(scripts, "vm", folder, &["up", &host, &number, suite])?;

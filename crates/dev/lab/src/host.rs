@@ -39,6 +39,15 @@ pub struct HostSpec {
     pub daemon: Vec<String>,
 }
 
+/// Name of a link in a host's `/run`. It leads to [`own_program`].
+pub(crate) const PROGRAM_LINK: &str = "skep-lab-program";
+
+/// On a lab host, returns the path at which an upgrade must install the program. Hosts share this machine's files, and
+/// until their first upgrade also its program.
+pub fn own_program() -> Option<PathBuf> {
+    std::fs::read_link(Path::new("/run").join(PROGRAM_LINK)).ok()
+}
+
 fn step(what: &str) -> impl FnOnce(Errno) -> LabError + '_ {
     move |e| LabError::Io { what: format!("lab host: {what}"), source: e.into() }
 }
@@ -88,9 +97,12 @@ fn start_daemon(spec: &HostSpec) -> Result<Pid> {
         .open(&spec.log_file)
         .map_err(file("cannot open", &spec.log_file))?;
     let stderr_log = log.try_clone().map_err(file("cannot open", &spec.log_file))?;
+    // The program of `--daemon` may be a script with arguments of its own.
+    let is_skep = spec.daemon.get(1).is_some_and(|word| word == "daemon");
+    let program = own_program().filter(|own| is_skep && own.exists()).unwrap_or_else(|| spec.daemon[0].clone().into());
     // The daemon would inherit a blocked signal.
     let _ = SigSet::from(WAKE).thread_unblock();
-    let child = Command::new(&spec.daemon[0])
+    let child = Command::new(&program)
         .args(&spec.daemon[1..])
         .stdin(Stdio::null())
         .stdout(log)
@@ -98,7 +110,7 @@ fn start_daemon(spec: &HostSpec) -> Result<Pid> {
         .process_group(0)
         .spawn();
     let _ = SigSet::from(WAKE).thread_block();
-    let child = child.map_err(file("cannot start", Path::new(&spec.daemon[0])))?;
+    let child = child.map_err(file("cannot start", &program))?;
     Ok(Pid::from_raw(child.id().cast_signed()))
 }
 

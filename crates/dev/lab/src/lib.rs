@@ -23,6 +23,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use host::own_program;
 pub use machine::{HostInfo, HostState, Lab, UpOptions};
 pub use state::{DiskType, Loss, Role};
 

@@ -181,6 +181,8 @@ impl Lab {
         for folder in [&paths.run, &paths.data] {
             std::fs::create_dir_all(folder).map_err(file("cannot create", folder))?;
         }
+        let link = paths.run.join(crate::host::PROGRAM_LINK);
+        std::os::unix::fs::symlink(paths.folder.join("skep"), &link).map_err(file("cannot create", &link))?;
         let hostname_file = paths.folder.join("hostname");
         let hosts_file = paths.folder.join("hosts");
         let resolv_conf = paths.folder.join("resolv.conf");

@@ -11,6 +11,7 @@ use crate::complete;
 use crate::context::Daemon;
 use crate::format::List;
 use crate::time::seconds;
+use crate::upgrade::Upgrade;
 
 #[derive(Subcommand)]
 pub enum SwarmCommand {
@@ -19,6 +20,12 @@ pub enum SwarmCommand {
     JoinToken(JoinTokenCommand),
     #[command(flatten)]
     Backup(BackupCommand),
+    /// Upgrade all hosts to a program or package, one after the other; containers keep running
+    ///
+    /// Every host checks the file first. Workers are upgraded before managers, and the leader last. The upgrade stops
+    /// at the first host after which the swarm is unwell. A host whose new daemon does not come up gets its old program
+    /// back. Hosts that run the build already are skipped, so the command can be run again.
+    Upgrade(Upgrade),
 }
 
 #[derive(Subcommand)]
@@ -53,6 +60,7 @@ const JOIN_TOKENS: &str = "/skep/join-tokens";
 pub(crate) async fn run(mut daemon: Daemon, command: SwarmCommand) -> anyhow::Result<()> {
     match command {
         SwarmCommand::JoinToken(command) => join_token(&Api::of(&daemon)?, command).await,
+        SwarmCommand::Upgrade(upgrade) => Box::pin(upgrade.run(Api::of(&daemon)?)).await,
         SwarmCommand::Backup(command) => {
             // Scripts from the first release mean this host, and a restore must never reach another swarm by accident.
             daemon.context.get_or_insert_with(|| "default".to_owned());

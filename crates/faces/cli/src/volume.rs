@@ -2,7 +2,7 @@
 
 pub(crate) mod backups;
 mod moves;
-mod progress;
+pub(crate) mod progress;
 pub(crate) mod runs;
 pub(crate) mod words;
 

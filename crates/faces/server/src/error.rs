@@ -108,6 +108,17 @@ impl From<VolumeError> for ApiError {
     }
 }
 
+impl From<skep_installer::Error> for ApiError {
+    fn from(error: skep_installer::Error) -> Self {
+        let status = match error {
+            skep_installer::Error::Unfit(_) => StatusCode::BAD_REQUEST,
+            skep_installer::Error::Busy => StatusCode::CONFLICT,
+            skep_installer::Error::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
 impl From<NetError> for ApiError {
     fn from(error: NetError) -> Self {
         Self::new(status(error.kind()), sentence(&error))

@@ -47,3 +47,6 @@ pub use listen::{ListenError, Listener, PassedSockets, exposure};
 pub use serve::{Server, serve_metrics};
 pub use state::{About, ServerState};
 pub use tls::{TlsError, TlsFiles};
+
+/// Newest state format that this program reads.
+pub const STATE_FORMAT: u8 = skep_store::Format::NEWEST.0;

@@ -9,7 +9,8 @@ use skep_deployer::Deployer;
 use skep_engine::Engine;
 use skep_engine::volume::VolumeStore;
 use skep_image::ImageStore;
-use skep_model::NodeId;
+use skep_installer::Installer;
+use skep_model::{NodeId, Timestamp};
 use skep_node::Node;
 use skep_observer::Observer;
 use skep_os::{read_locked, write_locked};
@@ -27,6 +28,7 @@ pub struct About {
     pub version: String,
     pub git_commit: String,
     pub build_time: String,
+    pub started_at: Timestamp,
     /// `--label`.
     pub labels: Vec<String>,
     /// `--node-generic-resource`.
@@ -56,6 +58,7 @@ struct Inner {
     node: Node,
     engine: Engine,
     builder: Builder,
+    installer: Arc<Installer>,
     about: RwLock<Arc<About>>,
     /// Execs on other nodes that were made through this one, oldest first.
     execs: Mutex<VecDeque<(String, NodeId)>>,
@@ -70,7 +73,7 @@ struct Inner {
 }
 
 impl ServerState {
-    pub fn new(node: Node, builder: Builder, about: About) -> Self {
+    pub fn new(node: Node, builder: Builder, installer: Arc<Installer>, about: About) -> Self {
         let engine = node.engine().clone();
         let observer = Observer::new(node.clone(), about.data_root.clone());
         let deployer = Arc::new(Deployer::new(node.clone(), &about.data_root));
@@ -79,6 +82,7 @@ impl ServerState {
                 node,
                 engine,
                 builder,
+                installer,
                 about: RwLock::new(Arc::new(about)),
                 execs: Mutex::default(),
                 exec_owners: Mutex::default(),
@@ -100,6 +104,10 @@ impl ServerState {
 
     pub(crate) fn builder(&self) -> &Builder {
         &self.inner.builder
+    }
+
+    pub(crate) fn installer(&self) -> &Installer {
+        &self.inner.installer
     }
 
     pub(crate) fn execs(&self) -> &Mutex<VecDeque<(String, NodeId)>> {

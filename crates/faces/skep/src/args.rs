@@ -58,6 +58,12 @@ pub(crate) enum Command {
     /// Write the manual pages to a directory, for packages
     #[command(hide = true)]
     Manual { folder: PathBuf },
+    /// Print this program's version and state format, for the daemon that it is to replace
+    #[command(hide = true)]
+    BuildInfo,
+    /// Install a new program and watch its daemon start; started by the daemon
+    #[command(hide = true)]
+    UpgradeGuard { job: PathBuf },
     /// Run as pid 1 of a lab host; started by `skep lab`
     #[command(hide = true)]
     LabHost { spec: String },

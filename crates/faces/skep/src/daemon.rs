@@ -5,6 +5,7 @@ mod logging;
 mod reload;
 mod service_manager;
 pub(crate) mod teardown;
+pub(crate) mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,6 +17,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use skep_builder::Builder;
 use skep_consensus::Beats;
 use skep_engine::{Engine, EngineConfig};
+use skep_installer::{Installer, Setup};
 use skep_model::kernel::DisabledFeatures;
 use skep_net::{Net, NetConfig};
 use skep_node::{Hostname, NetSandboxes, Node, NodeConfig};
@@ -85,18 +87,33 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
     for warning in &options.warnings {
         tracing::warn!("{warning}");
     }
+    let program = upgrade::installed_program()?;
     let settings = Settings { options, kernel_without: flags.kernel_without, set_log_level };
     let _pid_file = PidFile::create(&settings.options.config.pidfile)?;
     set_oom_score(settings.options.config.oom_score_adjust);
     let open_files = raise_open_files_limit().context("cannot raise the limit of open files")?;
     skep_os::memory::release_large_blocks();
+    upgrade::reap_inherited_children();
+    let installer = Arc::new(settings.installer(&program, open_files));
     let main = runtime("skep", WORKER_THREADS)?;
     let beats = Beats::of_runtime(Instant::now());
     let cluster = runtime("skep-cluster", 1)?;
-    main.block_on(serve(settings, sockets, open_files, (cluster.handle().clone(), beats)))?;
+    let end = main.block_on(serve(settings, sockets, open_files, installer, (cluster.handle().clone(), beats)))?;
     // Tasks of the main runtime use the other one's timers.
     drop(main);
+    if end == End::Upgrade {
+        drop(cluster);
+        upgrade::execute(&program, open_files)?;
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The step that follows the daemon's shutdown.
+#[derive(PartialEq)]
+enum End {
+    Exit,
+    /// Execute the installed program.
+    Upgrade,
 }
 
 fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
@@ -119,6 +136,16 @@ impl Settings {
         net.kernel_without = self.kernel_without.clone();
         net.companions = Some(self.launcher()?);
         Ok(net)
+    }
+
+    fn installer(&self, program: &Path, open_files: u64) -> Installer {
+        let config = &self.options.config;
+        Installer::open(Setup {
+            program: program.to_owned(),
+            data_root: config.data_root.clone(),
+            pid_file: config.pidfile.clone(),
+            open_files,
+        })
     }
 
     fn launcher(&self) -> anyhow::Result<Launcher> {
@@ -188,10 +215,12 @@ async fn serve(
     settings: Settings,
     mut sockets: PassedSockets,
     open_files: u64,
+    installer: Arc<Installer>,
     cluster: (Handle, Beats),
-) -> anyhow::Result<()> {
+) -> anyhow::Result<End> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
+    let mut upgraded = signal(SignalKind::user_defined2()).context("cannot wait for SIGUSR2")?;
     skep_engine::check_kernel()?;
     let mut hangup = signal(SignalKind::hangup()).context("cannot wait for SIGHUP")?;
     let config = &settings.options.config;
@@ -242,6 +271,7 @@ async fn serve(
     let about = About {
         id: engine_id(&config.data_root)?,
         version: VERSION.to_owned(),
+        started_at: skep_os::clock::now(),
         labels: config.labels.clone(),
         generic_resources: config.generic_resources()?,
         debug: config.debug,
@@ -256,7 +286,7 @@ async fn serve(
         ..About::default()
     };
     let stop = CancellationToken::new();
-    let state = ServerState::new(node.clone(), builder, about);
+    let state = ServerState::new(node.clone(), builder, installer.clone(), about);
     if !config.metrics_addr.is_empty() {
         // In Go, `:9323` means every address.
         let address =
@@ -271,19 +301,24 @@ async fn serve(
     let mut reload = Reload { options, set_log_level, node: node.clone(), server: state };
     notify(Notice::Ready);
     tracing::info!(version = VERSION, "daemon started");
+    tokio::spawn(stop.clone().run_until_cancelled_owned(upgrade::confirm(installer.clone(), node.clone())));
 
-    loop {
+    let end = loop {
         tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
+            _ = terminate.recv() => break End::Exit,
+            _ = interrupt.recv() => break End::Exit,
+            _ = upgraded.recv() => if installer.is_on_trial() {
+                break End::Upgrade;
+            },
             _ = hangup.recv() => {
                 notify(Notice::Reloading);
                 reload.run();
                 notify(Notice::Ready);
             }
         }
-    }
-    notify(Notice::Stopping);
+    };
+    // A service manager would kill the new daemon for not stopping.
+    notify(if end == End::Upgrade { Notice::Reloading } else { Notice::Stopping });
     let with_host = service_manager::host_is_shutting_down().await;
     if with_host {
         tracing::info!("stopping the daemon and all containers, because the host is shutting down");
@@ -302,7 +337,7 @@ async fn serve(
     }
     engine.close().await;
     tracing::info!("daemon stopped");
-    Ok(())
+    Ok(if with_host { End::Exit } else { end })
 }
 
 /// Replaces a supervisor that an earlier version's daemon started with this program. Its containers go on running.

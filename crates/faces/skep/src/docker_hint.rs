@@ -4,14 +4,15 @@ use std::ffi::OsString;
 
 /// Commands of the docker CLI that skep lacks.
 const COMMANDS: &str = "attach build builder buildx commit compose container context cp create diff events exec export \
-                        history image images import info inspect kill load login logout logs node pause plugin port ps \
+                        history image images import info inspect kill load login logout logs pause plugin port ps \
                         pull push rename restart rm rmi run save search start stats stop system tag unpause update \
                         version wait";
 
 /// Groups that both programs have, with docker's commands in each.
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("config", "create inspect ls list rm remove"),
     ("network", "connect create disconnect inspect ls list prune rm remove"),
+    ("node", "demote inspect ls list promote ps rm remove update"),
     ("secret", "create inspect ls list rm remove"),
     ("service", "create inspect logs ls list ps rm remove rollback scale update"),
     ("stack", "config deploy ls list ps rm remove services"),

@@ -73,6 +73,8 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Adopt(flags) => adopt::run(&flags),
         Command::Lab(command) => lab::run(command),
         Command::Client(command) => command.run(),
+        Command::BuildInfo => daemon::upgrade::print_build(),
+        Command::UpgradeGuard { job } => Ok(skep_installer::guard::run(&job).map(|()| ExitCode::SUCCESS)?),
         Command::LabHost { spec } => lab::host(&spec),
         Command::Whoami(flags) => whoami::run(&flags),
         Command::BenchEngine { image_tar, rounds } => bench::run(&image_tar, rounds),

@@ -111,6 +111,11 @@ fn row(view: &View, volume: &Stored<'_, Volume>, users: &[User], copies: Vec<Cop
     }
 }
 
+/// Whether the volume's data was given up or removed.
+pub(crate) fn is_forgotten(row: &VolumeRow) -> bool {
+    row.state == State::Forgotten.as_str()
+}
+
 /// Lists the ways to go on without the home's data, as the end of a sentence.
 fn ways_out(name: &str, standby: Option<&StandbyRow>, backup: Option<&BackupRow>) -> String {
     let mut ways = match standby.filter(|standby| standby.usable) {

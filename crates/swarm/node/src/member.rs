@@ -560,7 +560,6 @@ impl Member {
         Ok(())
     }
 
-    #[cfg(test)]
     pub(crate) fn is_connected(&self) -> bool {
         *self.connected.borrow()
     }

@@ -72,6 +72,13 @@ fn a_released_swarm_is_upgraded_host_by_host_under_load() {
         // Managers of both releases store a token, also under an old leader.
         if node != 4 {
             let host = format!("--host=unix://{}", lab.socket(node));
+            if node != leader {
+                eventually(LATER, "`skep swarm upgrade` names the old hosts", || {
+                    let words = ["swarm", "upgrade", "--dry-run", "/bin/true", &host];
+                    let output = Command::new(new_program()).args(words).output().expect("skep runs");
+                    String::from_utf8_lossy(&output.stderr).contains(&format!("node{leader} (0.1.0)"))
+                });
+            }
             let created = Command::new(new_program()).args(["token", "create", &format!("t{node}"), &host]).output();
             tokens.push(Ran::new("skep token create".into(), created.expect("skep runs")).ok());
         }

@@ -17,7 +17,7 @@ const BAR_WIDTH: u64 = 20;
 const LINES_PER_PHASE: u64 = 10;
 
 /// Requests one object again and again.
-pub(super) struct Poller<'a> {
+pub(crate) struct Poller<'a> {
     api: &'a Api,
     path: String,
     /// Time of the first request.
@@ -25,11 +25,11 @@ pub(super) struct Poller<'a> {
 }
 
 impl<'a> Poller<'a> {
-    pub(super) fn new(api: &'a Api, path: String) -> Self {
+    pub(crate) fn new(api: &'a Api, path: String) -> Self {
         Self { api, path, began: None }
     }
 
-    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> anyhow::Result<T> {
+    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> anyhow::Result<T> {
         match self.began {
             Some(began) => tokio::time::sleep(period(began.elapsed())).await,
             None => self.began = Some(Instant::now()),
@@ -51,13 +51,13 @@ fn period(elapsed: Duration) -> Duration {
 }
 
 /// The state of one piece of work.
-pub(super) struct Step {
+pub(crate) struct Step {
     /// Tells this piece and its phase from all others.
-    pub(super) phase: String,
-    pub(super) text: String,
-    pub(super) done_bytes: u64,
+    pub(crate) phase: String,
+    pub(crate) text: String,
+    pub(crate) done_bytes: u64,
     /// Zero if it is unknown.
-    pub(super) total_bytes: u64,
+    pub(crate) total_bytes: u64,
 }
 
 impl Step {
@@ -73,7 +73,7 @@ impl Step {
 }
 
 /// Progress on standard error. Dropping it erases the bars.
-pub(super) enum Display {
+pub(crate) enum Display {
     Quiet,
     /// The lines that are on the screen.
     Bars(Vec<String>),
@@ -82,7 +82,7 @@ pub(super) enum Display {
 }
 
 impl Display {
-    pub(super) fn new(quiet: bool) -> Self {
+    pub(crate) fn new(quiet: bool) -> Self {
         match quiet {
             true => Self::Quiet,
             false if io::stderr().is_terminal() => Self::Bars(Vec::new()),
@@ -90,7 +90,7 @@ impl Display {
         }
     }
 
-    pub(super) fn show(&mut self, steps: &[Step]) {
+    pub(crate) fn show(&mut self, steps: &[Step]) {
         match self {
             Self::Quiet => {}
             Self::Bars(shown) => {

@@ -18,6 +18,11 @@ impl Node {
         self.inner.local_state()
     }
 
+    /// Whether this host has a session with the leader.
+    pub fn is_connected(&self) -> bool {
+        self.inner.member().is_some_and(|member| member.is_connected())
+    }
+
     /// Returns the leader and the managers' reachability, as this manager sees them; empty on other hosts.
     pub fn managers(&self) -> Managers {
         let Ok(manager) = self.inner.manager() else { return Managers::default() };

@@ -1,0 +1,45 @@
+//! The file of an upgrade, on the client's machine.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use futures_util::TryStreamExt;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use sha2::{Digest, Sha256};
+use skep_api::upkeep::MAX_PROGRAM_BYTES;
+use skep_client::Body;
+use tokio_util::io::ReaderStream;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+pub(super) struct Upload {
+    path: PathBuf,
+    /// SHA-256 in hex.
+    pub(super) digest: String,
+}
+
+impl Upload {
+    pub(super) fn open(path: &Path, expected_digest: Option<&str>) -> anyhow::Result<Self> {
+        let metadata = path.metadata()?;
+        ensure!(metadata.is_file(), "it is not a regular file");
+        ensure!(metadata.len() <= MAX_PROGRAM_BYTES, "it exceeds the limit of {} MiB", MAX_PROGRAM_BYTES >> 20);
+        let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+        let mut hasher = Sha256::new();
+        while !file.fill_buf()?.is_empty() {
+            hasher.update(file.buffer());
+            file.consume(file.buffer().len());
+        }
+        let digest = hex::encode(hasher.finalize());
+        let is_expected = expected_digest.is_none_or(|expected| expected.eq_ignore_ascii_case(&digest));
+        ensure!(is_expected, "its SHA-256 is {digest}, not that of --sha256: download it again");
+        Ok(Self { path: path.to_owned(), digest })
+    }
+
+    pub(super) async fn body(&self) -> std::io::Result<Body> {
+        let chunks = ReaderStream::with_capacity(tokio::fs::File::open(&self.path).await?, BUFFER_BYTES);
+        Ok(StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync())
+    }
+}
