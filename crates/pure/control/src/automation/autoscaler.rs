@@ -127,7 +127,8 @@ impl Autoscaler {
                 (recent.clone().map(measure).sum::<f64>() / recent.count() as f64, window)
             });
             let capacity = target * count.max(1) as f64;
-            if short.0 >= BURST * capacity {
+            // Small steps by the long average could keep a rising load just below a burst.
+            if short.0 >= BURST * capacity || long.0 > (1.0 + TOLERANCE) * capacity {
                 self.burst_until = now.plus(window);
             }
             let (load, window) = if now < self.burst_until && short.0 > long.0 { short } else { long };

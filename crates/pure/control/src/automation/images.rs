@@ -152,6 +152,10 @@ pub fn after_look(
         if policy.only_notifies || !is_in_window || age < policy.min_age {
             return is_new.then(|| format!("The registry has a newer image: {name}."));
         }
+        if awaits_user(view, service) {
+            let text = format!("The update to {name} waits: the last update has failed. Deploy or roll back first.");
+            return (std::mem::replace(&mut watch.failure, text.clone()) != text).then_some(text);
+        }
         watch.stage = ImageStage::Fetching(view.index());
         watch.outrun = 0;
         Some(format!("The nodes pull {name}, which has been known for {}.", in_words(age)))
@@ -219,6 +223,17 @@ fn is_busy(view: &View, service: &Service) -> bool {
     let update = service.update_status.as_ref().map(|update| update.state);
     stack.is_some_and(|stack| stack.spec.is_busy(stack.status))
         || matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+/// Whether the door would refuse a new image. A backup at each due time would then push out the one from before the
+/// failure.
+fn awaits_user(view: &View, service: &Service) -> bool {
+    let Some(stack) = service.spec.labels.get(STACK_LABEL).and_then(|name| view.get::<Stack>(name)) else {
+        let update = service.update_status.as_ref().map(|update| update.state);
+        return matches!(update, Some(UpdateState::Paused | UpdateState::RollbackPaused));
+    };
+    let outcome = stack.status.ended.get(&stack.spec.wanted).map(|ended| &ended.outcome);
+    !stack.spec.is_edited && matches!(outcome, Some(Outcome::NotRestored { .. }))
 }
 
 pub fn backing_up(view: &View, service: &Service, run: String, now: Timestamp) -> Change {

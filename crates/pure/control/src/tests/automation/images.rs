@@ -98,6 +98,17 @@ fn a_failed_pull_stops_no_task_and_is_repeated_at_the_next_due_time() {
 }
 
 #[test]
+fn nothing_is_pulled_while_a_paused_update_waits_for_a_user() {
+    let (mut world, id) = following("");
+    world.amend(&id, |spec| spec.task.force_update += 1);
+    world.pass(3 * SECOND);
+    world.exit(&world.running(&id)[0].id, 1);
+    assert_eq!((world.after_hours(3, &id, 20), world.record_of(&id).notes.len()), (pushed(10), 1));
+    world.undo_update(&id);
+    assert_eq!(world.after_hours(1, &id, 20), pushed(20));
+}
+
+#[test]
 fn with_notify_a_newer_image_is_only_recorded() {
     let (mut world, id) = following("skep.image.action=notify");
     assert_eq!((world.after_hours(3, &id, 20), world.record_of(&id).notes.len()), (pushed(10), 1));
