@@ -27,6 +27,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-compose", &[]),
     ("skep-translate", &["skep-compose", "skep-model"]),
     ("skep-routes", &["skep-model"]),
+    ("skep-paths", &["skep-model"]),
     ("skep-traefik", &["skep-routes", "skep-compose", "skep-model"]),
     ("skep-proxy", &["skep-routes", "skep-os", "skep-model"]),
     ("skep-control", &["skep-access", "skep-routes", "skep-store", "skep-model"]),
@@ -58,7 +59,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-builder", &["skep-build", "skep-engine", "skep-image", "skep-os", "skep-model"]),
     ("skep-image", &["skep-build", "skep-os", "skep-model"]),
     ("skep-engine", &["skep-client", "skep-image", "skep-os", "skep-model"]),
-    ("skep-net", &["skep-client", "skep-os", "skep-model"]),
+    ("skep-net", &["skep-paths", "skep-client", "skep-os", "skep-model"]),
     ("skep-cluster", &["skep-control", "skep-store", "skep-os", "skep-model"]),
     (
         "skep-node",

@@ -9,11 +9,13 @@ type Tone = "idle" | "good" | "busy" | "warning" | "bad";
 type Health = { State: string; Tone: Tone; Summary: string };
 type SearchHit = Record<"Kind" | "ID" | "Name" | "Detail", string>;
 type LogLine = { Time: string; Source: string; Stderr: boolean; Text: string };
+type PathRow = { Peer: string; Kind: string; Via: string; RoundTripMs: number };
 
 interface NodeRow {
   id: string;
   Name: string;
   Address: string;
+  Paths: PathRow[];
   Role: string;
   Leader: boolean;
   State: string;

@@ -2,7 +2,8 @@
 //!
 //! A host has a network, mount, UTS and PID namespace, and its own `/run`, hostname, state folder and cgroup parent.
 //! All hosts and this machine are connected to one switch. Killing a host kills its PID namespace: everything on it
-//! ends at once, as in a power failure, and its disk (the state folder) remains. A host can be behind one-to-one NAT.
+//! ends at once, as in a power failure, and its disk (the state folder) remains. A host can be behind one-to-one NAT,
+//! and workers behind a home router.
 //!
 //! Decides what a host consists of and how it is named. Must not know what runs on it beyond "a daemon with a Docker
 //! socket": a swarm is formed through the same API that users have.
@@ -14,6 +15,7 @@ pub mod host;
 mod cgroup;
 mod disk;
 mod machine;
+mod router;
 mod state;
 mod sys;
 mod uplink;
@@ -24,8 +26,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use host::own_program;
-pub use machine::{HostInfo, HostState, Lab, UpOptions};
-pub use state::{DiskType, Loss, Role};
+pub use machine::{HostInfo, HostState, Lab, RouterOptions, UpOptions};
+pub use state::{DiskType, Loss, Role, RouterKind};
 
 /// Default folder for the state of labs.
 pub const DEFAULT_ROOT: &str = "/var/lib/skep-lab";
@@ -65,6 +67,14 @@ pub enum LabError {
     NotStopped { node: String, seconds: u64, log: PathBuf },
     #[error("the disk at {0} is still in use: end the programs of this machine that have files open on it")]
     DiskBusy(PathBuf),
+    #[error("host {0} cannot be behind this router: name only workers, each once, and none that has --nat")]
+    NotForRouter(String),
+    #[error("host {0} is behind no router: create the lab with `--router {0}`")]
+    NoRouter(String),
+    #[error("host {node} shares the link of {first}: name {first}, which stands for all hosts behind their router")]
+    SharedLink { node: String, first: String },
+    #[error("the lab has no free address for a router: create it with fewer routers")]
+    NoAddress,
     #[error("invalid packet loss {0}%: use 0 to 100")]
     Percent(u8),
     #[error("the daemon of {node} did not answer within {seconds} s; its log ({log}) ends with:\n{tail}")]

@@ -1,4 +1,4 @@
-//! Operations on a lab: up, ls, exec, kill, start, restart, pause, partition, loss, heal, down.
+//! Operations on a lab: up, ls, exec, kill, start, restart, pause, partition, loss, readdress, heal, down.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use skep_client::BlockingClient;
 
 use crate::host::{HostSpec, WAKE};
-use crate::state::{self, DiskType, HostFile, HostPaths, LabFile, Loss, Role};
-use crate::{LabError, Result, cgroup, disk, file, uplink, wire, within};
+use crate::state::{self, DiskType, HostFile, HostPaths, LabFile, Loss, Role, RouterFile, RouterKind};
+use crate::{LabError, Result, cgroup, disk, file, router, uplink, wire, within};
 
 /// Time limit for a daemon to answer on its socket.
 const DAEMON_DEADLINE: Duration = Duration::from_secs(20);
@@ -22,6 +22,15 @@ const DAEMON_DEADLINE: Duration = Duration::from_secs(20);
 const STOP_DEADLINE: Duration = Duration::from_secs(60);
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 const CLUSTER_PORT: u16 = 2377;
+/// Last octets that no host has.
+const SPARE_OCTETS: std::ops::RangeInclusive<u8> = 201..=253;
+
+/// A home router, with the names of the workers behind it.
+#[derive(Clone, Debug)]
+pub struct RouterOptions {
+    pub kind: RouterKind,
+    pub hosts: Vec<String>,
+}
 
 #[derive(Clone, Debug)]
 pub struct UpOptions {
@@ -32,6 +41,7 @@ pub struct UpOptions {
     pub disk_type: DiskType,
     /// Names of the hosts that are behind one-to-one NAT.
     pub behind_nat: Vec<String>,
+    pub routers: Vec<RouterOptions>,
     /// Do not join the daemons to a swarm.
     pub no_swarm: bool,
     /// Give the hosts no connection to the outside.
@@ -115,6 +125,7 @@ impl Lab {
             name: name.into(),
             subnet_index,
             hosts,
+            routers: Vec::new(),
             has_uplink: !options.isolated,
             cut_off: vec![],
             loss: BTreeMap::new(),
@@ -122,12 +133,14 @@ impl Lab {
             daemon: options.daemon.clone(),
             daemon_args: options.daemon_args.clone(),
         };
-        let lab = Self { root: root.to_owned(), file };
+        let mut lab = Self { root: root.to_owned(), file };
+        options.routers.iter().try_for_each(|router| lab.add_router(router))?;
         options.behind_nat.iter().try_for_each(|node| lab.host(node).map(drop))?;
         lab.file.save(root)?;
         drop(turn);
         let made = (|| {
             wire::make_switch(&lab.file)?;
+            lab.file.routers.iter().try_for_each(|one| router::make(&lab.file, one))?;
             if lab.file.has_uplink {
                 uplink::connect(&lab.file)?;
             }
@@ -148,6 +161,31 @@ impl Lab {
                 lab.down();
                 Err(error)
             }
+        }
+    }
+
+    fn add_router(&mut self, options: &RouterOptions) -> Result<()> {
+        for name in &options.hosts {
+            let host = self.host(name)?;
+            if host.role == Role::Manager || host.is_behind_nat || self.file.router_of(host).is_some() {
+                return Err(LabError::NotForRouter(name.clone()));
+            }
+        }
+        let number = self.host(options.hosts.first().map_or("", String::as_str))?.number;
+        self.file.routers.push(RouterFile {
+            kind: options.kind,
+            hosts: options.hosts.clone(),
+            number,
+            outside: number,
+        });
+        Ok(())
+    }
+
+    /// Fails unless the switch has a port with the host's name.
+    fn check_port(&self, node: &str) -> Result<()> {
+        match self.file.router_of(self.host(node)?).map(RouterFile::port) {
+            Some(first) if first != node => Err(LabError::SharedLink { node: node.into(), first }),
+            _ => Ok(()),
         }
     }
 
@@ -194,7 +232,10 @@ impl Lab {
         std::fs::write(&hosts_file, hosts).map_err(file("cannot write", &hosts_file))?;
         std::fs::write(&resolv_conf, uplink::resolv_conf(&self.file)).map_err(file("cannot write", &resolv_conf))?;
 
-        wire::connect_host(&self.file, host)?;
+        match self.file.router_of(host) {
+            Some(own) => router::connect_host(&self.file, own, host)?,
+            None => wire::connect_host(&self.file, host)?,
+        }
         if !self.file.cut_off.is_empty() {
             wire::apply_partition(&self.file)?;
         }
@@ -288,7 +329,10 @@ impl Lab {
         let tokens = self.call(first, "GET", "/swarm", None)?["JoinTokens"].clone();
         let join = |host: &HostFile| {
             let token = if host.role == Role::Manager { &tokens["Manager"] } else { &tokens["Worker"] };
-            let advertise = format!("{}:{CLUSTER_PORT}", self.file.address(host));
+            let advertise = match self.file.router_of(host) {
+                Some(_) => String::new(),
+                None => format!("{}:{CLUSTER_PORT}", self.file.address(host)),
+            };
             let body = json!({ "ListenAddr": listen, "AdvertiseAddr": advertise, "RemoteAddrs": [leader], "JoinToken": token });
             self.call(host, "POST", "/swarm/join", Some(&body)).map(|_| ())
         };
@@ -309,7 +353,11 @@ impl Lab {
                 name: host.name.clone(),
                 role: host.role,
                 address: self.file.address(host),
-                private_address: host.private_address(),
+                private_address: self
+                    .file
+                    .router_of(host)
+                    .map(|own| own.private_address(host))
+                    .or(host.private_address()),
                 docker_host: format!("unix://{}", self.paths(host).socket.display()),
                 loss: self.file.loss.get(&host.name).copied().unwrap_or_default(),
                 disk_bytes: self.file.disk_bytes,
@@ -334,7 +382,10 @@ impl Lab {
     fn power_off(&self, host: &HostFile) -> Result<()> {
         let (pid, paths) = (self.init_pid(host), self.paths(host));
         // The link goes first: other hosts must not notice how the processes end.
-        wire::disconnect_host(&self.file, host);
+        match self.file.router_of(host) {
+            Some(own) => router::disconnect_host(&self.file, own, host),
+            None => wire::disconnect_host(&self.file, host),
+        }
         // Nor must clients on the daemon's socket notice how the disk ends.
         if let Some(daemon) = pid.and_then(|init| self.daemon_pid(host, init)).filter(|_| paths.disk_image.exists()) {
             let _ = kill(Pid::from_raw(daemon), Signal::SIGSTOP);
@@ -396,7 +447,7 @@ impl Lab {
 
     /// Cuts the named hosts off from all others and from this machine. They can still reach each other.
     pub fn partition(&mut self, nodes: &[String]) -> Result<()> {
-        nodes.iter().try_for_each(|node| self.host(node).map(|_| ()))?;
+        nodes.iter().try_for_each(|node| self.check_port(node))?;
         self.file.cut_off = nodes.to_vec();
         self.file.save(&self.root)?;
         wire::apply_partition(&self.file)
@@ -404,7 +455,7 @@ impl Lab {
 
     /// Makes a host lose packets; a loss of 0 ends it. A loss of 100% in one direction is a one-way partition.
     pub fn lose(&mut self, node: &str, loss: Loss) -> Result<()> {
-        self.host(node)?;
+        self.check_port(node)?;
         if let Some(percent) = [loss.to_host_percent, loss.from_host_percent].into_iter().find(|p| *p > 100) {
             return Err(LabError::Percent(percent));
         }
@@ -415,6 +466,22 @@ impl Lab {
         }
         self.file.save(&self.root)?;
         wire::apply_loss(&self.file)
+    }
+
+    /// Gives a host's router another address, as a provider does. Returns the new one.
+    pub fn readdress(&mut self, node: &str) -> Result<Ipv4Addr> {
+        let own = self.file.router_of(self.host(node)?).cloned().ok_or_else(|| LabError::NoRouter(node.into()))?;
+        let is_free = |octet: &u8| self.file.routers.iter().all(|router| router.outside != *octet);
+        // An address is used again as late as possible, because other hosts remember its MAC.
+        let highest = self.file.routers.iter().map(|router| router.outside).max().unwrap_or_default();
+        let mut octets = SPARE_OCTETS.filter(|octet| *octet > highest).chain(SPARE_OCTETS);
+        let octet = octets.find(is_free).ok_or(LabError::NoAddress)?;
+        router::readdress(&self.file, &own, self.file.on_switch(octet))?;
+        for router in self.file.routers.iter_mut().filter(|router| router.number == own.number) {
+            router.outside = octet;
+        }
+        self.file.save(&self.root)?;
+        Ok(self.file.on_switch(octet))
     }
 
     /// Ends the partition and all packet loss.
@@ -464,6 +531,7 @@ impl Lab {
         if self.file.has_uplink {
             uplink::disconnect(&self.file);
         }
+        self.file.routers.iter().for_each(|one| router::remove(&self.file, one));
         wire::drop_switch(&self.file);
         cgroup::remove(&self.file.name, None);
         let _ = std::fs::remove_dir_all(self.root.join(&self.file.name));

@@ -33,6 +33,8 @@ pub(crate) struct LabFile {
     /// Third octet of the lab's network, 10.91.x.0/24.
     pub(crate) subnet_index: u8,
     pub(crate) hosts: Vec<HostFile>,
+    #[serde(default)]
+    pub(crate) routers: Vec<RouterFile>,
     /// True if this machine routes the hosts' traffic to the outside.
     #[serde(default)]
     pub(crate) has_uplink: bool,
@@ -82,9 +84,54 @@ impl HostFile {
     }
 }
 
+/// Behaviour of a home router.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RouterKind {
+    /// It keeps source ports where it can.
+    Home,
+    /// It takes a random source port for each connection.
+    Random,
+    /// It drops all UDP.
+    NoUdp,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RouterFile {
+    pub(crate) kind: RouterKind,
+    pub(crate) hosts: Vec<String>,
+    /// Number of its first host.
+    pub(crate) number: u8,
+    /// Last octet of its address on the switch.
+    pub(crate) outside: u8,
+}
+
+impl RouterFile {
+    /// Name of its port on the switch.
+    pub(crate) fn port(&self) -> String {
+        format!("node{}", self.number)
+    }
+
+    pub(crate) fn inside_address(&self) -> Ipv4Addr {
+        Ipv4Addr::new(10, 92, self.number, 1)
+    }
+
+    pub(crate) fn private_address(&self, host: &HostFile) -> Ipv4Addr {
+        Ipv4Addr::new(10, 92, self.number, host.number)
+    }
+}
+
 impl LabFile {
+    /// The address from which the host's packets reach the switch.
     pub(crate) fn address(&self, host: &HostFile) -> Ipv4Addr {
-        Ipv4Addr::new(10, 91, self.subnet_index, host.number)
+        self.on_switch(self.router_of(host).map_or(host.number, |router| router.outside))
+    }
+
+    pub(crate) fn on_switch(&self, last_octet: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 91, self.subnet_index, last_octet)
+    }
+
+    pub(crate) fn router_of(&self, host: &HostFile) -> Option<&RouterFile> {
+        self.routers.iter().find(|router| router.hosts.contains(&host.name))
     }
 
     /// Address of this machine on the switch.

@@ -15,6 +15,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
+use skep_net::nft::expr::Compare;
 use skep_net::nft::{
     Chain, ChainType, Family, Hook, HookPoint, NftError, NftSocket, Ownership, Rule, Table, Verdict, removal,
 };
@@ -37,7 +38,7 @@ fn router_path(lab: &str, node: &str) -> PathBuf {
     netns_path(lab, &format!("{node}-nat"))
 }
 
-fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> LabError {
+pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> LabError {
     let what = what.into();
     move |source| LabError::Io { what, source }
 }
@@ -48,7 +49,7 @@ fn netlink(what: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> LabError
 }
 
 /// Creates an empty namespace and keeps it with a bind mount.
-fn make_netns(path: &Path) -> Result<()> {
+pub(crate) fn make_netns(path: &Path) -> Result<()> {
     let folder = Path::new(NETNS_FOLDER);
     std::fs::create_dir_all(folder).map_err(file("cannot create", folder))?;
     share(folder).map_err(|e| file("cannot share", folder)(e.into()))?;
@@ -81,7 +82,7 @@ fn share(folder: &Path) -> nix::Result<()> {
 }
 
 /// Removes the mount of a namespace, if there is one. The namespace ends with its last process.
-fn drop_netns(path: &Path) {
+pub(crate) fn drop_netns(path: &Path) {
     let _ = umount2(path, MntFlags::MNT_DETACH);
     let _ = std::fs::remove_file(path);
 }
@@ -143,7 +144,7 @@ async fn add_address(handle: &Handle, index: u32, address: Ipv4Addr) -> Result<(
 
 /// Connects a namespace to the switch: creates a veth pair whose one end stays on `br0`, and moves the other to the
 /// namespace of `target` as `name`.
-fn connect(
+pub(crate) fn connect(
     lab: &str,
     port: &str,
     target: &Path,
@@ -176,7 +177,7 @@ fn connect(
 }
 
 /// Brings a link up with an address, and with a default route through `gateway`.
-fn configure(netns: &Path, name: &str, address: Ipv4Addr, gateway: Option<Ipv4Addr>) -> Result<()> {
+pub(crate) fn configure(netns: &Path, name: &str, address: Ipv4Addr, gateway: Option<Ipv4Addr>) -> Result<()> {
     with_netlink(Some(netns), async |handle: Handle| {
         if let Ok(lo) = index_of(&handle, "lo").await {
             bring_up(&handle, lo).await?;
@@ -216,17 +217,33 @@ pub(crate) fn make_switch(lab: &LabFile) -> Result<()> {
     connect(&lab.name, "machine", Path::new("/proc/self/ns/net"), &machine_link(lab), lab.machine_address(), None)
 }
 
+/// Drops packets to private addresses of other hosts before they leave a namespace for the switch. Hosts try such
+/// addresses, and this machine would route the packets to its own network.
+pub(crate) fn confine(netns: &Path) -> Result<()> {
+    let private = ipnet::Ipv4Net::new_assert(Ipv4Addr::new(10, 92, 0, 0), 16);
+    let rules = vec![Rule::new().output("eth0").destination_subnet(Compare::Equal, private).verdict(Verdict::Drop)];
+    let mut table = Table::new(Family::Ip, "confine", Ownership::Shared);
+    table.chain("leaving", Chain::base(Hook::new(ChainType::Filter, HookPoint::Postrouting, 0), rules));
+    let namespace = File::open(netns).map_err(file("cannot open", netns))?;
+    let applied = NftSocket::open(namespace).and_then(|mut socket| socket.apply(None, &table));
+    applied.map(drop).map_err(|source| LabError::Nft { what: "cannot confine private addresses".into(), source })
+}
+
 /// Creates a host's namespace, and connects it.
 pub(crate) fn connect_host(lab: &LabFile, host: &HostFile) -> Result<()> {
     let path = netns_path(&lab.name, &host.name);
     drop_netns(&path);
     make_netns(&path)?;
     let Some(private) = host.private_address() else {
+        if !lab.routers.is_empty() || lab.hosts.iter().any(|other| other.is_behind_nat) {
+            confine(&path)?;
+        }
         return connect(&lab.name, &host.name, &path, "eth0", lab.address(host), Some(lab.machine_address()));
     };
     let router = router_path(&lab.name, &host.name);
     drop_netns(&router);
     make_netns(&router)?;
+    confine(&router)?;
     translate(&router, lab.address(host), private)?;
     let host_file = File::open(&path).map_err(file("cannot open", &path))?;
     with_netlink(Some(&router), async |handle: Handle| {

@@ -43,7 +43,9 @@ fn show(diagnosis: &Diagnosis) -> std::io::Result<()> {
         diagnosis.pairs.iter().flat_map(|pair| pair.ports.keys()).collect();
     let mut table = tabwriter::TabWriter::new(std::io::stdout()).padding(3);
     let heads: Vec<&str> = ports.iter().map(|port| port.as_str()).collect();
-    writeln!(table, "FROM\tTO\t{}\tPACKETS", heads.join("\t").to_uppercase())?;
+    let has_paths = diagnosis.pairs.iter().any(|pair| pair.path.is_some());
+    let last = if has_paths { "PACKETS\tPATH" } else { "PACKETS" };
+    writeln!(table, "FROM\tTO\t{}\t{last}", heads.join("\t").to_uppercase())?;
     for pair in &diagnosis.pairs {
         let cell = |port: &&String| match pair.ports.get(*port).map(String::as_str) {
             None => "-",
@@ -51,7 +53,8 @@ fn show(diagnosis: &Diagnosis) -> std::io::Result<()> {
             Some(why) => why,
         };
         let cells: Vec<&str> = ports.iter().map(cell).collect();
-        writeln!(table, "{}\t{}\t{}\t{}", pair.from, pair.to, cells.join("\t"), packets(pair))?;
+        let last = pair.path.as_ref().map_or_else(|| packets(pair), |path| format!("{}\t{path}", path.packet_bytes));
+        writeln!(table, "{}\t{}\t{}\t{last}", pair.from, pair.to, cells.join("\t"))?;
     }
     table.flush()?;
     for finding in &diagnosis.findings {

@@ -1,6 +1,7 @@
 //! This host's metrics for Prometheus, with the names of dockerd, swarmkit and Traefik.
 
 mod automation;
+mod paths;
 mod resources;
 mod services;
 mod stacks;
@@ -43,6 +44,7 @@ pub(crate) async fn page(state: ServerState, resources: bool) -> Response {
         page.engine(&state);
         page.swarm(&state);
         page.proxy(&state);
+        page.paths(&state.node().net().paths());
         if resources {
             page.resources(&state);
         }

@@ -17,7 +17,19 @@ fn program() -> anyhow::Result<PathBuf> {
 pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
     let root = Path::new(DEFAULT_ROOT);
     match command {
-        LabCommand::Up { managers, workers, which, disk, disk_type, nat, no_swarm, isolated, daemon, daemon_args } => {
+        LabCommand::Up {
+            managers,
+            workers,
+            which,
+            disk,
+            disk_type,
+            nat,
+            router,
+            no_swarm,
+            isolated,
+            daemon,
+            daemon_args,
+        } => {
             let begun = Instant::now();
             let program = program()?;
             let daemon = match daemon {
@@ -30,6 +42,7 @@ pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
                 disk_bytes: disk,
                 disk_type: disk_type.unwrap_or_default(),
                 behind_nat: nat,
+                routers: router,
                 no_swarm,
                 isolated,
                 daemon,
@@ -91,6 +104,7 @@ pub(crate) fn run(command: LabCommand) -> anyhow::Result<ExitCode> {
             let lab = Lab::open(root, &which.name)?;
             nodes.iter().try_for_each(|node| lab.pause(node, false).inspect(|()| println!("{node}")))?;
         }
+        LabCommand::Readdress { which, node } => println!("{}", Lab::open(root, &which.name)?.readdress(&node)?),
         LabCommand::Heal { which } => {
             Lab::open(root, &which.name)?.heal()?;
             println!("healed");

@@ -56,4 +56,4 @@ pub use probe::missing_features;
 pub use proxy_sockets::ProxySockets;
 pub use relay::RelayService;
 pub use removal::remove_from_host;
-pub use tunnel::TunnelService;
+pub use tunnel::{TlsEnd, TunnelService};

@@ -3,17 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_model::anywhere::{HostPaths, hosts_network_id};
 use skep_model::doctor::{Finding, ProbeReport, ProbeRequest};
 use skep_model::kernel;
-use skep_model::plan::HostPlan;
+use skep_model::plan::{HostPlan, OverlayPlan};
 use skep_model::sandbox::{EndpointInfo, EndpointRequest, LocalNetwork, LocalNetworkSpec, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::blocking;
 use skep_os::companion::Keeper;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::boxed;
@@ -34,6 +37,12 @@ const SETTLING: Range<Duration> = Duration::from_millis(150)..Duration::from_sec
 /// rules, or keeps removing what skep restores, causes ever rarer checks.
 fn pause_after(last: Duration, since: Duration) -> Duration {
     if since < last * 4 { (last * 2).min(SETTLING.end) } else { SETTLING.start }
+}
+
+/// The plan's overlays without the hosts' network, which neither containers nor the proxy may use.
+fn users_overlays(plan: &HostPlan) -> impl Iterator<Item = (&NetworkId, &OverlayPlan)> {
+    let hidden = hosts_network_id();
+    plan.overlays.iter().filter(move |(id, _)| **id != hidden)
 }
 
 /// The network side of one host. Cheap to clone.
@@ -200,7 +209,7 @@ impl Net {
                 .then(|| overlay_path(&self.host.config.exec_root, id))
         };
         sockets
-            .set_overlays(plan.overlays.iter().filter_map(|(id, overlay)| Some((overlay.subnet?, path(id)))).collect());
+            .set_overlays(users_overlays(plan).filter_map(|(id, overlay)| Some((overlay.subnet?, path(id)))).collect());
     }
 
     /// Leaves published ports of containers to the proxy, or takes them back. Returns the failures in words.
@@ -221,9 +230,7 @@ impl Net {
         blocking(move || net.prepare_proxy_sockets(&wanted)).await;
         let mut report = self.host.dataplane.apply(plan).await;
         report.failures.extend(self.cede_ports(plan));
-        let overlays: BTreeMap<NetworkId, OverlayInfo> = plan
-            .overlays
-            .iter()
+        let overlays: BTreeMap<NetworkId, OverlayInfo> = users_overlays(plan)
             .map(|(id, overlay)| {
                 let name = overlay.name.clone();
                 let internal = overlay.internal;
@@ -234,7 +241,7 @@ impl Net {
             })
             .collect();
         let known: BTreeSet<NetworkId> = self.host.overlays.borrow().keys().cloned().collect();
-        for (id, overlay) in &plan.overlays {
+        for (id, overlay) in users_overlays(plan) {
             self.host.zones.set(id.clone(), overlay.zone.clone());
         }
         for gone in known.iter().filter(|id| !overlays.contains_key(*id)) {
@@ -271,6 +278,16 @@ impl Net {
             Err(error) => report.failures.push(skep_model::error::sentence(&error)),
         }
         report
+    }
+
+    /// Follows the namespace of the hosts' network, which exists with the setting `network.anywhere`.
+    pub fn hosts_network(&self) -> watch::Receiver<Option<Arc<OwnedFd>>> {
+        self.host.dataplane.hosts_network.clone()
+    }
+
+    /// The tunnel's paths to other hosts; none without that setting. Blocks.
+    pub fn paths(&self) -> HostPaths {
+        self.host.dataplane.paths().unwrap_or_default()
     }
 
     /// Sets the swarm's `--listen-addr`. Behind NAT, overlays use it in place of the advertised address.
@@ -318,14 +335,15 @@ impl Net {
     #[boxed]
     pub async fn probe(&self, request: ProbeRequest) -> ProbeReport {
         let scratch = self.host.config.exec_root.join(format!("netns/probe-{:016x}", request.token));
-        let other = request.tcp.first().map(|(_, address)| *address);
+        let other = request.tcp.iter().map(|(_, address)| *address).find(|to| !crate::probe::is_on_hosts_network(*to));
         let local_address = self.host.dataplane.local_address.clone();
         let hosts = request.hosts.clone();
         let advertised = hosts.get(usize::from(request.own)).copied();
         let own = blocking(move || advertised.map(|advertised| local_address.of(advertised, &hosts))).await;
-        let tried = crate::probe::run(self.host.namespace.clone(), own, scratch, request);
+        let tried = crate::probe::run(self.host.namespace.clone(), self.hosts_network(), own, scratch, request);
         let (report, amiss) = tokio::join!(tried, self.examine(other));
-        ProbeReport { amiss, ..report }
+        let net = self.clone();
+        ProbeReport { amiss, paths: blocking(move || net.paths()).await, ..report }
     }
 
     /// Returns whether each of these tasks on overlays answers this host. Those that it cannot send to are left out.

@@ -7,16 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt};
 use skep_model::ContainerId;
+use skep_model::anywhere::HOSTS_SUBNET;
 use skep_model::doctor::{Feature, Finding, ProbeReport, ProbeRequest};
 use skep_model::kernel::{self, DisabledFeatures, KernelFeature};
 use skep_model::sandbox::{EndpointRequest, NetworkMode, SandboxRequest};
 use skep_os::blocking;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
 
 use crate::balance::Balancers;
 use crate::bridge::DEFAULT_NETWORK;
@@ -37,6 +41,8 @@ const IP_AND_UDP: u16 = 28;
 /// Bytes that each datagram needs: VXLAN header, magic number, token, sender, size.
 const HEADER_LENGTH: usize = VXLAN.len() + 4 + 8 + 2 + 2;
 
+type HostsNamespace = watch::Receiver<Option<Arc<OwnedFd>>>;
+
 /// Name and MTU of the interface that holds this address.
 pub(crate) fn underlay(host: &Namespace, address: Ipv4Addr) -> io::Result<Option<(String, u32)>> {
     let holder = host.links().addresses()?.into_iter().find(|(_, net)| net.addr() == address);
@@ -47,12 +53,13 @@ pub(crate) fn underlay(host: &Namespace, address: Ipv4Addr) -> io::Result<Option
 /// Runs the requested checks from the local address `own`. Takes about two seconds.
 pub(crate) async fn run(
     host: Namespace,
+    hosts_network: HostsNamespace,
     own: Option<Ipv4Addr>,
     scratch: std::path::PathBuf,
     request: ProbeRequest,
 ) -> ProbeReport {
     let begun = Instant::now();
-    let connections = connect_all(&request.tcp);
+    let connections = connect_all(&request.tcp, hosts_network);
     let asked = request.clone();
     let listened = blocking(move || listen(&asked, begun));
     let asked = request.clone();
@@ -70,9 +77,27 @@ pub(crate) async fn run(
     ProbeReport { link, link_mtu, lacks, refused, heard, blind, ..ProbeReport::default() }
 }
 
-async fn connect_all(addresses: &[(u16, SocketAddr)]) -> BTreeMap<SocketAddr, String> {
+pub(crate) fn is_on_hosts_network(address: SocketAddr) -> bool {
+    matches!(address, SocketAddr::V4(address) if HOSTS_SUBNET.contains(address.ip()))
+}
+
+async fn connect_to(address: SocketAddr, mut hosts_network: HostsNamespace) -> io::Result<TcpStream> {
+    if !is_on_hosts_network(address) {
+        return TcpStream::connect(address).await;
+    }
+    let namespace = hosts_network.wait_for(Option::is_some).await.ok().and_then(|namespace| namespace.clone());
+    let namespace = namespace.ok_or(io::ErrorKind::NetworkUnreachable)?;
+    let socket = blocking(move || Namespace::from_fd(namespace)?.run(TcpSocket::new_v4)?).await?;
+    socket.connect(address).await
+}
+
+async fn connect_all(addresses: &[(u16, SocketAddr)], hosts_network: HostsNamespace) -> BTreeMap<SocketAddr, String> {
     let connect = async |address: SocketAddr| {
-        let refused = match tokio::time::timeout(CONNECTING, tokio::net::TcpStream::connect(address)).await {
+        // The setting may have been turned on a moment ago, and the peer may not listen yet.
+        if is_on_hosts_network(address) {
+            tokio::time::sleep(SENDING[0]).await;
+        }
+        let refused = match tokio::time::timeout(CONNECTING, connect_to(address, hosts_network.clone())).await {
             Ok(Ok(_)) => return None,
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => "refused".to_owned(),
             Ok(Err(error)) => error.to_string(),
@@ -281,7 +306,13 @@ mod tests {
                     .run(|| {
                         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
                         // Threads for blocking work are started by this thread, and so are in the same namespace.
-                        runtime.block_on(run(namespace, Some(Ipv4Addr::LOCALHOST), scratch, request))
+                        runtime.block_on(run(
+                            namespace,
+                            watch::channel(None).1,
+                            Some(Ipv4Addr::LOCALHOST),
+                            scratch,
+                            request,
+                        ))
                     })
                     .unwrap()
             })

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
+use skep_model::anywhere::hosts_network_id;
 use skep_model::assignment::{AssignmentSet, EndpointRecord, ServiceRecord};
 use skep_model::dns::Zone;
 use skep_model::network::{BRIDGE, Network, mac_of};
@@ -15,6 +16,7 @@ use skep_model::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayP
 use skep_model::service::PublishMode;
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
+mod anywhere;
 mod ring;
 
 use ring::{Candidate, fnv};
@@ -24,19 +26,26 @@ use crate::proxy;
 /// Returns the wanted data plane of this host.
 pub fn plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16) -> HostPlan {
     let own = set.nodes.get(self_node);
+    // A new node's first assignments can lack its own address, without which the tunnel does not open.
+    if own.is_none() && set.tasks.is_empty() && !set.tunnel_hosts.is_empty() {
+        return HostPlan::default();
+    }
     let members: BTreeSet<Ipv4Addr> =
         set.nodes.iter().filter(|(id, _)| *id != self_node).map(|(_, node)| node.vtep).collect();
+    let paths = anywhere::paths(set, self_node);
     let overlays = set
         .networks
         .values()
         .filter(|network| network.allocation.is_some())
         .map(|network| (network.id.clone(), overlay(set, self_node, network)))
+        .chain(paths.iter().map(|paths| (hosts_network_id(), anywhere::hosts_network(paths))))
         .collect();
     HostPlan {
         vtep: own.map(|node| node.vtep),
         vxlan_port,
         members: members.into_iter().collect(),
         overlays,
+        paths,
         ceded: proxy::ceded(set),
         ingress: set.networks.values().find(|n| n.spec.ingress).and_then(|n| ingress(set, self_node, n)),
         zones: set
@@ -67,13 +76,13 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
         let Some(address) = address else { continue };
         if node_id == self_node {
             local.insert(address);
-        } else if let Some(node) = set.nodes.get(node_id) {
-            remote.insert(address, node.vtep);
+        } else if let Some(host) = set.address_of(node_id) {
+            remote.insert(address, host);
         }
     }
     if network.spec.ingress {
         let legs = set.nodes.iter().filter(|(node, _)| *node != self_node);
-        remote.extend(legs.filter_map(|(_, node)| Some((node.ingress_address?, node.vtep))));
+        remote.extend(legs.filter_map(|(id, node)| node.ingress_address.zip(set.address_of(id))));
     }
     let serving = serving(set, id);
     let mut balancers = BTreeMap::new();
@@ -110,7 +119,7 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
         proxy,
         zone,
         // Without keys, as after a restart without a manager, the network is still encrypted.
-        keys: encrypted.then(|| network.keys.clone().unwrap_or_default()),
+        keys: encrypted.then(|| network.keys.clone().unwrap_or_default()).or_else(|| anywhere::keys(set)),
     }
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// A manager that has not answered within this time is given up for now. Others are asked meanwhile.
 pub const OPEN_DEADLINE: Duration = Duration::from_millis(1_500);
+/// The same for a distant host (ADR 0039). Opening a session takes three round trips.
+pub const DISTANT_OPEN_DEADLINE: Duration = Duration::from_secs(4);
 /// Delay until the next manager is asked if the previous one has not answered yet.
 const STAGGER: Duration = Duration::from_millis(150);
 /// Delay until a manager is asked again while an election may be running. After [`EAGER_FOR`] it is [`ASK_AGAIN_LAST`].

@@ -5,6 +5,9 @@
 
 use std::time::Duration;
 
+use skep_model::NodeId;
+use skep_model::assignment::AssignmentSet;
+
 /// Period of a worker's heartbeats, and of the leader's answers.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);
 /// A leader that is silent for this long is given up. This is shorter than an election, so that the worker is already
@@ -16,6 +19,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const OVERSLEPT: Duration = Duration::from_millis(100);
 /// How long a silence is remembered. Packet loss is irregular.
 const MEMORY: Duration = Duration::from_secs(30);
+
+/// Whether a host gives managers more time, because it is distant (ADR 0039). One with a `skep.stop-after` task does
+/// not: it must find the next leader before the lease ends.
+pub fn is_patient(set: &AssignmentSet, own: &NodeId) -> bool {
+    let has_lease = || set.tasks.values().any(|task| task.is_live() && task.stop_after().is_some());
+    set.tunnel_hosts.get(own).is_some_and(|host| host.is_distant) && !has_lease()
+}
 
 /// Work that is due when a worker's timer ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +61,11 @@ impl<M: PartialEq> Session<M> {
     pub fn set_period(&mut self, period: Duration, now: Duration) {
         self.hearing.every(period);
         self.beat = Beat::new(period, now);
+    }
+
+    /// A host that [`is_patient`] always gives the leader the longest time.
+    pub fn set_patient(&mut self, is_patient: bool) {
+        self.hearing.least = if is_patient { SILENCE_MAX } else { SILENCE };
     }
 
     /// Records a message of any kind.
@@ -143,6 +158,8 @@ struct Hearing<M> {
     heard: Duration,
     worst: Duration,
     worst_at: Duration,
+    /// Silence that is always allowed.
+    least: Duration,
     /// How much longer than usual the leader may be silent.
     slack: Duration,
     /// The manager of the current or last session.
@@ -151,7 +168,7 @@ struct Hearing<M> {
 
 impl<M: PartialEq> Hearing<M> {
     fn new(now: Duration) -> Self {
-        Self { heard: now, worst: Duration::ZERO, worst_at: now, slack: Duration::ZERO, manager: None }
+        Self { heard: now, worst: Duration::ZERO, worst_at: now, least: SILENCE, slack: Duration::ZERO, manager: None }
     }
 
     /// Records the beginning of a session. If this manager was given up as silent, it was alive and the link was at
@@ -187,7 +204,7 @@ impl<M: PartialEq> Hearing<M> {
 
     /// When the leader counts as lost if it is not heard before.
     fn lost_at(&self, now: Duration) -> Duration {
-        self.heard + (self.lately(now) * 2).clamp(SILENCE, SILENCE_MAX) + self.slack
+        self.heard + (self.lately(now) * 2).clamp(self.least, SILENCE_MAX) + self.slack
     }
 
     fn lately(&self, now: Duration) -> Duration {
@@ -213,6 +230,14 @@ mod tests {
         assert_eq!(session.due(at(450), at(451)), Due::Nothing, "it was just sent");
         assert_eq!(session.wakes_at(at(451), |due| due), at(700));
         assert_eq!(session.due(at(700), at(700)), Due::Lost);
+    }
+
+    #[test]
+    fn a_distant_host_waits_three_seconds_for_its_leader() {
+        let mut session = Session::new(at(0));
+        session.set_patient(true);
+        session.begin("a", HEARTBEAT, at(0));
+        assert_eq!([2_900, 3_000].map(|ms| session.due(at(ms), at(ms))), [Due::Heartbeat, Due::Lost]);
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl Worker {
         self.guards.assign(&set.guards, now.since_boot);
         let own_node = set.tasks.values().next().and_then(|task| task.node_id.as_ref());
         let others = set.nodes.iter().filter(|(id, _)| Some(*id) != own_node);
-        self.isolation.know(others.map(|(_, node)| node.vtep).collect());
+        self.isolation.know(others.filter_map(|(id, _)| set.address_of(id)).collect());
         for (id, task) in &set.tasks {
             match self.machines.get(id) {
                 Some(machine) if machine.needs(task) => {

@@ -3,6 +3,7 @@
 //! Decides which packets the hosts of a swarm have to exchange, what is wrong where they don't arrive, and what to do
 //! about it. Sends none itself.
 
+mod paths;
 #[cfg(test)]
 mod tests;
 
@@ -11,14 +12,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use skep_model::NodeId;
+use skep_model::anywhere::HostNumber;
 use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
 use skep_model::doctor::{Diagnosis, Feature, Finding, HostChecks, PairChecks, ProbeReport, ProbeRequest};
-use skep_model::node::{Node, NodeState};
+use skep_model::node::{Node, NodeState, Role};
 use skep_model::service::{Protocol, PublishMode, Service};
 use skep_model::task::TaskState;
 use skep_model::traffic::Traffic;
 use skep_store::View;
 
+use crate::anywhere;
 use crate::routing::Routing;
 
 /// Packet sizes to probe besides those that the networks need, from the least to the most that Ethernet links carry.
@@ -35,13 +38,19 @@ pub struct ProbedHost {
     name: String,
     address: Ipv4Addr,
     manager: Option<SocketAddr>,
+    /// Its address on the hosts' network, with the setting `network.anywhere`.
+    inside: Option<Ipv4Addr>,
+    is_behind_nat: bool,
+    is_distant: bool,
+    /// True if it was promoted, and has not joined consensus.
+    awaits_promotion: bool,
     /// The report, and how far the host's clock is ahead of the asking manager's, in milliseconds.
     pub answer: Result<(ProbeReport, i64), String>,
 }
 
 /// All hosts that can be probed, each with its request.
 pub fn requests(view: &View, token: u64) -> Vec<(ProbedHost, ProbeRequest)> {
-    let mut asked: Vec<ProbedHost> = view.nodes().filter_map(|node| asked(node)).collect();
+    let mut asked: Vec<ProbedHost> = view.nodes().filter_map(|node| asked(view, node)).collect();
     asked.sort_by(|a, b| a.name.cmp(&b.name));
     let hosts: Vec<Ipv4Addr> = asked.iter().map(|host| host.address).collect();
     let needs = Needs::of(view);
@@ -71,20 +80,25 @@ pub fn requests(view: &View, token: u64) -> Vec<(ProbedHost, ProbeRequest)> {
     asked.iter().cloned().enumerate().map(|(own, host)| (host, request(own))).collect()
 }
 
-fn asked(node: &Node) -> Option<ProbedHost> {
+fn asked(view: &View, node: &Node) -> Option<ProbedHost> {
     Some(ProbedHost {
         node_id: node.id.clone(),
         name: node.description.hostname.clone(),
         address: node.status.vtep().filter(|_| node.status.state != NodeState::Down)?,
         manager: node.manager.as_ref().map(|manager| manager.address),
+        inside: node.mesh_index.filter(|_| anywhere::is_on(view)).map(|index| HostNumber(index).address()),
+        is_behind_nat: anywhere::is_behind_nat(node),
+        is_distant: anywhere::is_distant(view, node),
+        awaits_promotion: node.spec.role == Role::Manager && node.manager.is_none(),
         answer: Err("no request was sent".into()),
     })
 }
 
 /// What the overlay networks need of the path between two hosts.
 struct Needs {
-    /// VXLAN's port comes first.
+    /// VXLAN's port comes first. Empty with `network.anywhere`, where the tunnel's own pings test UDP.
     udp: Vec<u16>,
+    tunnel_port: u16,
     /// Size of the largest packet.
     packet: u16,
     /// Packet size between hosts -> networks that send such packets, each with its MTU.
@@ -99,9 +113,14 @@ struct Needs {
 impl Needs {
     fn of(view: &View) -> Self {
         let vxlan = view.cluster().map_or(DEFAULT_DATA_PATH_PORT, |cluster| cluster.data_path_port);
-        let sealed = view.networks().any(|network| network.spec.is_encrypted());
+        let is_anywhere = anywhere::is_on(view);
+        let sealed = is_anywhere || view.networks().any(|network| network.spec.is_encrypted());
         let mut udp = vec![vxlan, GOSSIP_PORT];
-        udp.extend(sealed.then(|| vxlan.saturating_add(1)));
+        let tunnel_port = vxlan.saturating_add(1);
+        udp.extend(sealed.then_some(tunnel_port));
+        if is_anywhere {
+            udp.clear();
+        }
         let narrowest = view.nodes().filter_map(|node| node.description.link_mtu).min();
         let mut networks: BTreeMap<u16, Vec<(String, u32)>> = BTreeMap::new();
         for spec in view.networks().map(|network| &network.spec) {
@@ -111,13 +130,16 @@ impl Needs {
         }
         let packet = networks.keys().next_back().copied().unwrap_or(0);
         let proxy = Routing::of(view).ports_of_all_hosts();
-        Self { proxy, udp, packet, networks, sealed, published: published(view) }
+        Self { proxy, udp, tunnel_port, packet, networks, sealed, published: published(view) }
     }
 
     /// TCP addresses of this host that must accept connections.
     fn tcp(&self, host: &ProbedHost) -> impl Iterator<Item = SocketAddr> {
-        let ports = [GOSSIP_PORT].into_iter().chain(self.published).chain(self.proxy.iter().copied());
-        host.manager.into_iter().chain(ports.map(|port| SocketAddr::from((host.address, port))))
+        let gossip = SocketAddr::from((host.inside.unwrap_or(host.address), GOSSIP_PORT));
+        // A worker's router need not let clients in.
+        let takes_clients = host.inside.is_none() || !host.is_behind_nat || host.manager.is_some();
+        let ports = self.published.into_iter().chain(self.proxy.iter().copied()).filter(move |_| takes_clients);
+        host.manager.into_iter().chain([gossip]).chain(ports.map(|port| SocketAddr::from((host.address, port))))
     }
 }
 
@@ -141,6 +163,7 @@ pub fn diagnose(view: &View, asked: &[ProbedHost]) -> Diagnosis {
     let pairs = pairs(&needs, asked);
     blocked_ports(&needs, asked, &pairs, &mut findings);
     narrow_paths(&needs, &pairs, &mut findings);
+    paths::judge(asked, &pairs, needs.tunnel_port, &mut findings);
     for host in asked {
         if let Ok((report, clock_ms)) = &host.answer {
             host_problems(host, report, *clock_ms, &needs, &mut findings);
@@ -217,8 +240,9 @@ fn pairs(needs: &Needs, asked: &[ProbedHost]) -> Vec<PairChecks> {
                 ports.insert(format!("{port}/udp"), if there { String::new() } else { "no packet arrives".into() });
             }
             let largest = heard().filter(|(_, at, _)| needs.udp.first() == Some(at)).map(|(_, _, size)| *size).max();
+            let path = to.inside.map(|_| sender.paths.peers.get(to.node_id.as_str()).cloned().unwrap_or_default());
             let (from, to) = (from.name.clone(), to.name.clone());
-            pairs.push(PairChecks { from, to, ports, packet_bytes: largest, needed_bytes: needs.packet });
+            pairs.push(PairChecks { from, to, ports, packet_bytes: largest, needed_bytes: needs.packet, path });
         }
     }
     pairs
@@ -240,7 +264,11 @@ fn blocked_ports(needs: &Needs, asked: &[ProbedHost], pairs: &[PairChecks], find
     let published = needs.published.map(|port| format!("{port}/tcp"));
     for to in asked {
         let into: Vec<&PairChecks> = pairs.iter().filter(|pair| pair.to == to.name).collect();
-        let is_cut = |pair: &&&PairChecks| pair.ports.values().all(|why| !why.is_empty());
+        if let Some(found) = paths::closed_router(to, &into) {
+            findings.push(found);
+            continue;
+        }
+        let is_cut = |pair: &&&PairChecks| pair.path.is_none() && pair.ports.values().all(|why| !why.is_empty());
         let cut: Vec<&str> = into.iter().filter(is_cut).map(|pair| pair.from.as_str()).collect();
         if !cut.is_empty() {
             let from = listed(cut.iter().map(|name| (*name).to_owned()));
@@ -278,6 +306,9 @@ fn blocked_ports(needs: &Needs, asked: &[ProbedHost], pairs: &[PairChecks], find
             let advice = match why {
                 "refused" => {
                     format!("Nothing listens there. Check that the daemon of {} runs, and read its log.", to.name)
+                }
+                _ if to.inside.is_some() && port == format!("{GOSSIP_PORT}/tcp") => {
+                    "The tunnel carries this port. Check the paths between these hosts.".to_owned()
                 }
                 _ => format!(
                     "Open {port} for the other hosts in the firewall of {} (`nft list ruleset` shows it), and in any between \

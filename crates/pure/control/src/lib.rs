@@ -27,6 +27,7 @@ mod fit;
 mod orchestrate;
 
 mod allocate;
+mod anywhere;
 mod resources;
 mod schedule;
 

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::anywhere::TunnelHost;
 use crate::backup::RunOrder;
 use crate::images::ImageOrder;
 use crate::load::Meter;
-use crate::network::Network;
+use crate::network::{Network, NetworkKeys};
 use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
 use crate::service::PortConfig;
@@ -37,6 +38,12 @@ pub struct AssignmentSet {
     pub services: BTreeMap<ServiceId, ServiceRecord>,
     /// Addresses and mesh index of every node.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
+    /// Every node, while the setting `network.anywhere` is on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tunnel_hosts: BTreeMap<NodeId, TunnelHost>,
+    /// The tunnel's keys, under [`crate::anywhere::HOSTS_VNI`]. At most one entry.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tunnel_keys: BTreeMap<u32, NetworkKeys>,
     pub secrets: BTreeMap<SecretId, Secret>,
     pub configs: BTreeMap<ConfigId, Config>,
     /// Tasks to stop that get no new connections any more, as every host has confirmed: they may have their stop
@@ -162,6 +169,10 @@ pub struct AssignmentKeys {
     pub endpoints: Vec<(NetworkId, TaskId)>,
     pub services: Vec<ServiceId>,
     pub nodes: Vec<NodeId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tunnel_hosts: Vec<NodeId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tunnel_keys: Vec<u32>,
     pub secrets: Vec<SecretId>,
     pub configs: Vec<ConfigId>,
     pub left: Vec<TaskId>,
@@ -227,6 +238,8 @@ macro_rules! each_table {
         $do!(endpoints);
         $do!(services);
         $do!(nodes);
+        $do!(tunnel_hosts);
+        $do!(tunnel_keys);
         $do!(secrets);
         $do!(configs);
         $do!(guards);
@@ -247,6 +260,14 @@ impl AssignmentSet {
     pub fn is_canary(&self, service: &ServiceId, task: &TaskId) -> bool {
         let share = self.meters.get(service).and_then(|meter| meter.canary.as_ref());
         share.is_some_and(|share| share.tasks.contains(task))
+    }
+
+    /// Address by which overlays and port 7946 reach a node. With `network.anywhere` it is on the hosts' network.
+    pub fn address_of(&self, node: &NodeId) -> Option<Ipv4Addr> {
+        match self.tunnel_hosts.is_empty() {
+            true => self.nodes.get(node).map(|node| node.vtep),
+            false => self.tunnel_hosts.get(node).map(|host| host.number.address()),
+        }
     }
 
     /// Returns the change that turns `self` into `new`.

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
+use crate::anywhere::{HostPaths, PeerPath};
 
 /// Checks for one host. All hosts run theirs at the same time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +46,7 @@ pub struct ProbeReport {
     pub blind: Option<String>,
     /// Problems of this host that keep packets from its containers, worded to follow `On HOST`.
     pub amiss: Vec<Finding>,
+    pub paths: HostPaths,
 }
 
 /// Kernel features that a host needs.
@@ -101,6 +103,9 @@ pub struct PairChecks {
     pub packet_bytes: Option<u16>,
     /// Packet size that the overlay networks need.
     pub needed_bytes: u16,
+    /// The tunnel's path, with the setting `network.anywhere`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<PeerPath>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,6 +23,7 @@ pub mod size;
 pub mod text;
 pub mod time;
 
+pub mod anywhere;
 pub mod cluster;
 mod connectivity;
 pub mod constraint;

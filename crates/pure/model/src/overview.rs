@@ -18,6 +18,7 @@ pub use self::stacks::{
 pub use self::volumes::{
     CopyRow, DrainPreview, DrainedVolume, FailedMove, FailoverRow, MoveRow, StandbyRow, VolumeRow, VolumeUser,
 };
+use crate::anywhere::PathKind;
 use crate::explain::Finding;
 use crate::usage::Usage;
 
@@ -47,9 +48,23 @@ pub struct Overview {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
+pub struct PathRow {
+    /// The other node's hostname.
+    pub peer: String,
+    pub kind: PathKind,
+    /// The peer's address and port, or the relay's hostname.
+    pub via: String,
+    /// Rounded up, so that jitter causes few messages.
+    pub round_trip_ms: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct NodeRow {
     pub name: String,
     pub address: String,
+    /// Its paths to other nodes, with the setting `network.anywhere`.
+    pub paths: Vec<PathRow>,
     pub role: String,
     pub leader: bool,
     pub state: String,

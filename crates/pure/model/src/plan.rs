@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use crate::NetworkId;
+use crate::anywhere::PathPlan;
 use crate::dns::Zone;
 use crate::network::{DualStack, NetworkKeys};
 use crate::service::Protocol;
@@ -27,6 +28,8 @@ pub struct HostPlan {
     /// DNS names on node-local networks: only of containers that this host can reach.
     pub zones: BTreeMap<NetworkId, Zone>,
     pub ceded: CededPorts,
+    /// With the setting `network.anywhere`. Overlays then know hosts by their addresses on the hosts' network.
+    pub paths: Option<PathPlan>,
 }
 
 /// One overlay network on this host: a bridge, and a VXLAN link or an encrypted tunnel, in a namespace of their own.

@@ -53,6 +53,7 @@ settings! {
     OIDC_ROLES: "oidc.roles", "", Kind::Roles, "VALUE=ROLE, separated by semicolons";
     OIDC_EMAIL_DOMAINS: "oidc.email-domains", "", Kind::Text, "Domains whose addresses count as verified";
     OTHER_TOOLS: "automation.other-tools", "false", Kind::Switch, "Labels of swarm-cronjob, Shepherd and others work";
+    NETWORK_ANYWHERE: "network.anywhere", "false", Kind::Switch, "Hosts may be behind NAT; all overlays are encrypted";
     METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep a day of usage";
     ALERTS_WEBHOOK: "alerts.webhook", "", HTTP, "URL that gets alerts as JSON";
     ALERTS_NTFY: "alerts.ntfy", "", HTTP, "URL of an ntfy topic";

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::anywhere::HostPaths;
+
 /// Memory and disk space are bytes in use. The other fields are totals in a [`Sample`], and rates per second elsewhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -46,6 +48,7 @@ pub struct Sample {
     pub uptime: f64,
     pub host: Usage,
     pub disk_size: u64,
+    pub paths: HostPaths,
     /// By the container's id.
     pub containers: BTreeMap<String, Usage>,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::NodeId;
+use skep_model::overview::PathRow;
 use skep_model::task::Task;
 use skep_model::usage::{Sample, Usage};
 use skep_store::View;
@@ -22,6 +23,7 @@ struct Latest {
     at: u64,
     uptime: f64,
     disk_size: u64,
+    paths: Vec<PathRow>,
     /// Totals and rates, by the id of the node or task.
     usage: BTreeMap<String, (Usage, Usage)>,
 }
@@ -53,8 +55,11 @@ impl Metrics {
         if let Some(last) = last {
             sums.iter().for_each(|(series, sum)| self.history.record(series, last.at..=now, *sum));
         }
-        self.nodes
-            .insert(node_id.clone(), Latest { at: now, uptime: sample.uptime, disk_size: sample.disk_size, usage });
+        let paths = path_rows(view, sample);
+        self.nodes.insert(
+            node_id.clone(),
+            Latest { at: now, uptime: sample.uptime, disk_size: sample.disk_size, paths, usage },
+        );
     }
 
     pub fn expire(&mut self, now: u64) {
@@ -67,9 +72,29 @@ impl Metrics {
         self.nodes.get(node_id).into_iter().flat_map(|it| &it.usage).map(|(id, (_, rates))| (id, *rates))
     }
 
+    pub(crate) fn paths(&self, node_id: &NodeId) -> Vec<PathRow> {
+        self.nodes.get(node_id).map(|latest| latest.paths.clone()).unwrap_or_default()
+    }
+
     pub(crate) fn disk_size(&self, node_id: &NodeId) -> u64 {
         self.nodes.get(node_id).map_or(0, |it| it.disk_size)
     }
+}
+
+/// A node can report only paths to the swarm's nodes.
+fn path_rows(view: &View, sample: &Sample) -> Vec<PathRow> {
+    const LONGEST_HOSTNAME: usize = 255;
+    let mut rows = Vec::from_iter(view.nodes().filter_map(|node| {
+        let path = sample.paths.peers.get(node.id.as_str())?;
+        Some(PathRow {
+            peer: node.description.hostname.clone(),
+            kind: path.kind,
+            via: path.via.chars().take(LONGEST_HOSTNAME).collect(),
+            round_trip_ms: path.round_trip_us.div_ceil(1000),
+        })
+    }));
+    rows.sort_by(|a, b| a.peer.cmp(&b.peer));
+    rows
 }
 
 /// Rates are rounded, so that an idle task causes no message.

@@ -41,6 +41,7 @@ fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics
     NodeRow {
         name: node.description.hostname.clone(),
         address: node.status.address.map(|it| it.to_string()).unwrap_or_default(),
+        paths: if is_down(node) { Vec::new() } else { metrics.paths(&node.id) },
         role: word(node.spec.role),
         leader: leader == Some(&node.id),
         state: word(node.status.state),

@@ -22,6 +22,7 @@ mod lifecycle;
 mod member;
 
 mod agent_loop;
+mod anywhere;
 mod attachments;
 mod manager;
 mod proxy;

@@ -253,7 +253,8 @@ impl Inner {
         Ok(LiveTls::new(TlsMaterial::new(&root, &certificate, &key)?))
     }
 
-    async fn member_of(&self, state: SavedState, tls: LiveTls, manager: Option<Arc<Manager>>) -> Arc<Member> {
+    async fn member_of(&self, state: SavedState, mut tls: LiveTls, manager: Option<Arc<Manager>>) -> Arc<Member> {
+        tls.hosts_network = self.executor.hosts_network();
         if let Some(host) = &self.host
             && let Err(error) = host.sandboxes.net().ensure_gwbridge().await
         {
@@ -264,6 +265,7 @@ impl Inner {
         }
         let (state_files, certificates) = self.files();
         let router = crate::sharing::router(self.host.as_ref().map(|host| host.sharing.clone()))
+            .add_optional_service(self.host.as_ref().map(|host| crate::anywhere::service(host.sharing.clone())))
             .add_optional_service(self.host.as_ref().map(|host| host.volumes.service()));
         let member = Member::start(
             self.config.clone(),
@@ -278,6 +280,10 @@ impl Inner {
             router,
         );
         if let Some(host) = &self.host {
+            let sharing = host.sharing.clone();
+            let volumes = host.volumes.service();
+            let router = move || crate::sharing::router(Some(sharing.clone())).add_service(volumes.clone());
+            crate::anywhere::keep(&member, self.executor.hosts_network(), router);
             host.sandboxes.keep_attachments(&member);
             host.volumes.keep(&member);
             host.backups.follow(&member);

@@ -70,7 +70,8 @@ pub(crate) struct Member {
 
 /// Returns the nodes of the swarm, with their addresses.
 fn addresses(assignments: Option<&Assignments>) -> BTreeMap<NodeId, Ipv4Addr> {
-    assignments.into_iter().flat_map(|a| &a.set.nodes).map(|(id, node)| (id.clone(), node.vtep)).collect()
+    let Some(Assignments { set, .. }) = assignments else { return BTreeMap::new() };
+    set.nodes.keys().filter_map(|id| Some((id.clone(), set.address_of(id)?))).collect()
 }
 
 fn as_remote(manager: &Manager) -> RemoteManager {
@@ -167,7 +168,7 @@ impl Member {
         };
         let gossiping = gossip.clone().run(
             state.node_id.clone(),
-            listen,
+            (listen, executor.hosts_network()),
             assignments.subscribe(),
             |assignments| addresses(assignments.as_ref()),
             serve,

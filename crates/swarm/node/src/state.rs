@@ -112,6 +112,7 @@ impl StateFiles {
         let mut set = set.clone();
         set.secrets.clear();
         set.configs.clear();
+        set.tunnel_keys.clear();
         set.runs.clear();
         set.images.clear();
         for network in set.networks.values_mut() {
@@ -199,8 +200,9 @@ mod tests {
         let id: NetworkId = "enc".parse().unwrap();
         let spec = NetworkSpec { name: "enc".into(), ..NetworkSpec::default() };
         let keys = Some(NetworkKeys::new(secret.clone(), secret.clone(), Timestamp::ZERO));
+        let tunnel_keys = keys.iter().map(|keys| (1, keys.clone())).collect();
         let network = Network { keys, ..Network::new(id.clone(), spec) };
-        let set = AssignmentSet { networks: [(id.clone(), network)].into(), ..AssignmentSet::default() };
+        let set = AssignmentSet { networks: [(id.clone(), network)].into(), tunnel_keys, ..AssignmentSet::default() };
         files.save_assignments(None, &set).unwrap();
         let bytes = fs::read(files.assignments_path()).unwrap();
         assert!(!bytes.windows(8).any(|part| part == &secret.0[..8]));

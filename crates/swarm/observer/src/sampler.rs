@@ -111,6 +111,7 @@ pub async fn sample(observer: &Observer) -> Sample {
             host: Counters::read().totals(&space),
             // The blocks reserved for root do not count, as in `df`.
             disk_size: space.used() + space.available,
+            paths: node.net().paths(),
             containers: containers.collect(),
         }
     })

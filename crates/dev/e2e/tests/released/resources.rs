@@ -93,6 +93,7 @@ fn accounts_settings_and_certificates_work_at_every_step_of_an_upgrade() {
         if node == 4 {
             let refusal = shell.sh(DEPLOY).fails("node4");
             assert!(refusal.contains("upgrade"), "{refusal}");
+            shell.sh("skep settings set network.anywhere=true").fails("node4");
             assert_eq!(shell.sh("docker service ls --format {{.Name}}").ok(), "web");
         }
         hosts.upgrade(lab, node);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::overview::{AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
+use skep_model::anywhere::PathKind;
 use skep_model::usage::Usage;
 
 use crate::time;
@@ -81,6 +82,8 @@ pub(super) enum Page {
     /// The tasks of one service or node, or all.
     Tasks(Option<Target>),
     Nodes,
+    /// One node's paths to the others.
+    Paths(Target),
     Stacks,
     Containers,
     Images,
@@ -151,6 +154,7 @@ impl Page {
             Self::Services(Some(of))
             | Self::Tasks(Some(of))
             | Self::Snapshots(Some(of))
+            | Self::Paths(of)
             | Self::Logs(of)
             | Self::Explain(of)
             | Self::Decisions(of)
@@ -178,6 +182,7 @@ impl Page {
             Self::Nodes => {
                 &["HOSTNAME", "STATUS", "AVAILABILITY", "ROLE", "TASKS", "CPU %", "MEM %", "DISK %", "RESERVED CPU/MEM"]
             }
+            Self::Paths(_) => &["TO", "PATH", "VIA", "ROUND TRIP"],
             Self::Stacks => &["NAME", "STATE", "REVISION", "SERVICES", "TASKS", "DEPLOYED", "BY", "REASON"],
             Self::Automation => &["SERVICE", "FEATURES", "STATE", "RULES"],
             Self::Secrets => &["NAME", "KIND", "VERSION", "UPDATED", "USED BY"],
@@ -201,6 +206,7 @@ impl Page {
             Self::Tasks(of) => tasks(swarm, of.as_ref()),
             Self::Automation => automation(swarm),
             Self::Nodes => nodes(swarm),
+            Self::Paths(of) => paths(swarm, of),
             Self::Stacks => stacks(swarm),
             Self::Alerts => each(&swarm.alerts).map(|(id, text)| Row::new(Kind::None, id, &[id, text])).collect(),
             Self::Volumes => volumes(swarm),
@@ -287,6 +293,16 @@ fn nodes(swarm: &Overview) -> Vec<Row> {
         let reserved = [percent(it.reserved_cpus, it.cpus), percent(it.reserved_memory as f64, size)].join(" / ");
         let cells = [&it.name, &it.state, &it.availability, role, &tasks, &cpu, &memory, &disk, &reserved];
         Row { usage, is_unwell: !it.problem.is_empty(), ..Row::new(Kind::Node, id, &cells) }
+    });
+    rows.collect()
+}
+
+fn paths(swarm: &Overview, of: &Target) -> Vec<Row> {
+    let node = swarm.nodes.get(&of.id).and_then(Option::as_ref);
+    let rows = node.into_iter().flat_map(|node| &node.paths).map(|path| {
+        let is_unwell = path.kind == PathKind::None;
+        let round_trip = if is_unwell { "-".to_owned() } else { format!("{} ms", path.round_trip_ms) };
+        Row { is_unwell, ..Row::new(Kind::None, &path.peer, &[&path.peer, path.kind.as_str(), &path.via, &round_trip]) }
     });
     rows.collect()
 }

@@ -61,6 +61,14 @@ const COLUMNS = [
   meterColumn("Disk", (it) => used("Disk", it) / it.Disk),
 ];
 
+/** @type {Column<PathRow>[]} */
+const PATH_COLUMNS = [
+  ["To", (path) => path.Peer],
+  ["Path", (path) => path.Kind],
+  ["Via", (path) => path.Via],
+  ["Round trip", (path) => path.RoundTripMs, (path) => (path.Kind === "none" ? "" : `${path.RoundTripMs} ms`)],
+];
+
 /**
  * Sends only the user's changes, so a label that somebody else sets meanwhile stays.
  * @param {NodeRow} node
@@ -162,6 +170,7 @@ function Node({ node, view }) {
   const views = {
     Usage: html`<${Charts} of="node" id=${node.id} />`,
     Tasks: taskTable(tasksBy("Node")(node.id)),
+    Paths: node.Paths.length > 0 && table("paths", { data: node.Paths }, PATH_COLUMNS),
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use skep_cli::Format;
-use skep_lab::DiskType;
+use skep_lab::{DiskType, RouterKind, RouterOptions};
 
 /// The hosts of a lab are named node1, node2…
 #[derive(Subcommand, Clone, Debug)]
@@ -26,6 +26,9 @@ pub(crate) enum LabCommand {
         /// Put a host behind one-to-one NAT, as in a cloud: its address is on none of its interfaces (repeatable)
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         nat: Vec<String>,
+        /// Put workers behind one home router. KIND is home (default), random (it changes ports) or no-udp (repeatable)
+        #[arg(long, value_name = "NODE[+NODE][:KIND]", value_delimiter = ',', value_parser = router)]
+        router: Vec<RouterOptions>,
         /// Start the daemons without forming a swarm
         #[arg(long)]
         no_swarm: bool,
@@ -121,6 +124,12 @@ pub(crate) enum LabCommand {
         #[arg(required = true)]
         nodes: Vec<String>,
     },
+    /// Give a host's router another address; it forgets all connections
+    Readdress {
+        #[command(flatten)]
+        which: LabName,
+        node: String,
+    },
     /// End all partitions and packet loss
     Heal {
         #[command(flatten)]
@@ -131,6 +140,17 @@ pub(crate) enum LabCommand {
         #[command(flatten)]
         which: LabName,
     },
+}
+
+fn router(text: &str) -> Result<RouterOptions, String> {
+    let (hosts, kind) = text.split_once(':').unwrap_or((text, "home"));
+    let kind = match kind {
+        "home" => RouterKind::Home,
+        "random" => RouterKind::Random,
+        "no-udp" => RouterKind::NoUdp,
+        _ => return Err("use home, random or no-udp as the kind".to_owned()),
+    };
+    Ok(RouterOptions { kind, hosts: hosts.split('+').map(str::to_owned).collect() })
 }
 
 fn disk_type(text: &str) -> Result<DiskType, String> {

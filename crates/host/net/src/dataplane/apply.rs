@@ -33,6 +33,7 @@ impl State {
         let changed = self.update_containers(&mut report);
         let datagrams = self.update_mesh(&mut report);
         self.prune_overlays(&mut report);
+        self.publish_hosts_network();
         self.forget_connections(&changed, datagrams, &gone, &mut report);
         for failure in report.failures.iter().filter(|failure| !self.failures.contains(failure)) {
             tracing::warn!(%failure, "could not apply a part of the network plan");

@@ -27,16 +27,19 @@ mod tests;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use ipnet::{Ipv4Net, Ipv6Net};
+use skep_model::anywhere::{HostPaths, hosts_network_id};
 use skep_model::error::sentence;
 use skep_model::kernel::DisabledFeatures;
 use skep_model::plan::HostPlan;
 use skep_model::{ContainerId, NetworkId};
 use skep_os::companion::Launcher;
 use skep_os::{blocking, locked};
+use tokio::sync::watch;
 
 use self::container::Container;
 use crate::boxed;
@@ -113,13 +116,18 @@ pub struct Dataplane {
     pub(crate) local_address: LocalAddress,
     /// The host's only relay, which also serves the ports of containers.
     pub(crate) relay: Relay,
+    pub(crate) hosts_network: watch::Receiver<Option<Arc<OwnedFd>>>,
 }
 
 impl Dataplane {
     pub fn new(config: DataplaneConfig) -> Self {
         let local_address = LocalAddress::new(config.host.clone());
         let relay = Relay::find(config.companions.as_ref());
+        // A locked manager applies no plan, but must still find out whether other hosts answer.
+        let left = Namespace::open(&overlay_path(&config.exec_root, &hosts_network_id())).ok();
+        let (publisher, hosts_network) = watch::channel(left.map(|namespace| namespace.fd().clone()));
         let state = State {
+            hosts_network: publisher,
             relay: relay.clone(),
             tunnel: TunnelHandle::new(&config.host, config.companions.as_ref()),
             config,
@@ -136,7 +144,7 @@ impl Dataplane {
             containers: BTreeMap::new(),
             mesh: None,
         };
-        Self { state: Arc::new(Mutex::new(state)), local_address, relay }
+        Self { state: Arc::new(Mutex::new(state)), local_address, relay, hosts_network }
     }
 
     /// Brings the kernel in line with `plan`. Idempotent. The first call after a start adopts what an earlier daemon
@@ -198,6 +206,12 @@ impl Dataplane {
         self.blocking(move |state| state.forget(&container_id)).await;
     }
 
+    /// Blocks.
+    pub(crate) fn paths(&self) -> Option<HostPaths> {
+        self.hosts_network.borrow().as_ref()?;
+        locked(&self.state).tunnel.paths()
+    }
+
     pub(crate) async fn end_tunnel(&self) {
         self.blocking(|state| state.tunnel.end()).await;
     }
@@ -231,6 +245,7 @@ struct State {
     failed_overlays: BTreeMap<NetworkId, String>,
     relay: Relay,
     tunnel: TunnelHandle,
+    hosts_network: watch::Sender<Option<Arc<OwnedFd>>>,
     /// True while the tunnel carries all encrypted overlays, and there is one.
     is_tunnel_open: bool,
     /// Exists while there is an unencrypted overlay.

@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddrV4;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use skep_model::NetworkId;
+use skep_model::anywhere::hosts_network_id;
 
 use super::{ApplyReport, FILE_PREFIX, State, overlay_path};
 use crate::ingress;
@@ -75,6 +78,13 @@ impl State {
         report.note(carried.map(|()| 0), || "open the tunnel of encrypted networks".to_owned());
     }
 
+    /// Tells the daemon's sockets that the hosts' network was made, made again or removed.
+    pub(super) fn publish_hosts_network(&self) {
+        let present = self.overlays.get(&hosts_network_id()).map(|overlay| overlay.bridge().0.fd().clone());
+        let inode = |namespace: &Option<Arc<OwnedFd>>| Some(rustix::fs::fstat(namespace.as_ref()?).ok()?.st_ino);
+        self.hosts_network.send_if_modified(|known| inode(&std::mem::replace(known, present)) != inode(known));
+    }
+
     fn find_underlay(&mut self) -> Underlay {
         let local = self.plan.vtep.map(|advertised| self.local_address.of(advertised, &self.plan.members));
         if let Some((advertised, local)) = self.plan.vtep.zip(local)
@@ -117,7 +127,9 @@ impl State {
         let addresses = self.plan.vtep.zip(self.underlay.vtep);
         let (own, local) = addresses.ok_or_else(|| io::Error::other("this host's address is not known yet"))?;
         let at = SocketAddrV4::new(local, self.underlay.sealed_port());
-        self.tunnel.follow(&TunnelPlan { own, at, networks })?;
+        let paths = self.plan.paths.clone();
+        let own = paths.as_ref().map_or(own, |paths| paths.own.number.address());
+        self.tunnel.follow(&TunnelPlan { own, at, networks, paths })?;
         self.is_tunnel_open = true;
         Ok(())
     }

@@ -526,6 +526,8 @@ fn write_expression(writer: &mut Writer, expression: &Expr, family: Family, set_
             // ICMP_PORT_UNREACH, ICMPV6_PORT_UNREACH
             writer.attribute(2, &[if family == Family::Ip6 { 4 } else { 3 }]);
         }
+        // NFTA_MASQ_FLAGS, NF_NAT_RANGE_PROTO_RANDOM
+        Expr::MasqueradeRandom => writer.number(1, 4),
         Expr::Masquerade | Expr::Notrack | Expr::Counter => {}
     }
     writer.close(data);
@@ -543,7 +545,7 @@ fn name_of(expression: &Expr) -> &'static str {
         Expr::Lookup { .. } => "lookup",
         Expr::Add { .. } => "dynset",
         Expr::Nat { .. } | Expr::SourceNat(_) => "nat",
-        Expr::Masquerade => "masq",
+        Expr::Masquerade | Expr::MasqueradeRandom => "masq",
         Expr::NumgenInc { .. } | Expr::NumgenRandom { .. } => "numgen",
         Expr::Hash { .. } => "hash",
         Expr::Reject(_) => "reject",

@@ -194,6 +194,8 @@ pub enum Expr {
     /// `snat to` an IPv4 address in a register.
     SourceNat(Reg),
     Masquerade,
+    /// `masquerade random`: every connection gets a random source port.
+    MasqueradeRandom,
     /// `numgen inc mod n offset m`: a counter for each rule, in CPU byte order.
     NumgenInc {
         numbers: Range<u32>,

@@ -165,6 +165,7 @@ impl Overlay {
             changes += 1;
             links.delete(&link.name)?;
         }
+        self.vxlan_name.clear();
         let found = links.find(SEALED)?;
         // This only creates the interface. The tunnel opens it, and may have it open since before a restart.
         if let Err(error) = Tap::open(&self.namespace, SEALED)
@@ -200,7 +201,9 @@ impl Overlay {
         }
         let links = self.namespace.links();
         let mut found = None;
-        let mut changes = 0;
+        // The overlay has had a TAP interface if `network.anywhere` was on.
+        let mut changes = usize::from(links.delete(SEALED)?);
+        self.tap = None;
         for link in links.list_prefix(VXLAN_PREFIX)? {
             if link.name == name && link.master == Some(self.bridge) && link.up {
                 found = Some(link.index);

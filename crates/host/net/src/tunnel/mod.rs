@@ -11,16 +11,23 @@
 //! learned or flooded, and the tunnel itself answers ARP requests and neighbour solicitations. `seal` and `open` decide
 //! what is sent and accepted, and know neither socket nor clock; `wire` is the format.
 //!
+//! With `network.anywhere`, all overlays are carried here. Hosts are then known by their addresses on the hosts'
+//! network, datagrams have a `label`, and `steering` knows the real address of the moment.
+//!
 //! Decides how frames travel. Must not know where keys come from or when they change.
 
 mod arp;
 mod channel;
+mod label;
 mod nd;
 mod open;
+mod ping;
 mod process;
 mod seal;
 mod socket;
+mod steering;
 mod tap;
+mod tls_end;
 mod window;
 mod wire;
 
@@ -37,23 +44,25 @@ use std::thread::JoinHandle;
 use arc_swap::ArcSwap;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use skep_model::anywhere::{HostNumber, HostPaths, PathPlan};
 use skep_model::network::{DualStack, NetworkKeys, mac_of};
 use skep_os::locked;
 
 use crate::link::Namespace;
 use channel::Channel;
+use label::{Cargo, LABEL, Label};
 use open::Content;
 pub use process::TunnelService;
 pub(crate) use process::{Device, SealedNetwork, TunnelHandle, TunnelPlan};
-use socket::Socket;
+use socket::{Destination, Socket, UNDERLAY_OVERHEAD};
+use steering::Steering;
 pub(crate) use tap::Tap;
 use tap::{LARGEST, VIRTIO};
+pub use tls_end::TlsEnd;
 use wire::{Header, name_of};
 
 /// Name of the TAP interface in an encrypted overlay's namespace.
 pub(crate) const TAP_NAME: &str = "sealed";
-/// Headers of IP and UDP.
-const UNDERLAY_OVERHEAD: usize = 28;
 /// Larger datagrams would be fragmented on most paths.
 const UNDERLAY_MTU: usize = 1500;
 
@@ -75,6 +84,7 @@ struct Shared {
     /// Size of a full datagram, in bytes.
     size: usize,
     networks: ArcSwap<HashMap<u32, Arc<Network>>>,
+    steering: Option<Steering>,
 }
 
 /// Transport of all encrypted networks of this host. Dropping it ends its threads; the TAP interfaces stay.
@@ -86,6 +96,7 @@ pub(crate) struct Tunnel {
     shared: Arc<Shared>,
     readers: BTreeMap<u32, Worker>,
     _receiver: Worker,
+    _ticker: Option<Worker>,
 }
 
 /// A thread that is told to end when this is dropped.
@@ -127,20 +138,42 @@ fn wait(source: impl AsFd, stop: &EventFd) -> bool {
     }
 }
 
+/// Waits for the next tick of the search for paths; returns false if the thread must end.
+fn wait_for_tick(stop: &EventFd) -> bool {
+    let period = PollTimeout::try_from(skep_paths::TICK).unwrap_or(PollTimeout::MAX);
+    matches!(poll(&mut [PollFd::new(stop.as_fd(), PollFlags::POLLIN)], period), Ok(0) | Err(nix::Error::EINTR))
+}
+
 impl Tunnel {
-    /// Binds the socket at `at` unless it is inherited, and starts to receive. `own` is the host's advertised address.
-    pub(crate) fn open(
-        host: &Namespace,
-        own: Ipv4Addr,
-        at: SocketAddrV4,
-        inherited: Option<OwnedFd>,
-    ) -> io::Result<Self> {
-        let size = underlay_mtu(host, *at.ip())?.min(UNDERLAY_MTU) - UNDERLAY_OVERHEAD;
+    /// Binds the socket unless it is inherited, and starts to receive.
+    pub(crate) fn open(host: &Namespace, plan: &TunnelPlan, inherited: Option<OwnedFd>) -> io::Result<Self> {
+        let at = plan.bound_at();
+        let mtu = underlay_mtu(host, *plan.at.ip())?.min(UNDERLAY_MTU);
         let socket = Socket::open(host, *at.ip(), at.port(), inherited)?;
-        let shared = Arc::new(Shared { socket, size, networks: ArcSwap::default() });
+        let steering = plan.paths.as_ref().map(|paths| Steering::new(paths.own.number, at.port(), mtu));
+        let shared = Arc::new(Shared { socket, size: mtu - UNDERLAY_OVERHEAD, networks: ArcSwap::default(), steering });
+        let mut ticker = None;
+        if shared.steering.is_some() {
+            shared.socket.forbid_fragments()?;
+            let ticked = shared.clone();
+            ticker = Some(Worker::start("sealed-paths", move |stop| {
+                while wait_for_tick(stop) {
+                    ticked.steer(Steering::tick);
+                }
+            })?);
+        }
         let heard = shared.clone();
         let receiver = Worker::start("sealed-receive", move |stop| heard.receive(stop))?;
-        Ok(Self { own, at, shared, readers: BTreeMap::new(), _receiver: receiver })
+        Ok(Self { own: plan.own, at, shared, readers: BTreeMap::new(), _receiver: receiver, _ticker: ticker })
+    }
+
+    /// `local` is the address that stands for the advertised one.
+    fn find_paths(&self, plan: &PathPlan, local: Ipv4Addr) {
+        self.shared.steer(|steering| steering.follow(plan, local));
+    }
+
+    fn paths(&self) -> Option<HostPaths> {
+        self.shared.steering.as_ref().map(Steering::report)
     }
 
     /// Returns whether the tunnel has these addresses.
@@ -239,6 +272,29 @@ impl Network {
 }
 
 impl Shared {
+    /// Runs a step of the search for paths. Hellos that had no path are sent again, so that no frame is lost for them.
+    fn steer(&self, step: impl FnOnce(&Steering)) {
+        let Some(steering) = &self.steering else { return };
+        step(steering);
+        for peer in steering.flush(&self.socket) {
+            let networks = self.networks.load();
+            let channels = networks.values().filter_map(|network| network.channels.get(&peer.address()));
+            for channel in channels.filter(|channel| !locked(&channel.sender).knows_peer()) {
+                self.send_hello_now(channel, 0);
+            }
+        }
+    }
+
+    /// Returns `None` while there is no path, and for a peer that is left from before a change of the setting.
+    fn destination(&self, peer: Ipv4Addr) -> Option<Destination> {
+        let address = SocketAddrV4::new(peer, self.socket.port);
+        match (&self.steering, HostNumber::of(peer)) {
+            (Some(steering), Some(number)) => steering.destination(number),
+            (None, None) => Some(Destination { address, source: None, size: self.size }),
+            _ => None,
+        }
+    }
+
     /// Forwards frames from the bridge to other hosts, until told to end.
     fn forward_all(&self, vni: u32, tap: &Tap, stop: &EventFd) {
         let mut message = vec![0; LARGEST];
@@ -270,13 +326,14 @@ impl Shared {
             network.answer(message);
             return;
         };
+        let Some(to) = self.destination(channel.peer) else { return };
         sealed.clear();
         let (done, known_peer) = {
             let mut sender = locked(&channel.sender);
-            (sender.seal(message, self.size, sealed), sender.knows_peer())
+            (sender.seal(message, to.size, sealed), sender.knows_peer())
         };
         if done {
-            self.socket.send(sealed, self.size, channel.peer);
+            self.socket.send(sealed, to);
         } else if !known_peer {
             self.send_hello(channel, 0);
         }
@@ -290,9 +347,10 @@ impl Shared {
     }
 
     fn send_hello_now(&self, channel: &Channel, to: u64) {
+        let Some(destination) = self.destination(channel.peer) else { return };
         let mut hello = Vec::new();
         if locked(&channel.sender).send_hello(to, &mut hello) {
-            self.socket.send(&hello, self.size, channel.peer);
+            self.socket.send(&hello, destination);
         }
     }
 
@@ -301,12 +359,15 @@ impl Shared {
         let mut buffer = vec![0; 1 << 16];
         loop {
             match self.socket.receive(&mut buffer) {
-                Ok((length, size, from)) => {
-                    let networks = self.networks.load();
-                    for datagram in buffer[..length].chunks_mut(size) {
-                        self.accept(&networks, datagram, from);
+                Ok((length, size, from)) => match &self.steering {
+                    Some(steering) => self.sort(steering, &mut buffer[..length], size, from),
+                    None => {
+                        let networks = self.networks.load();
+                        for datagram in buffer[..length].chunks_mut(size) {
+                            self.accept(&networks, datagram, *from.ip());
+                        }
                     }
-                }
+                },
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     if !wait(&self.socket, stop) {
                         return;
@@ -318,9 +379,33 @@ impl Shared {
         }
     }
 
-    fn accept(&self, networks: &HashMap<u32, Arc<Network>>, datagram: &mut [u8], from: SocketAddrV4) {
+    /// Handles labelled datagrams of `size` bytes each. Those with the same label are relayed in one call.
+    fn sort(&self, steering: &Steering, mut datagrams: &mut [u8], size: usize, source: SocketAddrV4) {
+        let networks = self.networks.load();
+        while let Some(label) = datagrams.chunks(size).next().and_then(Label::read) {
+            let first = label.bytes();
+            let length =
+                datagrams.chunks(size).take_while(|datagram| datagram.starts_with(&first)).map(<[u8]>::len).sum();
+            let (alike, rest) = datagrams.split_at_mut(length);
+            datagrams = rest;
+            if label.to != steering.own {
+                if let Some(to) = steering.relay(label, source, length) {
+                    self.socket.send(alike, Destination { size, ..to });
+                }
+                continue;
+            }
+            for datagram in alike.chunks_mut(size) {
+                match label.cargo {
+                    Cargo::Network => self.accept(&networks, &mut datagram[LABEL..], label.from.address()),
+                    Cargo::Ping | Cargo::TlsEnd => self.steer(|steering| steering.receive(label, source, datagram)),
+                }
+            }
+        }
+    }
+
+    fn accept(&self, networks: &HashMap<u32, Arc<Network>>, datagram: &mut [u8], from: Ipv4Addr) {
         let network = Header::read(datagram).and_then(|header| networks.get(&header.vni));
-        let channel = network.and_then(|network| Some((network, network.channels.get(from.ip())?)));
+        let channel = network.and_then(|network| Some((network, network.channels.get(&from)?)));
         let Some((network, channel)) = channel else { return };
         let mut receiver = locked(&channel.receiver);
         let message = match receiver.open(datagram) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
+use skep_model::anywhere::{HostPaths, PathPlan};
 use skep_model::network::{DualStack, NetworkKeys};
 use skep_os::companion::{Companion, Launcher, Service, Sockets, TUNNEL};
 
@@ -27,6 +28,14 @@ pub(crate) struct TunnelPlan {
     pub(crate) own: Ipv4Addr,
     pub(crate) at: SocketAddrV4,
     pub(crate) networks: Vec<SealedNetwork>,
+    pub(crate) paths: Option<PathPlan>,
+}
+
+impl TunnelPlan {
+    /// Paths may lead to any address of this host.
+    pub(super) fn bound_at(&self) -> SocketAddrV4 {
+        if self.paths.is_some() { SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, self.at.port()) } else { self.at }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,9 +100,9 @@ impl TunnelService {
     fn follow(&mut self, plan: &TunnelPlan, mut inherited: Sockets) -> io::Result<()> {
         let mut inherit = |name: &str| inherited.remove(name).and_then(Arc::into_inner);
         self.taps.retain(|name, _| plan.networks.iter().any(|network| network.device.name() == *name));
-        let tunnel = match self.tunnel.take().filter(|tunnel| tunnel.is_at(plan.own, plan.at)) {
+        let tunnel = match self.tunnel.take().filter(|tunnel| tunnel.is_at(plan.own, plan.bound_at())) {
             Some(tunnel) => tunnel,
-            None => Tunnel::open(&self.host, plan.own, plan.at, inherit(&socket_name(plan.at)))?,
+            None => Tunnel::open(&self.host, plan, inherit(&socket_name(plan.bound_at())))?,
         };
         let tunnel = self.tunnel.insert(tunnel);
         tunnel.retain(|vni| plan.networks.iter().any(|network| network.vni == vni));
@@ -108,7 +117,14 @@ impl TunnelService {
             });
             outcome = outcome.and(carried);
         }
+        if let Some(paths) = &plan.paths {
+            tunnel.find_paths(paths, *plan.at.ip());
+        }
         outcome
+    }
+
+    fn paths(&self) -> Option<HostPaths> {
+        self.tunnel.as_ref()?.paths()
     }
 }
 
@@ -117,6 +133,10 @@ impl Service for TunnelService {
         // The parser's error could quote a key.
         let plan = serde_json::from_slice(inputs).map_err(|_| io::Error::other("the tunnel's plan is malformed"))?;
         self.follow(&plan, sockets)
+    }
+
+    fn ask(&mut self, _question: &[u8]) -> io::Result<Vec<u8>> {
+        Ok(serde_json::to_vec(&self.paths())?)
     }
 
     fn sockets(&self) -> Sockets {
@@ -158,6 +178,13 @@ impl TunnelHandle {
             Self::Here(service) => service.follow(plan, Sockets::new()),
             Self::Apart(companion) if lacks_keys && companion.has_earlier_inputs() => Ok(()),
             Self::Apart(companion) => companion.set(serde_json::to_vec(plan)?, Sockets::new()),
+        }
+    }
+
+    pub(crate) fn paths(&self) -> Option<HostPaths> {
+        match self {
+            Self::Here(service) => service.paths(),
+            Self::Apart(companion) => serde_json::from_slice(&companion.ask(Vec::new())?).ok()?,
         }
     }
 

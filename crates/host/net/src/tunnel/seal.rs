@@ -7,8 +7,10 @@ use std::net::Ipv4Addr;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
+use skep_model::anywhere::HostNumber;
 use skep_model::network::{NetworkKey, NetworkKeys};
 
+use super::label::{Cargo, LABEL, Label};
 use super::wire::{AssociationId, HEADER, Header, Kind, OVERHEAD, POSITION, TAG, name_of};
 
 const SALT: &[u8] = b"skep overlay v1";
@@ -19,6 +21,13 @@ pub(super) struct Direction {
     pub(super) vni: u32,
     pub(super) from: Ipv4Addr,
     pub(super) to: Ipv4Addr,
+}
+
+impl Direction {
+    /// Datagrams have a label if the hosts are known by their addresses on the hosts' network.
+    fn label(self) -> Option<Label> {
+        Some(Label { cargo: Cargo::Network, from: HostNumber::of(self.from)?, to: HostNumber::of(self.to)? })
+    }
 }
 
 /// Key of an association: HKDF-SHA256 of the network's key, the direction, and the sender's association.
@@ -43,12 +52,13 @@ pub(super) struct Sender {
     peer: Option<AssociationId>,
     key: Option<(NetworkKey, LessSafeKey)>,
     counter: u64,
+    label: Option<[u8; LABEL]>,
 }
 
 impl Sender {
     /// `association` is random, and no other sender has it.
     pub(super) fn new(direction: Direction, association: AssociationId) -> Self {
-        Self { direction, association, peer: None, key: None, counter: 0 }
+        Self { direction, association, peer: None, key: None, counter: 0, label: direction.label().map(Label::bytes) }
     }
 
     /// Seals with the current key from now on.
@@ -79,7 +89,7 @@ impl Sender {
     /// Appends the message as datagrams of `size` bytes; the last one may be shorter. Without a key or a known
     /// receiver, appends nothing and returns false: a message has no other way to leave.
     pub(super) fn seal(&mut self, message: &[u8], size: usize, out: &mut Vec<u8>) -> bool {
-        let room = size - OVERHEAD;
+        let room = size - OVERHEAD - self.label.map_or(0, |label| label.len());
         let (Some(peer), Ok(fragments)) = (self.peer, u8::try_from(message.len().div_ceil(room))) else { return false };
         let start = out.len();
         for (number, fragment) in (0..fragments).zip(message.chunks(room)) {
@@ -105,11 +115,15 @@ impl Sender {
         let header = Header { kind, vni, generation: *generation, from, to, counter }.bytes();
         self.counter += 1;
         let start = out.len();
-        out.reserve(HEADER + POSITION + fragment.len() + TAG);
+        out.reserve(LABEL + HEADER + POSITION + fragment.len() + TAG);
+        if let Some(label) = &self.label {
+            out.extend_from_slice(label);
+        }
         out.extend_from_slice(&header);
+        let body = out.len();
         out.extend_from_slice(&position);
         out.extend_from_slice(fragment);
-        match key.seal_in_place_separate_tag(nonce(counter), Aad::from(header), &mut out[start + HEADER..]) {
+        match key.seal_in_place_separate_tag(nonce(counter), Aad::from(header), &mut out[body..]) {
             Ok(tag) => {
                 out.extend_from_slice(tag.as_ref());
                 true

@@ -8,9 +8,12 @@ use std::time::Duration;
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg, sendmsg, setsockopt, sockopt,
 };
+use smallvec::SmallVec;
 
 use crate::link::Namespace;
 
+/// Headers of IP and UDP.
+pub(super) const UNDERLAY_OVERHEAD: usize = 28;
 /// Limit for segments in one call, on all kernels that segment UDP.
 const SEGMENTS: usize = 64;
 /// Largest UDP payload.
@@ -18,13 +21,22 @@ const PAYLOAD: usize = 65_507;
 const BUFFER: usize = 4 << 20;
 const SENDING: Duration = Duration::from_millis(100);
 
+#[derive(Clone, Copy)]
+pub(super) struct Destination {
+    pub(super) address: SocketAddrV4,
+    /// `None` leaves the choice to the socket.
+    pub(super) source: Option<Ipv4Addr>,
+    /// Bytes of each datagram. The last one may be shorter.
+    pub(super) size: usize,
+}
+
 pub(super) struct Socket {
     socket: UdpSocket,
-    port: u16,
+    pub(super) port: u16,
 }
 
 impl Socket {
-    /// Binds in the host's namespace, at its address on the underlay, by which peers recognize a sender.
+    /// Binds in the host's namespace.
     pub(super) fn open(host: &Namespace, own: Ipv4Addr, port: u16, inherited: Option<OwnedFd>) -> io::Result<Self> {
         let bound = match inherited {
             Some(socket) => Ok(UdpSocket::from(socket)),
@@ -44,28 +56,37 @@ impl Socket {
         Ok(Self { socket, port })
     }
 
-    /// Sends datagrams of `size` bytes each; the last one may be shorter. What the kernel does not accept is lost, as
-    /// in any network.
-    pub(super) fn send(&self, datagrams: &[u8], size: usize, to: Ipv4Addr) {
-        let to = SocketAddrV4::new(to, self.port);
-        let many = SEGMENTS.min(PAYLOAD / size) * size;
+    /// What the kernel does not accept is lost, as in any network.
+    pub(super) fn send(&self, datagrams: &[u8], to: Destination) {
+        let many = (PAYLOAD / to.size).clamp(1, SEGMENTS) * to.size;
         for chunk in datagrams.chunks(many) {
-            if chunk.len() > size && self.send_segmented(chunk, size, to).is_ok() {
+            if chunk.len() > to.size && self.send_at_once(chunk, to).is_ok() {
                 continue;
             }
-            for datagram in chunk.chunks(size) {
-                let _ = self.socket.send_to(datagram, to);
+            for datagram in chunk.chunks(to.size) {
+                let _ = self.send_at_once(datagram, to);
             }
         }
     }
 
-    fn send_segmented(&self, datagrams: &[u8], size: usize, to: SocketAddrV4) -> io::Result<()> {
-        let segment = u16::try_from(size).map_err(|_| io::ErrorKind::InvalidInput)?;
-        let parts = [IoSlice::new(datagrams)];
-        let control = [ControlMessage::UdpGsoSegments(&segment)];
-        let to = SockaddrIn::from(to);
-        sendmsg(self.socket.as_raw_fd(), &parts, &control, MsgFlags::empty(), Some(&to))?;
+    fn send_at_once(&self, datagrams: &[u8], to: Destination) -> io::Result<()> {
+        let segment = u16::try_from(to.size).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let source = to.source.map(|source| libc::in_pktinfo {
+            ipi_ifindex: 0,
+            ipi_spec_dst: libc::in_addr { s_addr: u32::from(source).to_be() },
+            ipi_addr: libc::in_addr { s_addr: 0 },
+        });
+        let mut control = SmallVec::<[ControlMessage<'_>; 2]>::new();
+        control.extend((datagrams.len() > to.size).then_some(ControlMessage::UdpGsoSegments(&segment)));
+        control.extend(source.as_ref().map(ControlMessage::Ipv4PacketInfo));
+        let address = SockaddrIn::from(to.address);
+        sendmsg(self.socket.as_raw_fd(), &[IoSlice::new(datagrams)], &control, MsgFlags::empty(), Some(&address))?;
         Ok(())
+    }
+
+    /// Makes packets that are too large for a path get lost, so that pings can measure it.
+    pub(super) fn forbid_fragments(&self) -> io::Result<()> {
+        crate::sys::forbid_fragments(&self.socket)
     }
 
     /// Returns the number of bytes received, the size of each datagram (the last one may be shorter), and the sender.

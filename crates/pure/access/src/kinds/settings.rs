@@ -1,5 +1,7 @@
 //! Updates the settings of the dashboard, single sign-on, metrics, alerts and failover.
 
+mod anywhere;
+
 use std::collections::BTreeMap;
 
 use skep_model::resource::{ONLY, Resource};
@@ -14,5 +16,6 @@ pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<St
         settings.set(key, value.clone()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
     }
     let keys = Vec::from_iter(changes.keys().map(String::as_str)).join(" ");
-    Ok(request.admit_as("settings.update", keys, vec![request.view.put(Resource::new(ONLY, settings))]))
+    let stored = request.view.put(Resource::new(ONLY, settings.clone()));
+    anywhere::follow(request, &settings, request.admit_as("settings.update", keys, vec![stored]))
 }

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::NetworkId;
+use skep_model::anywhere::HOSTS_VNI;
 use skep_model::cluster::{DEFAULT_POOL, DEFAULT_SUBNET_SIZE};
 use skep_model::network::{
     DualStack, Network, NetworkAllocation, NetworkSpec, VNI_LAST, VNI_START, unique_local_subnet,
@@ -85,6 +86,9 @@ fn vni(view: &View, spec: &NetworkSpec) -> Result<u32, String> {
     if let Some(asked) = spec.vxlan_id()? {
         return match allocated(view).find(|(_, a)| a.vni == asked) {
             Some((other, _)) => Err(format!("VXLAN id {asked} is used by network {}", other.spec.name)),
+            None if asked == HOSTS_VNI && crate::anywhere::is_on(view) => {
+                Err(format!("VXLAN id {asked} is used by the setting network.anywhere"))
+            }
             None => Ok(asked),
         };
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use skep_model::anywhere::{HOSTS_VNI, TunnelHost, TunnelKeys};
 use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceRecord};
 use skep_model::node::NodeState;
 use skep_model::proxy::EAST_WEST_LABEL;
@@ -19,6 +20,7 @@ use skep_store::{AddressOwner, Event, Object, View};
 
 use super::guards::{add_guards, may_change_guards};
 use super::proxy_secrets;
+use crate::anywhere;
 use crate::automation::Meters;
 use crate::routing::Routing;
 use crate::stacks::ImageOrders;
@@ -33,6 +35,7 @@ pub fn assignments(view: &View, node_id: &NodeId) -> AssignmentSet {
 pub struct Assigner<'a> {
     view: &'a View,
     nodes: BTreeMap<NodeId, NodeRecord>,
+    tunnel_hosts: BTreeMap<NodeId, TunnelHost>,
     endpoints: BTreeMap<NetworkId, Vec<(TaskId, EndpointRecord)>>,
     /// Networks of a node's containers that do not belong to tasks.
     attached: BTreeMap<NodeId, BTreeSet<NetworkId>>,
@@ -69,6 +72,7 @@ impl<'a> Assigner<'a> {
         Self {
             view,
             nodes: nodes.collect(),
+            tunnel_hosts: anywhere::hosts(view),
             endpoints: BTreeMap::new(),
             attached,
             services,
@@ -80,6 +84,8 @@ impl<'a> Assigner<'a> {
 
     pub fn assignments(&mut self, node_id: &NodeId) -> AssignmentSet {
         let mut set = AssignmentSet { nodes: self.nodes.clone(), ..AssignmentSet::default() };
+        set.tunnel_hosts.clone_from(&self.tunnel_hosts);
+        set.tunnel_keys.extend(anywhere::keys(self.view).map(|keys| (HOSTS_VNI, keys.clone())));
         for task in self.view.tasks_of_node(node_id) {
             if task.status.state >= TaskState::Assigned {
                 set.tasks.insert(task.id.clone(), (**task).clone());
@@ -343,6 +349,8 @@ impl Affected {
                         let weight = weight(&n.spec.labels);
                         (
                             n.status.vtep(),
+                            anywhere::local_addresses(n),
+                            n.description.hostname.clone(),
                             n.attachments.clone(),
                             n.mesh_index,
                             weight,
@@ -370,6 +378,7 @@ impl Affected {
                 }
             }
             Object::Network(..) | Object::Secret(..) | Object::Config(..) => *self = Self::Everybody,
+            Object::Resource(..) if event.is_about::<TunnelKeys>() => *self = Self::Everybody,
             Object::Resource(..) if Routing::depends_on(event) || proxy_secrets::depend_on(event) => {
                 *self = Self::Everybody;
             }

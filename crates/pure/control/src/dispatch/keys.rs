@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use skep_model::anywhere::TunnelKeys;
+use skep_model::network::NetworkKeys;
+use skep_model::resource::{ONLY, Resource};
+use skep_model::secret::SecretBytes;
 use skep_model::{NetworkId, Timestamp};
-use skep_store::View;
+use skep_store::{Change, View};
 
 /// How long a key is in use (swarmkit's `DefaultKeyRotationInterval`).
 pub const KEY_LIFE: Duration = Duration::from_hours(12);
@@ -13,13 +17,19 @@ pub const KEY_HURRY: Duration = Duration::from_secs(10);
 /// Networks whose next key is due, each with the generation of its current key.
 pub fn due_keys(view: &View, now: Timestamp) -> Vec<(NetworkId, u32)> {
     let networks = view.networks().filter_map(|network| Some((network, network.keys.as_ref()?)));
-    networks
-        .filter(|(_, keys)| {
-            let life = if keys.hurried > 0 { KEY_HURRY } else { KEY_LIFE };
-            now.since(keys.rotated_at) >= life
-        })
-        .map(|(network, keys)| (network.id.clone(), keys.current))
-        .collect()
+    networks.filter(|(_, keys)| is_due(keys, now)).map(|(network, keys)| (network.id.clone(), keys.current)).collect()
+}
+
+/// Returns the change that rotates the keys of `network.anywhere`, if that is due.
+pub fn rotate_tunnel_keys(view: &View, now: Timestamp, new_key: impl FnOnce() -> SecretBytes) -> Option<Change> {
+    let mut keys = crate::anywhere::keys(view).filter(|keys| is_due(keys, now))?.clone();
+    keys.rotate(new_key(), now);
+    Some(view.put(Resource::new(ONLY, TunnelKeys(keys))))
+}
+
+fn is_due(keys: &NetworkKeys, now: Timestamp) -> bool {
+    let life = if keys.hurried > 0 { KEY_HURRY } else { KEY_LIFE };
+    now.since(keys.rotated_at) >= life
 }
 
 #[cfg(test)]

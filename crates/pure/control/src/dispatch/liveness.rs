@@ -17,7 +17,7 @@ use skep_model::node::{Node, NodeState};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 
-use crate::membership;
+use crate::{anywhere, membership};
 
 /// Number of intervals between signs of life that are remembered per node.
 const GAPS: usize = 64;
@@ -46,7 +46,7 @@ pub struct LivenessTimeouts {
     /// Nothing else is known, but the node's signs of life came late before. Also for a host that answers but runs no
     /// daemon.
     pub late: Duration,
-    /// A peer reaches the node, or its daemon's port is open.
+    /// A peer reaches the node, or its daemon's port is open. Also the least for a distant host (ADR 0039).
     pub slow: Duration,
     /// The node's daemon stopped in order, for a restart or an upgrade. Its containers keep running.
     pub restart: Duration,
@@ -232,7 +232,10 @@ impl Liveness {
     pub fn expire(&self, view: &View, now: Timestamp) -> (Vec<Change>, Option<Timestamp>) {
         let (mut changes, mut next) = (Vec::new(), None::<Timestamp>);
         for node in view.nodes().filter(|node| self.is_watched(view, node)) {
-            let waits_for = self.deadline(&node.id);
+            let mut waits_for = self.deadline(&node.id);
+            if waits_for <= now && anywhere::is_distant(view, node) {
+                waits_for = now.plus(self.timeouts.slow.saturating_sub(self.silent_for(&node.id, now)));
+            }
             if waits_for <= now {
                 let has_stopped = self.nodes.get(&node.id).is_some_and(|health| health.restarts);
                 let why = if has_stopped { "its daemon was stopped and has not come back" } else { why(node) };

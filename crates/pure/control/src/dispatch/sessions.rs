@@ -374,7 +374,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let mut probes = Vec::new();
         for node in silent {
             let asked = self.probed.get(&node.id).is_some_and(|at| live.since(*at) < PROBE_PERIOD);
-            if let Some(address) = node.status.address.filter(|_| !asked) {
+            if let Some(address) = node.status.address.filter(|_| !asked && !crate::anywhere::is_distant(view, node)) {
                 self.probed.insert(node.id.clone(), live);
                 probes.push((node.id.clone(), address));
             }

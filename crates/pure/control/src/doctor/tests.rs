@@ -1,10 +1,12 @@
 //! Tests of the findings that follow from the hosts' reports.
 
+use skep_model::anywhere::{PathKind, PeerPath};
 use skep_model::doctor::{Diagnosis, Feature, Finding, ProbeReport};
 use skep_model::service::{EndpointSpec, PortConfig};
 
 use super::{ProbedHost, diagnose, requests};
-use crate::tests::World;
+use crate::anywhere::tests::{spread_out, turn_on};
+use crate::tests::{World, node_id};
 
 /// Diagnosis of three hosts that reach each other, after `amiss` has changed their reports. Its arguments are the
 /// host's position, report and clock.
@@ -18,7 +20,7 @@ fn told(world: &World, amiss: impl Fn(usize, &mut ProbeReport, &mut i64)) -> Dia
             for from in (0..request.hosts.len()).filter(|from| *from != place) {
                 let from = u16::try_from(from).unwrap();
                 report.heard.extend(request.udp.iter().map(|port| (from, *port, 100)));
-                report.heard.extend(request.sizes.iter().map(|size| (from, request.udp[0], *size)));
+                report.heard.extend(request.sizes.iter().filter_map(|size| Some((from, *request.udp.first()?, *size))));
             }
             let mut clock_ms = 3;
             amiss(place, &mut report, &mut clock_ms);
@@ -140,4 +142,22 @@ fn down_and_silent_hosts_are_reported() {
         ]
     );
     assert_eq!((told.hosts.len(), told.healthy), (2, false));
+}
+
+#[test]
+fn a_relayed_path_is_worth_knowing_and_a_missing_one_is_wrong() {
+    let mut world = spread_out();
+    turn_on(&mut world);
+    let cases =
+        [(PathKind::Relayed, true, "A manager relays from n2 to n3"), (PathKind::None, false, "n2 has no path to n3")];
+    for (kind, healthy, text) in cases {
+        let told = told(&world, |place, report, _| {
+            for peer in ["n1", "n2", "n3"] {
+                let kind = if (place, peer) == (1, "n3") { kind } else { PathKind::Direct };
+                report.paths.peers.insert(node_id(peer).to_string(), PeerPath { kind, ..PeerPath::default() });
+            }
+        });
+        assert!(told.healthy == healthy && says(&told)[0].contains(text), "{told:?}");
+        assert!(says(&told)[1].ends_with("10 s of silence: n2 and n3."));
+    }
 }

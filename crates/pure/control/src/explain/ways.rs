@@ -5,6 +5,7 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use skep_model::NetworkId;
+use skep_model::anywhere::TURN_ON;
 use skep_model::explain::{Explanation, Topic};
 use skep_model::service::{Protocol, Service};
 use skep_model::task::Task;
@@ -13,6 +14,7 @@ use skep_store::View;
 
 use super::words::{count, hosts, names};
 use super::{finding, routes};
+use crate::anywhere;
 use crate::routing::Routing;
 
 /// Results of a manager's packets to tasks.
@@ -66,8 +68,35 @@ pub(super) fn judge(view: &View, service: &Service, tasks: &[Arc<Task>], reach: 
     if !silent.is_empty() {
         let says =
             format!("Requests that arrive on {from} do not reach {} on {}.", names(&silent), hosts(view, &silent));
-        let advice =
-            "A firewall may drop the overlay's UDP packets between the hosts. `skep network doctor` names the port.";
-        explanation.findings.push(finding(Topic::Route, says, advice));
+        explanation.findings.push(finding(Topic::Route, says, advice(view, &silent)));
     }
+    if let Some(hosts) = behind_nat(view, tasks).filter(|_| entrances.is_empty()) {
+        let way = format!("the network to {hosts} behind NAT (a router that forwards no ports needs {TURN_ON})");
+        explanation.not_checked.push(way);
+    }
+}
+
+fn advice(view: &View, silent: &[Arc<Task>]) -> String {
+    match behind_nat(view, silent) {
+        Some(hosts) => {
+            format!(
+                "There is NAT in front of {hosts}. Run {TURN_ON}, or open the ports that `skep network doctor` names."
+            )
+        }
+        None if anywhere::is_on(view) => "`skep network doctor` shows the paths between the hosts.".to_owned(),
+        None => {
+            "A firewall may drop the overlay's UDP packets between the hosts. `skep network doctor` names the port."
+                .to_owned()
+        }
+    }
+}
+
+/// Names the workers behind NAT that have these tasks on overlays, while the setting `network.anywhere` is off.
+fn behind_nat(view: &View, tasks: &[Arc<Task>]) -> Option<String> {
+    let is_behind_nat = |task: &&Arc<Task>| {
+        let node = task.node_id.as_ref().and_then(|id| view.node(id));
+        !task.networks.is_empty() && node.is_some_and(|node| node.manager.is_none() && anywhere::is_behind_nat(node))
+    };
+    let found = Vec::from_iter(tasks.iter().filter(is_behind_nat).cloned());
+    (!found.is_empty() && !anywhere::is_on(view)).then(|| hosts(view, &found))
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
+use crate::anywhere::TunnelKeys;
 use crate::automation::AutomationRecord;
 use crate::backup::{BackupHistory, BackupRun, BackupTarget, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
@@ -72,6 +73,7 @@ kinds! {
     "session-key": spec SessionKey, status (), format 2;
     "ended-session": spec EndedSession, status (), format 2;
     "settings": spec Settings, status (), format 2;
+    "tunnel-keys": spec TunnelKeys, status (), format 2;
     "alerts": spec SentAlerts, status (), format 2;
     "proxy-settings": spec ProxySettings, status (), format 2;
     "certificate": spec Certificate, status Issuance, format 2;

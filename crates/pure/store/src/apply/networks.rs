@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use skep_model::anywhere::TunnelKeys;
 use skep_model::error::RpcCode;
 use skep_model::network::{Attachment, NETWORK_KEY_BYTES, Network, NetworkAllocation, NetworkKeys};
+use skep_model::resource::{ONLY, Resource};
 use skep_model::secret::SecretBytes;
 use skep_model::service::ServiceSpec;
 use skep_model::{ContainerId, NetworkId, NodeId};
@@ -60,8 +62,12 @@ impl Entry {
         self.with_keys(old, |keys| keys.rotate(next.clone(), at))
     }
 
-    /// Requests new keys for all encrypted networks, because a removed node knows the present ones.
+    /// Requests new keys for the tunnel and all encrypted networks, because a removed node knows the present ones.
     pub(super) fn hurry_keys(&mut self) -> Done {
+        if let Some(mut keys) = self.view.get::<TunnelKeys>(ONLY).map(|stored| stored.spec.clone()) {
+            keys.0.hurry();
+            self.store_resource(Resource::new(ONLY, keys));
+        }
         let encrypted: Vec<_> = self.view.networks().filter(|n| n.keys.is_some()).cloned().collect();
         encrypted.into_iter().try_for_each(|network| self.with_keys(network, NetworkKeys::hurry))
     }

@@ -43,7 +43,7 @@ impl Entry {
         if self.view.resource_version(key) == seen_version { Ok(()) } else { Err(Refused::OutOfSequence) }
     }
 
-    fn store_resource(&mut self, resource: Resource) {
+    pub(super) fn store_resource(&mut self, resource: Resource) {
         let key = resource.key();
         let old = self.view.resource(&key).cloned();
         if old.as_ref().is_some_and(|old| old.body == resource.body && old.owner == resource.owner) {

@@ -64,6 +64,11 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     // A swarm with an older host has no automation.
     ("AssignmentKeys.meters", Format(2)),
     ("AssignmentSet.meters", Format(2)),
+    // The setting `network.anywhere` is refused in a swarm with an older host.
+    ("AssignmentKeys.tunnel_hosts", Format(2)),
+    ("AssignmentKeys.tunnel_keys", Format(2)),
+    ("AssignmentSet.tunnel_hosts", Format(2)),
+    ("AssignmentSet.tunnel_keys", Format(2)),
     // A container is sent only to the host that has reported it.
     ("RoutedService.container", Format(2)),
 ];

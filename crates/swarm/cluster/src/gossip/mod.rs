@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use skep_control::dispatch::Gossip as Opinion;
 use skep_model::NodeId;
+use skep_model::anywhere::HOSTS_SUBNET;
 use skep_model::cluster::GossipKey;
 use skep_model::secret::SecretBytes;
 use tokio::net::{TcpListener, UdpSocket};
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::transport::HostsNetwork;
 use seal::Ring;
 use swim::{MAX_PLAIN, Swim};
 
@@ -89,11 +91,11 @@ impl Gossip {
     /// Takes part in gossip until cancelled.
     ///
     /// `nodes` returns the swarm's nodes and their addresses from what `members` has. `serve` gets the TCP port,
-    /// and must accept connections: they are the probes.
+    /// and must accept connections: they are the probes. While the hosts' network exists, datagrams take that.
     pub async fn run<T, F: Future>(
         self,
         node_id: NodeId,
-        listen: IpAddr,
+        (listen, mut network): (IpAddr, HostsNetwork),
         members: watch::Receiver<T>,
         nodes: impl Fn(&T) -> BTreeMap<NodeId, Ipv4Addr>,
         serve: impl FnOnce(TcpListener) -> F,
@@ -113,7 +115,21 @@ impl Gossip {
                     }
                 }
             };
-            tokio::join!(serve(listener), self.talk(node_id, &socket, members, nodes));
+            let talk = async {
+                loop {
+                    self.publish(None);
+                    let Ok(inside) = network.exists().then(|| network.bind(PORT)).transpose() else {
+                        tokio::time::sleep(BIND_RETRY).await;
+                        continue;
+                    };
+                    let socket = inside.as_ref().unwrap_or(&socket);
+                    tokio::select! {
+                        () = self.talk(node_id.clone(), socket, inside.is_some(), members.clone(), &nodes) => return,
+                        () = network.changed() => {}
+                    }
+                }
+            };
+            tokio::join!(serve(listener), talk);
         };
         tokio::select! { () = cancel.cancelled() => {}, () = run => {} }
         self.publish(None);
@@ -123,6 +139,7 @@ impl Gossip {
         &self,
         node_id: NodeId,
         socket: &UdpSocket,
+        is_inside: bool,
         mut members: watch::Receiver<T>,
         nodes: impl Fn(&T) -> BTreeMap<NodeId, Ipv4Addr>,
     ) {
@@ -133,6 +150,7 @@ impl Gossip {
         let mut buffer = [0; MAX_PLAIN + seal::OVERHEAD];
         keys.mark_changed();
         members.mark_changed();
+        missed.mark_changed();
         loop {
             let due = swim.as_ref().and_then(Swim::due);
             tokio::select! {
@@ -158,7 +176,8 @@ impl Gossip {
                 changed = members.changed() => {
                     if changed.is_err() { return }
                     let nodes = nodes(&members.borrow_and_update());
-                    if let Some(own) = nodes.get(&node_id).copied() {
+                    // After a change of the setting, the new addresses come before the socket that reaches them.
+                    if let Some(own) = nodes.get(&node_id).copied().filter(|own| HOSTS_SUBNET.contains(own) == is_inside) {
                         swim.get_or_insert_with(|| Swim::new(&node_id, own)).know(own, nodes);
                     }
                 }

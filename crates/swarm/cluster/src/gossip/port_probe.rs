@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use skep_control::dispatch::PortProbe;
-use tokio::net::TcpStream;
+
+use crate::transport::HostsNetwork;
 
 /// Time to wait for a kernel's answer: a round trip around the world.
 const SOON: Duration = Duration::from_millis(200);
@@ -14,8 +15,9 @@ const SOON: Duration = Duration::from_millis(200);
 const LATE: Duration = Duration::from_secs(1);
 
 /// Connects once and reports the outcome; a late answer is reported as well.
-pub async fn probe_port(at: SocketAddr, mut report: impl AsyncFnMut(PortProbe)) {
-    let mut connect = std::pin::pin!(TcpStream::connect(at));
+pub async fn probe_port(network: HostsNetwork, at: SocketAddr, mut report: impl AsyncFnMut(PortProbe)) {
+    let at = at.to_string();
+    let mut connect = std::pin::pin!(network.connect(&at));
     let answer = match tokio::time::timeout(SOON, &mut connect).await {
         Ok(answer) => answer,
         Err(_) => {

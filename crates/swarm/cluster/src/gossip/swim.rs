@@ -20,6 +20,7 @@ use rand::rngs::StdRng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skep_model::NodeId;
+use skep_model::anywhere::HOSTS_SUBNET;
 use skep_store::messagepack::{self, Malformed};
 use tokio::time::Instant;
 
@@ -32,6 +33,8 @@ const PROBE_PERIOD: Duration = Duration::from_secs(5);
 const PROBE_DEADLINE: Duration = Duration::from_millis(200);
 /// Time to answer a probe directly, before other members are asked to probe the same one.
 const PROBE_RTT: Duration = Duration::from_millis(70);
+/// Factor for both times on the hosts' network, whose paths may cross the internet twice.
+const DISTANT_PATIENCE: u32 = 10;
 const INDIRECT_PROBES: usize = 3;
 /// Probe period for nodes that the leader on this host misses.
 const MISSED_PERIOD: Duration = Duration::from_millis(100);
@@ -129,11 +132,11 @@ impl foca::Codec<MemberId> for MemberCodec {
     }
 }
 
-fn config() -> Config {
+fn config(patience: u32) -> Config {
     let some = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
     Config {
-        probe_period: PROBE_DEADLINE,
-        probe_rtt: PROBE_RTT,
+        probe_period: PROBE_DEADLINE * patience,
+        probe_rtt: PROBE_RTT * patience,
         num_indirect_probes: some(INDIRECT_PROBES),
         max_transmissions: NonZeroU8::new(NEWS_TIMES).unwrap_or(NonZeroU8::MIN),
         suspect_to_down_after: SUSPECT_FOR,
@@ -152,6 +155,8 @@ pub(super) struct Swim {
     /// Timers by due time. The number keeps timers with the same time in the order in which they were set.
     timers: BTreeMap<(Instant, u64), Timer<MemberId>>,
     asked: u64,
+    /// Factor for the deadlines of regular probes.
+    patience: u32,
     /// The member whose regular probe is unanswered.
     probed: Option<MemberId>,
     /// Timer that passes on news; set aside while there is none.
@@ -168,8 +173,10 @@ pub(super) struct Swim {
 impl Swim {
     pub(super) fn new(node: &NodeId, address: Ipv4Addr) -> Self {
         let own = MemberId { node: node.clone(), address, life: a_life() };
+        let patience = if HOSTS_SUBNET.contains(&address) { DISTANT_PATIENCE } else { 1 };
         Self {
-            foca: Foca::new(own, config(), rand::make_rng(), MemberCodec),
+            patience,
+            foca: Foca::new(own, config(patience), rand::make_rng(), MemberCodec),
             runtime: AccumulatingRuntime::new(),
             timers: BTreeMap::new(),
             asked: 0,
@@ -234,7 +241,7 @@ impl Swim {
             match timer {
                 Timer::SendIndirectProbe { .. } => over.push(timer),
                 Timer::ProbeRandomMember(_) => {
-                    _ = self.timers.insert((at + PROBE_PERIOD - PROBE_DEADLINE, number), timer)
+                    _ = self.timers.insert((at + PROBE_PERIOD - PROBE_DEADLINE * self.patience, number), timer)
                 }
                 timer => _ = self.timers.insert((at, number), timer),
             }

@@ -8,7 +8,6 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use skep_model::NodeId;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
@@ -16,12 +15,13 @@ use tonic::{Code, Status};
 use super::link::{PING_DEADLINE, PING_PERIOD, tune};
 use super::proto::ca_client::CaClient;
 use super::proto::control_client::ControlClient;
+use super::proto::datagrams_client::DatagramsClient;
 use super::proto::dispatcher_client::DispatcherClient;
 use super::proto::raft_client::RaftClient;
 use super::proto::sharing_client::SharingClient;
 use super::proto::volumes_client::VolumesClient;
 use super::tls::{joiner_config, stranger_config};
-use super::{LiveTls, MAX_MESSAGE_BYTES, pack, unpack};
+use super::{HostsNetwork, LiveTls, MAX_MESSAGE_BYTES, pack, unpack};
 use crate::error::{NodeError, Result};
 use crate::{boxed, message};
 
@@ -66,19 +66,22 @@ impl Connection {
     fn of_member(address: &str, name: &str, load: Load, tls: &LiveTls) -> Result<Self> {
         let local = tls.own_ports.local(address).map(|local| local.to_string());
         let tls = tls.clone();
-        Self::build(local.as_deref().unwrap_or(address), name, load, move || tls.current().client.clone())
+        Self::build(local.as_deref().unwrap_or(address), name, load, tls.hosts_network.clone(), move || {
+            tls.current().client.clone()
+        })
     }
 
     /// Returns a connection for a host that knows the swarm's root and has no certificate.
     pub fn joining(address: &str, root_pem: &str) -> Result<Self> {
         let config = joiner_config(root_pem)?;
-        Self::build(address, MANAGER_NAME, Load::Calls, move || config.clone())
+        Self::build(address, MANAGER_NAME, Load::Calls, HostsNetwork::default(), move || config.clone())
     }
 
     fn build(
         address: &str,
         name: &str,
         load: Load,
+        network: HostsNetwork,
         config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
     ) -> Result<Self> {
         let address: Arc<str> = address.into();
@@ -97,9 +100,10 @@ impl Connection {
         let name = ServerName::try_from(name.to_owned()).map_err(|error| NodeError::Certificate(error.to_string()))?;
         let connector = tower::service_fn(move |_: Uri| {
             let (address, name, config) = (address.clone(), name.clone(), config());
+            let network = network.clone();
             async move {
                 let connect = async {
-                    let stream = TcpStream::connect(&*address).await?;
+                    let stream = network.connect(&address).await?;
                     tune(&stream);
 
                     TlsConnector::from(config).connect(name, stream).await
@@ -125,6 +129,10 @@ impl Connection {
         VolumesClient::new(self.channel.clone())
     }
 
+    pub fn datagrams(&self) -> DatagramsClient<Channel> {
+        DatagramsClient::new(self.channel.clone())
+    }
+
     pub fn raft(&self) -> RaftClient<Channel> {
         RaftClient::new(self.channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -148,7 +156,8 @@ impl Connection {
 #[boxed]
 pub async fn fetch_root(address: &str) -> Result<String> {
     let config = stranger_config()?;
-    let connection = Connection::build(address, MANAGER_NAME, Load::Calls, move || config.clone())?;
+    let connection =
+        Connection::build(address, MANAGER_NAME, Load::Calls, HostsNetwork::default(), move || config.clone())?;
     let call = async { connection.ca().get_root(pack(&())).await };
     let reply = tokio::time::timeout(CONNECT_DEADLINE + Duration::from_secs(1), call)
         .await

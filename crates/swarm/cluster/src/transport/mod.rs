@@ -6,6 +6,7 @@
 //! This module identifies the caller by a verified certificate. `manager/access.rs` decides what the caller may do.
 
 mod client;
+mod hosts_network;
 mod link;
 mod own_ports;
 mod server;
@@ -13,6 +14,7 @@ pub mod splice;
 mod tls;
 
 pub use client::{Connection, fetch_root};
+pub use hosts_network::HostsNetwork;
 pub use link::{PING_DEADLINE, PING_PERIOD};
 pub use own_ports::OwnPorts;
 pub use server::{peer_of, serve};

@@ -108,11 +108,16 @@ pub struct LiveTls {
     material: Arc<watch::Sender<Arc<TlsMaterial>>>,
     /// Here because every connection of a member is made with its certificate.
     pub own_ports: super::OwnPorts,
+    pub hosts_network: super::HostsNetwork,
 }
 
 impl LiveTls {
     pub fn new(material: TlsMaterial) -> Self {
-        Self { material: Arc::new(watch::channel(Arc::new(material)).0), own_ports: super::OwnPorts::default() }
+        Self {
+            material: Arc::new(watch::channel(Arc::new(material)).0),
+            own_ports: super::OwnPorts::default(),
+            hosts_network: super::HostsNetwork::default(),
+        }
     }
 
     pub fn current(&self) -> Arc<TlsMaterial> {

@@ -11,6 +11,7 @@ use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID, LABEL_TASK_NAME, P
 use skep_agent::task::{ContainerFacts, Exit, Health, Observation, Started, TaskEvent};
 use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
+use skep_cluster::transport::HostsNetwork;
 use skep_engine::container::{
     ContainerRecord, CreateRequest, HealthStatus, ListOptions, LogsRequest, RemoveOptions, Status, StdStream,
     StopOptions, TaskExtras, TaskFile, WaitCondition,
@@ -273,6 +274,10 @@ impl Executor for EngineExecutor {
             _ = self.disk.changed() => {}
             () = self.containers_for_leader.changed() => {}
         }
+    }
+
+    fn hosts_network(&self) -> HostsNetwork {
+        HostsNetwork::new(self.net.hosts_network())
     }
 
     fn routed_containers(&self) -> Vec<skep_model::proxy::RoutedContainer> {

@@ -13,6 +13,7 @@ use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Observation, Started, TaskEvent};
 use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
+use skep_cluster::transport::HostsNetwork;
 use skep_engine::volume::Seals;
 use skep_model::network::NetworkSpec;
 use skep_model::node::NodeDescription;
@@ -91,6 +92,9 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String>;
     /// Returns true if new connections now go only where the plan says.
     async fn apply(&self, plan: &Arc<HostPlan>) -> bool;
+    fn hosts_network(&self) -> HostsNetwork {
+        HostsNetwork::default()
+    }
     /// Returns the plain containers that concern the proxy.
     fn routed_containers(&self) -> Vec<skep_model::proxy::RoutedContainer> {
         Vec::new()

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
-use skep_agent::search::{self, OPEN_DEADLINE, Search};
-use skep_agent::session::{Due, Session};
+use skep_agent::search::{self, DISTANT_OPEN_DEADLINE, OPEN_DEADLINE, Search};
+use skep_agent::session::{Due, Session, is_patient};
 use skep_cluster::gossip::Gossip;
 use skep_cluster::message::{Down, Facts, Hello, RemoteManager, Trust, Up};
 use skep_cluster::transport::proto::Envelope;
@@ -214,7 +214,8 @@ impl SessionLoop {
             Up::Hello(Box::new(Hello { description: told.clone(), address: self.advertise, format: self.format }));
         up.try_send(pack(&hello)).map_err(|_| Unopened::Failed("an empty channel is full".into()))?;
         let call = async { connection.dispatcher().session(ReceiverStream::new(outgoing)).await };
-        match timeout(OPEN_DEADLINE, call).await {
+        let deadline = if self.is_patient() { DISTANT_OPEN_DEADLINE } else { OPEN_DEADLINE };
+        match timeout(deadline, call).await {
             Ok(Ok(response)) => Ok(Opened { address, connection, told, own, renewed, up, down: response.into_inner() }),
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
                 let leader = status.metadata().get(LEADER_HEADER).and_then(|v| v.to_str().ok()).map(str::to_owned);
@@ -227,6 +228,10 @@ impl SessionLoop {
             Ok(Err(status)) => Err(Unopened::Failed(status.to_string())),
             Err(_) => Err(Unopened::Failed("no answer".into())),
         }
+    }
+
+    fn is_patient(&self) -> bool {
+        self.assignments.borrow().as_ref().is_some_and(|current| is_patient(&current.set, &self.node_id))
     }
 
     /// Describes this host to the leader. `own` is the address that it uses.
@@ -270,6 +275,7 @@ impl SessionLoop {
         let mut loads = self.loads.subscribe();
         self.reports.send_all_again();
         loop {
+            session.set_patient(self.is_patient());
             let wakes_at = session.wakes_at(began.elapsed(), |heartbeat| match is_rarely_heard {
                 true => self.timing.beats.at_or_after(began + heartbeat) - began,
                 false => heartbeat,

@@ -98,7 +98,7 @@ impl WorkerLoop {
         loop {
             this.perform(std::mem::take(&mut effects));
             if let Some(addresses) = this.worker.probes(now()) {
-                probes.spawn(first_to_answer(addresses));
+                probes.spawn(first_to_answer(this.executor.hosts_network(), addresses));
             }
             let rest = this.worker.rest(now());
             let wakeup = tokio::select! {

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use skep_cluster::gossip;
 use skep_cluster::message::Down;
-use skep_control::dispatch::due_keys;
+use skep_cluster::transport::HostsNetwork;
+use skep_control::dispatch::{due_keys, rotate_tunnel_keys};
 use skep_model::node::NodeState;
 use skep_store::Change;
 
@@ -38,7 +39,8 @@ impl State {
         self.gossip.miss(due.missed);
         for (node_id, address) in due.probes.into_iter().take(MAX_PROBES.saturating_sub(self.probing.len())) {
             let own = self.own.clone();
-            self.probing.spawn(gossip::probe_port(SocketAddr::new(address, gossip::PORT), async move |probe| {
+            let port = SocketAddr::new(address, gossip::PORT);
+            self.probing.spawn(gossip::probe_port(HostsNetwork::default(), port, async move |probe| {
                 if let Some(own) = own.upgrade() {
                     let _ = own.send(Command::Probed { node_id: node_id.clone(), at, probe }).await;
                 }
@@ -56,6 +58,7 @@ impl State {
         changes.extend(key_is_gone.then(|| Change::SetGossipKey(gossip::new_key())));
         let rotate = |(network_id, from)| Change::RotateNetworkKeys { network_id, from, next: new_network_key() };
         changes.extend(due_keys(&view, now()).into_iter().map(rotate));
+        changes.extend(rotate_tunnel_keys(&view, now(), new_network_key));
         if !changes.is_empty() {
             let _ = self.inbox.send(Input::Changes(changes)).await;
         }
