@@ -36,11 +36,17 @@ impl<'a> Lab<'a> {
         managers: usize,
         workers: usize,
     ) -> anyhow::Result<Self> {
+        let [managers, workers] = [managers, workers].map(|count| count.to_string());
+        let mut flags = vec!["--managers", &managers, "--workers", &workers];
+        flags.extend(daemon.into_iter().flat_map(|daemon| ["--daemon", daemon]));
+        Self::with_flags(skep, name, &flags)
+    }
+
+    /// Runs `skep lab up` with these flags.
+    pub(super) fn with_flags(skep: &'a Path, name: &'static str, flags: &[&str]) -> anyhow::Result<Self> {
         let _ = Command::new(skep).args(["lab", "down", "--name", name]).output();
         let mut command = Command::new(skep);
-        command.args(["lab", "up", "--isolated", "--name", name]);
-        command.args(["--managers", &managers.to_string(), "--workers", &workers.to_string()]);
-        command.args(daemon.iter().flat_map(|d| ["--daemon", d]));
+        command.args(["lab", "up", "--isolated", "--name", name]).args(flags);
         let output = command.output()?;
         if !output.status.success() {
             bail!("lab up: {}", String::from_utf8_lossy(&output.stderr));

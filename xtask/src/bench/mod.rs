@@ -3,6 +3,7 @@
 //!
 //! Each time is measured from the request until polling `/tasks` every 10 ms shows the wanted state.
 
+mod anywhere;
 mod api;
 mod auto;
 mod backups;
@@ -45,7 +46,7 @@ enum Part {
     Drops,
     /// The proxy beside others; needs traefik, caddy, nginx, haproxy, h2load and ab
     Http,
-    /// One TCP stream over a plain and an encrypted overlay; skep only, needs iperf3
+    /// One TCP stream over a plain and an encrypted overlay, and between hosts behind NAT; skep only, needs iperf3
     Overlays,
     /// Cost of a request on different paths, and time until every host knows a change; skep only, needs wrk, nginx,
     /// haproxy and iperf3
@@ -207,7 +208,7 @@ impl Run<'_> {
             }
             Part::Drops => drops::WAYS.into_iter().try_for_each(|way| drops::measure(skep, way, ours))?,
             Part::Http => http::measure(skep, tar, rounds, ours)?,
-            Part::Overlays => overlays::measure(skep, tar, ours)?,
+            Part::Overlays => overlays::measure(skep, tar, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
             Part::Network => network::measure(skep, options, tar, ours)?,
             Part::Auto => auto::measure(skep, ours)?,
             Part::Idle => idle::measure(skep, ours)?,

@@ -11,18 +11,36 @@ use super::api::Api;
 use super::lab::Lab;
 use super::services::{IMAGE, ImageTar, give_image};
 
-const ROUNDS: usize = 5;
+pub(super) const ROUNDS: usize = 5;
 const SECONDS: &str = "4";
 
 /// Containers on two hosts, on a network of their own.
-struct Pair {
+pub(super) struct Pair {
     metric: &'static str,
-    server: String,
     client: String,
     address: String,
 }
 
-fn start(lab: &Lab, api: &mut Api, metric: &'static str, network: &str, options: &Value) -> anyhow::Result<Pair> {
+impl Pair {
+    /// Measures once. Records and returns the gigabits per second.
+    pub(super) fn stream(&self, lab: &Lab, out: &mut Figures) -> anyhow::Result<f64> {
+        let host = lab.hosts[2].name.as_str();
+        let command =
+            [host, "--", "nsenter", &self.client, "iperf3", "--json", "--time", SECONDS, "--client", &self.address];
+        let said: Value = serde_json::from_str(&lab.run("exec", &command)?)?;
+        let gigabits = said["end"]["sum_received"]["bits_per_second"].as_f64().context("no throughput")? / 1e9;
+        out.entry(self.metric.into()).or_default().push(gigabits);
+        Ok(gigabits)
+    }
+}
+
+pub(super) fn start(
+    lab: &Lab,
+    api: &mut Api,
+    metric: &'static str,
+    network: &str,
+    options: &Value,
+) -> anyhow::Result<Pair> {
     let spec = json!({ "Name": network, "Driver": "overlay", "Options": options });
     api.call("POST", "/networks/create", Some(&spec))?;
     let mut namespaces = Vec::new();
@@ -48,7 +66,9 @@ fn start(lab: &Lab, api: &mut Api, metric: &'static str, network: &str, options:
     }
     let client = namespaces.pop().context("no client")?;
     let server = namespaces.pop().context("no server")?;
-    Ok(Pair { metric, server, client, address })
+    lab.run("exec", &[&lab.hosts[1].name, "--", "nsenter", &server, "iperf3", "--server", "--daemon"])
+        .context("iperf3 is needed")?;
+    Ok(Pair { metric, client, address })
 }
 
 pub(super) fn measure(skep: &Path, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
@@ -59,17 +79,9 @@ pub(super) fn measure(skep: &Path, tar: &ImageTar, out: &mut Figures) -> anyhow:
         start(&lab, &mut api, "overlay_plain_gbit_s", "plain", &json!({}))?,
         start(&lab, &mut api, "overlay_encrypted_gbit_s", "sealed", &json!({ "encrypted": "" }))?,
     ];
-    let (server, client) = (lab.hosts[1].name.as_str(), lab.hosts[2].name.as_str());
-    for pair in &pairs {
-        lab.run("exec", &[server, "--", "nsenter", &pair.server, "iperf3", "--server", "--daemon"])
-            .context("iperf3 is needed")?;
-    }
     for _ in 0..ROUNDS {
         for pair in &pairs {
-            let command = ["nsenter", &pair.client, "iperf3", "--json", "--time", SECONDS, "--client", &pair.address];
-            let said: Value = serde_json::from_str(&lab.run("exec", &[&[client, "--"], &command[..]].concat())?)?;
-            let bits = said["end"]["sum_received"]["bits_per_second"].as_f64().context("no throughput")?;
-            out.entry(pair.metric.into()).or_default().push(bits / 1e9);
+            pair.stream(&lab, out)?;
         }
     }
     Ok(())
