@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use skep_model::NodeId;
 
 use crate::remote;
+use crate::routes::task_commands;
 use crate::state::ServerState;
 
 pub(crate) fn start(state: &ServerState) {
@@ -16,6 +17,11 @@ pub(crate) fn start(state: &ServerState) {
         skep_observer::take_samples(sampling.observer(), &fetch, sampling.stop()).await;
     });
     tokio::spawn(state.stop().clone().run_until_cancelled_owned(skep_observer::keep_run_output(state.node().clone())));
+    let caller = state.clone();
+    let execute = Box::new(move |node_id, command| task_commands::on_node(caller.clone(), node_id, command).boxed());
+    tokio::spawn(
+        state.stop().clone().run_until_cancelled_owned(skep_observer::run_commands(state.node().clone(), execute)),
+    );
     let alerting = state.clone();
     tokio::spawn(
         async move { alerting.stop().run_until_cancelled(skep_observer::send_alerts(alerting.observer())).await },

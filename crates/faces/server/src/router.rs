@@ -29,6 +29,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::explain::routes,
         routes::automation::routes,
         routes::quotas::routes,
+        routes::task_commands::routes,
         routes::tasks::routes,
         routes::secrets::routes,
         routes::blob_values::routes,

@@ -4,6 +4,7 @@
 //! [`AutomationRecord`], which the leader writes.
 
 pub mod canary;
+pub mod commands;
 pub mod cron;
 pub mod images;
 pub mod other_tools;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use skep_model::automation::AutomationRecord;
-use skep_model::automation::cron::KEPT_OUTPUT_BYTES;
+use skep_model::automation::cron::append_output;
 use skep_model::service::Service;
 use skep_model::{TaskId, Timestamp};
 use skep_node::{LogRequest, Node, NodeError};
@@ -70,8 +70,7 @@ async fn read(node: &Node, task: &TaskId) -> Result<String, NodeError> {
     let mut lines = node.task_logs(task.as_str(), request).await?;
     let mut output = String::new();
     while let Some(line) = lines.recv().await {
-        output.push_str(&String::from_utf8_lossy(&line?.data));
-        output.drain(..output.ceil_char_boundary(output.len().saturating_sub(KEPT_OUTPUT_BYTES)));
+        append_output(&mut output, &line?.data);
     }
     Ok(output)
 }

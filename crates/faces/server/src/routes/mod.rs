@@ -33,6 +33,7 @@ pub(crate) mod stacks;
 pub(crate) mod streams;
 pub(crate) mod swarm;
 pub(crate) mod system;
+pub(crate) mod task_commands;
 pub(crate) mod tasks;
 pub(crate) mod tunnels;
 pub(crate) mod unserved;

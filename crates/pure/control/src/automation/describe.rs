@@ -14,6 +14,7 @@ use skep_model::task::TaskState;
 use skep_model::time::in_words;
 use skep_store::View;
 
+use super::commands::{commands_of, sentence};
 use crate::fit::{Relations, named_service};
 use crate::routing::Routing;
 
@@ -38,7 +39,7 @@ pub fn describe(view: &View, service: &Service) -> Vec<AutomationRow> {
         subject.canary(),
         subject.other_tools(),
     ];
-    rows.into_iter().flatten().collect()
+    rows.into_iter().flatten().chain(subject.commands()).collect()
 }
 
 pub fn detail(view: &View, service: &Service, now: Timestamp) -> AutomationDetail {
@@ -49,12 +50,15 @@ pub fn detail(view: &View, service: &Service, now: Timestamp) -> AutomationDetai
         decision: note.text.clone(),
     });
     let runs = view.timetable(&service.id).into_iter().flat_map(|timetable| timetable.runs.iter().rev());
+    let commands = view.automation(&service.id).and_then(|record| record.commands.as_ref());
+    let of_commands = commands.into_iter().flat_map(|stored| stored.runs.iter().rev());
+    let of_commands = of_commands.map(|(name, run)| ScheduledRunRow { command: name.clone(), ..run_row(run) });
     let cron = view.policy::<Cron>(&service.spec);
     AutomationDetail {
         features: describe(view, service),
         decisions: decisions.collect(),
-        runs: runs.map(run_row).collect(),
-        is_scheduled: cron.is_some(),
+        runs: runs.map(run_row).chain(of_commands).collect(),
+        is_scheduled: cron.is_some() || !commands_of(view, service).is_empty(),
         upcoming: cron.and_then(|cron| cron.schedule).map_or_else(Vec::new, |schedule| schedule.upcoming(now)),
         has_canary: view.holding_trial(service).is_some_and(|trial| trial.verdict.is_none()),
     }
@@ -64,6 +68,7 @@ fn run_row(run: &Run) -> ScheduledRunRow {
     let text = |time: Option<Timestamp>| time.map_or_else(String::new, |time| time.to_string());
     ScheduledRunRow {
         run: run.number,
+        command: String::new(),
         due: text(run.due),
         started: text(run.iteration.map(|_| run.started_at)),
         ended: text(run.ended_at),
@@ -118,6 +123,18 @@ impl Subject<'_> {
                 .then(|| "A wrong clock has reset the schedule. Check the managers' clocks.".to_owned()),
         };
         self.row(Feature::Schedule.as_str(), rule, state, problem)
+    }
+
+    fn commands(&self) -> Option<AutomationRow> {
+        let commands = commands_of(self.view, self.service);
+        commands.first_key_value()?;
+        let rules = Vec::from_iter(commands.iter().map(|(name, command)| format!("{name} {}", command.schedule)));
+        let runs = || self.record.commands.iter().flat_map(|stored| stored.runs.iter().rev());
+        let last = runs().next().map(|(name, run)| format!("run {} of {name} {}", run.number, run.state.as_str()));
+        let is_judged = |run: &Run| !matches!(run.state, RunState::Running | RunState::Skipped);
+        let mut judged = commands.keys().filter_map(|name| runs().find(|(own, run)| own == name && is_judged(run)));
+        let problem = judged.find(|(_, run)| run.state != RunState::Succeeded).map(|(name, run)| sentence(name, run));
+        self.row(Feature::Schedule.as_str(), rules.join(", "), last.unwrap_or_else(|| "no run yet".to_owned()), problem)
     }
 
     /// Returns the problem of a feature that needs the proxy's counts.

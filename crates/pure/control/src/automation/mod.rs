@@ -8,6 +8,7 @@
 //! Schedules and canaries are in `orchestrate`, moves and evictions in `schedule`. [`describe()`] tells people about all.
 
 mod autoscaler;
+pub mod commands;
 mod describe;
 pub mod images;
 mod loads;

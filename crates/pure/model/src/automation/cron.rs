@@ -13,10 +13,16 @@ use crate::{Labels, TaskId, Timestamp};
 pub const LABEL: &str = "skep.cron";
 pub(super) const OVERLAP_LABEL: &str = "skep.cron.overlap";
 pub(super) const TASKS_LABEL: &str = "skep.cron.tasks";
-const DEFAULT_DEADLINE: Duration = Duration::from_hours(1);
+pub const DEFAULT_DEADLINE: Duration = Duration::from_hours(1);
 const KEPT_RUNS: usize = 20;
 /// Length of the end of a run's output that the history keeps.
-pub const KEPT_OUTPUT_BYTES: usize = 1024;
+const KEPT_OUTPUT_BYTES: usize = 1024;
+
+/// Appends to a run's output, and drops what the history does not keep.
+pub fn append_output(output: &mut String, more: &[u8]) {
+    output.push_str(&String::from_utf8_lossy(more));
+    output.drain(..output.ceil_char_boundary(output.len().saturating_sub(KEPT_OUTPUT_BYTES)));
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cron {

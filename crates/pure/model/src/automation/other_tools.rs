@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use super::commands::{MAX_COMMANDS, ScheduledCommand};
 use super::{cron, images, rules, scale};
 use crate::Labels;
-use crate::error::Invalid;
+use crate::error::{Invalid, invalid};
 use crate::reference::Reference;
 use crate::service::ServiceSpec;
 use crate::text::parse_go_bool;
 
 /// The beginnings of the tools' labels.
-const PREFIXES: [&str; 11] = [
+const PREFIXES: [&str; 12] = [
+    "docker-volume-backup.",
     "swarm.cronjob.",
     "ofelia.",
     "shepherd.",
@@ -24,14 +26,17 @@ const PREFIXES: [&str; 11] = [
     "autoscale",
 ];
 /// The last parts of the image names of the tools that would act beside skep.
-const IMAGES: [&str; 6] =
-    ["swarm-cronjob", "shepherd", "gantry", "watchtower", "docker-swarm-autoscaler", "swarm-autoscaler"];
+const IMAGES: [&str; 7] =
+    ["swarm-cronjob", "ofelia", "shepherd", "gantry", "watchtower", "docker-swarm-autoscaler", "swarm-autoscaler"];
 /// Use of a core at which both autoscalers add a task by default.
 const DEFAULT_CPU_PERCENT: f64 = 85.0;
+const MAX_NAME_BYTES: usize = 100;
 
 pub struct Translation<'a> {
     /// The service's labels, with skep's added. One of skep's that the service has goes first.
     pub labels: Labels,
+    /// By name.
+    pub commands: BTreeMap<&'a str, ScheduledCommand>,
     /// The tools' labels that are not carried out.
     pub unused: BTreeMap<&'a str, &'a str>,
 }
@@ -52,13 +57,18 @@ pub fn labels_of(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
 }
 
 pub fn translate(spec: &ServiceSpec) -> Result<Translation<'_>, Invalid> {
-    let mut translation = Translation { labels: spec.labels.clone(), unused: labels_of(spec).collect() };
+    let mut translation =
+        Translation { labels: spec.labels.clone(), commands: BTreeMap::new(), unused: labels_of(spec).collect() };
     // swarm-cronjob does not know the modes of jobs.
     if !spec.mode.is_job() {
         translation.schedule();
     }
     translation.scale();
     translation.image();
+    // A service that runs only now and then has no task to run a command in.
+    if !spec.mode.is_job() && !translation.labels.contains_key(cron::LABEL) {
+        translation.commands()?;
+    }
     match rules::check(spec, &translation.labels) {
         Ok(()) => Ok(translation),
         Err(Invalid(reason)) => Err(Invalid(format!("the labels of another tool cannot be carried out: {reason}"))),
@@ -102,6 +112,37 @@ impl<'a> Translation<'a> {
         // Tasks always get the service's credentials, and the tool writes the other label itself.
         self.take("swarm.cronjob.registry-auth");
         self.take("swarm.cronjob.scaledown");
+    }
+
+    fn commands(&mut self) -> Result<(), Invalid> {
+        if !self.is_on("ofelia.enabled") {
+            return Ok(());
+        }
+        let names =
+            self.unused.keys().filter_map(|key| key.strip_prefix("ofelia.job-exec.")?.strip_suffix(".schedule"));
+        for name in Vec::from_iter(names) {
+            if self.commands.len() == MAX_COMMANDS || name.len() > MAX_NAME_BYTES {
+                return invalid(format!(
+                    "ofelia.job-exec takes {MAX_COMMANDS} jobs, with names of up to {MAX_NAME_BYTES} bytes"
+                ));
+            }
+            let key = |part: &str| format!("ofelia.job-exec.{name}.{part}");
+            // The command would run in the wrong place, or without its variables.
+            if ["container", "environment"].iter().any(|part| self.unused.contains_key(key(part).as_str())) {
+                continue;
+            }
+            let [schedule, command, user] = ["schedule", "command", "user"].map(|part| self.take(&key(part)));
+            let schedule = schedule.unwrap_or_default().parse();
+            let schedule =
+                schedule.map_err(|Invalid(reason)| Invalid(format!("label {}: {reason}", key("schedule"))))?;
+            let Some(words) = command.and_then(shlex::split).filter(|words| !words.is_empty()) else {
+                return invalid(format!("label {}: must be a command, with all its quotes closed", key("command")));
+            };
+            // Runs of one command never overlap.
+            self.unused.retain(|label, value| *label != key("no-overlap") || parse_go_bool(value) != Some(true));
+            self.commands.insert(name, ScheduledCommand { schedule, words, user: user.unwrap_or("root").to_owned() });
+        }
+        Ok(())
     }
 
     fn scale(&mut self) {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::canary::Trial;
+use super::commands::CommandRuns;
 use super::cron::Timetable;
 use super::images::ImageWatch;
 use super::placement::Moves;
@@ -22,6 +23,7 @@ const MAX_NOTE: usize = 600;
 pub struct AutomationRecord {
     pub service_name: String,
     pub timetable: Option<Timetable>,
+    pub commands: Option<CommandRuns>,
     pub scaling: Option<Scaling>,
     pub moves: Option<Moves>,
     pub image: Option<ImageWatch>,

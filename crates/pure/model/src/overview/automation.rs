@@ -27,7 +27,7 @@ pub struct AutomationDetail {
     pub runs: Vec<ScheduledRunRow>,
     /// The schedule's next three times, in its zone.
     pub upcoming: Vec<String>,
-    /// True if the service has a schedule, so that a run can be requested.
+    /// True if the service has a schedule, or scheduled commands.
     pub is_scheduled: bool,
     /// True while a canary waits for its verdict.
     pub has_canary: bool,
@@ -45,6 +45,8 @@ pub struct DecisionRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ScheduledRunRow {
     pub run: u64,
+    /// Name of a command that ran in a lasting task; otherwise empty.
+    pub command: String,
     /// Empty for a run on request.
     pub due: String,
     pub started: String,

@@ -1,0 +1,64 @@
+//! Runs a scheduled command in a task's container, for the leader.
+
+use axum::Json;
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::http::Request;
+use futures_util::StreamExt;
+use skep_engine::EngineError;
+use skep_engine::container::ExecConfig;
+use skep_model::NodeId;
+use skep_model::automation::commands::{CommandRequest, CommandResult};
+use skep_model::automation::cron::append_output;
+
+use crate::extract::OwnJson;
+use crate::remote;
+use crate::route::{Forward, Need, Route, doc, post};
+use crate::state::ServerState;
+
+const PATH: &str = "/skep/tasks/command";
+/// Limit of a host's answer.
+const MAX_RESULT_BYTES: usize = 64 << 10;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        post(PATH, Need::Admin, run).forward(Forward::ToNamedNode).manual(
+            doc("Runs a command in a container on this host, and returns at its end. The leader calls it.")
+                .takes::<CommandRequest>()
+                .returns::<CommandResult>(),
+        ),
+    ]
+}
+
+/// See [`skep_observer::Execute`].
+pub(crate) async fn on_node(
+    state: ServerState,
+    node_id: NodeId,
+    command: CommandRequest,
+) -> Result<CommandResult, String> {
+    let answered = async {
+        let request = Request::post(PATH).header("host", "skep").header("content-type", "application/json");
+        let request = request.body(Body::from(serde_json::to_vec(&command)?))?;
+        let mut connection = remote::connect(&state, &node_id).await.map_err(|error| error.message)?;
+        let (head, body) = connection.send_request(request).await?.into_parts();
+        head.status.is_success().then_some(()).ok_or_else(|| head.status.to_string())?;
+        Ok::<_, axum::BoxError>(serde_json::from_slice(&to_bytes(Body::new(body), MAX_RESULT_BYTES).await?)?)
+    };
+    answered.await.map_err(|error| format!("the call to its node failed: {error}"))
+}
+
+async fn run(State(state): State<ServerState>, OwnJson(request): OwnJson<CommandRequest>) -> Json<CommandResult> {
+    let engine = state.engine();
+    let CommandRequest { container, command, user } = request;
+    let config = ExecConfig { cmd: command, user, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
+    let ran = async {
+        let id = engine.exec_create(&container, config).await?;
+        let mut chunks = engine.exec_start_attached(&id).await?.output;
+        let mut output = String::new();
+        while let Some(Ok(chunk)) = chunks.next().await {
+            append_output(&mut output, &chunk.data);
+        }
+        Ok::<_, EngineError>(CommandResult { exit_code: engine.exec_inspect(&id)?.exit_code, output })
+    };
+    Json(ran.await.unwrap_or_else(|error| CommandResult { exit_code: None, output: format!("{error}\n") }))
+}
