@@ -85,7 +85,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     (
         "skep-observer",
-        &["skep-node", "skep-cluster", "skep-monitor", "skep-telemetry", "skep-store", "skep-os", "skep-model"],
+        &[
+            "skep-control",
+            "skep-node",
+            "skep-cluster",
+            "skep-monitor",
+            "skep-telemetry",
+            "skep-store",
+            "skep-os",
+            "skep-model",
+        ],
     ),
     (
         "skep-deployer",
