@@ -210,7 +210,7 @@ impl Run<'_> {
             Part::Http => http::measure(skep, tar, rounds, ours)?,
             Part::Overlays => overlays::measure(skep, tar, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
             Part::Network => network::measure(skep, options, tar, ours)?,
-            Part::Auto => auto::measure(skep, ours)?,
+            Part::Auto => auto::measure(skep, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
             Part::Idle => idle::measure(skep, ours)?,
             Part::Dashboard => dashboard::measure(skep, ours)?,
             Part::Volumes => {

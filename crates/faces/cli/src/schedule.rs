@@ -69,7 +69,7 @@ struct Row {
     #[serde(flatten)]
     run: ScheduledRunRow,
     when: String,
-    trigger: &'static str,
+    trigger: String,
     exit: String,
 }
 
@@ -77,7 +77,12 @@ impl From<ScheduledRunRow> for Row {
     fn from(run: ScheduledRunRow) -> Self {
         Self {
             when: time::relative(if run.started.is_empty() { &run.due } else { &run.started }),
-            trigger: if run.due.is_empty() { "request" } else { "schedule" },
+            trigger: match run.command.as_str() {
+                "" if run.due.is_empty() => "request",
+                "" => "schedule",
+                name => name,
+            }
+            .to_owned(),
             exit: run.exit_code.map_or_else(String::new, |code| code.to_string()),
             run,
         }
@@ -168,6 +173,10 @@ async fn logs(api: &Api, service: &str, number: Option<u64>) -> anyhow::Result<(
         Some(number) => format!("the history of {service} has no run {number}: see `skep schedule history {service}`"),
         None => format!("the service {service} has not run yet: `skep schedule run {service}` runs it now"),
     })?;
+    if !run.command.is_empty() {
+        let output = run.output.as_ref().with_context(|| format!("run {} ({}) has no output", run.run, run.state))?;
+        return Ok(run_log::write(std::io::stdout(), output.as_bytes())?);
+    }
     let reason = if run.reason.is_empty() { "its task has no node yet" } else { &run.reason };
     anyhow::ensure!(!run.task.is_empty(), "run {} ({}) has no output: {reason}", run.run, run.state);
     run_log::print(api, run).await

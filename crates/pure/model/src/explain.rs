@@ -106,7 +106,7 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
-    /// An update or rollback is paused or under way, or an update was rolled back.
+    /// An update or rollback is paused or under way, an update was rolled back, or automation needs a person.
     Update,
     /// An image cannot be pulled, or tasks run another build than its name stands for.
     Image,
@@ -122,8 +122,7 @@ pub enum Topic {
     Node,
     /// Requests to a route or a published port do not reach the tasks.
     Route,
-    /// A schedule, autoscaling or another feature of automation needs a person.
-    Automation,
+
     /// The service's storage was left behind. Among the risks: it could be, or could get two writers.
     Data,
 }

@@ -38,7 +38,7 @@ fn a_canary_passes_without_traffic_when_both_versions_fail_alike_and_on_request(
     swarm.sh(DEPLOY).ok();
     swarm.await_decision("app_web", "passed by its health alone");
 
-    // With half of the requests, the score needs 14 errors, and a client adds one each second. So chance cannot fail it.
+    // Chance cannot fail it: with half of the requests the score needs 14 errors, and a client adds one a second.
     let load = swarm.load(2, 20, &[1], |proxy| get(proxy, sometimes("/?status=500")));
     swarm.edit("NAME: two", "NAME: three");
     swarm.sh(DEPLOY).ok();

@@ -39,6 +39,13 @@ fn runs_have_a_history_with_output_and_exit_code_and_a_failure_is_an_alert() {
     swarm.says("skep automation ls", "automation.other-tools is off");
     swarm.sh("skep settings set automation.other-tools=true; docker tag busybox crazymax/swarm-cronjob").ok();
     swarm.await_decision("old", "succeeded");
+    for role in ["manager", "worker"] {
+        let job = r#"-l 'ofelia.job-exec.tidy.schedule=@every 2s' -l 'ofelia.job-exec.tidy.command=sh -c "cat /mark; exit 4"'"#;
+        let place = format!("--name {role} --constraint node.role=={role} -l ofelia.enabled=true");
+        swarm.sh(&format!("{CREATE} -d {place} {job} busybox sh -c 'echo inside >/mark; sleep 100'")).ok();
+        swarm.soon(&format!("skep schedule logs {role}"), "inside");
+    }
+    swarm.soon("skep alert ls", "of the command tidy: failed (exit code 4)");
     swarm.sh(&format!("{CREATE} -d --name tool --constraint node.role==manager crazymax/swarm-cronjob sleep 100")).ok();
     swarm.soon("skep alert ls", "swarm-cronjob still runs");
 }

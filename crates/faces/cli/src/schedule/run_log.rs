@@ -61,7 +61,7 @@ async fn read(api: &Api, task: &str, mut take: impl FnMut(u8, &[u8]) -> io::Resu
 }
 
 /// A terminal gets no escape codes; a file or pipe gets the bytes as they are. A reader such as `head` may go away.
-fn write(mut to: impl Write + IsTerminal, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write(mut to: impl Write + IsTerminal, bytes: &[u8]) -> io::Result<()> {
     let written = if to.is_terminal() {
         write!(to, "{}", Vec::from_iter(String::from_utf8_lossy(bytes).split('\n').map(plain)).join("\n"))
     } else {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::overview::{AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
 use skep_model::anywhere::PathKind;
+use skep_model::overview::{AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
 use skep_model::usage::Usage;
 
 use crate::time;

@@ -173,7 +173,7 @@ async fn inspect(
 ) -> Result<Json<Service>> {
     let view = state.node().view()?;
     let mut stored = state.node().service_inspect(&id)?;
-    // After a write the docker CLI waits for the tasks of the mode that it reads here. Only its `inspect` asks for defaults.
+    // After a write the docker CLI waits for the tasks of the mode that it reads here. Its `inspect` asks for defaults.
     let is_cli = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
     if is_cli && !query.flag("insertDefaults") {
         stored.spec.mode = view.awaited_mode(&stored);

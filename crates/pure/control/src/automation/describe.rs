@@ -20,6 +20,8 @@ use crate::routing::Routing;
 
 /// A tag that has moved this often before an image was old enough will probably always do so.
 const OUTRUN_LIMIT: u32 = 3;
+/// Number of replaced runs in a row from which the job probably never gets its work done.
+const REPLACED_LIMIT: usize = 3;
 
 struct Subject<'a> {
     view: &'a View,
@@ -72,7 +74,7 @@ fn run_row(run: &Run) -> ScheduledRunRow {
         due: text(run.due),
         started: text(run.iteration.map(|_| run.started_at)),
         ended: text(run.ended_at),
-        duration: run.ended_at.map_or_else(String::new, |end| in_words(end.since(run.started_at))),
+        duration: run.ended_at.map_or_else(String::new, |end| run.duration_until(end)),
         state: run.state.as_str().to_owned(),
         reason: run.reason.clone(),
         task: run.task.as_ref().map_or_else(String::new, ToString::to_string),
@@ -107,6 +109,8 @@ impl Subject<'_> {
         let is_stuck = |run: &&Run| {
             timetable.runs.last().is_some_and(|last| last.started_at.since(run.started_at) > cron.deadline)
         };
+        let ended = timetable.runs.iter().rev().filter(|run| run.ended_at.is_some());
+        let is_always_replaced = ended.take_while(|run| run.state == RunState::Replaced).count() >= REPLACED_LIMIT;
         let problem = match (judged, timetable.running().filter(is_stuck)) {
             (Some(Run { state: RunState::Failed, number, reason, .. }), _) => {
                 let name = &self.service.spec.name;
@@ -118,6 +122,7 @@ impl Subject<'_> {
             (_, Some(Run { number, .. })) => {
                 Some(format!("Run {number} has not ended, so later ones are skipped. skep.cron.timeout limits a run."))
             }
+            _ if is_always_replaced => Some("No recent run has ended before the next one replaced it.".to_owned()),
             _ => timetable
                 .was_reset
                 .then(|| "A wrong clock has reset the schedule. Check the managers' clocks.".to_owned()),
@@ -185,7 +190,7 @@ impl Subject<'_> {
             .filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
         let mut named = rules.with.iter().chain(&rules.apart);
         let problem = if let Some(name) = named.find(|name| named_service(view, service, name).is_none()) {
-            Some(format!("skep.place names {name}, which is no service. One outside the stack is written /NAME."))
+            Some(format!("Its placement names {name}, which is no service. One outside the stack is written /NAME."))
         } else if let Some(task) =
             running.find(|task| has_affinity && target.is_none() && relation.is_broken_by(view, task))
         {

@@ -5,7 +5,7 @@
 //!   View --images::next--> a look at the registry, a backup, a new revision
 //! ```
 //!
-//! Schedules and canaries are in `orchestrate`, moves and evictions in `schedule`. [`describe()`] tells people about all.
+//! Schedules and canaries are in `orchestrate`, moves and evictions in `schedule`. [`describe()`] shows them all.
 
 mod autoscaler;
 pub mod commands;

@@ -16,7 +16,8 @@ pub(super) fn add(view: &View, service: &Service, now: Timestamp, explanation: &
         explanation.automation.push(format!("Automation, {} ({}): {}.", row.feature, row.rule, row.state));
         if !row.problem.is_empty() {
             let advice = format!("`skep automation history {}` lists the decisions.", row.service);
-            explanation.findings.push(finding(Topic::Automation, row.problem, advice));
+            // A released CLI refuses a topic that it does not know.
+            explanation.findings.push(finding(Topic::Update, row.problem, advice));
         }
     }
     let notes = view.automation(&service.id).into_iter().flat_map(|record| &record.notes);

@@ -74,7 +74,10 @@ impl ServiceReconciler<'_> {
         let (view, now) = (self.plan.view().clone(), self.plan.now());
         let (Some(timetable), Some(schedule)) = (view.timetable(&service.id), &cron.schedule) else { return false };
         let Some(first) = timetable.next_due.filter(|first| *first <= now) else { return false };
-        let due = schedule.latest_between(timetable.covered_until, now).unwrap_or(first);
+        // While due times wait for a run, each is missed at its own deadline, so that a run that hangs is noticed.
+        let is_waiting = cron.overlap == Overlap::Wait && timetable.running().is_some();
+        let until = if is_waiting { now.minus(cron.deadline) } else { now };
+        let due = schedule.latest_between(timetable.covered_until, until).unwrap_or(first);
         // This happens after a wrong clock has reset the schedule.
         if timetable.runs.iter().any(|run| run.due == Some(due) && run.iteration.is_some()) {
             self.edit_timetable(service, |timetable| cover(timetable, due));
@@ -201,7 +204,7 @@ impl ServiceReconciler<'_> {
             ..run.clone()
         };
         self.store_run(service, &ended);
-        let (number, took) = (run.number, in_words(now.since(run.started_at)));
+        let (number, took) = (run.number, run.duration_until(now));
         let text = match state {
             RunState::Succeeded => format!("Run {number} succeeded after {took}."),
             RunState::Replaced => format!("Run {number} was stopped after {took}: {reason}."),

@@ -65,7 +65,8 @@ fn is_of(stack: &str, task: &Task) -> bool {
 }
 
 fn serves(view: &View, stack: &str, name: &str) -> bool {
-    let mut tasks = service_of(view, stack, name).into_iter().flat_map(|service| view.tasks_of_service(&service.id));
+    let lasting = service_of(view, stack, name).filter(|service| !view.is_scheduled(&service.spec));
+    let mut tasks = lasting.into_iter().flat_map(|service| view.tasks_of_service(&service.id));
     tasks.any(|task| task.is_wanted() && task.status.state == TaskState::Running)
 }
 
@@ -127,6 +128,12 @@ impl Rehearsal<'_> {
 
     fn note(&mut self, before: &View, plan: &mut ServicePlan) {
         let view = self.store.read();
+        let is_scheduled =
+            |view: &View| service_of(view, self.stack, &plan.name).is_some_and(|found| view.is_scheduled(&found.spec));
+        // Its runs come and go whatever the deploy does.
+        if is_scheduled(view) && (is_scheduled(before) || service_of(before, self.stack, &plan.name).is_none()) {
+            return;
+        }
         plan.starts = self.starts.remove(&plan.name).unwrap_or_default().into_values().collect();
         plan.starts.sort();
         let old =

@@ -136,6 +136,14 @@ pub enum RunState {
     Missed,
 }
 
+impl Run {
+    /// Such as `0.3 seconds` or `5 minutes`.
+    pub fn duration_until(&self, end: Timestamp) -> String {
+        let time = end.since(self.started_at);
+        if time < SECOND { format!("{:.1} seconds", time.as_secs_f64()) } else { crate::time::in_words(time) }
+    }
+}
+
 impl RunState {
     pub fn as_str(self) -> &'static str {
         match self {
