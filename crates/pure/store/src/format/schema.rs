@@ -1,7 +1,7 @@
 //! Finds the names and shapes of all fields and values that a type is written with, by deserializing generated values.
 //!
-//! Every run makes one value. An enum gets a variant that was not seen yet, or else any. The runs end when they find
-//! nothing new.
+//! Every run makes one value. An enum gets the same variant until nothing new is found below it, then the next, and at
+//! last any. The runs end when they find nothing new.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,9 +55,7 @@ impl Schema<'_> {
         // Steps by a prime, so that nested enums do not vary in step.
         self.dice = self.dice.wrapping_add(7919);
         let unseen = known.iter().find(|v| !self.seen.contains(&(name, **v)));
-        let picked = unseen.unwrap_or(&known[(self.dice >> 3) % known.len()]);
-        self.news |= self.seen.insert((name, picked));
-        picked
+        unseen.unwrap_or(&known[(self.dice >> 3) % known.len()])
     }
 }
 
@@ -178,7 +176,12 @@ impl<'de> Deserializer<'de> for Shape<'_, '_> {
     ) -> Result<V::Value, Error> {
         self.shape.push_str(name);
         let variant = self.schema.pick(name, variants);
-        visitor.visit_enum(Variant { schema: self.schema, owner: format!("{name}::{variant}"), variant })
+        let seen_before = self.schema.seen.len();
+        let value = visitor.visit_enum(Variant { schema: self.schema, owner: format!("{name}::{variant}"), variant });
+        if self.schema.seen.len() == seen_before {
+            self.schema.news |= self.schema.seen.insert((name, variant));
+        }
+        value
     }
 
     /// The same as in MessagePack.
