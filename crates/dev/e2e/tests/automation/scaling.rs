@@ -9,8 +9,9 @@ use crate::swarm::{DEPLOY, ECHO, Swarm, await_answers, get};
 fn the_count_follows_the_requests_and_neither_a_deploy_nor_a_leader_changes_it() {
     let Some(swarm) = Swarm::of(Lab::swarm(3, 1)) else { return };
     swarm.deploy("autoscaling", &[ECHO, ("0..10", "1..10"), ("\"20\"", "\"2\"")]);
-    // Each client has one request in flight nearly all the time.
-    let load = swarm.load(10, 0, &[1, 2, 3], |proxy| get(proxy, "/?wait=1000"));
+    // Each client has one request in flight nearly all the time. It stays with one host, because the hosts measure at
+    // different moments, and their sum must never exceed ten.
+    let loads = [1, 2].map(|node| swarm.load(5, 0, &[node], |proxy| get(proxy, "/?wait=1500")));
     swarm.await_decision("app_web", "to 5: the load was");
     swarm.lab.await_running("app_web", 5);
     let decided = swarm.decisions("app_web", "");
@@ -26,13 +27,13 @@ fn the_count_follows_the_requests_and_neither_a_deploy_nor_a_leader_changes_it()
     swarm.lab.await_node(1, 4, "Down");
     // The stock CLI waits for the present count, and does not store it.
     swarm.change("timeout 60 docker service update -q --label-add note=1 app_web");
-    await_answers(&load, 30);
+    await_answers(&loads[0], 10);
     assert_eq!(swarm.decisions("app_web", ""), decided);
     assert_eq!(swarm.sh("docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' app_web").ok(), "1");
     swarm.soon("docker service ls", "5/5");
-    assert_eq!(load.so_far().1, [""; 0]);
+    loads.iter().for_each(|load| assert_eq!(load.so_far().1, [""; 0]));
 
-    drop(load);
+    drop(loads);
     swarm.change("docker service update -d --label-add skep.scale.cooldown=4s app_web");
     swarm.soon("docker service ls", "1/1");
 }

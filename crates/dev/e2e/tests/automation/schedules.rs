@@ -77,6 +77,7 @@ fn each_due_time_has_one_run_while_leaders_die() {
 
     // The swarm loses its quorum.
     swarm.change("docker service update -d --label-add 'skep.cron=@every 1s' tick");
+    swarm.soon("skep schedule ls", "next at");
     swarm.sh("skep lab kill --name $LAB node2; skep lab kill --name $LAB node3").ok();
     let lost_at = std::time::Instant::now();
     eventually(LATER, "several due times pass", || lost_at.elapsed().as_secs() >= 3);
