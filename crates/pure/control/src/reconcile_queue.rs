@@ -9,7 +9,7 @@ use crate::ctx::Decision;
 use crate::dirty::Dirty;
 
 /// Longest time between two decisions about everything, in case a mark was missed.
-const PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 /// Decisions that are refused repeatedly are retried after longer and longer pauses. The first retry is immediate,
 /// because the view is newer by then.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);

@@ -18,14 +18,14 @@ use skep_store::{Batch, Change, Event, View};
 use crate::automation::Loads;
 use crate::ctx::Ctx;
 use crate::plan::split;
-use crate::reconcile_queue::ReconcileQueue;
+use crate::reconcile_queue::{PERIOD, ReconcileQueue};
 use crate::stacks::images;
 use crate::tick::tick;
 use crate::volumes;
 
 /// In a swarm with more services, the periodic check of everything would be most of an idle leader's work.
 const MANY_SERVICES: usize = 100;
-/// Longest time between two such checks: with many services, or while inputs keep ending the wait.
+/// Longest time between two such checks in such a swarm while nothing changes.
 const LONGEST_PERIOD: Duration = Duration::from_mins(2);
 
 /// Input from sessions for the log. `T` identifies who waits for the changes of a new session.
@@ -78,6 +78,8 @@ pub struct Writer<T> {
     has_rested: bool,
     /// Time of the last decision about everything.
     checked_at: Timestamp,
+    /// Index of the view that it was made on.
+    checked_index: u64,
     queue: VecDeque<(Kind, Batch)>,
     in_flight: Option<(Kind, Vec<Change>)>,
     /// Sessions whose changes are in the queue or being written.
@@ -97,6 +99,7 @@ impl<T> Writer<T> {
             loads: Loads::default(),
             has_rested: false,
             checked_at: Timestamp::ZERO,
+            checked_index: 0,
             queue,
             in_flight: None,
             waiting,
@@ -131,7 +134,12 @@ impl<T> Writer<T> {
             self.gather(view, ctx);
         }
         let is_overdue = ctx.now < self.checked_at || ctx.now.since(self.checked_at) >= LONGEST_PERIOD;
-        if (std::mem::take(&mut self.has_rested) && view.services().nth(MANY_SERVICES).is_none()) || is_overdue {
+        // The reports of load end every wait early.
+        let is_due = std::mem::take(&mut self.has_rested)
+            || (self.loads.is_measuring() && ctx.now.since(self.checked_at) >= PERIOD);
+        let is_large_and_unchanged =
+            || view.index() == self.checked_index && view.services().nth(MANY_SERVICES).is_some();
+        if is_overdue || (is_due && !is_large_and_unchanged()) {
             self.reconcile.mark_all();
         }
         if self.queue.is_empty()
@@ -139,6 +147,7 @@ impl<T> Writer<T> {
         {
             if dirty.everything {
                 self.checked_at = ctx.now;
+                self.checked_index = view.index();
             }
             let decision = tick(view, &dirty, ctx);
             self.reconcile.decided(&decision);

@@ -42,6 +42,10 @@ impl Loads {
         self.inbox.push((node, report));
     }
 
+    pub(crate) fn is_measuring(&self) -> bool {
+        !self.readings.is_empty()
+    }
+
     /// Returns the changes that the reports since the last call cause.
     pub(crate) fn decide(&mut self, view: &View, ctx: &Ctx<'_>) -> Vec<Change> {
         let inbox = std::mem::take(&mut self.inbox);
