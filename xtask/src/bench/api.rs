@@ -1,18 +1,23 @@
 //! Client for a daemon's socket, with one keep-alive connection, and functions that poll over it.
 
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use serde_json::Value;
 use skep_client::BlockingClient;
 
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 pub(super) struct Api {
     client: BlockingClient,
+    socket: String,
 }
 
 impl Api {
     pub(super) fn open(socket: &str) -> anyhow::Result<Self> {
-        Ok(Self { client: BlockingClient::new(format!("unix://{socket}"), Duration::from_secs(120))? })
+        Ok(Self { client: BlockingClient::new(format!("unix://{socket}"), TIMEOUT)?, socket: socket.to_owned() })
     }
 
     pub(super) fn call(&mut self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
@@ -21,6 +26,14 @@ impl Api {
             bail!("{method} {path}: {status} {value}");
         }
         Ok(value)
+    }
+
+    /// Returns a response with its head, unparsed: this unoptimised program parses a long list slowly.
+    pub(super) fn text(&self, path: &str) -> anyhow::Result<String> {
+        let mut stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        write!(stream, "GET /v1.41{path} HTTP/1.0\r\nHost: skep\r\n\r\n")?;
+        Ok(std::io::read_to_string(stream)?)
     }
 
     pub(super) fn tasks(&mut self, service: &str) -> anyhow::Result<Vec<Value>> {

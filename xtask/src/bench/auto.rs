@@ -81,20 +81,34 @@ fn schedules(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<(
     let ids: Vec<String> =
         (0..SCHEDULES).map(|number| api.create(&job(number, first + number % SPREAD))).collect::<Result<_, _>>()?;
     sleep_until(first, Duration::from_secs(SPREAD) + SETTLES)?;
-    put("1000_schedules_in_100_s_latest_end_s", latest(lab, &ids, "Ended")?);
+    put("1000_schedules_in_100_s_latest_end_s", latest_end(lab, &ids)?);
     at_rest(lab, "1000", REST, put)?;
 
     let together = seconds()? + LEAD;
     (0..).zip(&ids).try_for_each(|(number, id)| api.update(id, &job(number, together)))?;
-    sleep_until(together, SETTLES)?;
-    let tasks = api.call("GET", "/tasks", None)?;
-    anyhow::ensure!(tasks.as_array().map(Vec::len) == Some(2 * ids.len()), "not every run has a task");
-    put("1000_schedules_at_once_latest_decision_s", latest(lab, &ids, "Started")?);
-    while latest(lab, &ids, "Ended").is_err() && seconds()? < together + 300 {
+    sleep_until(together, Duration::ZERO)?;
+    put("1000_schedules_at_once_all_tasks_listed_s", second_runs_listed(lab, &ids, together)?);
+    while latest_end(lab, &ids).is_err() && seconds()? < together + 300 {
         sleep(Duration::from_secs(2));
     }
-    put("1000_schedules_at_once_latest_end_s", latest(lab, &ids, "Ended")?);
+    put("1000_schedules_at_once_latest_end_s", latest_end(lab, &ids)?);
     Ok(())
+}
+
+/// Returns the time from `due` until a client has received a list with the second task of every service.
+fn second_runs_listed(lab: &Lab<'_>, services: &[String], due: u64) -> anyhow::Result<f64> {
+    let mut api = lab.api(0)?;
+    // Polling the whole list would slow the leader, so the service that it reconciles last is awaited first.
+    let last = services.iter().max().context("no services")?;
+    let of_last = format!("/tasks?filters=%7B%22service%22:%5B%22{last}%22%5D%7D");
+    api.until(|api| Ok(api.call("GET", &of_last, None)?.as_array().map(Vec::len) == Some(2)))?;
+    let mut received_at = Duration::ZERO;
+    api.until(|api| {
+        let list = api.text("/tasks")?;
+        received_at = SystemTime::UNIX_EPOCH.elapsed()?;
+        Ok(list.matches(r#""ServiceID""#).count() == 2 * services.len())
+    })?;
+    Ok(received_at.as_secs_f64() - due as f64)
 }
 
 fn at_rest(lab: &Lab<'_>, schedules: &str, time: Duration, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()> {
@@ -120,8 +134,8 @@ fn sleep_until(due: u64, more: Duration) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the longest time from the due time of a service's last run to another of its times.
-fn latest(lab: &Lab<'_>, services: &[String], member: &str) -> anyhow::Result<f64> {
+/// Returns the longest time from the due time of a service's last run to its end.
+fn latest_end(lab: &Lab<'_>, services: &[String]) -> anyhow::Result<f64> {
     let second_of_hour = |time: &Value| {
         let mut parts = time.as_str()?.strip_suffix('Z')?.rsplit(':').map(|part| part.parse::<f64>().ok());
         Some(parts.next()?? + 60.0 * parts.next()??)
@@ -129,8 +143,8 @@ fn latest(lab: &Lab<'_>, services: &[String], member: &str) -> anyhow::Result<f6
     let mut api = lab.api(0)?;
     services.iter().try_fold(0.0, |longest, id| {
         let run = &api.call("GET", &format!("/skep/services/{id}/automation"), None)?["Runs"][0];
-        let times = second_of_hour(&run["Due"]).zip(second_of_hour(&run[member])).filter(|_| run["Reason"] == "");
-        let (due, time) = times.with_context(|| format!("a run has failed or lacks the time {member}: {run}"))?;
+        let times = second_of_hour(&run["Due"]).zip(second_of_hour(&run["Ended"])).filter(|_| run["Reason"] == "");
+        let (due, time) = times.with_context(|| format!("a run has failed or not ended: {run}"))?;
         Ok((time - due).rem_euclid(3600.0).max(longest))
     })
 }
