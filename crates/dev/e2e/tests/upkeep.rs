@@ -55,6 +55,17 @@ fn a_drain_waits_for_tasks_and_data_and_names_what_cannot_leave() {
 }
 
 #[test]
+fn a_drain_fails_if_a_replacement_cannot_start_and_is_not_restarted() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    shell.sh("skep node drain node1; mkdir files").ok();
+    let flags = "--restart-condition none --mount type=bind,src=$PWD/files,dst=/files";
+    shell.sh(&format!("docker service create -d --name web {flags} skep/whoami")).ok();
+    shell.lab.await_running("web", 1);
+    shell.sh("skep node activate node1; mv files gone").ok();
+    shell.sh("skep node drain node2").fails("task web.1 failed elsewhere, and is not restarted");
+}
+
+#[test]
 fn an_upgrade_under_load_restarts_no_task_and_can_be_repeated() {
     let Some(shell) = Shell::of(Lab::swarm(2, 1)) else { return };
     shell.sh("docker service create -d --name web --replicas 3 -p 8080:80 skep/whoami").ok();

@@ -62,7 +62,7 @@ fn of_slot(view: &View, node: &Node, tasks: &[&Task], is_followed: bool) -> Opti
     }
     let has_arrived = |task: &Task| matches!(task.status.state, TaskState::Running | TaskState::Complete);
     let successor = tasks.iter().find(|task| task.is_wanted() && !is_on(task, node) && !has_arrived(task));
-    let task = successor.or(here)?;
+    let Some(task) = successor.or(here) else { return given_up(view, node, tasks).filter(|_| is_followed) };
     let ended = tasks.iter().filter(|task| task.status.state.is_terminal());
     let failed = Vec::from_iter(ended.take_while(|task| !is_on(task, node) && !task.status.error.is_empty()));
     let (state, is_stuck) = match (&task.node_id, failed.first()) {
@@ -76,6 +76,21 @@ fn of_slot(view: &View, node: &Node, tasks: &[&Task], is_followed: bool) -> Opti
     };
     let name = format!("task {}", task_name(view, task));
     Some(Remainder { name, state, is_stuck, service: Some(task.service_id.clone()), ..Remainder::default() })
+}
+
+/// Returns the replacement of the node's task if it has failed, and the restart policy starts no other. A job's failure
+/// is its own result.
+fn given_up(view: &View, node: &Node, tasks: &[&Task]) -> Option<Remainder> {
+    let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    let last = tasks.first().filter(|task| has_failed(task) && task.job_iteration.is_none())?;
+    let replaced = tasks.iter().find(|task| !has_failed(task))?;
+    (is_on(replaced, node) && !is_on(last, node)).then(|| Remainder {
+        name: format!("task {}", task_name(view, last)),
+        state: format!("failed elsewhere, and is not restarted: {}", last.status.error),
+        is_stuck: true,
+        service: Some(last.service_id.clone()),
+        ..Remainder::default()
+    })
 }
 
 fn remaining_volumes(view: &View, node: &Node, now: Timestamp) -> Vec<Remainder> {
