@@ -54,3 +54,12 @@ test("a stack's page has its quota", async () => {
   await sees("Quota of replicas: 4 of 10");
   await sees("Quota of CPUs: 2.5, but a service has no limit");
 });
+
+test("a run of a command inside a task has the command's name", async () => {
+  sh("skep settings set automation.other-tools=true");
+  const job = "-l 'ofelia.job-exec.tidy.schedule=@every 2s' -l ofelia.job-exec.tidy.command=true";
+  sh(`${CREATE} --name cellar -l ofelia.enabled=true ${job} busybox sleep 1d`);
+  await open("Automation");
+  await follow("cellar");
+  await page.getByRole("cell", { name: "tidy", exact: true }).first().waitFor();
+});

@@ -45,7 +45,7 @@ const RUN_COLUMNS = [
   ["Run", (run) => run.Run],
   ["State", (run) => run.State, result],
   ageColumn("When", (run) => run.Started || run.Due),
-  ["Trigger", (run) => (run.Due ? "schedule" : "request")],
+  ["Trigger", (run) => run.Command || (run.Due ? "schedule" : "request")],
   ["Duration", (run) => run.Duration],
   ["Exit code", (run) => String(run.ExitCode ?? "")],
   ["Node", (run) => run.Node],
@@ -59,10 +59,11 @@ const DECISION_COLUMNS = [
 ];
 
 /** @param {ScheduledRunRow} run */
-function output({ Run, Output }) {
+function output({ Run, Command, Output }) {
+  const rest = Command ? "" : "The tab Logs has all of it for the last runs.";
   const body = html`
     <pre class="card">${Output || "It printed nothing."}</pre>
-    <p class="dim">The history keeps the end of the output. The tab Logs has all of it for the last runs.</p>`;
+    <p class="dim">The history keeps the end of the output. ${rest}</p>`;
   return Output !== null && button("Output", () => ask({ title: `Output of run ${Run}`, body }), `of run ${Run}`);
 }
 
