@@ -1,4 +1,4 @@
-use skep_e2e::{LATER, Lab, Registry, busybox_tar, eventually};
+use skep_e2e::{LATER, Lab, Registry, eventually};
 
 use crate::swarm::{DEPLOY, Swarm};
 
@@ -8,8 +8,10 @@ fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once
     let Some(swarm) = Swarm::of(lab) else { return };
     let registry = Registry::start(&swarm.lab);
     let push = |tags: &[&str], script: &str| {
-        let command = format!("CMD trap exit TERM; {script}");
-        let id = swarm.lab.docker_with_input(1, &["import", "--change", &command, "-"], &busybox_tar()).ok();
+        // Reproducible builds are dated 1970, which must not count as their age.
+        swarm.write("Dockerfile", &format!("FROM busybox\nCMD trap exit TERM; {script}"));
+        let id = swarm.sh("DOCKER_BUILDKIT=0 docker build -q --build-arg SOURCE_DATE_EPOCH=1 - <Dockerfile").ok();
+        swarm.says(&format!("docker image inspect -f '{{{{.Created}}}}' {id}"), "1970-01-01T00:00:01Z");
         for tag in tags {
             swarm.sh(&format!("docker tag {id} node1:5000/app:{tag}; docker push node1:5000/app:{tag}")).ok();
         }
@@ -27,9 +29,12 @@ fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once
     swarm.sh("mkdir backups; skep backup-target set $PWD/backups").ok();
     swarm.sh(&format!("docker service create -d --name plain {follows}")).ok();
     swarm.sh(&format!("docker service create -d --name stateful --mount src=data,dst=/data {follows}")).ok();
-    ["plain", "stateful"].iter().for_each(|service| swarm.lab.await_running(service, 1));
+    swarm.sh(&format!("docker service create -d --name patient -l skep.image.min-age=3d {follows}")).ok();
+    ["plain", "stateful", "patient"].iter().for_each(|service| swarm.lab.await_running(service, 1));
+    let first = image("patient");
 
     push(&["2.0.0", "1.5.0", "stable"], "sleep 1001 & wait");
+    swarm.await_metric(r#"skep_image_update_pending{service="patient",stack=""}"#, 1);
     ["app_app", "plain", "stateful"].iter().for_each(|service| swarm.await_decision(service, "Updated from"));
     let pulled = swarm.decisions("app_app", "has been known for").remove(0);
     assert!(!["for 0 ", "for 1 ", "for 2 "].iter().any(|age| pulled.contains(age)), "{pulled}");
@@ -49,4 +54,5 @@ fn a_pushed_image_is_taken_after_its_waiting_time_and_a_broken_one_is_tried_once
     await_polls();
     assert_eq!(registry.requests("GET /v2/app/manifests/"), read);
     assert_eq!(swarm.sh("skep stack history app | grep -c 'image update'").ok(), "2");
+    assert_eq!(image("patient"), first);
 }

@@ -2,6 +2,7 @@
 
 mod canaries;
 mod images;
+mod metrics;
 mod placement;
 mod scaling;
 mod schedules;

@@ -67,6 +67,17 @@ impl Swarm {
         self.soon(&format!("sleep 0.2; skep automation history {service}"), text);
     }
 
+    /// Returns the value of a series, which is a name with its labels, in the first manager's metrics.
+    pub(crate) fn metric(&self, series: &str) -> Option<u64> {
+        let page = self.sh(&format!("curl -sSf --unix-socket {} http://d/metrics", self.lab.socket(1))).ok();
+        page.lines().find_map(|line| line.strip_prefix(series)).map(|value| value.trim().parse().expect("an integer"))
+    }
+
+    #[track_caller]
+    pub(crate) fn await_metric(&self, series: &str, value: u64) {
+        eventually(LATER, &format!("{series} is {value}"), || self.metric(series) == Some(value));
+    }
+
     pub(crate) fn proxies(&self, nodes: &[usize]) -> Vec<SocketAddr> {
         nodes.iter().map(|node| SocketAddr::new(self.lab.address(*node).parse().expect("an address"), 80)).collect()
     }
