@@ -6,6 +6,7 @@
 //! it can be read.
 
 mod default_rotation;
+mod encoder;
 mod fluentd;
 mod gelf;
 mod journald;

@@ -3,7 +3,6 @@
 //! Writes go to the page cache and are not synced. A crash of the daemon loses nothing; a crash of the host may lose as
 //! much as with Docker.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -12,8 +11,9 @@ use std::sync::Arc;
 
 use skep_model::Timestamp;
 
+use super::encoder::Encoder;
 use super::remote::{Backlog, Remote};
-use super::{Line, MAX_LINE, Rotation};
+use super::{MAX_LINE, Rotation};
 use crate::container::StdStream;
 
 #[derive(Debug)]
@@ -89,9 +89,9 @@ impl LogWriter {
     pub(crate) fn write(&mut self, stream: StdStream, data: &[u8], now: Timestamp) -> std::io::Result<()> {
         let mut batch = std::mem::take(&mut self.scratch);
         let pending = if stream == StdStream::Stderr { &mut self.stderr } else { &mut self.stdout };
-        let time = now.to_string();
+        let encoder = Encoder::new(stream, &self.attributes, now);
         split(pending, data, |line| {
-            record(&mut batch, stream, line, &self.attributes, &time);
+            encoder.append(&mut batch, line);
             if let Some(remote) = &mut self.remote {
                 remote.queue(stream, line, now);
             }
@@ -121,7 +121,7 @@ impl LogWriter {
             return Ok(());
         }
         let mut batch = Vec::new();
-        record(&mut batch, stream, &pending, &self.attributes, &now.to_string());
+        Encoder::new(stream, &self.attributes, now).append(&mut batch, &pending);
         if let Some(remote) = &mut self.remote {
             remote.queue(stream, &pending, now);
         }
@@ -234,7 +234,7 @@ pub(crate) fn has_complete(data: &[u8]) -> bool {
 /// wait for.
 fn split(pending: &mut Vec<u8>, data: &[u8], mut give: impl FnMut(&[u8])) {
     let mut rest = data;
-    while let Some(end) = rest.iter().position(|b| *b == b'\n') {
+    while let Some(end) = memchr::memchr(b'\n', rest) {
         let (line, after) = rest.split_at(end + 1);
         rest = after;
         if pending.is_empty() {
@@ -273,18 +273,4 @@ fn character_boundary(bytes: &[u8], limit: usize) -> usize {
         .rev()
         .find(|cut| bytes.get(*cut).is_none_or(|b| b & 0xc0 != 0x80))
         .unwrap_or(limit)
-}
-
-fn record(batch: &mut Vec<u8>, stream: StdStream, line: &[u8], attributes: &BTreeMap<String, String>, time: &str) {
-    let stream = if stream == StdStream::Stderr { "stderr" } else { "stdout" };
-    let line = Line {
-        // Bytes that are not UTF-8 become replacement characters, as in Go's JSON.
-        log: std::str::from_utf8(line).map_or_else(|_| String::from_utf8_lossy(line), Cow::Borrowed),
-        stream: stream.into(),
-        attrs: Cow::Borrowed(attributes),
-        time: time.into(),
-    };
-    if serde_json::to_writer(&mut *batch, &line).is_ok() {
-        batch.push(b'\n');
-    }
 }
