@@ -19,6 +19,7 @@ mod error;
 mod firewall;
 mod guard;
 mod host;
+mod listeners;
 mod local_address;
 mod net;
 mod preflight;
@@ -50,6 +51,7 @@ use skep_boxed::boxed;
 
 pub use config::{AddressPool, AnswerFn, NetConfig};
 pub use error::{NetError, Result};
+pub use listeners::Listeners;
 pub use net::Net;
 pub use preflight::{firewall_obstacles, has_free_subnet};
 pub use probe::missing_features;

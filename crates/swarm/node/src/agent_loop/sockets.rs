@@ -1,8 +1,11 @@
 //! Reads a container's sockets from outside, to find out whether it listens yet and whether it still has clients.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use skep_net::Listeners;
+use skep_net::link::Namespace;
 use tokio::time::{Instant, sleep};
 
 /// Time for packets to arrive that were in flight when the last balancer removed the container. On a busy host, some
@@ -29,10 +32,21 @@ pub(super) async fn quiet(pid: i32, at_most: Duration) {
 /// Returns when the container listens on one of the ports or has ended, at the latest after `at_most`.
 pub(super) async fn listening(pid: i32, ports: &[u16], at_most: Duration, runs: impl Fn() -> bool) {
     let begun = Instant::now();
-    while !listens(&tables(pid), ports) && runs() && begun.elapsed() < at_most {
-        // Each look walks a table of the whole host, which would slow down the start that it waits for.
+    let listeners = skep_os::blocking(move || Listeners::open(&network_of(pid)?)).await;
+    let is_awaited =
+        |address: &SocketAddr| ports.contains(&address.port()) && !address.ip().to_canonical().is_loopback();
+    let has_listener = || match listeners.as_ref().map(Listeners::list) {
+        Ok(Ok(found)) => found.iter().any(is_awaited),
+        Ok(Err(_)) | Err(_) => listens(&tables(pid), ports),
+    };
+    while !has_listener() && runs() && begun.elapsed() < at_most {
         sleep((begun.elapsed() / 2).clamp(LOOK, 20 * LOOK)).await;
     }
+}
+
+/// Opens the network namespace of a process. Blocks.
+pub(super) fn network_of(pid: i32) -> std::io::Result<Namespace> {
+    Namespace::open(format!("/proc/{pid}/ns/net").as_ref())
 }
 
 /// Short, because most programs listen within a few milliseconds.
