@@ -37,9 +37,20 @@ pub(crate) fn is_behind_nat(node: &Node) -> bool {
 /// Whether the internet may lie between the node and a leader. Such a link stalls for seconds while both ends are well,
 /// and a router answers probes in place of the host.
 pub(crate) fn is_distant(view: &View, node: &Node) -> bool {
-    let site = |node: &Node| node.status.vtep().map(|address| Ipv4Net::new_assert(address, SITE_PREFIX).trunc());
-    let mut sites = view.nodes().filter(|other| other.manager.is_some()).filter_map(|manager| site(manager));
-    is_on(view) && (is_behind_nat(node) || sites.any(|of_manager| Some(of_manager) != site(node)))
+    let has_manager_elsewhere = || view.derived(ManagerSites::of).0.iter().any(|other| Some(*other) != site(node));
+    is_on(view) && (is_behind_nat(node) || has_manager_elsewhere())
+}
+
+fn site(node: &Node) -> Option<Ipv4Net> {
+    node.status.vtep().map(|address| Ipv4Net::new_assert(address, SITE_PREFIX).trunc())
+}
+
+struct ManagerSites(Vec<Ipv4Net>);
+
+impl ManagerSites {
+    fn of(view: &View) -> Self {
+        Self(view.nodes().filter(|node| node.manager.is_some()).filter_map(|manager| site(manager)).collect())
+    }
 }
 
 /// Empty while the setting is off.
