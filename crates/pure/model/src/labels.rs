@@ -74,6 +74,10 @@ const fn by_skep(key: &'static str, on: Object, value: &'static str, meaning: &'
 
 const AS_ON_A_SERVICE: &str = "As on a service, for this volume alone";
 
+const PROBE: &str = "`http://:PORT/PATH`, `https://…`, `tcp://:PORT`, `grpc://:PORT[/SERVICE]`, `cmd:COMMAND`";
+const TIMING: &str = "options such as `interval=5s,failures=2`";
+const COMMAND: &str = "a shell command, or a JSON list of words";
+
 pub const ALL: &[Label] = &[
     by_user(
         "skep.http",
@@ -357,6 +361,64 @@ pub const ALL: &[Label] = &[
         "An update first [tries the new version](../howto/canaries.md) on this share of the requests",
     ),
     by_user(
+        "skep.sidecars",
+        Object::Service,
+        "services such as `vpn:required,logs`",
+        "Services whose containers run [in each task](../howto/pods.md), from before the main one until after it",
+    ),
+    by_user(
+        "skep.init",
+        Object::Service,
+        "services such as `fetch,migrate`",
+        "Services whose containers run to completion in each task, in this order, before the main one",
+    ),
+    by_user(
+        "skep.share",
+        Object::Service,
+        "absolute paths, separated by commas",
+        "Empty folders that the containers of a task share, and that end with the task",
+    ),
+    by_user(
+        "skep.pid",
+        Object::Service,
+        "`private` (default), `shared`",
+        "With `shared`, the containers of a task see the processes of each other",
+    ),
+    by_user(
+        "skep.devices",
+        Object::Service,
+        "paths such as `/dev/net/tun`",
+        "Devices of the host for the service's container",
+    ),
+    by_user(
+        "skep.probe.startup",
+        Object::Service,
+        PROBE,
+        "Test that must pass once before the container counts as started",
+    ),
+    by_user("skep.probe.readiness", Object::Service, PROBE, "Test that must pass for the task to get new connections"),
+    by_user("skep.probe.liveness", Object::Service, PROBE, "Test whose failure restarts the container"),
+    by_user(
+        "skep.probe.startup.timing",
+        Object::Service,
+        TIMING,
+        "[Timing](../howto/probes-and-hooks.md) of the startup probe",
+    ),
+    by_user(
+        "skep.probe.readiness.timing",
+        Object::Service,
+        TIMING,
+        "[Timing](../howto/probes-and-hooks.md) of the readiness probe",
+    ),
+    by_user(
+        "skep.probe.liveness.timing",
+        Object::Service,
+        TIMING,
+        "[Timing](../howto/probes-and-hooks.md) of the liveness probe",
+    ),
+    by_user("skep.hook.post-start", Object::Service, COMMAND, "Command in the container after each start"),
+    by_user("skep.hook.pre-stop", Object::Service, COMMAND, "Command in the container before its stop signal"),
+    by_user(
         "skep.balance.weight",
         Object::Node,
         "`1` (default) to `10`",
@@ -392,6 +454,8 @@ pub const ALL: &[Label] = &[
         "a path",
         "The volume is empty, and stands for this folder of its home. It never moves",
     ),
+    by_skep("skep.task", Object::Container, "a task's name", "Task of a container that is not its main one"),
+    by_skep("skep.container", Object::Container, "a name", "Name of that container in its task"),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
     by_skep(
         "skep.confined",

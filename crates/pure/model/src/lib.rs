@@ -63,8 +63,11 @@ pub mod usage;
 
 pub mod assignment;
 pub mod dns;
+pub mod lifecycle;
 pub mod load;
 pub mod plan;
+pub mod pod;
+pub mod pod_status;
 pub mod proxy;
 pub mod proxy_protocol;
 

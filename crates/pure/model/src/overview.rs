@@ -115,6 +115,35 @@ pub struct TaskRow {
     /// True if an update or rollback of its service has yet to replace it.
     pub outdated: bool,
     pub error: String,
+    /// Empty unless the task is a pod that has started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub containers: Vec<PodContainerRow>,
+}
+
+/// One container of a pod.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PodContainerRow {
+    /// With that of its task, as in `web.1.vpn`.
+    pub name: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The hostname.
+    pub node: String,
+    /// `main`, `init`, `sidecar` or `guest`.
+    pub role: String,
+    pub image: String,
+    /// `waiting`, `starting`, `ready`, `unready`, `restarting`, `complete` or `stopped`.
+    /// It is `unknown` while its node is down.
+    pub state: String,
+    pub tone: Tone,
+    pub restarts: u32,
+    /// The reason why it is not ready.
+    pub reason: String,
+    /// Start of its present or last run, in RFC 3339. Empty if it has not run.
+    pub started: String,
+    /// Start of its last run that has ended. Empty if none has.
+    pub ended_run_started: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

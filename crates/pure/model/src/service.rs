@@ -83,6 +83,10 @@ pub struct ServiceSpec {
     /// [`crate::task::ContainerSpec::named_images_mut`]. They follow their tags; a digest that a user wrote does not.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub followed_images: BTreeMap<String, String>,
+    /// Set when a template service has changed the pod: the service's version before that. Clients see no difference,
+    /// so one that has read this version may still update the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version_before_templates: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Labels;
 use crate::error::{Invalid, invalid};
 use crate::path::clean;
-use crate::task::{ContainerSpec, Mount, MountKind};
+use crate::task::{Mount, MountKind, TaskSpec};
 use crate::time::parse_go_duration;
 
 /// Service label: the time for which a task's node must be down before the task is replaced elsewhere. It overrides the
@@ -65,9 +65,9 @@ pub struct Storage<'a> {
     pub is_per_slot: bool,
 }
 
-/// The storage that a container with this spec writes to.
-pub fn written_by(spec: &ContainerSpec) -> impl Iterator<Item = Storage<'_>> {
-    spec.mounts.iter().filter(|mount| !mount.read_only).filter_map(Storage::of)
+/// The storage that a task with this template writes to.
+pub fn written_by(spec: &TaskSpec) -> impl Iterator<Item = Storage<'_>> {
+    spec.mounts().filter(|mount| !mount.read_only).filter_map(Storage::of)
 }
 
 /// Whether other hosts may reach the data of a volume with this driver and these options.
@@ -114,11 +114,15 @@ impl<'a> Storage<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::task::ContainerSpec;
     use crate::task::VolumeOptions;
 
     /// `None` if the mount is no storage, otherwise whether it is shared.
     fn sharing(mount: Mount) -> Option<bool> {
-        let spec = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
+        let spec = TaskSpec {
+            container: ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() },
+            ..TaskSpec::default()
+        };
         written_by(&spec).next().map(|storage| storage.is_shared)
     }
 

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::connectivity::{NetworkAttachmentConfig, PortConfig};
 use crate::generic::GenericResource;
+use crate::lifecycle::Lifecycle;
+use crate::pod_status::PodStatus;
 use crate::{ConfigId, Labels, Meta, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 /// States in the order of a task's life. The numbers are swarmkit's, with gaps for new states.
@@ -145,7 +147,7 @@ impl Task {
 
     /// Time between its stop signal and its kill.
     pub fn stop_grace_period(&self) -> Duration {
-        self.spec.container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD)
+        self.spec.stop_grace_period()
     }
 
     /// Whether the task is on this network: by an address it has or, on a node-local network, by its template.
@@ -175,6 +177,8 @@ pub struct TaskStatus {
     pub host_ports: Vec<PortConfig>,
     /// Its addresses on node-local networks, chosen by its host.
     pub addresses: BTreeMap<NetworkId, Ipv4Addr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<Box<PodStatus>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,6 +206,7 @@ pub struct NetworkAttachment {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskSpec {
+    /// The main container. [`Self::containers`] has those of a pod, too.
     pub container: ContainerSpec,
     pub resources: Option<ResourceRequirements>,
     pub restart: Option<RestartPolicy>,
@@ -210,6 +215,37 @@ pub struct TaskSpec {
     pub log_driver: Option<LogDriver>,
     /// Incremented by `--force`; a different value makes new tasks.
     pub force_update: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<Box<Pod>>,
+}
+
+/// The further containers of a task, with the probes and hooks of all. The rules about it are in [`crate::pod`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    /// The lifecycle of [`TaskSpec::container`].
+    pub main: Lifecycle,
+    pub members: Vec<PodMember>,
+    /// Paths at which all containers have the same folder. It begins empty, and is removed with the task.
+    pub shared_folders: Vec<String>,
+    /// Services that the labels name as templates, and that do not exist yet. The task is not placed without them.
+    pub missing: Vec<String>,
+}
+
+/// A container of a pod other than the main one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PodMember {
+    pub lifecycle: Lifecycle,
+    pub container: ContainerSpec,
+    pub resources: Option<ResourceRequirements>,
+    /// Without a policy of its own it follows the task's.
+    pub restart: Option<RestartPolicy>,
+    pub log_driver: Option<LogDriver>,
+    /// They apply to the whole task.
+    pub constraints: Vec<String>,
+    /// The image as a Compose file names it. `None` for the copy of a template service.
+    pub declared_image: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

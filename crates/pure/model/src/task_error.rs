@@ -11,3 +11,5 @@ pub const SUBNET_OVERLAPS: &str = "overlaps with";
 pub const CUT_OFF: &str =
     "stopped because its node had lost all other nodes, so that its replacement is the only writer";
 pub const REPLACED: &str = "killed because its replacement already wrote to the same storage";
+/// Beginning of the error of a pod whose labels name a service that does not exist.
+pub const LACKS_TEMPLATE: &str = "waits for the template service";

@@ -234,6 +234,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     }
     update_deadline(&spec.labels)?;
     task(&spec.task)?;
+    crate::pod::labels::PodLabels::read(&spec.labels)?;
     crate::extras::check::service(spec)?;
     crate::automation::check(spec, &spec.labels)?;
     let negative = |count: u64| i64::try_from(count).is_err();
@@ -265,6 +266,12 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
         return invalid("swarm spec must be named \"default\"");
     }
     Ok(())
+}
+
+/// Checks the container of a pod's member, given as [`ServiceSpec::with_only`] returns it.
+pub fn member(spec: &ServiceSpec) -> Result<(), Invalid> {
+    task(&spec.task)?;
+    crate::extras::check::service(spec)
 }
 
 #[cfg(test)]

@@ -100,7 +100,7 @@ struct Entry {
 pub fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let bare = |spec: &TaskSpec| {
         let mut spec = spec.clone();
-        spec.container.pull_auth = None;
+        spec.remove_credentials();
         spec.restart = spec.restart.map(|policy| RestartPolicy { has_zero_window: false, ..policy });
         spec
     };

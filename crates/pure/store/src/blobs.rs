@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skep_model::resource::ResourceKey;
 use skep_model::secret::Blob;
 use skep_model::shipped::Shipped;
-use skep_model::task::ContainerSpec;
+use skep_model::task::TaskSpec;
 use skep_model::{ConfigId, SecretId};
 
 use crate::event::Object;
@@ -25,8 +25,8 @@ pub(crate) trait BlobId: Ord + Clone + std::fmt::Display + Send + Sync + 'static
 
     fn event(old: Version<Self>, new: Version<Self>) -> Object;
 
-    /// Ids and names of the blobs that a container gets as files.
-    fn used_by(container: &ContainerSpec) -> impl Iterator<Item = (&Self, &str)>;
+    /// Ids and names of the blobs that a task gets as files.
+    fn used_by(template: &TaskSpec) -> impl Iterator<Item = (&Self, &str)>;
 
     /// The resource that a blob holds in state format 1. Users do not see such a blob.
     fn hides(_blob: &Blob<Self>) -> Option<ResourceKey> {
@@ -52,8 +52,9 @@ impl BlobId for SecretId {
         Object::Secret(old, new)
     }
 
-    fn used_by(container: &ContainerSpec) -> impl Iterator<Item = (&Self, &str)> {
-        container.secrets.iter().map(|reference| (&reference.secret_id, reference.secret_name.as_str()))
+    fn used_by(template: &TaskSpec) -> impl Iterator<Item = (&Self, &str)> {
+        let secrets = template.containers().flat_map(|container| &container.secrets);
+        secrets.map(|reference| (&reference.secret_id, reference.secret_name.as_str()))
     }
 
     fn hides(blob: &Blob<Self>) -> Option<ResourceKey> {
@@ -80,9 +81,12 @@ impl BlobId for ConfigId {
         Object::Config(old, new)
     }
 
-    fn used_by(container: &ContainerSpec) -> impl Iterator<Item = (&Self, &str)> {
-        let configs = container.configs.iter().map(|reference| (&reference.config_id, reference.config_name.as_str()));
-        configs.chain(container.shipped.iter().filter_map(Shipped::config))
+    fn used_by(template: &TaskSpec) -> impl Iterator<Item = (&Self, &str)> {
+        template.containers().flat_map(|container| {
+            let configs =
+                container.configs.iter().map(|reference| (&reference.config_id, reference.config_name.as_str()));
+            configs.chain(container.shipped.iter().filter_map(Shipped::config))
+        })
     }
 }
 

@@ -105,6 +105,9 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("RestartPolicy.has_zero_window", Needs::of_managers(Format(2))),
         ("ServiceSpec.followed_images", Needs::of_managers(Format(2))),
         ("ServiceSpec.rollback_chosen_by", Needs::of_managers(Format(2))),
+        ("ServiceSpec.version_before_templates", Needs::of_managers(Format(2))),
+        ("TaskSpec.pod", Needs::of_all(Format(2))),
+        ("TaskStatus.pod", Needs::of_all(Format(2))),
     ];
     let kinds = KIND_FORMATS.iter().map(|(name, format)| (*name, Needs::of_managers(Format(*format))));
     // A kind that is as old as the table needs nothing more than the table does.

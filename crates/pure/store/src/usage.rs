@@ -9,7 +9,7 @@ use skep_model::network::HOST_NETWORKS;
 use skep_model::node::NodeState;
 use skep_model::secret::Blob;
 use skep_model::service::{PortConfig, Protocol, PublishMode, ServiceSpec};
-use skep_model::task::{ContainerSpec, Task, TaskState};
+use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId};
 
 use crate::address::AddressOwner;
@@ -54,7 +54,7 @@ impl View {
     }
 
     pub(crate) fn blob_unused<Id: BlobId>(&self, blob: &Blob<Id>) -> Result<(), Refused> {
-        let uses = |spec: &ServiceSpec| Id::used_by(&spec.task.container).any(|(id, _)| *id == blob.id);
+        let uses = |spec: &ServiceSpec| Id::used_by(&spec.task).any(|(id, _)| *id == blob.id);
         let users = self.services().filter(|service| uses(&service.spec));
         let names: Vec<_> = users.map(|service| service.spec.name.as_str()).collect();
         in_use(Id::KIND, &blob.name, &names)
@@ -63,18 +63,18 @@ impl View {
     /// Checks that the networks, secrets and configs of a spec exist (swarmkit `checkSecretExistence`,
     /// `checkConfigExistence`): one may have been removed since the spec was checked.
     pub(crate) fn all_exist(&self, spec: &ServiceSpec) -> Result<(), Refused> {
-        let container = &spec.task.container;
+        let template = &spec.task;
         let is_lost = |target: &str| !HOST_NETWORKS.contains(&target) && self.find_network(target).is_err();
         if let Some(lost) = spec.networks().iter().find(|n| is_lost(&n.target)) {
             return Err(Refused::not_found("network", &lost.target));
         }
-        self.blobs_exist::<SecretId>(container)?;
-        self.blobs_exist::<ConfigId>(container)
+        self.blobs_exist::<SecretId>(template)?;
+        self.blobs_exist::<ConfigId>(template)
     }
 
-    fn blobs_exist<Id: BlobId>(&self, container: &ContainerSpec) -> Result<(), Refused> {
+    fn blobs_exist<Id: BlobId>(&self, template: &TaskSpec) -> Result<(), Refused> {
         let is_lost = |id: &Id, name: &str| Id::table(self).get(id).is_none_or(|blob| !blob.answers_to(name));
-        let lost = Id::used_by(container).filter(|(id, name)| is_lost(id, name));
+        let lost = Id::used_by(template).filter(|(id, name)| is_lost(id, name));
         not_found(Id::KIND, lost.map(|(_, name)| name).collect())
     }
 

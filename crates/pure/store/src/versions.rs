@@ -10,7 +10,7 @@ use std::sync::Arc;
 use skep_model::secret::{Blob, Config, Secret, VersionOrigin};
 use skep_model::service::Service;
 use skep_model::stack::Stack;
-use skep_model::task::ContainerSpec;
+use skep_model::task::TaskSpec;
 
 use crate::blobs::BlobId;
 use crate::view::{View, folded};
@@ -76,7 +76,7 @@ fn index<Id: BlobId>(view: &View) -> Index<Id> {
     let planned = coming.flat_map(|revision| revision.content.services.values()).map(|entry| (&entry.spec, None));
     // A job keeps the version of its last run, and a numbered name asks for one version.
     for (spec, service) in live.chain(planned).filter(|(spec, _)| !spec.mode.is_job()) {
-        for (id, name) in Id::used_by(&spec.task.container) {
+        for (id, name) in Id::used_by(&spec.task) {
             if let (Some(family), Some(blob)) = (families.get_mut(&folded(name)), table.get(id)) {
                 family.used = family.used.max(Some(blob.number()));
                 family.users.extend(service);
@@ -100,11 +100,11 @@ impl<Id: BlobId> Family<'_, Id> {
         let Some(VersionOrigin::Direct { after_index }) = blob.version.as_ref().map(|version| version.origin) else {
             return false;
         };
-        let has_it = |container: &ContainerSpec| Id::used_by(container).any(|(id, _)| *id == blob.id);
+        let has_it = |template: &TaskSpec| Id::used_by(template).any(|(id, _)| *id == blob.id);
         let has_decided = |service: &&Service| {
             service.spec_version > after_index
-                || service.previous_spec.as_ref().is_some_and(|previous| has_it(&previous.task.container))
-                || view.tasks_of_service(&service.id).any(|task| has_it(&task.spec.container))
+                || service.previous_spec.as_ref().is_some_and(|previous| has_it(&previous.task))
+                || view.tasks_of_service(&service.id).any(|task| has_it(&task.spec))
         };
         self.used.is_some() && !self.users.iter().any(has_decided)
     }

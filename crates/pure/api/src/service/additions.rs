@@ -20,10 +20,19 @@ pub(super) fn shown(service: &Service) -> Option<Value> {
         Some(json!({"Target": network.target, "IPv4Address": address}))
     });
     let files = container.shipped.iter().map(|files| json!({"Target": files.target, "ReadOnly": !files.is_seed}));
+    let task = &service.spec.task;
+    let pod = task.lifecycles().zip(task.containers()).map(|(lifecycle, container)| {
+        let after = Vec::from_iter(lifecycle.after.iter().map(|dependency| &dependency.container));
+        json!({"Name": lifecycle.name, "Role": lifecycle.role.as_str(), "Image": container.image, "After": after})
+    });
     let mut members = Map::new();
     members.extend(container.extras.as_ref().map(|extras| ("Container".to_owned(), json!(extras))));
-    let lists: [(&str, Vec<Value>); 3] =
-        [("Ports", ports.collect()), ("Networks", networks.collect()), ("Files", files.collect())];
+    let lists: [(&str, Vec<Value>); 4] = [
+        ("Ports", ports.collect()),
+        ("Networks", networks.collect()),
+        ("Files", files.collect()),
+        ("Pod", pod.collect()),
+    ];
     for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
         members.insert(name.to_owned(), Value::Array(list));
     }

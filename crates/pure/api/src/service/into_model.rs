@@ -30,6 +30,7 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
             endpoint: spec.endpoint_spec.map(endpoint).transpose()?,
             networks: spec.networks.into_iter().map(network).collect(),
             rollback_chosen_by: None,
+            version_before_templates: None,
             followed_images: skep_model::Labels::new(),
         })
     }
@@ -71,6 +72,7 @@ fn task(spec: TaskSpec) -> Result<task_model::TaskSpec> {
     Ok(task_model::TaskSpec {
         container: container(container_spec)?,
         resources: spec.resources.map(resources).transpose()?,
+        pod: None,
         restart: spec.restart_policy.map(|r| restart(&r)).transpose()?,
         placement: spec.placement.map(placement),
         networks: spec.networks.into_iter().map(network).collect(),

@@ -99,7 +99,7 @@ fn with_replicas(spec: &ServiceSpec, replicas: u64) -> ServiceSpec {
 impl ServiceSpec {
     /// Returns the reason why a slot must not have two running tasks. It continues the words "the service".
     pub fn why_it_cannot_run_twice(&self) -> Option<&'static str> {
-        if written_by(&self.task.container).next().is_some() {
+        if written_by(&self.task).next().is_some() {
             Some("writes to a volume or to a folder of its host")
         } else if self.labels.contains_key(STOP_AFTER_LABEL) || self.labels.contains_key(FAILOVER_DELAY_LABEL) {
             Some("has skep.stop-after or skep.failover-delay")

@@ -118,7 +118,7 @@ impl Policy {
 /// Checks the labels of a service and of its volumes.
 pub fn check(spec: &ServiceSpec) -> Result<(), Invalid> {
     let none = Labels::new();
-    let of_volumes = spec.task.container.mounts.iter().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+    let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
     for volume in of_volumes.chain([&none]) {
         check_promotion(&Policy::of(volume, &spec.labels)?, stop_after(&spec.labels)?)?;
     }

@@ -3,6 +3,7 @@
 
 use crate::STACK_LABEL;
 use crate::path::clean;
+use crate::pod::labels::SHARE;
 use crate::service::{ServiceSpec, UpdateOrder};
 use crate::task::{ContainerSpec, Mount, MountKind, VolumeOptions};
 
@@ -51,8 +52,10 @@ pub fn add_of_image(spec: &mut ServiceSpec, stack: &str, paths: &[String], has_o
     if paths.is_empty() {
         return;
     }
+    let shared = spec.labels.get(SHARE).map_or("", String::as_str);
+    let is_shared = |path: &str| shared.split(',').any(|folder| folder.trim() == path);
     let container = &mut spec.task.container;
-    let free = paths.iter().filter(|path| !is_mounted(container, path));
+    let free = paths.iter().filter(|path| !is_mounted(container, path) && !is_shared(path));
     let added: Vec<Mount> = free.map(|path| anonymous(stack, &spec.name, path)).collect();
     if !added.is_empty() && !has_own_order {
         for config in spec.update.iter_mut().chain(&mut spec.rollback) {
@@ -64,12 +67,13 @@ pub fn add_of_image(spec: &mut ServiceSpec, stack: &str, paths: &[String], has_o
 }
 
 /// Whether [`add_of_image`] made this mount of the spec.
-pub(super) fn is_of_image(spec: &ServiceSpec, mount: &Mount) -> bool {
+pub fn is_of_image(spec: &ServiceSpec, mount: &Mount) -> bool {
     let mut paths = spec.task.container.extras.iter().flat_map(|extras| &extras.image_volumes);
     paths.any(|path| *path == mount.target && mount.source == name(&spec.name, path))
 }
 
-fn is_mounted(container: &ContainerSpec, path: &str) -> bool {
+/// Whether the container has anything mounted at this clean path.
+pub fn is_mounted(container: &ContainerSpec, path: &str) -> bool {
     let mounts = container.mounts.iter().map(|mount| &mount.target);
     let shipped = container.shipped.iter().map(|files| &files.target);
     let tmpfs = container.extras.iter().flat_map(|extras| extras.tmpfs.keys());

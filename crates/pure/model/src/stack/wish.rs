@@ -7,7 +7,7 @@ use crate::Labels;
 use crate::network::NetworkSpec;
 use crate::secret::SecretBytes;
 use crate::service::ServiceSpec;
-use crate::task::FileTarget;
+use crate::task::{FileTarget, Mount};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackWish {
@@ -38,6 +38,26 @@ pub struct ServiceWish {
     pub secrets: Vec<(String, FileTarget)>,
     pub configs: Vec<(String, FileTarget)>,
     pub files: Vec<FilesWish>,
+    /// Full name of the service in whose tasks this one's container runs. It then becomes no service of its own.
+    pub member_of: Option<String>,
+    /// Services whose images' volumes it mounts. Their other mounts are in `spec` already.
+    pub volumes_from: Vec<VolumesFrom>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumesFrom {
+    pub service: String,
+    pub is_read_only: bool,
+    /// True if each replica gets the volumes of the replica with its own slot, and not those of the first.
+    pub is_by_slot: bool,
+}
+
+impl VolumesFrom {
+    /// Returns a mount of the other service as this one gets it.
+    pub fn inherit(&self, mount: &Mount) -> Mount {
+        let source = if self.is_by_slot { mount.source.clone() } else { mount.source.replace("{{.Task.Slot}}", "1") };
+        Mount { source, read_only: mount.read_only || self.is_read_only, ..mount.clone() }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use crate::error::{Invalid, invalid};
 use crate::path::clean;
 use crate::service::{Mode, Service, ServiceSpec};
-use crate::task::{ContainerSpec, Mount, MountKind, Task};
+use crate::task::{Mount, MountKind, Task, TaskSpec};
 use crate::template::{SlotContext, expand};
 use crate::volume_owner::{CONFINED_LABEL, is_plain};
 use crate::{Labels, STACK_LABEL};
@@ -48,7 +48,7 @@ pub fn check_scope(spec: &ServiceSpec) -> Result<(), Invalid> {
     if let Some(folder) = labelled_folders(spec).find(|folder| *folder == "/" || clean(folder) != *folder) {
         return invalid(format!("label {FOLDERS_LABEL}: {folder:?} must be an absolute path such as /srv/data"));
     }
-    let of_volumes = spec.task.container.mounts.iter().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+    let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
     let mut values = of_volumes.chain([&spec.labels]).filter_map(|labels| labels.get(SCOPE_LABEL));
     match values.find(|value| !matches!(value.as_str(), "node" | "swarm")) {
         Some(value) => invalid(format!("label {SCOPE_LABEL}={value}: must be swarm or node")),
@@ -67,7 +67,7 @@ pub fn is_homeless(driver: &str, options: &BTreeMap<String, String>, labels: &La
 }
 
 /// The mounts of named local volumes, unless a label says that every host keeps its own.
-fn local_mounts<'a>(spec: &ServiceSpec, container: &'a ContainerSpec) -> impl Iterator<Item = &'a Mount> + use<'a> {
+fn local_mounts<'a>(spec: &ServiceSpec, template: &'a TaskSpec) -> impl Iterator<Item = &'a Mount> + use<'a> {
     let is_local = |mount: &&Mount| {
         let is_homeless = mount.volume.as_ref().is_some_and(|volume| match &volume.driver {
             Some((driver, options)) => is_homeless(driver, options, &volume.labels),
@@ -76,7 +76,7 @@ fn local_mounts<'a>(spec: &ServiceSpec, container: &'a ContainerSpec) -> impl It
         mount.kind == MountKind::Volume && !mount.source.is_empty() && !is_homeless
     };
     let applies = follows_homes(spec);
-    container.mounts.iter().filter(move |_| applies).filter(is_local)
+    template.mounts().filter(move |_| applies).filter(is_local)
 }
 
 /// Whether any mount of the service can follow a home.
@@ -103,12 +103,12 @@ pub fn is_within(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The marker volumes of the folders in [`FOLDERS_LABEL`] that the container mounts. Services of one stack share them.
-fn folder_markers(spec: &ServiceSpec, container: &ContainerSpec) -> Vec<HomedMount> {
+/// The marker volumes of the folders in [`FOLDERS_LABEL`] that a task mounts. Services of one stack share them.
+fn folder_markers(spec: &ServiceSpec, template: &TaskSpec) -> Vec<HomedMount> {
     let stack = spec.labels.get(STACK_LABEL);
     let marker = |folder: &str| {
         let is_inside = |mount: &&Mount| host_path(mount).is_some_and(|path| is_within(&clean(path), folder));
-        let is_written = container.mounts.iter().filter(is_inside).map(|mount| !mount.read_only).max()?;
+        let is_written = template.mounts().filter(is_inside).map(|mount| !mount.read_only).max()?;
         // A backup of the marker would pass for one of the folder.
         let labels = [(FOLDER_LABEL, folder), ("skep.backup", "off")];
         let labels = labels.into_iter().chain(stack.map(|stack| (STACK_LABEL, stack.as_str())));
@@ -140,33 +140,33 @@ fn has_several_slots(mode: Mode) -> bool {
 }
 
 /// Whether a task with this template may have a mount that follows a home. Much cheaper than [`of_task`].
-pub fn may_have_homes(spec: &ServiceSpec, container: &ContainerSpec) -> bool {
+pub fn may_have_homes(spec: &ServiceSpec, template: &TaskSpec) -> bool {
     spec.labels.contains_key(FOLDERS_LABEL)
-        || local_mounts(spec, container).any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
+        || local_mounts(spec, template).any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
 }
 
 /// Whether the service's template writes to a volume that can have a home.
 pub fn has_mount_with_home(spec: &ServiceSpec) -> bool {
-    let mut written = local_mounts(spec, &spec.task.container).filter(|mount| !mount.read_only);
+    let mut written = local_mounts(spec, &spec.task).filter(|mount| !mount.read_only);
     written.any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
 }
 
 /// The mounts of a task that follow a home.
 pub fn of_task(service: &Service, task: &Task) -> Vec<HomedMount> {
-    task.slot.map_or_else(Vec::new, |slot| homed(service, &task.spec.container, &task.service_labels, slot))
+    task.slot.map_or_else(Vec::new, |slot| homed(service, &task.spec, &task.service_labels, slot))
 }
 
 /// The mounts that would follow a home in the next task of a slot.
 pub fn of_slot(service: &Service, slot: u64) -> Vec<HomedMount> {
-    homed(service, &service.spec.task.container, &service.spec.labels, slot)
+    homed(service, &service.spec.task, &service.spec.labels, slot)
 }
 
 /// A name that depends on the node or on the task's id has no home. Nor has one that several replicas use: each host
 /// keeps its own copy, as with Docker, unless [`REPLICAS_LABEL`] keeps them together.
-fn homed(service: &Service, container: &ContainerSpec, service_labels: &Labels, slot: u64) -> Vec<HomedMount> {
+fn homed(service: &Service, template: &TaskSpec, service_labels: &Labels, slot: u64) -> Vec<HomedMount> {
     let (service_id, service_name) = (&service.id, service.spec.name.as_str());
     let fill = |text: &str, slot| expand(text, &SlotContext { service_id, service_name, service_labels, slot }).ok();
-    let homed = local_mounts(&service.spec, container).filter_map(|mount| {
+    let homed = local_mounts(&service.spec, template).filter_map(|mount| {
         let name = fill(&mount.source, slot)?;
         if has_slots_apart(&service.spec) && fill(&mount.source, slot.wrapping_add(1))? == name {
             return None;
@@ -175,13 +175,13 @@ fn homed(service: &Service, container: &ContainerSpec, service_labels: &Labels, 
         let labels = labels.filter_map(|(key, value)| Some((key.clone(), fill(value, slot)?)));
         Some(HomedMount { name, is_written: !mount.read_only, labels: labels.collect() })
     });
-    let homed = homed.chain(folder_markers(&service.spec, container));
+    let homed = homed.chain(folder_markers(&service.spec, template));
     homed.filter(|mount| crate::names::is_volume_name(&mount.name)).collect()
 }
 
 /// Names of the volumes that several replicas write to, each on its own host's copy.
 pub fn written_by_several(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let mounts = local_mounts(spec, &spec.task.container).filter(|_| has_slots_apart(spec));
+    let mounts = local_mounts(spec, &spec.task).filter(|_| has_slots_apart(spec));
     mounts.filter(|mount| !mount.read_only && !mount.source.contains("{{")).map(|mount| mount.source.as_str())
 }
 
@@ -198,9 +198,9 @@ mod tests {
     }
 
     fn names(service: &Service) -> Vec<String> {
-        let container = &service.spec.task.container;
+        let template = &service.spec.task;
         let names = Vec::from_iter(of_slot(service, 2).into_iter().map(|mount| mount.name));
-        assert!(names.is_empty() || may_have_homes(&service.spec, container));
+        assert!(names.is_empty() || may_have_homes(&service.spec, template));
         names
     }
 

@@ -131,7 +131,8 @@ impl Entry {
         }
         self.with_task(&report.task_id, |t| {
             let (was, is) = (t.status.state, report.status.state);
-            if is == was || (is > was && !was.is_terminal()) {
+            let is_newer_in_same_state = is == was && report.status.sequence() >= t.status.sequence();
+            if is_newer_in_same_state || (is > was && !was.is_terminal()) {
                 t.status = report.status.clone();
                 if t.status.state == TaskState::Running {
                     t.ran_since = t.ran_since.or(Some(t.status.at));

@@ -1,0 +1,74 @@
+//! The part of a task's status that can go back and forth: the readiness and the restarts of a pod's containers.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PodStatus {
+    /// Of two reports with the same task state, the one with the higher number is right.
+    pub sequence: u64,
+    /// True if every container is ready or has ended as it should. Updates and deploys wait for this.
+    pub is_ready: bool,
+    /// True if the task may get new connections. A guest that is down does not prevent that.
+    pub is_serving: bool,
+    /// In the order of the spec. Empty until the pod has started.
+    pub containers: Vec<ContainerReport>,
+    pub failures: Option<Failures>,
+}
+
+/// The failed pulls, starts and runs in a pod. Each would have ended a plain task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Failures {
+    pub count: u32,
+    pub first_at: Timestamp,
+    pub last_at: Timestamp,
+    /// The last one in words, such as `vpn exited with code 1`.
+    pub last: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerReport {
+    /// It stays the same across restarts.
+    pub container_id: String,
+    pub phase: ContainerPhase,
+    pub restarts: u32,
+    /// Start of its present or last run, and of the one before. Zero for none.
+    pub started_at: Timestamp,
+    pub previous_started_at: Timestamp,
+    /// The reason why it is not ready, such as `waits for vpn`.
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ContainerPhase {
+    /// It waits for another container.
+    #[default]
+    Waiting,
+    /// It has a process, but has not been ready in this run.
+    Starting,
+    Ready,
+    /// Its readiness probe fails.
+    Unready,
+    /// It has ended, and waits for the delay before its next run.
+    Restarting,
+    Complete,
+    Stopped,
+}
+
+impl ContainerPhase {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Starting => "starting",
+            Self::Ready => "ready",
+            Self::Unready => "unready",
+            Self::Restarting => "restarting",
+            Self::Complete => "complete",
+            Self::Stopped => "stopped",
+        }
+    }
+}
