@@ -11,7 +11,7 @@ use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
     accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, proxy, quotas,
-    resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, volumes,
+    resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, volumes,
 };
 use crate::request::Request;
 
@@ -30,7 +30,7 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
 
 fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
     let view = request.view;
-    let as_edit = |admitted| stacks::edits::note(view, admitted);
+    let as_edit = |admitted| stacks::edits::note(view, templates::update_users(request, admitted)?);
     match intent {
         Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_edit),
         Intent::UpdateService { reference, version, spec, credentials, pin_image } => {

@@ -63,7 +63,7 @@ impl ImageRights<'_> {
 fn uses(service: &Service, name: &Reference) -> bool {
     let specs = std::iter::once(&service.spec).chain(service.previous_spec.as_deref());
     let mut images =
-        specs.flat_map(|spec| spec.task.container.named_images()).filter_map(|image| image.parse::<Reference>().ok());
+        specs.flat_map(|spec| spec.task.named_images()).filter_map(|image| image.parse::<Reference>().ok());
     images.any(|image| image.name() == name.name() && image.tag_or_latest() == name.tag_or_latest())
 }
 

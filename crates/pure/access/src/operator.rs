@@ -167,7 +167,7 @@ impl<'a> Operator<'a> {
             return Ok(());
         }
         let mut names = BTreeSet::new();
-        for mount in spec.task.container.mounts.iter().filter(|mount| may_follow_policy(mount)) {
+        for mount in spec.task.mounts().filter(|mount| may_follow_policy(mount)) {
             if mount.source.contains("{{") {
                 let service = self.view.find_service(&spec.name).ok();
                 let used = service.into_iter().flat_map(|service| sets_of(self.view, service)).flatten();
@@ -250,11 +250,17 @@ impl<'a> Operator<'a> {
     /// Labels the named volumes that the operator adds or changes, so that nodes mount only plain volumes of the stack
     /// for them. A mount that may not be confined loses the label, and then counts as a privilege.
     pub(crate) fn confine_volumes(&self, spec: &mut ServiceSpec, present: Option<&ServiceSpec>) {
-        let earlier_mounts = present.iter().flat_map(|present| &present.task.container.mounts);
-        let earlier: BTreeMap<&String, &Mount> = earlier_mounts.map(|mount| (&mount.target, mount)).collect();
         // On another node, the same name is another volume.
         let stays = present.is_some_and(|present| constraints(present) == constraints(spec));
-        for mount in &mut spec.task.container.mounts {
+        for (name, container) in spec.task.containers_mut() {
+            let earlier = present.and_then(|present| present.task.container_named(name));
+            self.confine_mounts(&mut container.mounts, earlier.map_or(&[], |earlier| &earlier.mounts), stays);
+        }
+    }
+
+    fn confine_mounts(&self, mounts: &mut [Mount], earlier: &[Mount], stays: bool) {
+        let earlier: BTreeMap<&String, &Mount> = earlier.iter().map(|mount| (&mount.target, mount)).collect();
+        for mount in mounts {
             let earlier = earlier.get(&mount.target).copied();
             if !asks_for_plain_volume(mount) || mount.source.is_empty() || (stays && earlier == Some(mount)) {
                 continue;
@@ -292,11 +298,13 @@ impl<'a> Operator<'a> {
 
 /// The objects in a spec that an admin can move to another stack, by changing their labels.
 pub(crate) fn labelled_objects(spec: &ServiceSpec) -> Vec<ObjectKey> {
-    let container = &spec.task.container;
-    let secrets = container.secrets.iter().map(|used| ObjectKey::Secret(used.secret_id.clone()));
-    let shipped = container.shipped.iter().filter_map(Shipped::config).map(|(id, _)| id);
-    let configs = container.configs.iter().map(|used| &used.config_id).chain(shipped);
-    secrets.chain(configs.cloned().map(ObjectKey::Config)).collect()
+    let objects = spec.task.containers().flat_map(|container| {
+        let secrets = container.secrets.iter().map(|used| ObjectKey::Secret(used.secret_id.clone()));
+        let shipped = container.shipped.iter().filter_map(Shipped::config).map(|(id, _)| id);
+        let configs = container.configs.iter().map(|used| &used.config_id).chain(shipped);
+        secrets.chain(configs.cloned().map(ObjectKey::Config))
+    });
+    objects.collect()
 }
 
 fn confining_stack(mount: &Mount) -> Option<&String> {

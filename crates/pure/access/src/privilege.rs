@@ -12,6 +12,7 @@ use std::rc::Rc;
 use skep_model::automation::placement::{APART_LABEL, OUTSIDE, PlacementRules, WITH_LABEL};
 use skep_model::container::Ulimit;
 use skep_model::generic::GenericResource;
+use skep_model::lifecycle::Hook;
 use skep_model::network::HOST_NETWORKS;
 use skep_model::proxy::ProxySettings;
 use skep_model::reference::Reference;
@@ -101,6 +102,8 @@ pub(crate) enum ContainerPrivilege<'a> {
     Ulimit(&'a Ulimit),
     SecurityOptions(&'a Privileges),
     Host(HostAccess<'a>),
+    /// A hook with all capabilities.
+    Hook(&'a Hook),
     OwnerLabel {
         key: &'a str,
         value: &'a str,
@@ -139,6 +142,7 @@ impl fmt::Display for ContainerPrivilege<'_> {
             Self::Ulimit(limit) => write!(f, "the ulimit {}", limit.name),
             Self::SecurityOptions(_) => f.write_str("these security options"),
             Self::Host(access) => access.fmt(f),
+            Self::Hook(_) => f.write_str("this privileged hook"),
             Self::OwnerLabel { key, value } => write!(f, "the container label {key}={value}"),
         }
     }
@@ -170,7 +174,9 @@ impl<'a> Boundary<'a> {
     pub(crate) fn privileges(self, spec: &'a ServiceSpec) -> Vec<Privilege<'a>> {
         let constraints = Rc::new(constraints(spec));
         let placed = |setting| Privilege::Container { setting, constraints: constraints.clone() };
-        let mut found: Vec<Privilege<'a>> = self.container_privileges(spec).into_iter().map(placed).collect();
+        let settings = spec.task.containers().flat_map(|container| self.container_privileges(spec, container));
+        let hooks = spec.task.lifecycles().flat_map(|lifecycle| lifecycle.hooks()).filter(|hook| hook.is_privileged);
+        let mut found = Vec::from_iter(settings.chain(hooks.map(ContainerPrivilege::Hook)).map(placed));
         found.extend(self.network_privileges(spec));
         found.extend(port_privileges(spec));
         let routes = BTreeSet::from_iter(selection::route_definitions(spec));
@@ -185,17 +191,25 @@ impl<'a> Boundary<'a> {
                 found.extend(outside.map(|name| Privilege::Affinity(label, name)));
             }
         }
-        let images = spec.task.container.named_images().filter_map(|image| image.parse::<Reference>().ok());
+        let images = spec.task.named_images().filter_map(|image| image.parse::<Reference>().ok());
         let foreign = images.filter(|image| stack_of(image).is_some_and(|stack| !self.stacks.contains(stack)));
         found.extend(foreign.map(|image| Privilege::Image(image.name())));
         found.extend(selection::is_other_proxy(spec).then_some(Privilege::OwnProxy));
-        found.extend(spec.task.log_driver.iter().filter(|driver| !logs_locally(driver)).map(Privilege::LogDriver));
+        let of_members = spec.task.members().iter().flat_map(|member| &member.log_driver);
+        found.extend(
+            spec.task
+                .log_driver
+                .iter()
+                .chain(of_members)
+                .filter(|driver| !logs_locally(driver))
+                .map(Privilege::LogDriver),
+        );
         let generic = spec.task.resources.iter().flat_map(|resources| &resources.generic);
         found.extend(generic.map(Privilege::GenericResource));
         found
     }
 
-    fn container_privileges(self, spec: &'a ServiceSpec) -> Vec<ContainerPrivilege<'a>> {
+    fn container_privileges(self, spec: &'a ServiceSpec, container: &'a ContainerSpec) -> Vec<ContainerPrivilege<'a>> {
         // Every field is named, so that a new one needs a decision. Only a deploy sets `shipped`, from its own files.
         #[rustfmt::skip]
         let ContainerSpec {
@@ -203,10 +217,10 @@ impl<'a> Boundary<'a> {
             image: _, command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, tty: _,
             open_stdin: _, read_only: _, init: _, stop_signal: _, stop_grace_period: _, healthcheck: _, hosts: _,
             dns: _, isolation: _, capability_drop: _, pull_auth: _, shipped: _,
-        } = &spec.task.container;
+        } = container;
         let mut found = Vec::new();
         for mount in mounts.iter().filter(|mount| !self.contains_mount(mount)) {
-            let template_input = templates_of(mount).any(|text| reads_labels(text)).then_some(&spec.labels);
+            let template_input = depends_on_labels(mount).then_some(&spec.labels);
             found.push(ContainerPrivilege::Mount { mount, template_input });
         }
         for used in secrets {
@@ -288,7 +302,7 @@ impl<'a> Boundary<'a> {
 }
 
 pub(crate) fn constraints(spec: &ServiceSpec) -> BTreeSet<&String> {
-    spec.task.placement.iter().flat_map(|placement| &placement.constraints).collect()
+    spec.task.constraints().collect()
 }
 
 pub(crate) fn asks_for_plain_volume(mount: &Mount) -> bool {
@@ -317,6 +331,10 @@ fn templates_of(mount: &Mount) -> impl Iterator<Item = &String> {
     let drivers = mount.volume.iter().flat_map(|volume| &volume.driver);
     let driver_texts = drivers.flat_map(|(name, options)| options.values().chain([name]));
     [&mount.source, &mount.target].into_iter().chain(labels).chain(driver_texts)
+}
+
+pub(crate) fn depends_on_labels(mount: &Mount) -> bool {
+    templates_of(mount).any(|text| reads_labels(text))
 }
 
 fn reads_labels(template: &str) -> bool {

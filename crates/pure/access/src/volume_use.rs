@@ -15,8 +15,7 @@ use crate::privilege::asks_for_plain_volume;
 
 /// Whether the task mounts this volume, with or without following its home.
 pub(crate) fn mounts_volume(view: &View, task: &Task, name: &str) -> bool {
-    let is_named =
-        task.spec.container.mounts.iter().any(|mount| mount.kind == MountKind::Volume && mount.source == name);
+    let is_named = task.spec.mounts().any(|mount| mount.kind == MountKind::Volume && mount.source == name);
     let homed = view.service(&task.service_id).into_iter().flat_map(|service| mounts::of_task(service, task));
     is_named || homed.map(|mount| mount.name).any(|own| own == name)
 }
@@ -29,11 +28,10 @@ pub(crate) fn sets_of(view: &View, service: &Service) -> Vec<BTreeSet<String>> {
     let present = tasks.iter().map(|task| mounts::of_task(service, task));
     let next = slots.into_iter().map(|slot| mounts::of_slot(service, slot));
     // A mount that follows no home still loses the data when the volume leaves its node.
-    let named =
-        service.spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume).map(|mount| {
-            let labels = mount.volume.as_ref().map(|volume| volume.labels.clone()).unwrap_or_default();
-            vec![HomedMount { name: mount.source.clone(), is_written: !mount.read_only, labels }]
-        });
+    let named = service.spec.task.mounts().filter(|mount| mount.kind == MountKind::Volume).map(|mount| {
+        let labels = mount.volume.as_ref().map(|volume| volume.labels.clone()).unwrap_or_default();
+        vec![HomedMount { name: mount.source.clone(), is_written: !mount.read_only, labels }]
+    });
     // A mount that its host rejects does not hold another stack's volume in place.
     let is_allowed =
         |mount: &HomedMount| stack_at_home(view, &mount.name).is_none_or(|stack| !mount.is_barred_from(stack));
@@ -54,7 +52,7 @@ pub(crate) fn stack_on<'a>(view: &'a View, node: &NodeId, name: &str) -> Option<
 
 /// Returns the labels for backups and standbys on a service and on its mounts, each with the mount's source or `""`.
 pub(crate) fn policy_labels(spec: &ServiceSpec) -> BTreeSet<(&str, &str, &str)> {
-    let mounts = spec.task.container.mounts.iter();
+    let mounts = spec.task.mounts();
     let of_mounts = mounts.filter_map(|mount| Some((mount.source.as_str(), &mount.volume.as_ref()?.labels)));
     let mut found = BTreeSet::new();
     for (source, labels) in of_mounts.chain([("", &spec.labels)]) {

@@ -75,7 +75,7 @@ pub(super) fn pitfalls(view: &View, spec: &ServiceSpec, now: Timestamp) -> Vec<S
     if is_scaled(spec) && present.is_some_and(|present| is_scaled(present) && present.mode != spec.mode) {
         warnings.push(format!("the replicas count only without the label {}; change its bounds instead", scale::LABEL));
     }
-    let reserved = spec.task.resources.as_ref().and_then(|resources| resources.reservations).unwrap_or_default();
+    let reserved = spec.task.reserved();
     let has_priority = view.policy::<PlacementRules>(spec).is_some_and(|rules| rules.priority != 0);
     if has_priority && reserved.nano_cpus == 0 && reserved.memory_bytes == 0 {
         warnings
@@ -95,7 +95,12 @@ pub(crate) fn run_now(request: &Request<'_>, reference: &str) -> Result<Admitted
     let name = &service.spec.name;
     request.authorize(|operator| operator.owns(&service.spec.labels))?;
     if !view.is_scheduled(&service.spec) {
-        return Err(Denied::BadRequest(format!("the service {name} has no schedule: give it the label skep.cron")));
+        let has_commands = view.automation(&service.id).is_some_and(|record| record.commands.is_some());
+        return Err(Denied::BadRequest(if has_commands {
+            format!("the service {name} only has Ofelia's commands: run one now with `docker exec`")
+        } else {
+            format!("the service {name} has no schedule: give it the label skep.cron")
+        }));
     }
     let number = view.timetable(&service.id).map_or(1, Timetable::next_number);
     let change = view.edit_automation(service, |record| record.timetable.get_or_insert_default().is_requested = true);

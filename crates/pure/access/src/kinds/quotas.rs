@@ -67,6 +67,7 @@ pub(crate) fn enforce(request: &Request<'_>, mut admitted: Admitted) -> Result<A
         return Ok(admitted);
     }
     let mut stacks = BTreeSet::new();
+    let mut written = Vec::new();
     for change in &admitted.batch.changes {
         let (spec, revision) = match change {
             Change::CreateService(service) => (Some(&service.spec), None),
@@ -78,7 +79,9 @@ pub(crate) fn enforce(request: &Request<'_>, mut admitted: Admitted) -> Result<A
             _ => (None, None),
         };
         if let Some(spec) = spec {
-            may_write(view, spec).map_err(Denied::Forbidden)?;
+            // A template service changes all its users in one batch.
+            written.push(spec);
+            may_write_all(view, &written).map_err(Denied::Forbidden)?;
             stacks.extend(spec.labels.get(STACK_LABEL).cloned());
         }
         if let Some(revision) = revision.filter(|revision| revision.origin != Origin::Found) {
@@ -98,10 +101,17 @@ fn live<'a>(view: &'a View, stack: &'a str) -> Specs<'a> {
 }
 
 pub(super) fn may_write(view: &View, spec: &ServiceSpec) -> Verdict {
-    let Some(stack) = spec.labels.get(STACK_LABEL) else { return Ok(()) };
+    may_write_all(view, &[spec])
+}
+
+/// Checks the stack of the last spec.
+fn may_write_all(view: &View, specs: &[&ServiceSpec]) -> Verdict {
+    let Some(stack) = specs.last().and_then(|spec| spec.labels.get(STACK_LABEL)) else { return Ok(()) };
     let before = live(view, stack);
     let mut after = before.clone();
-    after.insert(&spec.name, spec);
+    for spec in specs.iter().filter(|spec| spec.labels.get(STACK_LABEL) == Some(stack)) {
+        after.insert(&spec.name, spec);
+    }
     check(view, stack, &before, &after)
 }
 
@@ -139,11 +149,14 @@ impl Measure {
         let mut demand = Demand::default();
         for spec in specs.values() {
             let tasks = most_tasks(view, spec);
-            let resources = spec.task.resources.clone().unwrap_or_default();
-            let [limit, reserved] =
-                [resources.limits, resources.reservations].map(|given| self.of_task(given.unwrap_or_default()));
-            demand.amount = demand.amount.saturating_add(limit.max(reserved).saturating_mul(tasks));
-            demand.unlimited_tasks = demand.unlimited_tasks.saturating_add(if limit == 0 { tasks } else { 0 });
+            let counted_containers = if matches!(self, Self::Replicas) { 1 } else { usize::MAX };
+            for resources in spec.task.requirements().take(counted_containers) {
+                let resources = resources.cloned().unwrap_or_default();
+                let [limit, reserved] =
+                    [resources.limits, resources.reservations].map(|given| self.of_task(given.unwrap_or_default()));
+                demand.amount = demand.amount.saturating_add(limit.max(reserved).saturating_mul(tasks));
+                demand.unlimited_tasks = demand.unlimited_tasks.saturating_add(if limit == 0 { tasks } else { 0 });
+            }
         }
         demand
     }

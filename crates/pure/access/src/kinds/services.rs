@@ -9,11 +9,12 @@ use skep_model::reference::Reference;
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::DASHBOARD_PORT;
 use skep_model::shipped::Shipped;
+use skep_model::task::ContainerSpec;
 use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
-use super::{automation, backup_target, followed_images, networks, rollbacks};
+use super::{automation, backup_target, followed_images, networks, pods, rollbacks};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -25,14 +26,18 @@ use crate::request::Request;
 pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool) -> Result<Admitted> {
     let mut spec = spec.clone();
     name_host_networks(request, &mut spec)?;
-    request.authorize(|operator| {
-        operator.confine_volumes(&mut spec, None);
-        operator.may_run(&spec, None)?;
-        operator.may_name(&spec.name)
-    })?;
+    let asked_name = spec.name.clone();
     if spec.name.is_empty() {
         spec.name = skep_model::names::invent(request.facts.id);
     }
+    request.authorize(|operator| operator.owns(&spec.labels))?;
+    pods::compile(request.view, &mut spec, None)?;
+    request.authorize(|operator| {
+        operator.confine_volumes(&mut spec, None);
+        operator.may_run(&spec, None)?;
+        operator.may_name(&asked_name)
+    })?;
+
     check(request.view, &spec)?;
     resolve(request.view, &mut spec)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
@@ -60,6 +65,7 @@ pub(crate) fn update(
     name_host_networks(request, &mut spec)?;
     automation::keep_mode(request.view, &mut spec, service);
     carry_over(&mut spec, present, &|name| Some(request.view.find_network(name).ok()?.id.to_string()));
+    pods::compile(request.view, &mut spec, Some(present))?;
     if spec.task.container.pull_auth.is_none() {
         inherit_credentials(request, &mut spec, service, credentials)?;
     }
@@ -84,6 +90,14 @@ pub(crate) fn update(
     rollbacks::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
+    let is_overtaken = pods::is_overtaken_by_templates(service, version);
+    if is_overtaken
+        && *present == (ServiceSpec { version_before_templates: present.version_before_templates, ..spec.clone() })
+    {
+        // A second write would make the new pod the spec that a rollback returns to.
+        return Ok(request.admit(Vec::new()));
+    }
+    let version = if is_overtaken { service.meta.version } else { version };
     let used = labelled_objects(&spec);
     let change = Change::SetServiceSpec { service_id: service.id.clone(), spec: Box::new(spec) };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
@@ -109,6 +123,7 @@ pub(super) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> Vec<String>
     });
     let mut warnings = labels::warnings(Object::Container, &spec.task.container.labels);
     warnings.extend(diverging);
+    warnings.extend(pods::pitfalls(view, spec));
     warnings.extend(automation::pitfalls(view, spec, request.facts.now));
     warnings.extend(backup_target::warn_if_missing(view, spec));
     warnings.extend(warn_if_dashboard_gives_way(view, spec));
@@ -176,6 +191,7 @@ fn inherit_credentials(
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<()> {
     validate::service(spec)?;
     automation::check(view, spec)?;
+    pods::check(spec)?;
     skep_routes::check_labels(&spec.labels).map_err(Denied::Invalid)?;
     skep_agent::spec::check_templates(spec).map_err(Denied::Invalid)?;
     // swarmkit returns this error without a code, and moby answers 500 for it.
@@ -205,8 +221,11 @@ pub(super) fn resolve(view: &View, spec: &mut ServiceSpec) -> Result<()> {
         }
         attachment.target = network.id.to_string();
     }
-    // The id and the name must be of the same object, as in swarmkit.
-    let container = &mut spec.task.container;
+    spec.task.containers_mut().try_for_each(|(_, container)| resolve_blobs(view, container))
+}
+
+/// The id and the name must be of the same object, as in swarmkit.
+fn resolve_blobs(view: &View, container: &mut ContainerSpec) -> Result<()> {
     let mut lost = Vec::new();
     for used in &mut container.secrets {
         match view.secret(&used.secret_id) {

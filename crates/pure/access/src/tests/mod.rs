@@ -7,6 +7,7 @@ mod blobs;
 mod followed_images;
 mod identities;
 mod no_escalation;
+mod pods;
 mod privileges;
 mod quotas;
 mod restores;
@@ -246,6 +247,7 @@ impl Swarm {
         let mut spec = ServiceSpec { rollback_chosen_by: None, ..self.service(name).spec.clone() };
         spec.task = spec.task_as_sent().into_owned();
         spec.task.container.pull_auth = None;
+        spec.task.pod = None;
         edit(&mut spec);
         self.deploy(role, spec)
     }

@@ -18,7 +18,7 @@ use super::present::{Present, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, specs, steps};
+use super::{clashes, members, specs, steps};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -57,23 +57,28 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
 
     let base = present.base();
     let mut pins = Pins::new(deployment, request.facts);
-    for (name, service) in &wish.services {
-        let good = present.good.and_then(|good| good.content.services.get(name));
-        let earlier = Vec::from_iter(base.services.get(name).into_iter().chain(good));
-        let admitted = pins.pin(service, &earlier).and_then(|pin| {
+    for (name, service) in members::sources_first(wish) {
+        let contents = [&*base].into_iter().chain(present.good.map(|good| &good.content));
+        let earlier = Vec::from_iter(contents.filter_map(|content| members::earlier_entry(content, name, service)));
+        let earlier = Vec::from_iter(earlier.iter().map(AsRef::as_ref));
+        let entry = pins.pin(service, &earlier).and_then(|pin| {
             let mut spec = with_blobs(&after, &versions, service)?;
             spec.name.clone_from(name);
             spec.labels.insert(STACK_LABEL.to_owned(), wish.name.clone());
             spec.task.container.image = pin.image;
             spec.task.container.pull_auth = pin.credentials;
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
+            members::inherit_volumes(&mut spec, service, &content);
             volumes::add_of_image(&mut spec, &wish.name, &pin.volumes, service.has_own_order);
             let declared_replicas = replicas(&spec);
-            let mut entry =
-                StackService { spec, gates: service.gates.clone(), declared_image: pin.declared, declared_replicas };
-            specs::admit(&on_uploaded, &present, base.services.get(name), &mut entry).map(|()| entry)
+            Ok(StackService { spec, gates: service.gates.clone(), declared_image: pin.declared, declared_replicas })
         });
-        content.services.insert(name.clone(), admitted.map_err(|denied| denied.about("service", name))?);
+        content.services.insert(name.clone(), entry.map_err(|denied| denied.about("service", name))?);
+    }
+    members::join(wish, &mut content)?;
+    for (name, entry) in &mut content.services {
+        let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
+        admitted.map_err(|denied| denied.about("service", name))?;
     }
     clashes::check(request, &present, &content)?;
     let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));

@@ -115,7 +115,7 @@ fn stack_of_leftover<'a>(view: &'a View, change: &Change) -> Result<Option<&'a s
     };
     let Some(stack) = labels.and_then(stack_in) else { return Ok(None) };
     let Some(content) = view.coming_revision(stack).map(|revision| &revision.content) else { return Ok(Some(stack)) };
-    let mut containers = content.services.values().map(|entry| &entry.spec.task.container);
+    let mut containers = content.services.values().flat_map(|entry| entry.spec.task.containers());
     let is_needed = match change {
         Change::RemoveNetwork { network_id } => content.networks.contains_key(network_id),
         Change::RemoveSecret { secret_id } => {

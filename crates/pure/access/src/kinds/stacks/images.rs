@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skep_model::extras::volumes;
 use skep_model::reference::{Reference, is_digest};
 use skep_model::secret::SecretBytes;
-use skep_model::service::ServiceSpec;
+
 use skep_model::stack::StackService;
 use skep_model::stack::wish::{Built, Pull, ServiceWish};
 use skep_model::task::ContainerSpec;
@@ -29,9 +29,8 @@ pub(super) struct Pins<'a> {
     lacking: BTreeMap<ImageQuery, Option<SecretBytes>>,
 }
 
-/// Returns the spec's credentials, which must not open another image than its own.
-pub(super) fn credentials_for(image: &Reference, spec: &ServiceSpec) -> Option<SecretBytes> {
-    let container = &spec.task.container;
+/// Returns the container's credentials, which must not open another image than its own.
+pub(super) fn credentials_for(image: &Reference, container: &ContainerSpec) -> Option<SecretBytes> {
     let credentials = container.pull_auth.as_ref()?;
     container.image.parse::<Reference>().is_ok_and(|own| own.name() == image.name()).then(|| credentials.clone())
 }
@@ -50,7 +49,10 @@ impl<'a> Pins<'a> {
         let sent = self.deployment.credentials.get(&image.domain).cloned();
         // Inherited credentials would also open the images that the service mounts.
         let may_inherit = wish.spec.task.container.named_images().count() == 1;
-        let inherited = earlier.iter().filter(|_| may_inherit).find_map(|entry| credentials_for(&image, &entry.spec));
+        let inherited = earlier
+            .iter()
+            .filter(|_| may_inherit)
+            .find_map(|entry| credentials_for(&image, &entry.spec.task.container));
         let credentials = sent.or(inherited);
         let kept = |entry: &StackService| Pin {
             declared: entry.declared_image.clone(),

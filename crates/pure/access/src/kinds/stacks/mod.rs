@@ -11,6 +11,7 @@ pub(crate) mod deploy;
 pub(crate) mod edits;
 pub(crate) mod image_update;
 mod images;
+mod members;
 pub(crate) mod present;
 pub(crate) mod removal;
 mod reruns;

@@ -93,9 +93,11 @@ fn find_target<'a>(present: &Present<'a>, to: Option<u64>) -> Result<&'a Revisio
 
 /// The old credentials may have expired. Newer ones were not given for the images that an old spec mounts.
 fn take_newer_credentials(spec: &mut ServiceSpec, live: Option<&ServiceSpec>) {
-    let container = &mut spec.task.container;
-    let image = container.image.parse::<Reference>().ok().filter(|_| container.named_images().count() == 1);
-    if let Some(credentials) = image.zip(live).and_then(|(image, live)| credentials_for(&image, live)) {
-        container.pull_auth = Some(credentials);
+    for (name, container) in spec.task.containers_mut() {
+        let live = live.and_then(|live| live.task.container_named(name));
+        let image = container.image.parse::<Reference>().ok().filter(|_| container.named_images().count() == 1);
+        if let Some(credentials) = image.zip(live).and_then(|(image, live)| credentials_for(&image, live)) {
+            container.pull_auth = Some(credentials);
+        }
     }
 }

@@ -92,12 +92,11 @@ fn create(request: &Request<'_>, kind: BlobKind, name: &str, data: &SecretBytes)
 /// Returns the stacks with revisions that use the plain name, and the other services that do.
 fn users<'a>(view: &'a View, kind: BlobKind, name: &str) -> (BTreeSet<&'a str>, Vec<&'a Service>) {
     let uses = |spec: &ServiceSpec| {
-        let container = &spec.task.container;
         !is_one_off(spec)
-            && match kind {
+            && spec.task.containers().any(|container| match kind {
                 BlobKind::Secret => container.secrets.iter().any(|used| used.secret_name == name),
                 BlobKind::Config => container.configs.iter().any(|used| used.config_name == name),
-            }
+            })
     };
     let coming = view.all::<Stack>().filter_map(|stack| view.coming_revision(stack.name));
     let coming = coming.filter(|revision| revision.content.services.values().any(|entry| uses(&entry.spec)));
@@ -118,17 +117,18 @@ impl Target<'_> {
         if is_one_off(spec) {
             return false;
         }
-        let container = &mut spec.task.container;
         let mut has_changed = false;
-        match &self.id {
-            BlobId::Secret(id) => {
-                for used in container.secrets.iter_mut().filter(|used| used.secret_name == self.name) {
-                    has_changed |= std::mem::replace(&mut used.secret_id, id.clone()) != *id;
+        for (_, container) in spec.task.containers_mut() {
+            match &self.id {
+                BlobId::Secret(id) => {
+                    for used in container.secrets.iter_mut().filter(|used| used.secret_name == self.name) {
+                        has_changed |= std::mem::replace(&mut used.secret_id, id.clone()) != *id;
+                    }
                 }
-            }
-            BlobId::Config(id) => {
-                for used in container.configs.iter_mut().filter(|used| used.config_name == self.name) {
-                    has_changed |= std::mem::replace(&mut used.config_id, id.clone()) != *id;
+                BlobId::Config(id) => {
+                    for used in container.configs.iter_mut().filter(|used| used.config_name == self.name) {
+                        has_changed |= std::mem::replace(&mut used.config_id, id.clone()) != *id;
+                    }
                 }
             }
         }

@@ -45,11 +45,15 @@ pub(super) fn admit(
 /// Takes the live template if the new one differs in nothing that is worth new tasks.
 fn keep_running(spec: &mut ServiceSpec, live: &ServiceSpec) {
     spec.task.force_update = live.task.force_update;
+    spec.version_before_templates = live.version_before_templates;
     // An operator's mount is confined and an admin's is not, though both deploy the same file.
-    for mount in &mut spec.task.container.mounts {
-        let is_same = |other: &&Mount| other.target == mount.target && unconfined(other) == unconfined(mount);
-        if let Some(confined) = live.task.container.mounts.iter().find(is_same) {
-            mount.clone_from(confined);
+    for (name, container) in spec.task.containers_mut() {
+        let Some(earlier) = live.task.container_named(name) else { continue };
+        for mount in &mut container.mounts {
+            let is_same = |other: &&Mount| other.target == mount.target && unconfined(other) == unconfined(mount);
+            if let Some(confined) = earlier.mounts.iter().find(is_same) {
+                mount.clone_from(confined);
+            }
         }
     }
     let credentials = std::mem::replace(&mut spec.task.container.pull_auth, live.task.container.pull_auth.clone());

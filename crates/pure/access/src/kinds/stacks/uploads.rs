@@ -51,7 +51,7 @@ impl<'a> Uploads<'a> {
         let coming = present.coming.iter().flat_map(|revision| revision.content.services.values());
         let live = present.live.values().map(|service| &service.spec);
         let mut in_use = BTreeSet::new();
-        for container in live.chain(coming.map(|entry| &entry.spec)).map(|spec| &spec.task.container) {
+        for container in live.chain(coming.map(|entry| &entry.spec)).flat_map(|spec| spec.task.containers()) {
             in_use.extend(container.secrets.iter().map(|used| used.secret_id.as_str()));
             in_use.extend(container.configs.iter().map(|used| used.config_id.as_str()));
             in_use.extend(container.shipped.iter().filter_map(|files| Some(files.config()?.0.as_str())));

@@ -1,0 +1,91 @@
+//! Joins the services of a deploy into pods. Until then each container is a service of its own, and so gets its image,
+//! secrets and files like any other.
+
+use std::borrow::Cow;
+
+use skep_model::extras::volumes;
+use skep_model::lifecycle::ContainerRole;
+use skep_model::pod::labels::{INIT, SIDECARS};
+use skep_model::service::{ServiceSpec, UpdateOrder};
+use skep_model::stack::wish::{ServiceWish, StackWish};
+use skep_model::stack::{Content, StackService};
+use skep_model::storage::written_by;
+use skep_model::task::PodMember;
+
+use crate::denied::{Denied, Result};
+use crate::kinds::pods;
+
+/// Returns the wished service as an earlier revision had it, for the pin of its image.
+pub(super) fn earlier_entry<'a>(content: &'a Content, name: &str, wish: &ServiceWish) -> Option<Cow<'a, StackService>> {
+    content.services.get(name).map(Cow::Borrowed).or_else(|| {
+        let main = &content.services.get(wish.member_of.as_ref()?)?.spec;
+        let member = main.task.member(wish.spec.short_name())?;
+        let declared_image = member.declared_image.clone()?;
+        Some(Cow::Owned(StackService { spec: main.with_only(member), declared_image, ..StackService::default() }))
+    })
+}
+
+/// A service's `volumes_from` includes those of its sources, so it is longer than theirs.
+pub(super) fn sources_first(wish: &StackWish) -> Vec<(&String, &ServiceWish)> {
+    let mut services = Vec::from_iter(&wish.services);
+    services.sort_by_key(|(_, service)| service.volumes_from.len());
+    services
+}
+
+/// Mounts the volumes that the images of other services declare. `content` has these services.
+pub(super) fn inherit_volumes(spec: &mut ServiceSpec, wish: &ServiceWish, content: &Content) {
+    for from in &wish.volumes_from {
+        let Some(source) = content.services.get(&from.service).map(|entry| &entry.spec) else { continue };
+        for mount in source.task.mounts().filter(|mount| volumes::is_of_image(source, mount)) {
+            if !volumes::is_mounted(&spec.task.container, &mount.target) {
+                spec.task.container.mounts.push(from.inherit(mount));
+            }
+        }
+    }
+}
+
+/// Moves the members of Compose's keys into their pods, and copies the templates that labels name.
+pub(super) fn join(wish: &StackWish, content: &mut Content) -> Result<()> {
+    let members = wish.services.iter().filter_map(|(name, service)| Some((name, service.member_of.as_ref()?)));
+    for (name, main) in members {
+        let Some(mut entry) = content.services.remove(name) else { continue };
+        pods::add_labelled(&mut entry.spec, &|_, _| Ok(None)).map_err(|denied| denied.about("service", name))?;
+        let role = entry.spec.task.lifecycles().next().map_or(ContainerRole::Guest, |lifecycle| lifecycle.role);
+        let member = PodMember {
+            restart: entry.spec.task.restart,
+            declared_image: Some(entry.declared_image),
+            ..PodMember::of(&entry.spec, role)
+        };
+        let main = content.services.get_mut(main).ok_or_else(|| no_service(main))?;
+        main.spec.pod_mut().members.push(member);
+    }
+    // Templates come first, so that their copies have their probes.
+    let mut order = Vec::from_iter(&wish.services);
+    order.sort_by_key(|(_, service)| [SIDECARS, INIT].iter().any(|key| service.spec.labels.contains_key(*key)));
+    for (name, service) in order {
+        let Some(mut entry) = content.services.remove(name) else { continue };
+        let added = pods::add_labelled(&mut entry.spec, &|user, template| {
+            let found = content.services.values().find(|entry| pods::is_template(&entry.spec, user, template));
+            pods::copy_of(&found.ok_or_else(|| no_service(template))?.spec).map(Some)
+        });
+        added.map_err(|denied| denied.about("service", name))?;
+        let has_gained_containers_or_volumes = entry.spec.task.pod.is_some() || !service.volumes_from.is_empty();
+        if has_gained_containers_or_volumes && !service.has_own_order {
+            keep_one_writer(&mut entry.spec);
+        }
+        content.services.insert(name.clone(), entry);
+    }
+    Ok(())
+}
+
+fn no_service(name: &str) -> Denied {
+    Denied::BadRequest(format!(
+        "the stack has no service {name}: add it with `deploy.replicas: 0`, or correct the name"
+    ))
+}
+
+fn keep_one_writer(spec: &mut ServiceSpec) {
+    if written_by(&spec.task).next().is_some() {
+        spec.update.iter_mut().chain(&mut spec.rollback).for_each(|config| config.order = UpdateOrder::StopFirst);
+    }
+}
