@@ -64,8 +64,7 @@ pub(crate) fn own_storage<'a>(service: &Service, template: &'a TaskSpec) -> impl
         Mode::ReplicatedJob { max_concurrent, total_completions } => Some(max_concurrent.min(total_completions)),
         Mode::Global | Mode::GlobalJob => None,
     };
-    written_by(&template.container)
-        .filter(move |storage| at_once.is_some_and(|tasks| tasks <= 1 || storage.is_per_slot))
+    written_by(template).filter(move |storage| at_once.is_some_and(|tasks| tasks <= 1 || storage.is_per_slot))
 }
 
 /// Whether the service's new tasks start before the old ones stop.

@@ -394,6 +394,7 @@ fn perform(
             state: ContainerFacts::Running { pid: 1, health: None, host_ports: Vec::new(), addresses: BTreeMap::new() },
         })],
         Effect::Observe => vec![TaskEvent::Observed(Observation::Absent)],
+        Effect::Pod(_) => unreachable!("the simulator has pods"),
         Effect::Pull if missing.contains(image) => vec![TaskEvent::Pulled(Err(format!("No such image: {image}")))],
         Effect::Pull => vec![TaskEvent::Pulled(Ok(()))],
         Effect::Create => vec![TaskEvent::Created(Ok(task.to_string()))],

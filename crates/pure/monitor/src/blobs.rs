@@ -26,10 +26,11 @@ pub fn configs(view: &View) -> Vec<BlobRow> {
 fn users(view: &View) -> Users<'_> {
     let mut users = Users::new();
     for service in view.services() {
-        let container = &service.spec.task.container;
-        let secrets = container.secrets.iter().map(|used| used.secret_id.as_str());
-        for id in secrets.chain(container.configs.iter().map(|used| used.config_id.as_str())) {
-            users.entry(id).or_default().insert(&service.spec.name);
+        for container in service.spec.task.containers() {
+            let secrets = container.secrets.iter().map(|used| used.secret_id.as_str());
+            for id in secrets.chain(container.configs.iter().map(|used| used.config_id.as_str())) {
+                users.entry(id).or_default().insert(&service.spec.name);
+            }
         }
     }
     users

@@ -14,6 +14,7 @@ mod history;
 mod metrics;
 pub mod notices;
 pub mod overview;
+pub mod pods;
 mod rows;
 pub mod runs;
 pub mod sampling;

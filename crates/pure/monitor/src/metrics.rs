@@ -42,8 +42,9 @@ impl Metrics {
             .remove(node_id)
             .filter(|last| last.uptime < sample.uptime && (last.at..last.at + MAX_AGE).contains(&now));
         let tasks = view.tasks_of_node(node_id).filter_map(|task| {
-            let totals = sample.containers.get(&task.status.container.as_ref()?.container_id)?;
-            Some((task.id.to_string(), series_of(task), *totals))
+            let containers = task.status.container_ids().filter_map(|id| sample.containers.get(id));
+            let totals = containers.copied().reduce(|sum, more| sum.zip(more, |a, b| a + b))?;
+            Some((task.id.to_string(), series_of(task), totals))
         });
         let (mut usage, mut sums) = (BTreeMap::new(), BTreeMap::<String, Usage>::new());
         for (id, series, totals) in tasks.chain([(node_id.to_string(), node_id.to_string(), sample.host)]) {

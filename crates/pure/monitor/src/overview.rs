@@ -37,7 +37,7 @@ pub fn of(view: &View, leader: Option<&NodeId>, metrics: &Metrics, now: Timestam
 
 fn node_row(view: &View, node: &Node, leader: Option<&NodeId>, metrics: &Metrics) -> NodeRow {
     let tasks = view.tasks_of_node(&node.id).filter(|task| !task.status.state.is_terminal());
-    let reserved: Vec<Resources> = tasks.filter_map(|task| task.spec.resources.as_ref()?.reservations).collect();
+    let reserved: Vec<Resources> = tasks.map(|task| task.spec.reserved()).collect();
     NodeRow {
         name: node.description.hostname.clone(),
         address: node.status.address.map(|it| it.to_string()).unwrap_or_default(),
@@ -78,5 +78,6 @@ fn task_row(view: &View, task: &Task) -> TaskRow {
         since: status.at.to_string(),
         outdated: view.service(&task.service_id).is_some_and(|service| health::is_outdated(service, task)),
         error: status.error.clone(),
+        containers: crate::pods::containers(view, task),
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{Health, ServiceRow};
+use skep_model::pod_status::Failures;
 use skep_model::service::{Mode, PortConfig, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
@@ -86,8 +87,11 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
 /// A task that keeps crashing has no finding while it runs, so its last failure stands in.
 fn first_finding(view: &View, service: &Service, now: Timestamp) -> Option<Finding> {
     skep_control::explain_tasks(view, service, now).findings.into_iter().next().or_else(|| {
-        let last = failed_tasks(view, service).max_by_key(|task| task.status.at)?;
-        let says = format!("{} failed recently: {}.", task_name(view, last), last.status.error);
+        let ended = failed_tasks(view, service).map(|task| (task.status.at, &task.status.error, task));
+        let in_place = current_tasks(view, service)
+            .filter_map(|task| task.failures_in_place().map(|failures| (failures.last_at, &failures.last, task)));
+        let (_, error, task) = ended.chain(in_place).max_by_key(|(at, ..)| *at)?;
+        let says = format!("{} failed recently: {error}.", task_name(view, task));
         Some(Finding { about: Topic::Failing, says, advice: String::new() })
     })
 }
@@ -120,7 +124,9 @@ fn is_failing(view: &View, service: &Service, counts: &TaskCounts, excused: &BTr
         _ => fine < counts.desired.max(1),
     };
     let has_given_up = is_short && failed().next().is_some();
+    let keeps_restarting = |failures: &Failures| failures.count >= 2 && now.since(failures.last_at) < RECENT;
     has_given_up
+        || tasks().any(|task| task.is_live() && task.failures_in_place().is_some_and(keeps_restarting))
         || failed().filter(|it| now.since(it.status.at) < RECENT).count() >= 2
         || tasks().any(|it| it.is_live() && !it.status.error.is_empty() && !awaits_move(view, service, it))
         || tasks().any(|task| task.slot.is_some() && is_away(view, task))
@@ -152,9 +158,19 @@ fn is_away(view: &View, task: &Task) -> bool {
 }
 
 /// The status that lists show for a task. One that is left alone is pending: proxies and monitors read the task list,
-/// and would send requests to its last reported state, `running`, for as long as the node is down.
+/// and would send requests to its last reported state, `running`, for as long as the node is down. For the same reason
+/// a pod that cannot serve is starting again.
 pub fn shown_status<'a>(view: &View, task: &'a Task) -> Cow<'a, TaskStatus> {
-    let Some(node) = node_of(view, task).filter(|_| is_away(view, task)) else { return Cow::Borrowed(&task.status) };
+    let Some(node) = node_of(view, task).filter(|_| is_away(view, task)) else {
+        if task.status.state == TaskState::Running && task.is_wanted() && !task.can_serve() {
+            return Cow::Owned(TaskStatus {
+                state: TaskState::Starting,
+                message: "not ready".to_owned(),
+                ..task.status.clone()
+            });
+        }
+        return Cow::Borrowed(&task.status);
+    };
     Cow::Owned(TaskStatus {
         state: TaskState::Pending,
         at: node.status.since,
@@ -191,7 +207,7 @@ pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
     let current = |t: &Task| !is_job || t.job_iteration == iteration;
     TaskCounts {
         // Tasks that must stop, or whose host is gone, do not count (moby 31999).
-        running: count(&|t| t.status.state == TaskState::Running && t.is_wanted() && current(t)),
+        running: count(&|t| t.is_ready() && t.is_wanted() && current(t)),
         desired: match service.spec.mode {
             _ if timetable.is_some() => count(&Task::is_live),
             Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),

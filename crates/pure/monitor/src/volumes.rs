@@ -246,8 +246,7 @@ pub(crate) fn waiting_tasks<'a>(view: &'a View, service: &'a Service) -> impl It
 
 /// Lists each waiting task under those of its volumes that are not ready. If all are, they are the obstacle together.
 fn add_waiting_tasks(view: &View, rows: &mut BTreeMap<String, VolumeRow>) {
-    for service in view.services().filter(|service| mounts::may_have_homes(&service.spec, &service.spec.task.container))
-    {
+    for service in view.services().filter(|service| mounts::may_have_homes(&service.spec, &service.spec.task)) {
         for (task, reason) in waiting_tasks(view, service) {
             let names = Vec::from_iter(mounts::of_task(service, task).into_iter().map(|mount| mount.name));
             let is_ready = |row: &VolumeRow| row.state == State::Ready.as_str();

@@ -48,7 +48,7 @@ pub(crate) fn is_own_label(key: &str) -> bool {
 }
 
 fn has_variables(spec: &ServiceSpec) -> bool {
-    spec.task.container.env.iter().any(|it| {
+    spec.task.containers().flat_map(|container| &container.env).any(|it| {
         ["VIRTUAL_HOST=", "VIRTUAL_HOST_MULTIPORTS=", "SERVICE_PORTS="].iter().any(|name| it.starts_with(name))
     })
 }
@@ -76,7 +76,11 @@ pub fn public_labels(spec: &ServiceSpec, settings: &Settings) -> Labels {
     let mut labels: Labels = labels.map(|(key, value)| (key.clone(), value.clone())).collect();
     // Variables that are left over from another proxy must not bypass the middlewares in labels.
     if is_exposed && labels.is_empty() && has_variables(spec) {
-        let variables = spec.task.container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
+        let variables = spec
+            .task
+            .containers()
+            .flat_map(|container| &container.env)
+            .filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
         labels.extend(variables.filter_map(|it| it.split_once('=')).map(|(name, value)| (name.into(), value.into())));
     }
     if let Some(template) = &settings.provider.default_rule {
@@ -115,22 +119,27 @@ pub fn called_hosts(labels: &Labels) -> impl Iterator<Item = String> {
 
 /// Whether the service is itself a proxy that reads these labels.
 pub fn is_other_proxy(spec: &ServiceSpec) -> bool {
-    let container = &spec.task.container;
-    let name = container.image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());
-    let has_web_port =
-        spec.endpoint.iter().flat_map(|it| &it.ports).any(|port| [80, 443].contains(&port.published_port));
-    matches!(name, Some("traefik" | "nginx-proxy"))
-        || container.args.iter().any(|argument| argument.starts_with("--providers."))
-        || container.image.contains("dockercloud/haproxy")
-        || (has_web_port && container.mounts.iter().any(|mount| mount.source.ends_with("/docker.sock")))
+    spec.task.containers().any(|container| {
+        let name = container.image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());
+        let has_web_port =
+            spec.endpoint.iter().flat_map(|it| &it.ports).any(|port| [80, 443].contains(&port.published_port));
+        matches!(name, Some("traefik" | "nginx-proxy"))
+            || container.args.iter().any(|argument| argument.starts_with("--providers."))
+            || container.image.contains("dockercloud/haproxy")
+            || (has_web_port && container.mounts.iter().any(|mount| mount.source.ends_with("/docker.sock")))
+    })
 }
 
 /// The labels and variables that could define routes, for this proxy or for one that reads containers' labels.
 pub fn route_definitions(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
-    let container = &spec.task.container;
     let is_route = |key: &str| is_own_label(key) || is_label_of_a_proxy(key);
-    let labels = spec.labels.iter().chain(&container.labels).filter(move |(key, _)| is_route(key));
-    let variables = container.env.iter().filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
+    let of_containers = spec.task.containers().flat_map(|container| &container.labels);
+    let labels = spec.labels.iter().chain(of_containers).filter(move |(key, _)| is_route(key));
+    let variables = spec
+        .task
+        .containers()
+        .flat_map(|container| &container.env)
+        .filter(|it| VARIABLES.iter().any(|name| it.starts_with(name)));
     labels.map(|(key, value)| (&**key, &**value)).chain(variables.filter_map(|it| it.split_once('=')))
 }
 

@@ -10,7 +10,6 @@ use skep_model::automation::{AutomationRecord, Feature, other_tools};
 use skep_model::overview::{AutomationDetail, AutomationRow, DecisionRow, ScheduledRunRow};
 use skep_model::reference::shortened;
 use skep_model::service::Service;
-use skep_model::task::TaskState;
 use skep_model::time::in_words;
 use skep_store::View;
 
@@ -185,9 +184,7 @@ impl Subject<'_> {
 
         let relation = Relations::of(view).get(&service.id)?.clone();
         let has_affinity = !rules.with.is_empty() || !rules.apart.is_empty();
-        let mut running = view
-            .tasks_of_service(&service.id)
-            .filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
+        let mut running = view.tasks_of_service(&service.id).filter(|task| task.is_wanted() && task.is_ready());
         let mut named = rules.with.iter().chain(&rules.apart);
         let problem = if let Some(name) = named.find(|name| named_service(view, service, name).is_none()) {
             Some(format!("Its placement names {name}, which is no service. One outside the stack is written /NAME."))

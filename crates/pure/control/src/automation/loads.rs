@@ -8,7 +8,6 @@ use skep_model::automation::scale::{Obstacle, Scale, Scaling};
 use skep_model::load::{Comparison, LoadReport, READING_PERIOD, Reading};
 use skep_model::node::NodeState;
 use skep_model::service::{Service, UpdateState};
-use skep_model::task::TaskState;
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::{Change, View};
 
@@ -108,8 +107,7 @@ impl Loads {
             return;
         };
         let live = || view.tasks_of_service(&service.id).filter(|task| task.is_live());
-        let serving =
-            BTreeSet::from_iter(live().filter(|task| task.status.state == TaskState::Running).map(|task| task.slot));
+        let serving = BTreeSet::from_iter(live().filter(|task| task.is_ready()).map(|task| task.slot));
         let update = service.update_status.as_ref().map(|update| update.state);
         let tasks = Tasks {
             count,

@@ -146,13 +146,13 @@ impl<'a> Assigner<'a> {
     /// Adds the secrets and configs of live tasks only: the others' containers are not created any more.
     fn add_files(&self, set: &mut AssignmentSet) {
         let alive: Vec<_> = set.tasks.values().filter(|t| t.is_live()).cloned().collect();
-        for task in &alive {
-            for reference in &task.spec.container.secrets {
+        for container in alive.iter().flat_map(|task| task.spec.containers()) {
+            for reference in &container.secrets {
                 if let Some(secret) = self.view.secret(&reference.secret_id) {
                     set.secrets.insert(secret.id.clone(), (**secret).clone());
                 }
             }
-            let container = &task.spec.container;
+
             let archives = container.shipped.iter().filter_map(|shipped| Some(shipped.config()?.0));
             for id in container.configs.iter().map(|reference| &reference.config_id).chain(archives) {
                 if let Some(config) = self.view.config(id) {
@@ -262,7 +262,7 @@ fn hostname(view: &View, task: &Task) -> Option<String> {
 /// Whether a task may receive new connections: it runs (with a health check that means it is healthy), it should not
 /// stop, and its host is not down.
 fn is_serving(view: &View, task: &Task) -> bool {
-    task.status.state == TaskState::Running
+    task.can_serve()
         && task.is_wanted()
         && task.node_id.as_ref().and_then(|id| view.node(id)).is_some_and(|n| n.status.state != NodeState::Down)
 }
@@ -402,6 +402,6 @@ fn shown_to_others(task: &Task) -> Option<(bool, &BTreeMap<NetworkId, Ipv4Addr>,
     if task.networks.is_empty() && addresses.is_empty() || task.status.state.is_terminal() {
         return None;
     }
-    let serving = task.status.state == TaskState::Running && task.is_wanted();
+    let serving = task.can_serve() && task.is_wanted();
     Some((serving, addresses, task.node_id.clone()))
 }

@@ -56,7 +56,7 @@ pub(super) fn may_change_guards(event: &Event) -> bool {
 }
 
 fn may_have_claim(template: &TaskSpec, labels: &Labels) -> bool {
-    written_by(&template.container).next().is_some() || labels.contains_key(FAILOVER_DELAY_LABEL)
+    written_by(template).next().is_some() || labels.contains_key(FAILOVER_DELAY_LABEL)
 }
 
 fn guard(view: &View, service: &Service, task: &Task) -> Option<Guard> {

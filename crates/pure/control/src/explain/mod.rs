@@ -8,6 +8,7 @@ mod automation;
 mod homes;
 mod past;
 mod place;
+mod pods;
 pub mod probes;
 mod routes;
 mod storage;
@@ -49,6 +50,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     let about = ServiceContext::new(view, &effective, now);
     let mut explanation = about.present();
     about.past(&mut explanation);
+    about.restarts_in_place(&mut explanation);
     explanation.findings.extend(routes::findings(view, service));
     automation::add(view, service, now, &mut explanation);
     explanation.findings.sort_by_key(|finding| finding.about);
@@ -113,6 +115,7 @@ impl<'a> ServiceContext<'a> {
         self.without_node(&mut findings);
         self.moves(&mut findings);
         self.starting(&mut findings);
+        self.pods(&mut findings);
         self.nodes(&mut findings);
         findings.sort_by_key(|finding| finding.about);
         if !complete && findings.is_empty() {
@@ -144,7 +147,7 @@ impl<'a> ServiceContext<'a> {
 
     /// The summary, and whether all wanted tasks run.
     fn summary(&self) -> (String, bool) {
-        let running = self.with(|t| t.is_live() && t.status.state == TaskState::Running && !self.is_lost(t));
+        let running = self.with(|t| t.is_live() && t.is_ready() && !self.is_lost(t));
         let complete = self.with(|t| t.status.state == TaskState::Complete).len();
         let name = self.name();
         let on = hosts(self.view, &running);
@@ -344,7 +347,7 @@ impl<'a> ServiceContext<'a> {
 
     fn by_error(&self, holds: impl Fn(&Task) -> bool) -> BTreeMap<String, Vec<Arc<Task>>> {
         let mut out: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
-        for task in self.with(|t| t.is_live() && holds(t) && !self.waits_for_data(t)) {
+        for task in self.with(|t| t.is_live() && holds(t) && !self.waits_for_data(t) && !pods::has_own_finding(t)) {
             let error = if task.status.error.is_empty() { NOT_PROCESSED } else { &task.status.error };
             out.entry(error.to_owned()).or_default().push(task);
         }
@@ -361,7 +364,7 @@ impl<'a> ServiceContext<'a> {
         let begun = |t: &Task| {
             t.is_live() && (TaskState::Assigned..TaskState::Running).contains(&t.status.state) && !self.is_lost(t)
         };
-        for task in self.with(|task| begun(task) && !self.waits_for_data(task)) {
+        for task in self.with(|task| begun(task) && !self.waits_for_data(task) && !pods::has_own_finding(task)) {
             let on = hosts(self.view, std::slice::from_ref(&task));
             let since = span(self.now.since(task.status.at));
             let name = task.slot_name();

@@ -16,9 +16,9 @@ use super::{ServiceContext, finding};
 use crate::claim::own_storage;
 
 /// Time for which repeated failures, or one for lack of memory, make a running service unwell.
-const RECENT: Duration = Duration::from_mins(5);
+pub(super) const RECENT: Duration = Duration::from_mins(5);
 /// Time for which a failure is still mentioned.
-const REMEMBERED: Duration = Duration::from_hours(24);
+pub(super) const REMEMBERED: Duration = Duration::from_hours(24);
 
 fn has_failed(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
@@ -52,7 +52,7 @@ impl ServiceContext<'_> {
 
     /// Reports failures in slots that run again. The other slots have a finding of their own.
     fn restarts(&self, explanation: &mut Explanation) {
-        let running = self.with(|task| task.is_live() && task.status.state == TaskState::Running);
+        let running = self.with(|task| task.is_live() && task.is_ready());
         let slots = BTreeSet::from_iter(running.iter().map(|task| task.slot_name()));
         let failed = self.with(|task| {
             let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
@@ -84,7 +84,7 @@ impl ServiceContext<'_> {
         };
         let labels = mount.volume.iter().map(|volume| &volume.labels);
         let is_meant = labels.chain([&self.service.spec.labels]).any(is_node_scoped);
-        let runs = |task: &Task| task.is_live() && task.status.state == TaskState::Running;
+        let runs = |task: &Task| task.is_live() && task.is_ready();
         let moved = self.with(|task| runs(task) && !self.follows_home(task));
         let Some((task, earlier)) = moved.iter().find_map(|task| Some((task, self.ran_elsewhere(task)?))) else {
             return;

@@ -51,7 +51,7 @@ impl ServiceContext<'_> {
     /// constraints would start the task away from its data.
     fn pinned_to_closed_nodes(&self) -> Option<(String, String)> {
         let spec = &self.service.spec.task;
-        let given = &spec.placement.as_ref().filter(|placement| !placement.constraints.is_empty())?.constraints;
+        let given = Some(Vec::from_iter(spec.constraints().cloned())).filter(|given| !given.is_empty())?;
         let parsed = given.iter().map(|text| text.parse::<Constraint>().ok().map(Check::from));
         let constraints = parsed.collect::<Option<Vec<Check>>>()?;
         let meant = self.view.nodes().filter(|node| constraints.iter().all(|constraint| constraint.holds(node)));
@@ -62,7 +62,7 @@ impl ServiceContext<'_> {
         let mut advice =
             "Bring such a node back, or make it active with `docker node update --availability active NODE`."
                 .to_owned();
-        if !spec.container.mounts.is_empty() {
+        if spec.mounts().next().is_some() {
             advice.push_str(" Keep the constraints: another node may not have the data that it mounts.");
         }
         Some((format!("{}, and no other node satisfies {}", list(&states), list(&given)), advice))
@@ -71,10 +71,11 @@ impl ServiceContext<'_> {
     /// The finding for missing tasks that no other finding accounts for.
     pub(super) fn without_cause(&self) -> Finding {
         let is_global = self.service.spec.mode == Mode::Global;
-        match self.service.spec.task.placement.as_ref().filter(|placement| !placement.constraints.is_empty()) {
-            Some(placement) if is_global && self.with(Task::is_wanted).is_empty() => finding(
+        let constraints = Vec::from_iter(self.service.spec.task.constraints().cloned());
+        match constraints[..] {
+            [_, ..] if is_global && self.with(Task::is_wanted).is_empty() => finding(
                 Topic::Placement,
-                format!("No node that takes tasks satisfies `{}`.", placement.constraints.join("` and `")),
+                format!("No node that takes tasks satisfies `{}`.", constraints.join("` and `")),
                 "Label a node (`docker node update --label-add`), or change the constraints.",
             ),
             _ => finding(Topic::Starting, "The leader has not processed it yet.", ""),
@@ -93,13 +94,12 @@ impl ServiceContext<'_> {
         let mut advice = Vec::new();
         if Refusal::Resources.is_in(error) {
             let mut asked = Vec::new();
-            if let Some(r) = spec.resources.as_ref().and_then(|r| r.reservations) {
-                if r.nano_cpus > 0 {
-                    asked.push(format!("{} CPUs", r.nano_cpus as f64 / 1e9));
-                }
-                if r.memory_bytes > 0 {
-                    asked.push(format_bytes(r.memory_bytes.unsigned_abs()));
-                }
+            let reserved = spec.reserved();
+            if reserved.nano_cpus > 0 {
+                asked.push(format!("{} CPUs", reserved.nano_cpus as f64 / 1e9));
+            }
+            if reserved.memory_bytes > 0 {
+                asked.push(format_bytes(reserved.memory_bytes.unsigned_abs()));
             }
             let generic = spec.resources.iter().flat_map(|r| &r.generic).map(|g| g.kind().to_owned());
             asked.extend(generic);
@@ -107,7 +107,7 @@ impl ServiceContext<'_> {
                 .push(format!("Each task reserves {}: reserve less, remove other tasks, or add a node.", list(&asked)));
         }
         if Refusal::Constraint.is_in(error) {
-            let given: Vec<String> = placement.constraints.iter().map(|c| format!("`{c}`")).collect();
+            let given: Vec<String> = spec.constraints().map(|c| format!("`{c}`")).collect();
             advice.push(format!(
                 "Its constraints are {}: label a node (`docker node update --label-add`) or change them.",
                 list(&given)

@@ -13,7 +13,7 @@ use skep_model::explain::{
 };
 use skep_model::node::NodeState;
 use skep_model::service::{Protocol, Service};
-use skep_model::task::{Task, TaskState};
+use skep_model::task::Task;
 use skep_store::View;
 
 pub use super::ways::Reach;
@@ -53,7 +53,7 @@ pub fn image_name(service: &Service) -> Option<&str> {
 
 /// Tasks of an earlier spec are left out, because the service's ports and image are not theirs.
 fn running<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Arc<Task>> {
-    let runs = |task: &Task| task.is_live() && task.status.state == TaskState::Running;
+    let runs = |task: &Task| task.is_live() && task.is_ready();
     view.tasks_of_service(&service.id)
         .filter(move |task| runs(task) && task.spec.container == service.spec.task.container)
 }

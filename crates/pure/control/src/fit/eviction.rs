@@ -93,11 +93,11 @@ impl NodeLoads {
 
 /// A global task has no other node, a job would run twice, and a task with data would wait for its node.
 fn can_start_elsewhere(task: &Task) -> bool {
-    task.slot.is_some() && task.job_iteration.is_none() && written_by(&task.spec.container).next().is_none()
+    task.slot.is_some() && task.job_iteration.is_none() && written_by(&task.spec).next().is_none()
 }
 
 fn reserved(task: &Task) -> Amount {
-    let reserved = task.spec.resources.as_ref().and_then(|resources| resources.reservations).unwrap_or_default();
+    let reserved = task.spec.reserved();
     [reserved.nano_cpus, reserved.memory_bytes]
 }
 

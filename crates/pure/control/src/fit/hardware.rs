@@ -17,9 +17,12 @@ pub(crate) struct Hardware {
 impl Hardware {
     pub(crate) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Self {
         let addresses = ports.iter().filter_map(PortConfig::bound_address).collect();
-        let Some(extras) = &spec.container.extras else { return Self { addresses, ..Self::default() } };
-        let paths = extras.devices.iter().map(|device| device.path_on_host.clone()).collect();
-        Self { paths, requests: extras.device_requests.clone(), addresses }
+        let mut hardware = Self { addresses, ..Self::default() };
+        for extras in spec.containers().filter_map(|container| container.extras.as_ref()) {
+            hardware.paths.extend(extras.devices.iter().map(|device| device.path_on_host.clone()));
+            hardware.requests.extend_from_slice(&extras.device_requests);
+        }
+        hardware
     }
 
     pub(crate) fn has_devices(&self, node: &Node) -> bool {

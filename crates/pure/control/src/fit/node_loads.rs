@@ -74,7 +74,7 @@ impl Load {
         if task.status.state.is_terminal() {
             return;
         }
-        let reserved = task.spec.resources.as_ref().and_then(|r| r.reservations).unwrap_or_default();
+        let reserved = task.spec.reserved();
         self.free_nano_cpus -= reserved.nano_cpus;
         self.free_memory_bytes -= reserved.memory_bytes;
         self.generic.take(&task.generic);

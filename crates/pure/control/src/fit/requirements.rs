@@ -10,6 +10,7 @@ use skep_model::generic::GenericResource;
 use skep_model::kernel;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::task::{Mount, Platform, Resources, Task, TaskSpec};
+use skep_model::task_error::LACKS_TEMPLATE;
 use skep_store::View;
 
 use super::constraint::Check;
@@ -41,6 +42,9 @@ pub(crate) struct Requirements {
 impl Requirements {
     /// Includes what the task's networks need.
     pub(crate) fn of_task(view: &View, task: &Task) -> Result<Self, String> {
+        if let Some(name) = task.spec.pod.iter().flat_map(|pod| &pod.missing).next() {
+            return Err(format!("{LACKS_TEMPLATE} {name}"));
+        }
         let mut requirements = Self::of(&task.spec, &task.ports)?.related(view, &task.service_id);
         let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
         for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
@@ -62,11 +66,11 @@ impl Requirements {
 
     pub(crate) fn of(spec: &TaskSpec, ports: &[PortConfig]) -> Result<Self, String> {
         let placement = spec.placement.clone().unwrap_or_default();
-        let parsed = placement.constraints.iter().map(|text| text.parse::<Constraint>().map(Check::from));
+        let parsed = spec.constraints().map(|text| text.parse::<Constraint>().map(Check::from));
         let driver = |mount: &Mount| mount.volume.as_ref()?.driver.as_ref().map(|(name, _)| name.clone());
-        let drivers = spec.container.mounts.iter().filter_map(driver);
+        let drivers = spec.mounts().filter_map(driver);
         Ok(Self {
-            reserved: spec.resources.as_ref().and_then(|r| r.reservations).unwrap_or_default(),
+            reserved: spec.reserved(),
             generic: spec.resources.as_ref().map(|r| r.generic.clone()).unwrap_or_default(),
             volume_drivers: drivers.filter(|d| !d.is_empty() && d != "local").collect(),
             constraints: parsed.collect::<Result<_, _>>()?,

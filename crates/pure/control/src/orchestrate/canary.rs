@@ -97,7 +97,10 @@ impl ServiceReconciler<'_> {
             if ended_by_itself(task.status.state) {
                 return Some(format!("its task {name} ended{cause}"));
             }
-            if task.status.state < TaskState::Running && self.plan.has_come(due(service, task)) {
+            if let Some(failures) = task.failures_in_place() {
+                return Some(format!("in its task {name}, {:.300}", failures.last));
+            }
+            if !task.is_ready() && self.plan.has_come(due(service, task)) {
                 return Some(format!("its task {name} did not run in time{cause}"));
             }
         }
@@ -106,7 +109,7 @@ impl ServiceReconciler<'_> {
 
     fn has_lasted(&mut self, service: &Service, policy: Canary, trial: &Trial) -> bool {
         let now = self.plan.now();
-        let serves = |task: &Arc<Task>| task.is_wanted() && task.status.state == TaskState::Running;
+        let serves = |task: &Arc<Task>| task.is_wanted() && task.is_ready();
         // A service that was scaled to zero meanwhile has nothing to try.
         let has_tasks = self.plan.view().tasks_of_service(&service.id).any(|task| task.is_wanted());
         if has_tasks && !canaries(self.plan.view(), service).iter().any(serves) {
@@ -184,9 +187,7 @@ fn why_previous_is_forbidden(view: &View, service: &Service, trial: &Trial) -> O
 
 fn has_old_tasks(view: &View, service: &Service) -> bool {
     let is_old = |task: &Arc<Task>| {
-        task.is_wanted()
-            && task.status.state == TaskState::Running
-            && Some(task.spec_version) == service.previous_spec_version
+        task.is_wanted() && task.is_ready() && Some(task.spec_version) == service.previous_spec_version
     };
     view.tasks_of_service(&service.id).any(is_old)
 }

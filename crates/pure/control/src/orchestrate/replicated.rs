@@ -41,8 +41,8 @@ fn removal_order<'a>(view: &View, slots: Vec<&'a Slot>) -> Vec<&'a Slot> {
     let mut per_node: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut ranked: Vec<(bool, usize, &Slot)> = Vec::new();
     for slot in slots {
-        let runs = slot.live().any(|t| t.status.state == TaskState::Running && !on_lost_node(view, t));
-        let node = slot.live().find(|t| !runs || t.status.state == TaskState::Running).and_then(|t| t.node_id.clone());
+        let runs = slot.live().any(|t| t.is_ready() && !on_lost_node(view, t));
+        let node = slot.live().find(|t| !runs || t.is_ready()).and_then(|t| t.node_id.clone());
         let nth = match node.filter(|_| runs) {
             Some(node) => {
                 let count = per_node.entry(node).or_default();

@@ -121,7 +121,7 @@ impl ServiceReconciler<'_> {
             let is_kept = |t: &Task| t.node_id.as_ref().is_some_and(|id| may_keep(view.node(id)));
             let stays = |t: &Task| (is_kept(t) && moved.as_ref() != Some(&t.id)) || stays_for_its_move(view, t);
             let live: Vec<&Arc<Task>> = slot.live().collect();
-            let runs = |t: &Task| t.status.state == TaskState::Running && stays(t);
+            let runs = |t: &Task| t.is_ready() && stays(t);
             let is_new = |t: &Task| t.spec_version == service.spec_version;
             // A chore may end before anybody has seen it run.
             let is_done = |t: &Arc<Task>| is_new(t) && has_ended_well(service, t) && is_rolling_out(view, service);
@@ -168,7 +168,7 @@ impl ServiceReconciler<'_> {
         let mut config = config(service, update.state);
         if self.plan.view().is_installing_image(service) && config.failure_action != FailureAction::Rollback {
             // The new image may have upgraded the files in a volume, so that the old one would harm them.
-            let has_data = written_by(&service.spec.task.container).next().is_some();
+            let has_data = written_by(&service.spec.task).next().is_some();
             config.failure_action = if has_data { FailureAction::Pause } else { FailureAction::Rollback };
         }
         let monitor = config.monitor.unwrap_or(DEFAULT_UPDATE_MONITOR);
@@ -269,8 +269,11 @@ fn config(service: &Service, state: UpdateState) -> UpdateConfig {
 
 fn progress(view: &View, service: &Service, slot: &Slot, now: Timestamp) -> Progress {
     let current = slot.live().filter(|t| t.spec_version == service.spec_version).max_by_key(|t| t.status.state);
-    if let Some(task) = current.filter(|t| t.status.state == TaskState::Running) {
+    if let Some(task) = current.filter(|t| t.is_ready()) {
         return Progress::Done(task.status.at);
+    }
+    if let Some(failures) = current.and_then(|task| task.failures_in_place()) {
+        return Progress::Done(failures.first_at);
     }
     // Each slot has one attempt. If it ended, the restart policy decides what follows.
     if let Some(ended) = attempts(service, slot).find(|t| ended_by_itself(t.status.state)) {
@@ -317,9 +320,10 @@ fn failure<'a>(
     // Compose takes an exit with 0 for the end of the work, Swarm for a failure.
     let is_excused = |t: &Task| has_ended_well(service, t) && is_rolling_out(view, service);
     attempts(service, slot).find_map(|task| {
-        if ended_by_itself(task.status.state) && early(task) && !is_excused(task) {
+        let has_ended_early = ended_by_itself(task.status.state) && early(task) && !is_excused(task);
+        if has_ended_early || task.early_failures(monitor).is_some() {
             Some((task, format!("failure or early termination of task {}", task.id)))
-        } else if is_awaited(task) && task.status.state < TaskState::Running && due(service, task) <= now {
+        } else if is_awaited(task) && !task.is_ready() && due(service, task) <= now {
             Some((task, format!("task {} not running in time", task.id)))
         } else {
             None

@@ -48,6 +48,7 @@ pub(super) fn of_new(spec: &ServiceSpec) -> Vec<FieldChange> {
     let mut changes = Changes::default();
     changes.shown("image", String::new(), image(spec));
     changes.shown("replicas", String::new(), replicas(spec));
+    changes.shown("other containers", String::new(), members(spec));
     changes.shown("ports", String::new(), ports(spec).join(", "));
     changes.shown("volumes", String::new(), mounts(&spec.task.container).join(", "));
     changes.0
@@ -63,6 +64,7 @@ pub(super) fn changes(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Vec<
     changes.list("ports", old.endpoint != new.endpoint, ports(old), ports(new));
     changes.list("networks", old.networks() != new.networks(), networks(view, old), networks(view, new));
     of_container(&mut changes, view, &old.task.container, &new.task.container);
+    of_pod(&mut changes, view, old, new);
     // The stock CLI repeats the image in this label.
     let own_labels = |spec: &ServiceSpec| {
         let mut labels = spec.labels.clone();
@@ -82,6 +84,25 @@ pub(super) fn changes(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Vec<
     let is_unnamed = changes.0.is_empty();
     changes.hidden("other settings", is_unnamed);
     changes.0
+}
+
+fn of_pod(all: &mut Changes, view: &View, old: &ServiceSpec, new: &ServiceSpec) {
+    all.shown("other containers", members(old), members(new));
+    let has_same_members = members(old) == members(new);
+    all.hidden(
+        "probes, hooks or order of containers",
+        has_same_members && old.task.lifecycles().ne(new.task.lifecycles()),
+    );
+    for member in new.task.members() {
+        let name = &member.lifecycle.name;
+        let Some(earlier) = old.task.member(name) else { continue };
+        let own = changes(view, &new.with_only(earlier), &new.with_only(member)).into_iter();
+        all.0.extend(own.map(|change| FieldChange { field: format!("{name}: {}", change.field), ..change }));
+    }
+}
+
+fn members(spec: &ServiceSpec) -> String {
+    Vec::from_iter(spec.task.members().iter().map(|member| member.lifecycle.name.as_str())).join(", ")
 }
 
 fn of_container(changes: &mut Changes, view: &View, old: &ContainerSpec, new: &ContainerSpec) {

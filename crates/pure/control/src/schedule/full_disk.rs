@@ -58,7 +58,7 @@ fn follows_deleted_task(view: &View, task: &Task) -> bool {
 
 /// Returns whether the task would find an empty volume on another node.
 fn has_local_volume(task: &Task) -> bool {
-    task.spec.container.mounts.iter().any(|mount| {
+    task.spec.mounts().any(|mount| {
         let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
         let is_local = driver.is_none_or(|(name, options)| matches!(name.as_str(), "" | "local") && options.is_empty());
         mount.kind == MountKind::Volume && !mount.source.is_empty() && is_local

@@ -69,7 +69,7 @@ fn goes_on(plan: &mut Plan, service: &Service, spec_version: u64, current: &Task
         Some((task, TaskState::Complete | TaskState::Failed | TaskState::Rejected)) => {
             Some(format!("its new task ended ({:.200})", task.status.error))
         }
-        Some((task, TaskState::Running)) if task.is_wanted() => {
+        Some((task, TaskState::Running)) if task.is_wanted() && task.is_ready() => {
             let monitored_until = plan.at_the_latest(task.meta.updated_at).plus(monitor(&service.spec));
             if !plan.has_come(monitored_until) {
                 return true;
@@ -113,8 +113,7 @@ fn is_movable(view: &View, service: &Service) -> bool {
     let update = service.update_status.as_ref().map(|update| update.state);
     let is_settled = |task: &Arc<Task>| {
         let node = task.node_id.as_ref().and_then(|id| view.node(id));
-        let runs =
-            task.status.state == TaskState::Running && node.is_some_and(|node| node.status.state == NodeState::Ready);
+        let runs = task.is_ready() && node.is_some_and(|node| node.status.state == NodeState::Ready);
         !task.is_wanted() || (runs && task.spec_version == service.spec_version && task.stop_after().is_none())
     };
     matches!(view.effective(service).spec.mode, Mode::Replicated { .. })
@@ -122,7 +121,7 @@ fn is_movable(view: &View, service: &Service) -> bool {
         && !is_rolling_out(view, service)
         && view.tasks_of_service(&service.id).all(is_settled)
         && service.spec.why_it_cannot_run_twice().is_none()
-        && !skep_model::volume::mounts::may_have_homes(&service.spec, &service.spec.task.container)
+        && !skep_model::volume::mounts::may_have_homes(&service.spec, &service.spec.task)
 }
 
 struct Choice {

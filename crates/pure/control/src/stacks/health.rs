@@ -9,7 +9,7 @@ use skep_model::node::{Availability, Node, NodeState};
 use skep_model::proxy::HTTP_LABEL;
 use skep_model::service::{DEFAULT_UPDATE_MONITOR, FailureAction, Mode, Service, ServiceSpec, UpdateState};
 use skep_model::stack::{Condition, Failure};
-use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, RestartCondition, Task, TaskState};
+use skep_model::task::{RestartCondition, Task, TaskState};
 use skep_model::time::in_words;
 use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::{SlotKey, View};
@@ -77,7 +77,12 @@ fn is_server(spec: &ServiceSpec) -> bool {
     let has_port = spec.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty());
     let check = spec.task.container.healthcheck.as_ref().and_then(|check| check.test.first());
     let always_restarts = spec.task.restart.unwrap_or_default().condition == RestartCondition::Any;
-    always_restarts || has_port || spec.labels.contains_key(HTTP_LABEL) || check.is_some_and(|kind| kind != "NONE")
+    let has_probes = spec.task.pod.as_ref().is_some_and(|pod| pod.main.has_probes());
+    always_restarts
+        || has_port
+        || has_probes
+        || spec.labels.contains_key(HTTP_LABEL)
+        || check.is_some_and(|kind| kind != "NONE")
 }
 
 /// Returns the tasks of the present spec by slot.
@@ -126,7 +131,7 @@ impl Health {
 
     fn add_slot(&mut self, view: &View, service: &Service, tasks: &[&Task]) {
         let live = || tasks.iter().filter(|task| task.is_live() && !is_lost(view, task));
-        let running = live().find(|task| task.status.state == TaskState::Running);
+        let running = live().find(|task| task.is_ready());
         let is_complete = live().next().is_none() && tasks.iter().any(|task| has_ended_well(service, task));
         self.started += u64::from(is_complete || live().any(|task| task.status.state >= TaskState::Starting));
         self.ready += u64::from(is_complete || running.is_some());
@@ -162,7 +167,7 @@ impl Health {
     /// Time by which the next slot must be ready. `None` if all are; a migration that runs may take any time.
     pub(super) fn deadline(&self, service: &Service, since: Timestamp) -> Option<Timestamp> {
         let spec = &service.spec;
-        let grace = spec.task.container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD);
+        let grace = spec.task.stop_grace_period();
         let delay = spec.update.map_or(Duration::ZERO, |update| update.delay);
         let for_each_slot = patience(spec).saturating_add(grace).saturating_add(delay);
         let slots = u32::try_from(self.ready + 1).unwrap_or(u32::MAX);
@@ -194,10 +199,12 @@ impl Watch {
         } else if let Some(task) = self.failed_attempt(service, health, &slots) {
             return fail(Some(task), how_it_ended(task));
         }
-        let unready = || tasks().filter(|task| task.is_live()).find(|task| task.status.state < TaskState::Running);
+        let unready = || tasks().filter(|task| task.is_live()).find(|task| !task.is_ready());
         let update = service.update_status.as_ref();
         if let Some(paused) = update.filter(|update| is_paused(update.state)) {
-            let ended = tasks().filter(|task| has_failed(service, task)).max_by_key(|task| task.meta.updated_at);
+            let ended = tasks()
+                .filter(|task| has_failed(service, task) || task.failures_in_place().is_some())
+                .max_by_key(|task| task.meta.updated_at);
             return match (ended, unready()) {
                 (Some(task), _) => fail(Some(task), how_it_ended(task)),
                 (None, Some(task)) => fail(Some(task), why_it_is_late(service, Some(task))),
@@ -221,6 +228,14 @@ impl Watch {
         let failed_in = |tasks: &Vec<&'a Task>| {
             let failed = Vec::from_iter(tasks.iter().filter(counts).copied());
             let attempts = if self.is_lenient { ATTEMPTS_WITHOUT_RISK } else { 1 };
+            let keeps_failing = |task: &&&Task| {
+                let failures =
+                    task.early_failures(monitor(&service.spec)).map_or(0, |failures| failures.count as usize);
+                task.is_live() && task.meta.created_at >= self.since && failures >= attempts
+            };
+            if let Some(pod) = tasks.iter().find(keeps_failing) {
+                return Some(*pod);
+            }
             // A task that is still wanted after its end has not been looked at by the orchestrator yet.
             let is_given_up = !tasks.iter().any(|task| task.is_wanted() || has_ended_well(service, task));
             let has_failed = is_given_up || failed.iter().filter(|task| is_early(task)).count() >= attempts;
@@ -243,6 +258,9 @@ fn has_failed(service: &Service, task: &Task) -> bool {
 }
 
 fn how_it_ended(task: &Task) -> String {
+    if let Some(failures) = task.failures_in_place().filter(|_| task.is_live()) {
+        return format!("failed: {:.QUOTED_ERROR$}", failures.last);
+    }
     let error = &task.status.error;
     match task.status.state {
         TaskState::Complete => "exited with code 0, but is meant to keep running".to_owned(),

@@ -50,8 +50,8 @@ pub(super) fn readiness(view: &View, revision: &Revision) -> Readiness {
     for Need { service, image, lacking, .. } in needs(view, revision, &holdings) {
         let failure = |node: &&Node| Some((node.description.hostname.clone(), holdings.failure(node, image, attempt)?));
         let failed = |reason| Readiness::Failed { service: service.to_owned(), reason };
-        let what =
-            if image == revision.content.services[service].spec.task.container.image { "image" } else { "files" };
+        let mut containers = revision.content.services[service].spec.task.containers();
+        let what = if containers.any(|container| container.image == image) { "image" } else { "files" };
         if let Some((host, reason)) = lacking.iter().find_map(failure) {
             return failed(format!("{service} cannot get its {what} on {host}: {reason}"));
         }
@@ -78,7 +78,7 @@ fn attempt_of(view: &View, revision: &Revision) -> u64 {
 /// Returns the images that kept revisions name, those with shipped files included.
 pub fn kept_images(view: &View) -> BTreeSet<&str> {
     let services = view.all::<Revision>().flat_map(|revision| revision.spec.content.services.values());
-    services.flat_map(|service| service.spec.task.container.images()).collect()
+    services.flat_map(|service| service.spec.task.images()).collect()
 }
 
 /// The orders of all nodes, from one view.
@@ -130,14 +130,13 @@ impl ImageOrders {
         };
         let mut services = BTreeSet::new();
         for Revision { stack, content, .. } in view.all::<Revision>().map(|stored| stored.spec) {
-            let watched =
-                content.services.iter().filter(|(_, service)| service.spec.task.container.images().any(is_of_interest));
+            let watched = content.services.iter().filter(|(_, service)| service.spec.task.images().any(is_of_interest));
             services.extend(watched.map(|(name, _)| (stack, name)));
         }
         let services = services.into_iter().filter_map(|(stack, name)| service_of(view, stack, name));
         for task in services.flat_map(|service| view.tasks_of_service(&service.id)) {
             let Some(node) = &task.node_id else { continue };
-            for image in task.spec.container.images().filter(|image| kept.contains(image) && is_of_interest(image)) {
+            for image in task.spec.images().filter(|image| kept.contains(image) && is_of_interest(image)) {
                 self.add(node, image, ImageOrder::Watch);
             }
         }

@@ -64,7 +64,7 @@ fn named_ids(view: &View) -> BTreeSet<&str> {
     let live = view.services().flat_map(|service| service.previous_spec.as_deref().into_iter().chain([&service.spec]));
     let templates = revised.map(|entry| &entry.spec).chain(live).map(|spec| &spec.task);
     let mut named = BTreeSet::new();
-    for container in templates.chain(view.tasks().map(|task| &*task.spec)).map(|template| &template.container) {
+    for container in templates.chain(view.tasks().map(|task| &*task.spec)).flat_map(|template| template.containers()) {
         named.extend(container.secrets.iter().map(|used| used.secret_id.as_str()));
         named.extend(container.configs.iter().map(|used| used.config_id.as_str()));
         named.extend(container.shipped.iter().filter_map(Shipped::config).map(|(id, _)| id.as_str()));

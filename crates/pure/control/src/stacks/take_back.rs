@@ -7,12 +7,14 @@ use std::time::Duration;
 use skep_model::automation::cron::is_one_off;
 use skep_model::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use skep_model::stack::{Condition, Failure, Outcome, Revision, Rollout};
+use skep_model::task::ContainerSpec;
 use skep_model::task::TaskState;
 use skep_store::{Change, View};
 
 use super::Next;
 use super::health::{Health, Watch};
 use super::lookup::{in_order, is_migrating, service_of};
+use super::write::written_by_container;
 use super::write::{converge, written};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
@@ -139,17 +141,20 @@ impl<'a> TakeBack<'a> {
 
     /// Whether another image than the old one may have run on the service's data.
     fn must_keep(&self, live: &Service, old: &ServiceSpec) -> bool {
-        let data = written(&old.task.container);
+        let data = written(&old.task);
         let mut tasks = self.view.tasks_of_service(&live.id);
         !self.failed.takes_back_writers
             && tasks.any(|task| {
-                let container = &task.spec.container;
+                let is_new_writer = |container: &ContainerSpec| {
+                    let is_same = |earlier: &ContainerSpec| earlier.image == container.image;
+                    !old.task.containers().any(is_same) && !written_by_container(container).is_disjoint(&data)
+                };
                 let was_let_start = task.node_id.is_some() && task.desired_state > TaskState::Ready;
-                let is_new = task.spec_version == live.spec_version && container.image != old.task.container.image;
+                let is_new = task.spec_version == live.spec_version;
                 is_new
                     && was_let_start
                     && task.status.state != TaskState::Rejected
-                    && !written(container).is_disjoint(&data)
+                    && task.spec.containers().any(is_new_writer)
             })
     }
 

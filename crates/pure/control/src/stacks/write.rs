@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::stack::Content;
+use skep_model::task::TaskSpec;
 use skep_model::task::{ContainerSpec, MountKind};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, Refused, View};
@@ -60,13 +61,13 @@ fn clear_the_way(
     spec: &ServiceSpec,
     is_new: bool,
 ) -> bool {
-    let (ports, data) = (published(spec), if is_new { written(&spec.task.container) } else { BTreeSet::new() });
+    let (ports, data) = (published(spec), if is_new { written(&spec.task) } else { BTreeSet::new() });
     if ports.is_empty() && data.is_empty() {
         return true;
     }
     let mut is_clear = true;
     for service in view.services_of(stack).filter(|service| !content.services.contains_key(&service.spec.name)) {
-        if !published(&service.spec).is_disjoint(&ports) || !written(&service.spec.task.container).is_disjoint(&data) {
+        if !published(&service.spec).is_disjoint(&ports) || !written(&service.spec.task).is_disjoint(&data) {
             is_clear = false;
             if !is_migrating(view, service) {
                 plan.push(Change::RemoveService { service_id: service.id.clone() });
@@ -79,7 +80,7 @@ fn clear_the_way(
         && !ending.any(|task| {
             let is_of_stack = task.service_labels.get(STACK_LABEL).is_some_and(|name| name == stack);
             let may_write = task.may_be_running() && !is_lost(view, task);
-            is_of_stack && may_write && !written(&task.spec.container).is_disjoint(&data)
+            is_of_stack && may_write && !written(&task.spec).is_disjoint(&data)
         })
 }
 
@@ -111,8 +112,12 @@ fn published(spec: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
     ports.filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect()
 }
 
-/// Returns the named volumes and the data folders that the container may write to.
-pub(super) fn written(container: &ContainerSpec) -> BTreeSet<&str> {
+/// Returns the named volumes and the data folders that a task may write to.
+pub(super) fn written(template: &TaskSpec) -> BTreeSet<&str> {
+    template.containers().flat_map(written_by_container).collect()
+}
+
+pub(super) fn written_by_container(container: &ContainerSpec) -> BTreeSet<&str> {
     let is_system = |path: &str| {
         let is_below =
             |folder: &&str| path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));

@@ -76,7 +76,7 @@ fn is_due(view: &View, dirty: &Dirty) -> bool {
 /// Whether the service's present or previous template may have volumes with a home.
 fn has_had_volumes(service: &Service) -> bool {
     let mut specs = service.previous_spec.iter().map(|spec| &spec.task).chain([&service.spec.task]);
-    specs.any(|template| may_have_homes(&service.spec, &template.container))
+    specs.any(|template| may_have_homes(&service.spec, template))
 }
 
 /// The orchestrators then make new tasks, which wait for the data.

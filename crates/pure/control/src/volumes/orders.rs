@@ -164,7 +164,7 @@ pub(super) fn stop_within(view: &View, name: &str) -> Duration {
 fn images(view: &View, name: &str) -> Vec<ImagePull> {
     let uses = Uses::of(view);
     let containers =
-        uses.of_volume(name).filter(|used| used.slot.is_some()).map(|used| &used.service.spec.task.container);
+        uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(|used| used.service.spec.task.containers());
     let by_image: BTreeMap<_, _> = containers.map(|container| (&container.image, &container.pull_auth)).collect();
     by_image.into_iter().map(|(image, auth)| ImagePull { image: image.clone(), auth: auth.clone() }).collect()
 }

@@ -74,10 +74,10 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     if let Some(reason) = conflict(view, &group, first.name) {
         return Place::Nowhere(reason);
     }
-    let placements = group.uses.iter().filter_map(|used| used.service.spec.task.placement.as_ref());
+    let constraints = group.uses.iter().flat_map(|used| used.service.spec.task.constraints());
     let has_one = |report: &HostVolumes| unplaced.iter().any(|name| report.volumes.contains_key(name));
     Place::New {
-        constraints: placements.flat_map(|placement| placement.constraints.clone()).collect(),
+        constraints: constraints.cloned().collect(),
         preferred: reports(view).filter(|(_, report)| has_one(report)).map(|(node, _)| node.clone()).collect(),
         unplaced,
     }

@@ -166,7 +166,7 @@ fn fail_over(plan: &mut Plan, group: &Group<'_>, wish: &StandbyWish, volumes: &m
 fn longest_lease(view: &View, group: &Group<'_>, home: &NodeId) -> Option<Duration> {
     let may_write = |task: &Task| match view.service(&task.service_id) {
         Some(_) => volumes_of(view, task).iter().any(|volume| group.names.contains(volume.name)),
-        None => task.spec.container.mounts.iter().any(|mount| mount.kind == MountKind::Volume && !mount.read_only),
+        None => task.spec.mounts().any(|mount| mount.kind == MountKind::Volume && !mount.read_only),
     };
     let tasks = view.tasks_of_node(home).filter(|task| task.may_be_running() && may_write(task));
     let of_services = group.services().into_iter().map(|service| stop_after(&service.spec.labels).ok().flatten());

@@ -52,7 +52,7 @@ impl Uses {
 
     fn compute(view: &View) -> Self {
         let mut uses = Self::default();
-        for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task.container)) {
+        for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task)) {
             for slot in slots(view, service) {
                 let mut mounts = mounts::of_slot(service, slot.unwrap_or(1));
                 mounts.retain(|mount| !is_barred(view, mount));
@@ -160,7 +160,7 @@ fn homed_volume<'a>(view: &'a View, name: &str) -> Option<Stored<'a, Volume>> {
 
 /// The volumes whose homes a task follows, by the task's own template.
 pub(super) fn volumes_of<'a>(view: &'a View, task: &Task) -> Vec<Stored<'a, Volume>> {
-    let service = view.service(&task.service_id).filter(|_| !task.spec.container.mounts.is_empty());
+    let service = view.service(&task.service_id).filter(|_| task.spec.mounts().next().is_some());
     let Some(service) = service else { return Vec::new() };
     let names: BTreeSet<String> = mounts::of_task(service, task).into_iter().map(|mount| mount.name).collect();
     names.iter().filter_map(|name| homed_volume(view, name)).collect()

@@ -72,13 +72,16 @@ impl Parts<'_> {
 
     /// Describes the parts that need only the spec.
     fn declared(&self, spec: &ServiceSpec, row: ServiceRow) -> StackMember {
-        let (view, container) = (self.view, &spec.task.container);
+        let (view, task) = (self.view, &spec.task);
         let short_name = spec.name.strip_prefix(self.stack).and_then(|rest| rest.strip_prefix('_'));
         let gates = self.content.services.get(&spec.name).into_iter().flat_map(|service| &service.gates);
         let networks = spec.networks().iter().map(|attachment| {
             view.find_network(&attachment.target).map_or(&attachment.target, |network| &network.spec.name).clone()
         });
-        let shipped = container.shipped.iter().filter(|files| !files.is_seed).map(|files| MountRow {
+        let secrets = task.containers().flat_map(|container| &container.secrets);
+        let configs = task.containers().flat_map(|container| &container.configs);
+        let shipped = task.containers().flat_map(|container| &container.shipped);
+        let shipped = shipped.filter(|files| !files.is_seed).map(|files| MountRow {
             kind: "files".to_owned(),
             source: String::new(),
             target: files.target.clone(),
@@ -90,9 +93,9 @@ impl Parts<'_> {
             depth: self.depths.get(spec.name.as_str()).copied().unwrap_or_default(),
             gates: gates.map(gate).collect(),
             networks: networks.collect(),
-            mounts: container.mounts.iter().map(mount).chain(shipped).collect(),
-            secrets: container.secrets.iter().map(|used| used.secret_name.clone()).collect(),
-            configs: container.configs.iter().map(|used| used.config_name.clone()).collect(),
+            mounts: distinct(task.mounts().map(mount).chain(shipped)),
+            secrets: distinct(secrets.map(|used| used.secret_name.clone())),
+            configs: distinct(configs.map(|used| used.config_name.clone())),
             ..StackMember::default()
         }
     }
@@ -134,6 +137,17 @@ fn gate(gate: &Gate) -> GateRow {
         Condition::Completed => "completed",
     };
     GateRow { service: gate.service.clone(), condition: condition.to_owned() }
+}
+
+/// Keeps the first of equal items, because the containers of a pod often use the same ones.
+fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut kept = Vec::new();
+    for item in items {
+        if !kept.contains(&item) {
+            kept.push(item);
+        }
+    }
+    kept
 }
 
 fn mount(mount: &Mount) -> MountRow {

@@ -42,17 +42,15 @@ pub(super) fn needs<'a>(view: &'a View, revision: &'a Revision, holdings: &Holdi
         let tasks = live.into_iter().flat_map(|live| view.tasks_of_service(&live.id));
         let tasks = Vec::from_iter(tasks.map(|task| &**task).filter(|task| task.is_live()));
         let likely = guess.nodes(spec, &tasks);
-        let container = &spec.task.container;
-        for image in container.images() {
+        for image in spec.task.images() {
             // Only a report tells whether a pinned image needs a second copy.
             let tasks_suffice = pin_of(image).is_none() || holdings.holders(image).next().is_some();
-            let runs_it = |task: &&&Task| {
-                task.status.state == TaskState::Running && task.spec.container.images().any(|own| own == image)
-            };
+            let runs_it =
+                |task: &&&Task| task.status.state == TaskState::Running && task.spec.images().any(|own| own == image);
             let running = tasks.iter().filter(|_| tasks_suffice).filter(runs_it);
             let running = BTreeSet::from_iter(running.filter_map(|task| task.node_id.as_ref()));
             let lacking = likely.iter().filter(|node| !running.contains(&node.id) && !holdings.has(node, image));
-            let auth = container.credentials_for(image);
+            let auth = spec.task.containers().find_map(|container| container.credentials_for(image));
             needs.push(Need { service: name, image, auth, lacking: lacking.copied().collect() });
         }
     }
@@ -109,9 +107,8 @@ impl<'a> Guess<'a> {
 
     /// The nodes that a service is bound to, because they are the homes of its volumes.
     fn homes(&self, spec: &ServiceSpec) -> BTreeSet<&'a NodeId> {
-        let container = &spec.task.container;
-        let mounts = container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume);
+        let mounts = spec.task.mounts().filter(|mount| mount.kind == MountKind::Volume);
         let homes = mounts.filter_map(|mount| self.view.get::<Volume>(&mount.source)?.status.home.node());
-        if may_have_homes(spec, container) { homes.collect() } else { BTreeSet::new() }
+        if may_have_homes(spec, &spec.task) { homes.collect() } else { BTreeSet::new() }
     }
 }
