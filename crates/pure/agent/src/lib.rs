@@ -8,12 +8,14 @@
 //! answers ([`fence`], `isolation`). Must not know how any of it is done: effects come out as values, their results go
 //! in as events, and time is an argument.
 //!
-//! Read first: [`task`], then [`worker`], which has one state machine per task.
+//! Read first: [`task`], then [`worker`], which has one state machine per task. [`pod`] runs the containers of a pod.
 #![forbid(unsafe_code)]
 
 pub mod backups;
 mod guard;
 mod isolation;
+mod observation;
+pub mod pod;
 pub mod slot;
 pub mod task;
 pub mod volumes;

@@ -33,7 +33,7 @@ pub(crate) fn waits_for(task: &Task, other: &TaskMachine) -> bool {
 }
 
 fn has_storage(task: &Task) -> bool {
-    written_by(&task.spec.container).next().is_some()
+    written_by(&task.spec).next().is_some()
 }
 
 /// Containers of tasks that have no state machine. The assignments on disk may be older than the containers, so they
@@ -55,7 +55,9 @@ enum Removal {
 }
 
 impl Strays {
-    pub(crate) fn new(found: Vec<Found>) -> Self {
+    pub(crate) fn new(mut found: Vec<Found>) -> Self {
+        // Of the containers of one pod, a running one stands for all.
+        found.sort_by_key(|found| found.is_running);
         let stray = |found: Found| (found.task_id.clone(), Stray { found, removal: Removal::NotAsked });
         Self(found.into_iter().map(stray).collect())
     }

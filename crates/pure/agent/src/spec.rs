@@ -1,6 +1,7 @@
 //! Converts a task's spec to a container of the engine, with Docker's names and labels. Pure.
 
 mod extras;
+pub mod pod;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -16,7 +17,7 @@ use skep_model::sandbox::EndpointRequest;
 use skep_model::secret::{SecretBytes, TEMPLATING_GOLANG};
 use skep_model::service::{PublishMode, ServiceSpec};
 use skep_model::task::{
-    AppArmor, CredentialSpec, FileTarget, Mount, MountKind, NetworkAttachment, Privileges, Seccomp, Task,
+    AppArmor, ContainerSpec, CredentialSpec, FileTarget, Mount, MountKind, NetworkAttachment, Privileges, Seccomp, Task,
 };
 use skep_model::{ConfigId, Labels, NetworkId, NodeId, SecretId};
 
@@ -67,6 +68,11 @@ pub fn pull(task: &Task) -> PullRequest {
     PullRequest { image: container.image.clone(), auth: container.pull_auth.clone() }
 }
 
+/// Whether the container gets secrets or configs.
+pub fn has_files(container: &ContainerSpec) -> bool {
+    !container.secrets.is_empty() || !container.configs.is_empty()
+}
+
 /// Returns the images that the task mounts.
 pub fn mounted_images(task: &Task) -> Vec<PullRequest> {
     let container = &task.spec.container;
@@ -95,6 +101,7 @@ pub fn container(
     if let Some(asked) = &task.spec.container.extras {
         extras::apply(task, asked, &mut plan)?;
     }
+    pod::adapt_main(task, &mut plan);
     Ok(plan)
 }
 

@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use skep_model::assignment::{AssignmentSet, TaskReport};
+use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
 use skep_model::task_error::{CUT_OFF, REPLACED};
 use skep_model::{TaskId, Timestamp};
@@ -18,6 +19,7 @@ use crate::fence::{may_run_until, until_told_again};
 use crate::guard::Guards;
 use crate::isolation::Isolation;
 use crate::slot::{Found, Strays, waits_for};
+use crate::spec::has_files;
 use crate::task::{Effect, TaskEvent, TaskMachine};
 
 /// Effects of one step, each with its task.
@@ -152,7 +154,13 @@ impl Worker {
             || !self.strays.occupy_slot_of(task) && !self.machines.values().any(|other| waits_for(task, other));
         // An answer that comes before a manager's assignments does not confirm those from the disk.
         let answered = self.isolation.answered().filter(|_| self.is_told);
+        // The assignments on disk have no secrets or configs, and a volume may have moved since they were saved.
+        let needs_manager = || {
+            task.spec.containers().any(has_files)
+                || (task.spec.pod.is_some() && written_by(&task.spec).next().is_some())
+        };
         machine.wants_to_start()
+            && (self.is_told || !needs_manager())
             && (self.start_first.contains(&task.id) || is_slot_free())
             && self.guards.allow_start(machine, answered, now.since_boot)
     }
@@ -227,7 +235,12 @@ impl Worker {
     /// Returns the leases that an answered heartbeat extends: the task, its container, and until when it may run.
     /// `sent` is the time at which the heartbeat was sent.
     pub fn leases(&self, sent: Duration) -> Vec<(&Task, &str, Duration)> {
-        let running = self.tasks().filter(|task| !task.status.state.is_terminal());
-        running.filter_map(|task| Some((task, self.container_id(&task.id)?, may_run_until(task, sent)?))).collect()
+        let mut leases = Vec::new();
+        for machine in self.machines.values().filter(|machine| !machine.task().status.state.is_terminal()) {
+            if let Some(until) = may_run_until(machine.task(), sent) {
+                leases.extend(machine.leased_ids().into_iter().map(|id| (machine.task(), id, until)));
+            }
+        }
+        leases
     }
 }

@@ -15,7 +15,8 @@ use skep_store::SlotKey;
 
 use crate::HostId;
 use crate::trace::Detail;
-use crate::world::engine::Place;
+use crate::world::engine::{Place, is_start};
+use crate::world::pods::Pod;
 use crate::world::session::Line;
 use crate::world::{Event, World};
 
@@ -30,7 +31,7 @@ pub(crate) struct Agent {
     /// Time at which the last answered heartbeat was sent.
     answered: Option<Duration>,
     /// Tasks that must not start before a leader answers a heartbeat.
-    waiting: Vec<(TaskId, String)>,
+    waiting: Vec<(TaskId, String, Effect)>,
     pub(crate) line: Line,
     /// True if a leader said that it does not know this node.
     pub(crate) is_removed: bool,
@@ -114,9 +115,12 @@ impl World {
                     self.storage.note(known, host);
                     self.volumes.note(known, &self.names, host, there.saved.as_ref());
                     let (name, image) = (known.name(), known.spec.container.image.clone());
+                    if known.spec.pod.is_some() {
+                        there.engine.pods.entry(task.clone()).or_insert_with(|| Pod::new(&task));
+                    }
                     self.hosts[host.0].engine.names.insert(task.clone(), name);
                     match effect {
-                        Effect::Start => self.begin_start(host, task, image),
+                        effect if is_start(&effect) => self.begin_start(host, task, image, effect),
                         effect => self.engine_begins(host, task, &image, effect),
                     }
                 }
@@ -141,8 +145,8 @@ impl World {
             self.lease(host, task, place, until);
         }
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
-        for (task, image) in std::mem::take(&mut daemon.agent.waiting) {
-            self.begin_start(host, task, image);
+        for (task, image, effect) in std::mem::take(&mut daemon.agent.waiting) {
+            self.begin_start(host, task, image, effect);
         }
         if awaits_answers {
             self.worker_due(host);
@@ -172,17 +176,17 @@ impl World {
     }
 
     /// Starts a container. A task that may not run without a leader gets its lease first.
-    fn begin_start(&mut self, host: HostId, task: TaskId, image: String) {
+    fn begin_start(&mut self, host: HostId, task: TaskId, image: String, effect: Effect) {
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         let Some(limited) = daemon.agent.worker.task(&task).filter(|t| t.stop_after().is_some()) else {
-            return self.engine_begins(host, task, &image, Effect::Start);
+            return self.engine_begins(host, task, &image, effect);
         };
         let limit = |sent| Some((place(limited)?, may_run_until(limited, sent)?));
         let Some((place, until)) = daemon.agent.answered.and_then(limit) else {
-            return daemon.agent.waiting.push((task, image));
+            return daemon.agent.waiting.push((task, image, effect));
         };
         self.lease(host, task.clone(), place, until);
-        self.engine_begins(host, task, &image, Effect::Start);
+        self.engine_begins(host, task, &image, effect);
     }
 
     fn wake_worker(&mut self, host: HostId) {

@@ -214,6 +214,9 @@ fn random_spec(name: &str, view: &View, hosts: usize, dice: &mut Dice) -> Servic
     if dice.percent(40) {
         give_storage(&mut spec, hosts, dice);
     }
+    if dice.percent(25) {
+        super::pods::make_pod(&mut spec);
+    }
     let networks: Vec<_> = view.networks().filter(|n| !n.spec.ingress).collect();
     if let Some(network) = dice.pick(&networks).filter(|_| dice.clone().percent(60)) {
         let target = network.id.to_string();

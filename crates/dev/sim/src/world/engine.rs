@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_agent::pod::{Action, Order};
 use skep_agent::slot::Found;
 use skep_agent::task::{ContainerFacts, Effect, Exit, Observation, Started, TaskEvent};
 use skep_model::{ServiceId, TaskId};
@@ -11,6 +12,7 @@ use skep_store::SlotKey;
 use crate::HostId;
 use crate::dice::Dice;
 use crate::trace::Detail;
+use crate::world::pods::Pod;
 use crate::world::{Event, World};
 
 /// Time after which a container that waits for a thaw looks again.
@@ -35,13 +37,14 @@ pub(crate) struct Container {
     pub(crate) image: String,
     /// Number of the daemon's run that waits for the container's exit.
     watched_in: u64,
-    /// Number of starts; must not exceed one.
+    /// Number of starts; must not exceed one, except in a pod.
     starts: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Engine {
     pub(crate) containers: BTreeMap<TaskId, Container>,
+    pub(crate) pods: BTreeMap<TaskId, Pod>,
     /// Names of the tasks, as the containers' labels have them.
     pub(crate) names: BTreeMap<TaskId, String>,
     /// Leases of the supervisor, which kills a container when its lease ends, by the host's time since boot
@@ -73,6 +76,7 @@ impl Engine {
     /// Cuts the power: no container runs any more, but the disk keeps them.
     pub(crate) fn power_off(&mut self, mut ended: impl FnMut(&TaskId)) {
         self.leases.clear();
+        self.pods.values_mut().for_each(Pod::power_off);
         for (id, container) in self.containers.iter_mut().filter(|(_, c)| c.state == State::Running) {
             ended(id);
             container.state = State::Exited(255);
@@ -132,8 +136,17 @@ fn takes(effect: &Effect, temper: Temper, dice: &mut Dice) -> Duration {
         Effect::Stop { grace, .. } if temper == Temper::Stubborn => *grace,
         Effect::Stop { .. } => dice.millis(2, 300),
         Effect::Kill | Effect::Remove | Effect::RemoveStray => dice.millis(2, 20),
+        Effect::Pod(order) => match order.action {
+            Action::Probe { after, .. } => after,
+            Action::Stop { drain, grace } => takes(&Effect::Stop { drain, grace }, temper, dice),
+            _ => dice.millis(2, 40),
+        },
         Effect::Wait | Effect::Report(_) | Effect::Forget => Duration::ZERO,
     }
+}
+
+pub(crate) fn is_start(effect: &Effect) -> bool {
+    matches!(effect, Effect::Start | Effect::Pod(Order { action: Action::Start, .. }))
 }
 
 fn ended(code: i64) -> TaskEvent {
@@ -158,10 +171,14 @@ impl World {
         if !there.has_power || too_late || (!alive && self.dice.engine.percent(50)) {
             return;
         }
-        if matches!(effect, Effect::Start) && self.is_held(&task) {
+        if is_start(&effect) && self.is_held(&task) {
             return self.after(THAW_AWAITED, Event::Engine { host, life, task, image, effect });
         }
-        if let Some(event) = self.carry_out(host, life, &task, &image, &effect)
+        let event = match self.hosts[host.0].engine.pods.contains_key(&task) {
+            true => self.carry_out_in_pod(host, life, &task, &image, &effect),
+            false => self.carry_out(host, life, &task, &image, &effect),
+        };
+        if let Some(event) = event
             && alive
         {
             let has_container =
@@ -171,9 +188,17 @@ impl World {
             }
             self.task_event(host, &task, event);
         }
+        self.send_facts(host, &task);
     }
 
-    fn carry_out(&mut self, host: HostId, life: u64, task: &TaskId, image: &str, effect: &Effect) -> Option<TaskEvent> {
+    pub(crate) fn carry_out(
+        &mut self,
+        host: HostId,
+        life: u64,
+        task: &TaskId,
+        image: &str,
+        effect: &Effect,
+    ) -> Option<TaskEvent> {
         let unlucky = !self.calm && self.dice.engine.percent(self.engine_trouble);
         let temper = temper(image);
         let containers = &mut self.hosts[host.0].engine.containers;
@@ -233,7 +258,7 @@ impl World {
                 self.remove_container(host, task);
                 Some(TaskEvent::Removed(Ok(())))
             }
-            Effect::Report(_) | Effect::Forget => None,
+            Effect::Pod(_) | Effect::Report(_) | Effect::Forget => None,
         }
     }
 
@@ -271,11 +296,12 @@ impl World {
         if let Err(refused) = self.mount_volumes(host, task).and_then(|()| self.check_seals(host, task)) {
             return TaskEvent::Started(Err(refused));
         }
+        let is_pod = self.hosts[host.0].engine.pods.contains_key(task);
         let Some(container) = self.hosts[host.0].engine.containers.get_mut(task) else {
             return TaskEvent::Started(Err("No such container".into()));
         };
         container.starts += 1;
-        if container.starts > 1 {
+        if container.starts > 1 && !is_pod {
             self.violation.get_or_insert_with(|| format!("the container of {name} was started twice"));
         }
         container.state = State::Running;
@@ -330,7 +356,9 @@ impl World {
             let name = self.names.task(task);
             self.tell(Detail::Step, format!("{host}: container of {name} ({image}) exited with {code}"));
         }
-        if watched && self.hosts[host.0].daemon.is_some() {
+        if self.hosts[host.0].engine.pods.contains_key(task) {
+            self.main_ended(host, task, code);
+        } else if watched && self.hosts[host.0].daemon.is_some() {
             self.task_event(host, task, ended(code));
         }
     }
@@ -343,5 +371,6 @@ impl World {
         }
         self.hosts[host.0].engine.containers.remove(task);
         self.hosts[host.0].engine.leases.remove(task);
+        self.hosts[host.0].engine.pods.remove(task);
     }
 }

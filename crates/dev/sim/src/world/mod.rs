@@ -16,6 +16,7 @@ pub mod invariants;
 mod joining;
 mod leader;
 pub(crate) mod places;
+mod pods;
 mod roles;
 mod session;
 pub(crate) mod stack_requests;

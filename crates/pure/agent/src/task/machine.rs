@@ -1,5 +1,7 @@
 //! The transitions of a task's state machine.
 
+mod pod;
+
 use std::time::Duration;
 
 use skep_model::Timestamp;
@@ -11,6 +13,7 @@ use super::{
     ContainerFacts, DRAIN, Effect, Exit, Health, KILL_MARGIN, LEAVE_TIMEOUT, Observation, RETRY_DELAY, Started,
     TaskEvent, earlier,
 };
+use crate::pod::PodMachine;
 
 /// Exit code of a container that ended with its host, as the engine reports it.
 const LOST_WITH_HOST: i64 = 255;
@@ -59,11 +62,15 @@ pub struct TaskMachine {
     eviction: Option<Eviction>,
     has_shared_volume: bool,
     wake_at: Option<Timestamp>,
+    pod: Option<Box<PodMachine>>,
+    pacing: pod::Pacing,
 }
 
 impl TaskMachine {
     pub fn new(task: Task) -> Self {
         Self {
+            pod: PodMachine::of(&task),
+            pacing: pod::Pacing::default(),
             task,
             phase: Phase::Observing,
             withdrawn: false,
@@ -90,6 +97,14 @@ impl TaskMachine {
         &self.container_id
     }
 
+    /// The containers that need a lease.
+    pub(crate) fn leased_ids(&self) -> Vec<&str> {
+        match &self.pod {
+            Some(pod) => pod.running_ids().collect(),
+            None => Vec::from_iter(Some(self.container_id()).filter(|id| !id.is_empty())),
+        }
+    }
+
     pub(crate) fn has_shared_volume(&self) -> bool {
         self.has_shared_volume
     }
@@ -98,9 +113,10 @@ impl TaskMachine {
         self.eviction.is_some()
     }
 
-    /// Whether the task starts as soon as it gets [`TaskEvent::Cleared`].
+    /// Whether the task, or a container of its pod, starts as soon as it gets [`TaskEvent::Cleared`].
     pub(crate) fn wants_to_start(&self) -> bool {
-        self.phase == Phase::Ready && self.task.desired_state >= TaskState::Running && !self.must_stop()
+        let has_container_to_start = self.phase == Phase::Ready || self.pod_wants_to_start();
+        has_container_to_start && self.task.desired_state >= TaskState::Running && !self.must_stop()
     }
 
     /// Whether the container runs, is being started, or has not been observed yet.
@@ -118,7 +134,7 @@ impl TaskMachine {
 
     /// Time at which the machine needs a [`TaskEvent::Due`].
     pub fn wake_at(&self) -> Option<Timestamp> {
-        self.wake_at
+        earlier(self.wake_at, self.pod_wake_at())
     }
 
     /// Starts with an observation. The caller calls this once, after `new`.
@@ -130,6 +146,7 @@ impl TaskMachine {
         let state_before = self.task.status.state;
         let earlier_effects = out.len();
         self.react(event, now, out);
+        self.advance_pod(now, out);
         debug_assert!(self.task.status.state >= state_before, "a task's status fell from {state_before:?}: {self:?}");
         self.assert_consistent(&out[earlier_effects..]);
     }
@@ -161,6 +178,9 @@ impl TaskMachine {
                 self.left = true;
                 self.settle(now, out);
             }
+            TaskEvent::Cleared if self.pod_wants_to_start() => {
+                out.extend(self.pod.iter_mut().flat_map(|pod| pod.start()).map(Effect::Pod))
+            }
             TaskEvent::Cleared if self.wants_to_start() => self.start(now, out),
             TaskEvent::Cleared => {}
             TaskEvent::Evicted { grace, reason } => self.evict(Eviction { grace, reason }, now, out),
@@ -174,6 +194,7 @@ impl TaskMachine {
             TaskEvent::StopFailed(_) if self.phase == Phase::Stopping => self.wake_at = Some(now.plus(RETRY_DELAY)),
             TaskEvent::StopFailed(_) => {}
             TaskEvent::Removed(result) => self.removed(result, now, out),
+            TaskEvent::Pod(event) => self.pod_event(event, now),
             TaskEvent::Due => self.due(now, out),
         }
     }
@@ -182,7 +203,10 @@ impl TaskMachine {
     fn reassigned(&mut self, task: Task, now: Timestamp, out: &mut Vec<Effect>) {
         self.withdrawn = false;
         self.task.desired_state = self.task.desired_state.max(task.desired_state);
-        if task.status.state > self.task.status.state {
+        if let Some((pod, failures)) = self.pod.as_mut().zip(task.failures_in_place()) {
+            pod.recall(failures);
+        }
+        if self.is_behind(&task.status) {
             self.task.status = task.status;
         }
         self.settle(now, out);
@@ -190,11 +214,24 @@ impl TaskMachine {
 
     /// Whether an assignment of the task has a higher desired state or status than the machine.
     pub fn needs(&self, task: &Task) -> bool {
-        self.withdrawn || task.desired_state > self.task.desired_state || task.status.state > self.task.status.state
+        self.withdrawn || task.desired_state > self.task.desired_state || self.is_behind(&task.status)
+    }
+
+    /// Whether the leader has a status that this machine has not reported. For a pod it may be an earlier daemon's.
+    fn is_behind(&self, known: &TaskStatus) -> bool {
+        let own = &self.task.status;
+        let has_other_pod = known.sequence() >= own.sequence() && known.pod != own.pod;
+        known.state > own.state || (known.state == own.state && has_other_pod)
+    }
+
+    /// A pod may have become ready under an earlier daemon.
+    fn has_served(&self) -> bool {
+        let is_running_pod = self.pod.is_some() && self.task.status.state == TaskState::Running;
+        self.served || (is_running_pod && !self.task.networks.is_empty())
     }
 
     fn may_have_clients(&self) -> bool {
-        self.served && !self.left && !self.withdrawn && !self.is_evicted()
+        self.has_served() && !self.left && !self.withdrawn && !self.is_evicted()
     }
 
     fn must_stop(&self) -> bool {
@@ -204,6 +241,9 @@ impl TaskMachine {
     /// Takes the next step of the present phase, if there is one.
     fn settle(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         match self.phase {
+            Phase::Pulling if self.must_stop() && self.wake_at.is_some() => {
+                self.end(TaskState::Shutdown, "shutdown", "", now, out)
+            }
             // Wait for the result of the last effect.
             Phase::Observing | Phase::Pulling | Phase::Creating | Phase::Starting => {}
             Phase::Ready if self.must_stop() => self.end(TaskState::Shutdown, "shutdown", "", now, out),
@@ -235,12 +275,15 @@ impl TaskMachine {
     fn stop(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         let grace = self.eviction.map_or_else(|| self.task.stop_grace_period(), |eviction| eviction.grace);
         let is_orderly = !self.withdrawn && !self.unhealthy && !self.is_evicted();
-        let drain = if self.served && is_orderly { DRAIN } else { Duration::ZERO };
+        let drain = if self.has_served() && is_orderly { DRAIN } else { Duration::ZERO };
         // The engine rounds the grace period up to whole seconds, which an eviction has no time for.
         let margin = if self.is_evicted() { Duration::ZERO } else { KILL_MARGIN };
         self.phase = Phase::Stopping;
         self.wake_at = Some(now.plus(drain).plus(grace).plus(margin));
-        out.push(Effect::Stop { drain, grace });
+        match &mut self.pod {
+            Some(pod) => pod.stop(drain),
+            None => out.push(Effect::Stop { drain, grace }),
+        }
     }
 
     fn evict(&mut self, eviction: Eviction, now: Timestamp, out: &mut Vec<Effect>) {
@@ -314,6 +357,7 @@ impl TaskMachine {
                 self.phase = Phase::Creating;
                 out.push(Effect::Create);
             }
+            Err(error) if self.waits_for_images() => self.pull_later(&error, now, out),
             Err(error) => self.end(TaskState::Rejected, "preparing", &error, now, out),
         }
     }
@@ -367,7 +411,7 @@ impl TaskMachine {
             Some(ContainerStatus { container_id, pid: started.pid, exit_code: 0, exposed_port });
         self.task.status.host_ports = host_ports(started.host_ports);
         self.task.status.addresses = started.addresses;
-        if started.has_health_check {
+        if started.has_health_check || self.pod.is_some() {
             self.report(TaskState::Starting, "starting", "", now, out);
         } else {
             self.runs(now, out);
@@ -461,16 +505,14 @@ impl TaskMachine {
             Phase::Leaving => self.stop(now, out),
             Phase::Stopping => {
                 self.wake_at = Some(now.plus(KILL_MARGIN));
-                out.push(Effect::Kill);
+                match &mut self.pod {
+                    Some(pod) => pod.kill(),
+                    None => out.push(Effect::Kill),
+                }
             }
             Phase::Removing => out.push(Effect::Remove),
-            Phase::Pulling
-            | Phase::Creating
-            | Phase::Ready
-            | Phase::Starting
-            | Phase::Up
-            | Phase::Ended
-            | Phase::Gone => {}
+            Phase::Pulling => out.push(Effect::Pull),
+            Phase::Creating | Phase::Ready | Phase::Starting | Phase::Up | Phase::Ended | Phase::Gone => {}
         }
     }
 
@@ -488,6 +530,7 @@ impl TaskMachine {
             container: status.container.take(),
             host_ports: std::mem::take(&mut status.host_ports),
             addresses: std::mem::take(&mut status.addresses),
+            pod: status.pod.take(),
         };
         out.push(Effect::Report(status.clone()));
     }

@@ -16,68 +16,16 @@ mod machine;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use skep_model::service::{PortConfig, Protocol, PublishMode};
+use skep_model::Timestamp;
 use skep_model::task::{Task, TaskStatus};
-use skep_model::{NetworkId, Timestamp};
 
 pub use machine::TaskMachine;
 
-/// Result of looking for a task's container on the host. If the look-up failed it is Unknown, never Absent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Observation {
-    Absent,
-    /// The look-up failed; the machine repeats it.
-    Unknown,
-    Known {
-        container_id: String,
-        state: ContainerFacts,
-    },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ContainerFacts {
-    Created,
-    Running {
-        pid: i64,
-        /// `None` without a health check.
-        health: Option<Health>,
-        host_ports: Vec<PortConfig>,
-        addresses: BTreeMap<NetworkId, Ipv4Addr>,
-    },
-    Exited(Exit),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
-    Starting,
-    Healthy,
-    Unhealthy,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Exit {
-    pub code: i64,
-    /// Further cause (`OOM killed`), or empty.
-    pub cause: String,
-}
-
-/// A running container.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Started {
-    pub pid: i64,
-    /// It has a health check, so it counts as running once that succeeds.
-    pub has_health_check: bool,
-    /// Host-mode ports as they are bound.
-    pub host_ports: Vec<PortConfig>,
-    /// Addresses on node-local networks.
-    pub addresses: BTreeMap<NetworkId, Ipv4Addr>,
-    /// Ports that the image or the service exposes, such as `80/tcp`.
-    pub exposed_ports: Vec<String>,
-}
+pub(crate) use crate::observation::RETRY_DELAY;
+pub use crate::observation::{ContainerFacts, Exit, Health, Observation, Started, ports_awaited};
+use crate::pod::{Order, PodEvent};
 
 /// An event of a task. Errors are texts for the user, in Docker's words (`No such image: x:latest`).
 #[derive(Clone, Debug, PartialEq)]
@@ -107,6 +55,7 @@ pub enum TaskEvent {
     /// A Stop or Kill returned, but the container has not ended. The exit itself is `Exited`.
     StopFailed(String),
     Removed(Result<(), String>),
+    Pod(PodEvent),
     /// The time in [`TaskMachine::wake_at`] has come.
     Due,
 }
@@ -136,14 +85,15 @@ pub enum Effect {
     Remove,
     /// Remove the container of a task that has no machine. Result: `Removed`.
     RemoveStray,
+    /// Act on one container of a pod. For a pod, `Start` only creates its namespaces, and the results of watching it
+    /// are [`PodEvent::Facts`].
+    Pod(Order),
     /// Report this status to the manager.
     Report(TaskStatus),
     /// Nothing of the task is left on this host. The machine can be dropped.
     Forget,
 }
 
-/// Delay before a failed observation or removal is repeated.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Time limit for all hosts to confirm that they send the task no new connections. Within this time a silent host is
 /// declared down, even if the leader changes meanwhile, and is no longer waited for.
 pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -155,12 +105,6 @@ pub(crate) const DRAIN: Duration = Duration::from_secs(1);
 pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after the grace period until we kill a container that has not ended.
 pub(crate) const KILL_MARGIN: Duration = Duration::from_secs(5);
-
-/// TCP ports to which the mesh sends connections. There is no way to see whether a program waits for datagrams.
-pub fn ports_awaited(task: &Task) -> Vec<u16> {
-    let awaited = |p: &&PortConfig| p.mode == PublishMode::Ingress && p.protocol == Protocol::Tcp;
-    task.ports.iter().filter(awaited).map(|p| p.target_port).collect()
-}
 
 /// Returns the earlier of two times; `None` means never.
 pub(crate) fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {

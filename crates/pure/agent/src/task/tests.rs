@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::collections::BTreeMap;
 
 use skep_model::Timestamp;
+use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, NetworkAttachment, Task, TaskState};
 
 use super::*;
@@ -27,6 +28,7 @@ fn stage(edit: impl FnOnce(&mut Task)) -> Stage {
 fn words(effects: &[Effect]) -> String {
     let word = |effect: &Effect| match effect {
         Effect::Observe => "observe".into(),
+        Effect::Pod(_) => unreachable!("pods have their own tests"),
         Effect::Pull => "pull".into(),
         Effect::Create => "create".into(),
         Effect::Start => "start".into(),

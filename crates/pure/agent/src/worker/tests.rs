@@ -120,6 +120,7 @@ impl Host {
                 shared.chain([TaskEvent::Observed(Observation::Known { container_id: "c".into(), state })]).collect()
             }
             Effect::Observe => vec![TaskEvent::Observed(Observation::Absent)],
+            Effect::Pod(_) => unreachable!("pods have their own tests"),
             Effect::Pull => vec![TaskEvent::Pulled(Ok(()))],
             Effect::Create => shared.chain([TaskEvent::Created(Ok("c".into()))]).collect(),
             Effect::Start => {

@@ -1,0 +1,65 @@
+//! Converts the members of a pod to containers. Each is planned as a plain task, and then loses what belongs to the
+//! main container: the task's name, its network, and the labels by which Docker's clients count tasks.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use skep_model::pod::labels::{CONTAINER, OF_TASK};
+use skep_model::task::{ContainerSpec, Task};
+
+use super::{ContainerPlan, extra_hosts};
+
+/// Docker's default size of `/dev/shm`.
+const DEFAULT_SHM_BYTES: i64 = 64 << 20;
+
+/// Returns a task for each container, which has it as its main one. The first is `task` itself.
+pub fn by_container(task: &Task) -> impl Iterator<Item = Cow<'_, Task>> {
+    let members = task.spec.members().iter().map(|member| Task {
+        spec: Arc::new(member.as_template()),
+        networks: Vec::new(),
+        ports: Vec::new(),
+        generic: Vec::new(),
+        ..task.clone()
+    });
+    std::iter::once(Cow::Borrowed(task)).chain(members.map(Cow::Owned))
+}
+
+/// The name on its host of the container that has this name in the pod.
+pub fn container_name(task: &Task, name: &str) -> String {
+    if task.spec.member(name).is_some() { format!("{}.{name}", task.name()) } else { task.name() }
+}
+
+/// Whether the container has the pod's IPC namespace and `/dev/shm`.
+pub fn shares_ipc(container: &ContainerSpec) -> bool {
+    container.extras.as_ref().is_none_or(|extras| matches!(extras.ipc_mode.as_str(), "" | "shareable"))
+}
+
+/// The size of the pod's `/dev/shm`: the largest that a container asks for.
+pub fn shm_bytes(task: &Task) -> i64 {
+    let sharing = task.spec.containers().filter(|container| shares_ipc(container));
+    let asked = sharing.filter_map(|container| Some(container.extras.as_ref()?.shm_size)).filter(|size| *size > 0);
+    asked.max().unwrap_or(DEFAULT_SHM_BYTES)
+}
+
+pub(super) fn adapt_main(task: &Task, plan: &mut ContainerPlan) {
+    let Some(pod) = &task.spec.pod else { return };
+    // The pod has one `/etc/hosts`.
+    plan.host_config.extra_hosts.extend(pod.members.iter().flat_map(|member| extra_hosts(&member.container.hosts)));
+    join_processes(task, pod.main.pid_of.as_deref(), plan);
+}
+
+/// `plan` is that of the member's task in [`by_container`].
+pub fn adapt_member(task: &Task, name: &str, plan: &mut ContainerPlan) {
+    plan.name = container_name(task, name);
+    plan.host_config.network_mode = format!("container:{}", task.name());
+    let labels = &mut plan.config.labels;
+    labels.retain(|key, _| !key.starts_with("com.docker.swarm."));
+    labels.extend([(OF_TASK.to_owned(), task.name()), (CONTAINER.to_owned(), name.to_owned())]);
+    join_processes(task, task.spec.member(name).and_then(|member| member.lifecycle.pid_of.as_deref()), plan);
+}
+
+fn join_processes(task: &Task, owner: Option<&str>, plan: &mut ContainerPlan) {
+    if let Some(owner) = owner {
+        plan.host_config.pid_mode = format!("container:{}", container_name(task, owner));
+    }
+}

@@ -1,0 +1,99 @@
+//! Connects a task's machine to that of its pod, and paces the pod's reports.
+
+use std::time::Duration;
+
+use skep_model::Timestamp;
+use skep_model::lifecycle::ContainerRole;
+use skep_model::pod_status::PodStatus;
+use skep_model::task::{RestartCondition, TaskState};
+
+use super::{Phase, TaskMachine};
+use crate::pod::{PodEvent, backoff, policy_in_place};
+use crate::task::{Effect, earlier};
+
+/// Shortest time between two reports in the same state, because each is an entry in the swarm's log. The end of
+/// serving is reported at once.
+const REPORT_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pacing {
+    last_report: Timestamp,
+    is_holding_back: bool,
+}
+
+impl TaskMachine {
+    fn is_pod_up(&self) -> bool {
+        matches!(self.phase, Phase::Up | Phase::Leaving | Phase::Stopping)
+    }
+
+    pub(super) fn pod_wants_to_start(&self) -> bool {
+        let is_live = self.phase == Phase::Up && !self.task.status.state.is_terminal();
+        is_live && self.pod.as_ref().is_some_and(|pod| pod.wants_to_start())
+    }
+
+    pub(super) fn pod_wake_at(&self) -> Option<Timestamp> {
+        let pod = self.pod.as_ref().filter(|_| self.is_pod_up())?;
+        earlier(pod.wake_at(), self.pacing.is_holding_back.then(|| self.pacing.last_report.plus(REPORT_PAUSE)))
+    }
+
+    pub(super) fn pod_event(&mut self, event: PodEvent, now: Timestamp) {
+        if let Some(pod) = &mut self.pod {
+            pod.handle(event, self.task.status.pod.as_deref(), now);
+        }
+    }
+
+    /// A pod that restarts in place also waits in place for a missing image.
+    pub(super) fn waits_for_images(&self) -> bool {
+        self.pod.is_some() && policy_in_place(&self.task, ContainerRole::Main, None).condition != RestartCondition::None
+    }
+
+    pub(super) fn pull_later(&mut self, error: &str, now: Timestamp, out: &mut Vec<Effect>) {
+        let Some(pod) = &mut self.pod else { return };
+        let earlier_failures = pod.count_failure(now, format!("a pull failed ({error})"));
+        let (status, _) = pod.status();
+        self.wake_at = Some(now.plus(backoff(self.task.spec.restart.unwrap_or_default(), earlier_failures)));
+        self.report_pod(status, error.to_owned(), now, out);
+    }
+
+    /// Follows every event: gives the pod's next orders, and reports what has changed.
+    pub(super) fn advance_pod(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+        let is_up = self.is_pod_up();
+        let Some(pod) = self.pod.as_mut().filter(|pod| is_up && pod.has_facts()) else { return };
+        out.extend(pod.advance(now).into_iter().map(Effect::Pod));
+        if let Some((container, pid)) = self.task.status.container.as_mut().zip(pod.main_pid()) {
+            container.pid = pid;
+        }
+        let (mut status, trouble) = pod.status();
+        status.sequence = self.task.status.sequence();
+        let state = self.task.status.state;
+        self.pacing.is_holding_back = false;
+        if let Some(exit) = pod.exit() {
+            self.set_pod_status(status, now);
+            self.exited(&exit, now, out);
+        } else if status.is_ready && state < TaskState::Running {
+            self.set_pod_status(status, now);
+            self.runs(now, out);
+        } else if self.task.status.pod.as_deref() != Some(&status) && !state.is_terminal() {
+            let last = self.pacing.last_report;
+            let is_urgent = self.task.can_serve() && !status.is_serving;
+            // A clock that was set back must not hold reports for long.
+            if (last..last.plus(REPORT_PAUSE)).contains(&now) && !is_urgent {
+                self.pacing.is_holding_back = true;
+            } else {
+                self.report_pod(status, trouble, now, out);
+            }
+        }
+    }
+
+    fn set_pod_status(&mut self, status: PodStatus, now: Timestamp) {
+        let sequence = self.task.status.sequence().saturating_add(1);
+        self.task.status.pod = Some(Box::new(PodStatus { sequence, ..status }));
+        self.pacing.last_report = now;
+    }
+
+    fn report_pod(&mut self, status: PodStatus, error: String, now: Timestamp, out: &mut Vec<Effect>) {
+        self.set_pod_status(status, now);
+        self.task.status.error = error;
+        out.push(Effect::Report(self.task.status.clone()));
+    }
+}
