@@ -28,6 +28,8 @@ pub(crate) struct RunState {
     pub(crate) exit_code: i32,
     pub(crate) error: String,
     pub(crate) removed: bool,
+    /// True once its pod is closed, so that it cannot run again.
+    pub(crate) has_pod_ended: bool,
 }
 
 /// Resources of one run.

@@ -13,6 +13,7 @@
 mod access_log;
 mod body;
 mod connection;
+pub mod container_probe;
 mod dashboard;
 mod error;
 mod exchange;

@@ -119,8 +119,8 @@ impl StateFiles {
             network.keys = None;
         }
         for task in set.tasks.values_mut() {
-            if task.spec.container.pull_auth.is_some() {
-                Arc::make_mut(&mut task.spec).container.pull_auth = None;
+            if task.spec.containers().any(|container| container.pull_auth.is_some()) {
+                Arc::make_mut(&mut task.spec).remove_credentials();
             }
         }
         for order in set.volumes.values_mut() {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use skep_model::container::{ContainerConfig, HostConfig};
+use skep_model::lifecycle::Hook;
 use skep_model::sandbox::{EndpointRequest, Sandbox};
 use skep_model::{ContainerId, Timestamp};
 
@@ -43,6 +44,26 @@ pub struct TaskExtras {
     pub files: Vec<TaskFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shipped: Vec<ShippedFiles>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<PodPlace>,
+}
+
+/// A container's place in the pod of its task.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PodPlace {
+    /// Its name in the pod.
+    pub name: String,
+    /// The container whose record has the pod's sandbox. `None` for that container itself.
+    pub main: Option<ContainerId>,
+    /// Names on this host of the containers that stop after it.
+    pub needs: Vec<String>,
+    pub pre_stop: Vec<Hook>,
+    pub shares_ipc: bool,
+    /// Size of the pod's `/dev/shm`.
+    pub shm_bytes: i64,
+    /// Paths of the folders that all containers of the pod have.
+    pub shared_folders: Vec<String>,
 }
 
 /// A file or folder that came with a task's stack: a [`skep_model::shipped::Shipped`] with its archive.
@@ -118,6 +139,11 @@ pub struct ContainerState {
     pub started_at: Timestamp,
     pub finished_at: Timestamp,
     pub health: Option<Health>,
+    /// Number of runs that have begun. Earlier releases did not count them.
+    pub runs: u32,
+    pub previous_started_at: Timestamp,
+    /// True once the `post_start` hooks of a pod's container have succeeded in this run.
+    pub has_run_hooks: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,7 +235,7 @@ pub struct ContainerRecord {
     /// True if a user has stopped it: `unless-stopped` does not start it again.
     pub manually_stopped: bool,
     pub mounts: Vec<MountRecord>,
-    /// Exists while the container runs.
+    /// Exists while the container runs. A pod's main container has it while the pod is open, and the others never.
     pub sandbox: Option<Sandbox>,
     pub log_path: PathBuf,
     pub hostname_path: PathBuf,
@@ -237,6 +263,22 @@ pub struct GraphDirs {
 impl ContainerRecord {
     pub fn tty(&self) -> bool {
         self.config.tty
+    }
+
+    pub fn pod(&self) -> Option<&PodPlace> {
+        self.task.as_ref()?.pod.as_ref()
+    }
+
+    /// The id of its pod's main container, or else its own.
+    pub fn main_id(&self) -> &ContainerId {
+        self.pod().and_then(|pod| pod.main.as_ref()).unwrap_or(&self.id)
+    }
+
+    /// Forgets the sandbox at the end of a run, unless it belongs to a pod.
+    pub(crate) fn end_sandbox(&mut self) {
+        if self.pod().is_none() {
+            self.sandbox = None;
+        }
     }
 
     /// Network that the container has by its mode, without an entry in `endpoints`.

@@ -234,7 +234,8 @@ impl Engine {
         let containers = self.containers();
         let living: Vec<ContainerId> =
             containers.iter().filter(|c| c.record().state.status.is_alive()).map(|c| c.id.clone()).collect();
-        if let Err(error) = self.inner.sandboxes.retain(&living).await {
+        let with_sandbox = [&living[..], &self.adopt_pods().await].concat();
+        if let Err(error) = self.inner.sandboxes.retain(&with_sandbox).await {
             tracing::warn!(%error, "could not remove network sandboxes without a container");
         }
         let alive = move |name: &str| living.iter().any(|id| id.as_str() == name);

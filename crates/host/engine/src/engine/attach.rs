@@ -52,7 +52,10 @@ impl Engine {
                 // Checked before reading, so that everything written before the end is read.
                 let over = {
                     let run_state = run_state.borrow_and_update();
-                    let ended = is_idle || run_state.exits > 0 || !run_state.error.is_empty();
+                    let ended = match record.pod() {
+                        Some(_) => run_state.has_pod_ended,
+                        None => is_idle || run_state.exits > 0 || !run_state.error.is_empty(),
+                    };
                     run_state.removed || (ended && !run_state.alive && !run_state.restarting)
                 };
                 grown.mark_unchanged();

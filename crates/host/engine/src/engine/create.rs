@@ -40,6 +40,7 @@ impl Engine {
         let warning = check_platform(&config.image, &image, &platform)?;
         merge(&mut config, &image.config);
         task.iter().for_each(|task| shipped::replace_volumes(&mut config, &task.shipped));
+        let main = self.join_pod(task.as_ref(), &mut config)?;
         let (path, args) = command(&config)?;
         normalize(&mut config);
         let mut warnings = self.validate(&config, &mut host_config)?;
@@ -75,6 +76,10 @@ impl Engine {
             has_default_log_limit,
             ..ContainerRecord::new(id.clone(), name.clone(), &dir)
         };
+        if let Some(main) = main {
+            record.hosts_path.clone_from(&main.hosts_path);
+            record.resolv_conf_path.clone_from(&main.resolv_conf_path);
+        }
         let saved = {
             let dir = dir.clone();
             try_blocking(move || {
@@ -176,7 +181,6 @@ impl Engine {
     }
 }
 
-/// Returns whether the container gets no network of its own.
 fn default_hostname(host: &HostConfig, id: &ContainerId) -> String {
     if NetworkChoice::of(host) == NetworkChoice::Host || host.uts_mode == "host" {
         return nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned()).unwrap_or_default();

@@ -412,11 +412,11 @@ impl Engine {
     pub(super) async fn probe(
         &self,
         container: &Container,
-        cmd: Vec<String>,
+        config: ExecConfig,
         timeout: Duration,
         max_output: usize,
     ) -> Result<ProbeOutcome> {
-        let config = ExecConfig { cmd, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
+        let config = ExecConfig { attach_stdout: true, attach_stderr: true, ..config };
         let id = self.exec_create(container.id.as_str(), config).await?;
         let mut attached = self.exec_start_attached(&id).await?;
         let mut output = Vec::new();
@@ -424,7 +424,7 @@ impl Engine {
         let frozen_before = container.time_frozen();
         let time_frozen = || container.time_frozen().saturating_sub(frozen_before);
         let in_time = loop {
-            let Some(left) = (timeout + time_frozen()).checked_sub(began.elapsed()) else { break false };
+            let Some(left) = timeout.saturating_add(time_frozen()).checked_sub(began.elapsed()) else { break false };
             match tokio::time::timeout(left, attached.output.next()).await {
                 Ok(Some(chunk)) => {
                     let data = chunk.map(|c| c.data).unwrap_or_default();

@@ -82,7 +82,8 @@ impl Engine {
     ) {
         let timeout = duration(config.timeout, DEFAULT_TIMEOUT);
         let start = clock::now();
-        let outcome = self.probe(container, command.to_vec(), timeout, MAX_OUTPUT).await;
+        let exec = ExecConfig { cmd: command.to_vec(), ..ExecConfig::default() };
+        let outcome = self.probe(container, exec, timeout, MAX_OUTPUT).await;
         let (exit_code, output) = match outcome {
             Ok(outcome) => match outcome.exit_code {
                 Some(code) if code != 0 && outcome.was_mostly_frozen => return,

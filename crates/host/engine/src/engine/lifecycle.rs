@@ -66,7 +66,7 @@ impl Engine {
             None if record.config.stop_signal.is_empty() => libc::SIGTERM,
             None => parse_signal(&record.config.stop_signal)?,
         };
-        let timeout = stop_timeout(&record, options.timeout_secs);
+        let timeout = self.run_pre_stop(container, stop_timeout(&record, options.timeout_secs)).await;
         self.signal(container, signal).await?;
         if self.wait_dead(container, timeout).await {
             return Ok(());
@@ -96,7 +96,7 @@ impl Engine {
         Ok(sent)
     }
 
-    async fn wait_dead(&self, container: &Container, timeout: Option<Duration>) -> bool {
+    pub(super) async fn wait_dead(&self, container: &Container, timeout: Option<Duration>) -> bool {
         let mut run_state = container.run_state.subscribe();
         let dead = run_state.wait_for(|l| !l.alive || l.removed);
         match timeout {

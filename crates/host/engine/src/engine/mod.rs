@@ -19,6 +19,8 @@ mod links;
 mod merge;
 mod mounts;
 mod observe;
+mod pod;
+mod pod_commands;
 mod remove;
 mod restart;
 mod run;

@@ -73,8 +73,10 @@ impl Engine {
         running
             .map(|record| {
                 let mut sample = sample(&self.cgroup(&record), record.state.pid);
-                // The host's traffic is not the container's.
-                sample.networks.retain(|_, _| NetworkChoice::of(&record.host_config) != NetworkChoice::Host);
+                // The host's traffic is not the container's, and a pod's counts once.
+                let is_own =
+                    NetworkChoice::of(&record.host_config) != NetworkChoice::Host && *record.main_id() == record.id;
+                sample.networks.retain(|_, _| is_own);
                 (record, sample)
             })
             .collect()

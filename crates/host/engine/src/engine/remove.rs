@@ -19,6 +19,13 @@ impl Engine {
         if status.is_alive() && !options.force {
             return Err(refusal(&container));
         }
+        let record = container.record();
+        if !options.force && self.is_in_open_pod(&record) {
+            let name = &record.name;
+            return Err(EngineError::Conflict(format!(
+                "cannot remove container \"/{name}\": its task still needs it; a forced removal ends the task"
+            )));
+        }
         if options.force {
             let _ = container.update(|r| r.manually_stopped = true);
         }
@@ -40,6 +47,7 @@ impl Engine {
             Status::Created | Status::Restarting | Status::Removing | Status::Exited | Status::Dead => {}
         }
         container.cancel_token();
+        self.close_pod_of(container).await;
         let begun = Instant::now();
         let id = container.id.clone();
         let record = container.update_or_warn(|r| r.state.status = Status::Removing);

@@ -31,6 +31,8 @@ pub(super) fn running(record: &ContainerRecord, pid: i32, started_at: Timestamp)
         started_at,
         finished_at: record.state.finished_at,
         health: super::health::initial(&record.config),
+        runs: record.state.runs.saturating_add(1),
+        previous_started_at: record.state.started_at,
         ..ContainerState::default()
     }
 }
@@ -172,7 +174,8 @@ impl Engine {
     pub(super) async fn end_run(&self, container: &Arc<Container>, connection: &Connection, exit: Exit) {
         container.cancel_token();
         container.stdin.set(StdinState::Closed);
-        if container.record().host_config.pid_mode == "host" {
+        // Without a PID namespace of its own, its other processes outlive the first.
+        if !matches!(container.record().host_config.pid_mode.as_str(), "" | "private") {
             let cgroup = self.cgroup(&container.record());
             kill_all(cgroup).await;
         }
@@ -223,7 +226,7 @@ impl Engine {
         let again = wants_restart(&before, exit.code, false) && !with_host && !self.inner.closing.is_cancelled();
         let wait = restart::backoff(if ran >= restart::GOOD_RUN { 0 } else { before.restart_count });
         let end = |r: &mut ContainerRecord| {
-            r.sandbox = None;
+            r.end_sandbox();
             r.state.status = if again { Status::Restarting } else { Status::Exited };
             r.state.pid = 0;
             r.state.exit_code = exit.code;
@@ -262,7 +265,12 @@ impl Engine {
             cgroup.remove();
             Ok::<_, EngineError>(root)
         });
-        let releasing = self.inner.metrics.network_action("release", self.inner.sandboxes.teardown(&record.id));
+        let releasing = async {
+            match record.pod() {
+                Some(_) => Ok(()),
+                None => self.inner.metrics.network_action("release", self.inner.sandboxes.teardown(&record.id)).await,
+            }
+        };
         let (root, sandbox) = tokio::join!(local, releasing);
         if let Ok(Some(root)) = root {
             *locked(&container.unmounting) = Some(self.inner.tasks.spawn_blocking(move || drop(root)));

@@ -40,6 +40,9 @@ impl Engine {
             }
             while stopping.join_next().await.is_some() {}
         }
+        for container in containers.values() {
+            self.close_pod_of(container).await;
+        }
     }
 
     async fn stop_with_others(self, container: Arc<Container>) {
@@ -95,6 +98,9 @@ fn names(record: &ContainerRecord) -> Vec<String> {
 
 /// Containers that this one needs, by any of their names.
 fn dependencies(record: &ContainerRecord) -> Vec<String> {
+    if let Some(pod) = record.pod() {
+        return pod.needs.clone();
+    }
     let host = &record.host_config;
     let namespaces = [&host.pid_mode, &host.ipc_mode].into_iter().filter_map(|mode| mode.strip_prefix("container:"));
     let joined = NetworkChoice::of(host).joined_container().into_iter().chain(namespaces).map(str::to_owned);

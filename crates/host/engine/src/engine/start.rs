@@ -32,12 +32,27 @@ impl Engine {
     pub async fn start(&self, key: &str) -> Result<()> {
         let container = self.find(key)?;
         let _operation = container.operation.lock().await;
+        self.await_end_in_pod(&container).await;
         container.update(|r| {
             r.manually_stopped = false;
             r.restart_count = 0;
         })?;
         self.start_locked(&container).await?;
         container.sync_record().await;
+        Ok(())
+    }
+
+    /// Gives a task's container its secrets and configs again if it has none. They are only in a daemon's memory.
+    pub fn restore_task_files<E>(
+        &self,
+        key: &str,
+        files: impl FnOnce() -> std::result::Result<Vec<TaskFile>, E>,
+    ) -> std::result::Result<(), E> {
+        if let Ok(container) = self.find(key)
+            && locked(&container.task_files).is_empty()
+        {
+            *locked(&container.task_files) = files()?;
+        }
         Ok(())
     }
 
@@ -78,7 +93,7 @@ impl Engine {
                     && restart::retries_failed_start(&container.record(), exit_code)
                     && !self.ends_with_host();
                 container.update_or_warn(|r| {
-                    r.sandbox = None;
+                    r.end_sandbox();
                     r.state.error = error.to_string();
                     r.state.exit_code = exit_code;
                     match r.state.status {
@@ -112,6 +127,7 @@ impl Engine {
         if let Some(unmounting) = unmounting {
             let _ = unmounting.await;
         }
+        let pod_sandbox = self.prepare_run_in_pod(record, &graph).await?;
         let mounting = {
             let graph = graph.clone();
             let durability = super::durability(record);
@@ -121,16 +137,23 @@ impl Engine {
                 root.map(|root| root.add_docker_files()).map_err(EngineError::file("failed to mount", &graph.merged))
             })
         };
-        let request = self.sandbox_request(record)?;
+
         let features = self.inner.features.clone();
         self.inner.tasks.spawn_blocking(move || crate::cgroup::warm_up(&features));
-        let connecting = self.inner.metrics.network_action("allocate", self.inner.sandboxes.setup(&request));
+        let connecting = async {
+            match pod_sandbox {
+                Some(sandbox) => Ok(sandbox),
+                None => self.set_up_sandbox(record).await,
+            }
+        };
         let (mounted, sandbox) = tokio::join!(mounting, connecting);
         // Stored before anything else can fail, so that the clean-up removes the sandbox. It is also on disk: if this
         // daemon dies, the next one finds the container running and knows its network.
         let mut sandbox = sandbox?;
         mounted?;
-        container.update(|r| r.sandbox = Some(sandbox.clone()))?;
+        if record.pod().is_none() {
+            container.update(|r| r.sandbox = Some(sandbox.clone()))?;
+        }
         let linked = self.linked(record)?;
         linked.iter().for_each(|linked| sandbox.hosts_file += &linked.hosts_line());
         self.unpack_shipped(record, &container.dir, &graph.merged).await?;
@@ -138,6 +161,7 @@ impl Engine {
         for mount in &record.mounts {
             mounts.push(self.mount(record, mount, &graph.merged).await?);
         }
+        self.add_pod_mounts(record, &mut mounts);
         let files = locked(&container.task_files).clone();
         let job = Preparation {
             engine: self.clone(),
@@ -229,6 +253,11 @@ impl Engine {
         .await
     }
 
+    pub(super) async fn set_up_sandbox(&self, record: &ContainerRecord) -> Result<Sandbox> {
+        let request = self.sandbox_request(record)?;
+        self.inner.metrics.network_action("allocate", self.inner.sandboxes.setup(&request)).await
+    }
+
     /// Request for the container's network sandbox.
     pub(super) fn sandbox_request(&self, record: &ContainerRecord) -> Result<SandboxRequest> {
         let host = &record.host_config;
@@ -291,6 +320,8 @@ impl Engine {
         let network = match (&sandbox.netns, choice) {
             (Some(path), _) => Namespace::Path(path.clone()),
             (None, NetworkChoice::Host) => Namespace::Host,
+            // A pod without a namespace of its own is on the host's network.
+            (None, NetworkChoice::Container(_)) if record.pod().is_some() => Namespace::Host,
             (None, NetworkChoice::Container(key)) => of_container(key, "net")?,
             (None, _) => Namespace::Private,
         };
@@ -298,7 +329,9 @@ impl Engine {
         Ok(Namespaces {
             network,
             pid: of_mode(&host.pid_mode, "pid")?,
-            ipc: of_mode(&host.ipc_mode, "ipc")?,
+            ipc: self
+                .pod_ipc(record)
+                .map_or_else(|| of_mode(&host.ipc_mode, "ipc"), |path| Ok(Namespace::Path(path)))?,
             uts: of_mode(uts_mode, "uts")?,
         })
     }
@@ -516,7 +549,10 @@ impl Preparation {
         ];
         for (path, text, target) in files.into_iter().filter(|(path, ..)| !path.as_os_str().is_empty()) {
             // Written in place, because a container that joins this one's network binds the same file.
-            std::fs::write(path, text).map_err(EngineError::file("failed to write", path))?;
+            // Those of a pod are written when it opens, and keep what a VPN's container has made of them.
+            if record.pod().is_none() || *path == record.hostname_path {
+                std::fs::write(path, text).map_err(EngineError::file("failed to write", path))?;
+            }
             if !self.mounts.iter().any(|m| m.destination == Path::new(target)) {
                 self.mounts.push(SpecMount::bind(target, path, "rprivate", record.host_config.readonly_rootfs));
             }

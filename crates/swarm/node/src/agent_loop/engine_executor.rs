@@ -1,20 +1,20 @@
 //! [`Executor`] of the daemon: containers of this host's engine, and the kernel state of its `net`.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use skep_agent::slot::Found;
-use skep_agent::spec::{self, LABEL_SERVICE_ID, LABEL_TASK_ID, LABEL_TASK_NAME, PullRequest};
-use skep_agent::task::{ContainerFacts, Exit, Health, Observation, Started, TaskEvent};
+use skep_agent::spec::{self, ContainerPlan, FileMount, LABEL_TASK_ID, LABEL_TASK_NAME, PullRequest};
+use skep_agent::task::{Exit, Observation, Started, TaskEvent};
 use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
 use skep_cluster::transport::HostsNetwork;
 use skep_engine::container::{
-    ContainerRecord, CreateRequest, HealthStatus, ListOptions, LogsRequest, RemoveOptions, Status, StdStream,
-    StopOptions, TaskExtras, TaskFile, WaitCondition,
+    ContainerRecord, CreateRequest, HealthStatus, ListOptions, PodPlace, RemoveOptions, Status, StopOptions,
+    TaskExtras, TaskFile, WaitCondition,
 };
 use skep_engine::volume::{Seals, Volume};
 use skep_engine::{Engine, EngineError};
@@ -26,19 +26,21 @@ use skep_model::images::is_bare_id;
 use skep_model::kernel;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
-use skep_model::service::{PortConfig, Protocol, PublishMode};
+
 use skep_model::storage::is_shared_volume;
 use skep_model::task::Task;
 use skep_model::task_error::START_FAILED;
 use skep_model::volume::Marker;
 use skep_model::volume_owner::ExistingVolume;
-use skep_model::{Labels, NetworkId, TaskId};
+use skep_model::{ContainerId, Labels, TaskId};
 use skep_net::Net;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 
-use super::executor::{Executor, LogLine, LogLines, TaskContext};
-use super::shipped;
+use super::executor::{Executor, LogLines, TaskContext};
+use super::pods::{self, Pods};
+use super::records::{self, exit_of, facts_of, health_of};
+use super::{shipped, task_logs};
 use crate::config::NodeConfig;
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
@@ -151,6 +153,61 @@ impl EngineExecutor {
         Ok(())
     }
 
+    async fn pull_for_container(&self, task: &Task) -> Result<(), String> {
+        for image in task.spec.container.shipped.iter().filter_map(|shipped| shipped.image()) {
+            let pulled = self.pull_image(&PullRequest { image: image.to_owned(), auth: None }).await;
+            pulled.map_err(|reason| format!("cannot get shipped files from another node: {reason}"))?;
+        }
+        for request in spec::mounted_images(task) {
+            self.pull_image(&request).await?;
+        }
+        self.pull_image(&spec::pull(task)).await
+    }
+
+    async fn create_container(
+        &self,
+        task: &Task,
+        context: &TaskContext,
+        plan: ContainerPlan,
+        pod: Option<PodPlace>,
+    ) -> Result<ContainerId, String> {
+        self.check_volumes(&plan.host_config.mounts)?;
+        // Otherwise the engine would fail only when it starts the container.
+        for endpoint in &plan.endpoints {
+            self.net.ensure_of_swarm(endpoint).await.map_err(|error| error.to_string())?;
+        }
+        let files = task_files(plan.files);
+        let shipped = shipped::archives(task, context, self.engine.images()).await?;
+        let request = CreateRequest {
+            name: Some(plan.name),
+            config: plan.config,
+            host_config: plan.host_config,
+            endpoints: plan.endpoints,
+            task: Some(TaskExtras { task_id: task.id.to_string(), alias: plan.alias, files, shipped, pod }),
+            platform: String::new(),
+        };
+        self.engine.create(request).await.map(|created| created.id).map_err(|error| error.to_string())
+    }
+
+    /// Returns the container, with the others of its pod.
+    fn with_pod(&self, container_id: &str) -> Vec<Arc<ContainerRecord>> {
+        let Ok(record) = self.engine.inspect(container_id) else { return Vec::new() };
+        match record.task.as_ref().filter(|task| task.pod.is_some()) {
+            Some(task) => self.engine.containers_of_task(&task.task_id),
+            None => vec![record],
+        }
+    }
+
+    /// They go before the main container, whose namespaces and folders they use.
+    async fn remove_members(&self, task_id: &TaskId) -> Result<(), String> {
+        for record in self.engine.containers_of_task(task_id.as_str()) {
+            if *record.main_id() != record.id {
+                self.remove_container(record.id.as_str()).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn remove_container(&self, key: &str) -> Result<(), String> {
         match self.engine.remove(key, RemoveOptions { force: true, volumes: true }).await {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error.to_string()),
@@ -159,68 +216,17 @@ impl EngineExecutor {
     }
 }
 
+fn plan(task: &Task, context: &TaskContext) -> Result<ContainerPlan, String> {
+    spec::container(task, &context.node, &context.secrets, &context.configs, &context.networks)
+}
+
+fn task_files(files: Vec<FileMount>) -> Vec<TaskFile> {
+    let convert = |FileMount { target, uid, gid, mode, data }| TaskFile { target: target.into(), uid, gid, mode, data };
+    files.into_iter().map(convert).collect()
+}
+
 fn cpus() -> i64 {
     std::thread::available_parallelism().ok().and_then(|n| i64::try_from(n.get()).ok()).unwrap_or(1)
-}
-
-fn facts_of(record: &ContainerRecord) -> ContainerFacts {
-    match record.state.status {
-        Status::Created => ContainerFacts::Created,
-        Status::Running | Status::Paused | Status::Restarting => ContainerFacts::Running {
-            pid: i64::from(record.state.pid),
-            health: record.state.health.as_ref().map(|h| health_of(h.status)),
-            host_ports: host_ports(record),
-            addresses: addresses(record),
-        },
-        Status::Exited | Status::Dead | Status::Removing => ContainerFacts::Exited(exit_of(record)),
-    }
-}
-
-fn health_of(status: HealthStatus) -> Health {
-    match status {
-        HealthStatus::Starting => Health::Starting,
-        HealthStatus::Healthy => Health::Healthy,
-        HealthStatus::Unhealthy => Health::Unhealthy,
-    }
-}
-
-fn exit_of(record: &ContainerRecord) -> Exit {
-    let cause = match (record.state.oom_killed, record.state.error.as_str()) {
-        (true, _) => "OOM killed".to_owned(),
-        (false, error) => error.to_owned(),
-    };
-    Exit { code: i64::from(record.state.exit_code), cause }
-}
-
-/// Addresses that this host assigned to the container, on networks that each host makes for itself.
-fn addresses(record: &ContainerRecord) -> BTreeMap<NetworkId, Ipv4Addr> {
-    let made_here: Vec<&str> =
-        record.endpoints.iter().filter(|e| e.made_from.is_some()).map(|e| e.network.as_str()).collect();
-    let there = record.sandbox.iter().flat_map(|s| &s.endpoints);
-    there
-        .filter(|e| made_here.contains(&e.network_id.as_str()))
-        .filter_map(|e| Some((e.network_id.clone(), e.ipv4()?)))
-        .collect()
-}
-
-fn host_ports(record: &ContainerRecord) -> Vec<PortConfig> {
-    let published = record.sandbox.iter().flat_map(|s| &s.published);
-    published
-        // A port on all addresses is listed for both IP versions.
-        .filter(|p| p.host_ip.is_ipv4() || !p.host_ip.is_unspecified())
-        .map(|p| PortConfig {
-            name: String::new(),
-            protocol: match p.protocol {
-                Protocol::Tcp => Protocol::Tcp,
-                Protocol::Udp => Protocol::Udp,
-                Protocol::Sctp => Protocol::Sctp,
-            },
-            target_port: p.container_port,
-            published_port: p.host_port,
-            mode: PublishMode::Host,
-            host_ip: None,
-        })
-        .collect()
 }
 
 /// Returns true if the error of `stop` or `kill` means that there was nothing to stop.
@@ -289,6 +295,9 @@ impl Executor for EngineExecutor {
     }
 
     async fn observe(&self, task: &Task) -> Observation {
+        if task.spec.pod.is_some() {
+            return Pods(self.engine.clone()).observe(task);
+        }
         match self.container_of(&task.id) {
             None => Observation::Absent,
             Some(record) => Observation::Known { container_id: record.id.to_string(), state: facts_of(&record) },
@@ -296,52 +305,53 @@ impl Executor for EngineExecutor {
     }
 
     async fn pull(&self, task: &Task) -> Result<(), String> {
-        for image in task.spec.container.shipped.iter().filter_map(|shipped| shipped.image()) {
-            let pulled = self.pull_image(&PullRequest { image: image.to_owned(), auth: None }).await;
-            pulled.map_err(|reason| format!("cannot get shipped files from another node: {reason}"))?;
+        for own in spec::pod::by_container(task).collect::<Vec<_>>() {
+            self.pull_for_container(&own).await?;
         }
-        for request in spec::mounted_images(task) {
-            self.pull_image(&request).await?;
-        }
-        self.pull_image(&spec::pull(task)).await
+        Ok(())
     }
 
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String> {
-        if let Some(record) = self.container_of(&task.id) {
-            return Ok(record.id.to_string());
-        }
-        let plan = spec::container(task, &context.node, &context.secrets, &context.configs, &context.networks)?;
-        self.check_volumes(&plan.host_config.mounts)?;
-        // Otherwise the engine would fail only when it starts the container.
-        for endpoint in &plan.endpoints {
-            self.net.ensure_of_swarm(endpoint).await.map_err(|error| error.to_string())?;
-        }
-        let files = plan.files.into_iter().map(|f| TaskFile {
-            target: f.target.into(),
-            uid: f.uid,
-            gid: f.gid,
-            mode: f.mode,
-            data: f.data,
-        });
-        let shipped = shipped::archives(task, context, self.engine.images()).await?;
-        let request = CreateRequest {
-            name: Some(plan.name),
-            config: plan.config,
-            host_config: plan.host_config,
-            endpoints: plan.endpoints,
-            task: Some(TaskExtras { task_id: task.id.to_string(), alias: plan.alias, files: files.collect(), shipped }),
-            platform: String::new(),
+        let main = match self.container_of(&task.id) {
+            Some(record) => record.id.clone(),
+            None => self.create_container(task, context, plan(task, context)?, pods::place(task, 0, None)).await?,
         };
-        self.engine.create(request).await.map(|created| created.id.to_string()).map_err(|error| error.to_string())
+        for (index, own) in spec::pod::by_container(task).enumerate().skip(1).collect::<Vec<_>>() {
+            let Some(place) = pods::place(task, index, Some(main.clone())) else { continue };
+            let mut plan = plan(&own, context)?;
+            spec::pod::adapt_member(task, &place.name, &mut plan);
+            if self.engine.inspect(&plan.name).is_err() {
+                let name = place.name.clone();
+                self.create_container(&own, context, plan, Some(place))
+                    .await
+                    .map_err(|error| format!("container {name}: {error}"))?;
+            }
+        }
+        Ok(main.to_string())
+    }
+
+    fn restore_files(&self, task: &Task, context: &TaskContext, container_id: &str) -> Result<(), String> {
+        if !spec::has_files(&task.spec.container) {
+            return Ok(());
+        }
+        self.engine.restore_task_files(container_id, || Ok(task_files(plan(task, context)?.files)))
+    }
+
+    fn pods(&self) -> Option<Pods> {
+        Some(Pods(self.engine.clone()))
     }
 
     fn cpu_time(&self, container_id: &str) -> Option<Duration> {
-        self.engine.cpu_time(container_id)
+        self.with_pod(container_id)
+            .iter()
+            .filter_map(|record| self.engine.cpu_time(record.id.as_str()))
+            .reduce(Duration::saturating_add)
     }
 
     fn has_shared_volume(&self, container_id: &str) -> bool {
-        let Ok(record) = self.engine.inspect(container_id) else { return false };
-        let written = record.mounts.iter().filter(|mount| mount.rw && mount.kind == "volume");
+        let records = self.with_pod(container_id);
+        let written =
+            records.iter().flat_map(|record| &record.mounts).filter(|mount| mount.rw && mount.kind == "volume");
         let mut volumes = written.filter_map(|mount| self.engine.volumes().inspect(&mount.name).ok());
         volumes.any(|volume| is_shared_volume(&volume.driver, &volume.options))
     }
@@ -372,13 +382,7 @@ impl Executor for EngineExecutor {
             Ok(()) | Err(_) => {}
         }
         let record = self.engine.inspect(container_id).map_err(|error| error.to_string())?;
-        Ok(Started {
-            pid: i64::from(record.state.pid),
-            has_health_check: record.state.health.as_ref().is_some_and(|h| h.status != HealthStatus::Healthy),
-            host_ports: host_ports(&record),
-            addresses: addresses(&record),
-            exposed_ports: record.config.exposed_ports.keys().cloned().collect(),
-        })
+        Ok(records::started(&record))
     }
 
     async fn listening(&self, container_id: &str, ports: &[u16], at_most: Duration) {
@@ -446,6 +450,9 @@ impl Executor for EngineExecutor {
     }
 
     async fn remove(&self, task: &Task, container_id: Option<&str>) -> Result<(), String> {
+        if task.spec.pod.is_some() {
+            self.remove_members(&task.id).await?;
+        }
         match container_id {
             Some(id) => self.remove_container(id).await,
             None => match self.container_of(&task.id) {
@@ -459,7 +466,7 @@ impl Executor for EngineExecutor {
         let found = |record: &Arc<ContainerRecord>| {
             let labels = &record.config.labels;
             Some(Found {
-                task_id: labels.get(LABEL_TASK_ID)?.parse().ok()?,
+                task_id: labels.get(LABEL_TASK_ID).or(record.task.as_ref().map(|task| &task.task_id))?.parse().ok()?,
                 task_name: labels.get(LABEL_TASK_NAME).unwrap_or(&record.name).clone(),
                 is_running: record.state.status.is_alive(),
             })
@@ -468,6 +475,7 @@ impl Executor for EngineExecutor {
     }
 
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String> {
+        self.remove_members(task).await?;
         match self.container_of(task) {
             Some(record) => self.remove_container(record.id.as_str()).await,
             None => Ok(()),
@@ -495,33 +503,7 @@ impl Executor for EngineExecutor {
             // In Docker too, the log of a removed container is empty, not missing.
             return Ok(stream::empty().boxed());
         };
-        let service_id = record
-            .config
-            .labels
-            .get(LABEL_SERVICE_ID)
-            .and_then(|id| id.parse().ok())
-            .ok_or_else(|| "its container names no service".to_owned())?;
-        let wanted = LogsRequest {
-            stdout: request.stdout,
-            stderr: request.stderr,
-            follow: request.follow,
-            tail: request.tail.and_then(|n| usize::try_from(n).ok()),
-            since: (!request.since.is_zero()).then_some(request.since),
-            until: None,
-        };
-        let lines = self.engine.logs(record.id.as_str(), wanted).await.map_err(|error| error.to_string())?;
-        Ok(lines
-            .map(move |line: Result<_, EngineError>| {
-                line.map(|line| LogLine {
-                    service_id: skep_model::ServiceId::clone(&service_id),
-                    stderr: line.stream == StdStream::Stderr,
-                    at: line.time,
-                    data: line.data,
-                    attributes: line.attributes,
-                })
-                .map_err(|error| error.to_string())
-            })
-            .boxed())
+        task_logs::open(&self.engine, &record, self.with_pod(record.id.as_str()), request).await
     }
 }
 

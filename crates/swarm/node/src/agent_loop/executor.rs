@@ -25,6 +25,7 @@ use skep_model::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, Timestamp};
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
+use super::pods::Pods;
 use crate::proxy::HostProxy;
 
 /// Assigned objects that a task's container depends on.
@@ -73,6 +74,14 @@ pub(crate) trait Executor: Send + Sync + 'static {
     fn recheck_volumes(&self) {}
     /// Sets the function that tells which volumes may get no new writer.
     fn use_seals(&self, _seals: Seals) {}
+    /// Gives the container its secrets and configs again, if an earlier daemon has created it.
+    fn restore_files(&self, _task: &Task, _context: &TaskContext, _container_id: &str) -> Result<(), String> {
+        Ok(())
+    }
+    /// `None` in tests without a host.
+    fn pods(&self) -> Option<Pods> {
+        None
+    }
     async fn start(&self, task: &Task, container_id: &str) -> Result<Started, String>;
     /// Returns when a container without a health check listens on one of the ports or has ended, at the latest after
     /// `at_most`.

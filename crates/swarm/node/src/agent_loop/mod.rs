@@ -7,6 +7,7 @@
 //!    +-------- reports <------+
 //! ```
 
+mod act;
 mod engine_executor;
 mod executor;
 mod inventory;
@@ -14,11 +15,14 @@ mod load;
 mod log_feed;
 mod peers;
 mod plane;
+mod pods;
 mod reached;
+mod records;
 mod reports;
 mod session;
 mod shipped;
 mod sockets;
+mod task_logs;
 mod volume_gate;
 mod worker;
 

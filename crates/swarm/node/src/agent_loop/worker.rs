@@ -5,17 +5,17 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_agent::fence::may_run_until;
 use skep_agent::spec::NodeFacts;
-use skep_agent::task::{Effect, LISTEN_TIMEOUT, Observation, Started, TaskEvent, ports_awaited};
+use skep_agent::task::{Effect, TaskEvent};
 use skep_agent::worker::{Effects, Now, Worker};
-use skep_model::task::{Task, TaskState};
+use skep_model::task::TaskState;
 use skep_model::{NodeId, TaskId};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::act::Act;
 use super::engine_executor::ARCHITECTURE;
 use super::executor::{Executor, TaskContext};
 use super::peers::first_to_answer;
@@ -220,130 +220,4 @@ async fn remove_stray(executor: Arc<dyn Executor>, task_id: TaskId, results: mps
         Err(error) => tracing::warn!(task.id = %task_id, error, "cannot remove a container of a task that is gone"),
     }
     let _ = results.send((task_id, TaskEvent::Removed(removed))).await;
-}
-
-/// An effect that is being carried out.
-struct Act {
-    executor: Arc<dyn Executor>,
-    heavy: Arc<Semaphore>,
-    context: Arc<TaskContext>,
-    gate: VolumeGate,
-    /// The task's volumes that have a home.
-    homed: BTreeSet<String>,
-    results: mpsc::Sender<(TaskId, TaskEvent)>,
-    answered: watch::Receiver<Option<Duration>>,
-    /// Ends what may take long. The rest is finished.
-    cancel: CancellationToken,
-    task: Task,
-    container_id: Option<String>,
-}
-
-impl Act {
-    async fn create(&self) -> Result<String, String> {
-        self.gate.check(&self.task.id, &self.homed).await?;
-        self.executor.create(&self.task, &self.context).await
-    }
-
-    /// Starts a container. If it may not run without a manager, it gets its lease first.
-    async fn start(&self, container_id: &str) -> Result<Started, String> {
-        if self.task.stop_after().is_some() {
-            let mut answered = self.answered.clone();
-            let heard = self.cancel.run_until_cancelled(answered.wait_for(Option::is_some)).await;
-            let heard = heard.and_then(Result::ok).ok_or("this node ends")?.unwrap_or_default();
-            if let Some(until) = may_run_until(&self.task, heard) {
-                self.executor.lease(container_id, until).await?;
-            }
-        }
-        self.gate.check(&self.task.id, &self.homed).await?;
-        self.executor.start(&self.task, container_id).await
-    }
-
-    async fn perform(self, effect: Effect) {
-        let container_id = self.container_id.clone().unwrap_or_default();
-        let event = match effect {
-            Effect::Observe => {
-                let observation = self.executor.observe(&self.task).await;
-                if let Observation::Known { container_id, .. } = &observation {
-                    self.report_volumes(container_id).await;
-                }
-                TaskEvent::Observed(observation)
-            }
-            Effect::Pull => match self.cancel.run_until_cancelled(self.executor.pull(&self.task)).await {
-                Some(pulled) => TaskEvent::Pulled(pulled),
-                None => return,
-            },
-            Effect::Create => {
-                let _turn = self.heavy.acquire().await;
-                if self.cancel.is_cancelled() {
-                    return;
-                }
-                let created = self.create().await;
-                if self.cancel.is_cancelled() {
-                    // Whoever removes the containers of this node may have looked before this one was there.
-                    let _ = self.executor.remove(&self.task, None).await;
-                    return;
-                }
-                if let Ok(container_id) = &created {
-                    self.report_volumes(container_id).await;
-                }
-                TaskEvent::Created(created)
-            }
-            Effect::Start => {
-                let started = {
-                    let _turn = self.heavy.acquire().await;
-                    if self.cancel.is_cancelled() {
-                        return;
-                    }
-                    self.start(&container_id).await
-                };
-                let runs = started.is_ok();
-                let ports = ports_awaited(&self.task);
-                if runs && !ports.is_empty() {
-                    let listening = self.executor.listening(&container_id, &ports, LISTEN_TIMEOUT);
-                    self.cancel.run_until_cancelled(listening).await;
-                }
-                self.send(TaskEvent::Started(started)).await;
-                if runs {
-                    self.watch(&container_id).await;
-                }
-                return;
-            }
-            Effect::Wait => return self.watch(&container_id).await,
-            Effect::Stop { drain, grace } => {
-                let stopped = self.executor.stop(&container_id, drain, grace);
-                match self.cancel.run_until_cancelled(stopped).await {
-                    Some(Err(error)) => TaskEvent::StopFailed(error),
-                    Some(Ok(())) | None => return,
-                }
-            }
-            Effect::Kill => match self.executor.kill(&container_id).await {
-                Ok(()) => return,
-                Err(error) => TaskEvent::StopFailed(error),
-            },
-            Effect::Remove => TaskEvent::Removed(self.executor.remove(&self.task, self.container_id.as_deref()).await),
-            Effect::RemoveStray | Effect::Report(_) | Effect::Forget => return,
-        };
-        self.send(event).await;
-    }
-
-    async fn report_volumes(&self, container_id: &str) {
-        if self.executor.has_shared_volume(container_id) {
-            self.send(TaskEvent::HasSharedVolume).await;
-        }
-    }
-
-    async fn send(&self, event: TaskEvent) {
-        let _ = self.results.send((self.task.id.clone(), event)).await;
-    }
-
-    async fn watch(&self, container_id: &str) {
-        let (events, mut happened) = mpsc::channel(16);
-        let watch = self.executor.watch(container_id, events);
-        let pass_on = async {
-            while let Some(event) = happened.recv().await {
-                self.send(event).await;
-            }
-        };
-        self.cancel.run_until_cancelled(async { tokio::join!(watch, pass_on) }).await;
-    }
 }

@@ -160,10 +160,14 @@ impl Work {
 
     fn task_of(&self, service: &ServiceId) -> Result<Arc<ContainerRecord>> {
         let is_of_service = |record: &ContainerRecord| {
-            record.config.labels.get(LABEL_SERVICE_ID).is_some_and(|id| id == service.as_str())
+            let main = self.engine.inspect(record.main_id().as_str());
+            main.is_ok_and(|main| main.config.labels.get(LABEL_SERVICE_ID).is_some_and(|id| id == service.as_str()))
         };
-        let mut tasks = self.users().filter(|record| record.task.is_some() && is_of_service(record));
-        tasks.find(|record| record.state.status == Status::Running).ok_or_else(|| {
+        let running = self
+            .users()
+            .filter(|record| record.task.is_some() && is_of_service(record) && record.state.status == Status::Running);
+        // In a pod the main container goes first, if it has the volume.
+        running.min_by_key(|record| *record.main_id() != record.id).ok_or_else(|| {
             format!(
                 "cannot run the hook: no task of its service runs with the volume {}; start one, and back up again",
                 self.volume()

@@ -44,7 +44,7 @@ impl DiskKeeper {
         };
         let tasks = || assignments.set.tasks.values().filter(|task| task.is_wanted());
         let ordered = assignments.set.images.keys().map(String::as_str);
-        let images = tasks().flat_map(|task| task.spec.container.images()).chain(ordered);
+        let images = tasks().flat_map(|task| task.spec.images()).chain(ordered);
         Wanted {
             tasks: tasks().map(|task| task.id.to_string()).collect(),
             images: images.flat_map(|image| self.engine.images().resolve(image)).collect(),

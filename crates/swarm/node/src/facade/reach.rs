@@ -36,18 +36,17 @@ pub struct RemoteContainer {
 impl Node {
     /// Finds a task's container on any node: by its id or a prefix, by its name `web.1.<task>`, or by `web.1` or
     /// `agent.node2` for the one that is running; with `tasks`, also by the task's id. Returns `None` if it is unknown
-    /// or this node is not a manager.
+    /// or this node is not a manager. Another container of a pod has its name after that of the task: `web.1.vpn`.
     pub fn remote_container(&self, reference: &str, tasks: bool) -> Result<Option<RemoteContainer>> {
         let Ok(manager) = self.inner.manager() else { return Ok(None) };
-        let view = manager.view();
-        let Some(task) = find(&view, reference, tasks)? else { return Ok(None) };
-        let (Some(node_id), Some(container)) = (&task.node_id, &task.status.container) else { return Ok(None) };
-        Ok(Some(RemoteContainer { node_id: node_id.clone(), container_id: container.container_id.clone() }))
+        let found = find_container(&manager.view(), reference, tasks)?;
+        Ok(found
+            .and_then(|(task, container_id)| Some(RemoteContainer { node_id: task.node_id.clone()?, container_id })))
     }
 
-    /// Finds the task of a container on any node, by the references of [`Self::remote_container`].
-    pub fn task_of_container(&self, reference: &str) -> Result<Option<Arc<Task>>> {
-        Ok(find(&self.view()?, reference, true)?.cloned())
+    /// Returns the task and the id of a container on any node, by the references of [`Self::remote_container`].
+    pub fn task_of_container(&self, reference: &str) -> Result<Option<(Arc<Task>, String)>> {
+        find_container(&self.view()?, reference, true)
     }
 
     /// Opens a connection on which that node serves HTTP for its tasks' containers.
@@ -79,6 +78,21 @@ impl Node {
     }
 }
 
+fn find_container(view: &View, reference: &str, tasks: bool) -> Result<Option<(Arc<Task>, String)>> {
+    if let Some(task) = find(view, reference, tasks)? {
+        let ids = || task.status.container_ids();
+        let id = ids().find(|id| id.starts_with(reference)).or_else(|| ids().next());
+        return Ok(id.map(|id| (task.clone(), id.to_owned())));
+    }
+    let Some((of_task, name)) = reference.rsplit_once('.').filter(|(of_task, _)| of_task.contains('.')) else {
+        return Ok(None);
+    };
+    Ok(find(view, of_task, false)?.and_then(|task| {
+        let (_, report) = task.container_reports().find(|(lifecycle, _)| lifecycle.name == name)?;
+        Some((task.clone(), report.container_id.clone()))
+    }))
+}
+
 fn find<'v>(view: &'v View, reference: &str, tasks: bool) -> Result<Option<&'v Arc<Task>>> {
     if let Some((_, last)) = reference.rsplit_once('.') {
         let named = last.parse().ok().and_then(|id| view.task(&id)).filter(|task| task.name() == reference);
@@ -88,9 +102,10 @@ fn find<'v>(view: &'v View, reference: &str, tasks: bool) -> Result<Option<&'v A
         let (name, place) = reference.split_once('.').unwrap_or_default();
         let node = || Some(SlotKey::Node(view.find_node(place).ok()?.id.clone()));
         let slot = place.parse().ok().map(SlotKey::Slot).or_else(node).zip(view.find_service(name).ok());
-        let runs = |t: &&Arc<Task>| t.is_live() && t.status.state == TaskState::Running;
+        // The containers of a pod run before their task does.
+        let runs = |t: &&Arc<Task>| t.is_live() && (t.status.state == TaskState::Running || t.status.pod.is_some());
         return Ok(slot.and_then(|(slot, service)| {
-            view.tasks_of_slot(&service.id, &slot).filter(runs).max_by_key(|t| t.meta.created_at)
+            view.tasks_of_slot(&service.id, &slot).filter(runs).max_by_key(|t| (t.status.state, t.meta.created_at))
         }));
     }
     if tasks && let Some(task) = reference.parse().ok().and_then(|id| view.task(&id)) {
@@ -99,7 +114,7 @@ fn find<'v>(view: &'v View, reference: &str, tasks: bool) -> Result<Option<&'v A
     if reference.is_empty() || !reference.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Ok(None);
     }
-    let has = |t: &&Arc<Task>| t.status.container.as_ref().is_some_and(|c| c.container_id.starts_with(reference));
+    let has = |t: &&Arc<Task>| t.status.container_ids().any(|id| id.starts_with(reference));
     let mut found = view.tasks().filter(has);
     match (found.next(), found.next()) {
         (Some(_), Some(_)) => {

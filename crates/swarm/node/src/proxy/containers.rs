@@ -25,7 +25,8 @@ fn is_other_proxy(record: &ContainerRecord) -> bool {
 }
 
 fn matters(record: &ContainerRecord) -> bool {
-    !record.config.labels.contains_key(LABEL_TASK_ID)
+    record.task.is_none()
+        && !record.config.labels.contains_key(LABEL_TASK_ID)
         && (may_have_routes(&record.config.labels) || is_other_proxy(record))
 }
 

@@ -102,7 +102,7 @@ pub(super) fn in_use(view: &View, images: Vec<(String, Vec<String>)>) -> Vec<Str
         Some(digest) => Some(digest.to_owned()),
         None => image.parse::<Reference>().ok().map(|name| name.digest.clone().unwrap_or_else(|| name.familiar())),
     };
-    let of_services: BTreeSet<_> = specs.flat_map(|spec| spec.task.container.images()).filter_map(key).collect();
+    let of_services: BTreeSet<_> = specs.flat_map(|spec| spec.task.images()).filter_map(key).collect();
     let of_revisions: BTreeSet<_> = kept_images(view).into_iter().filter_map(key).collect();
     let is_used = |name: &String| of_services.contains(name) || of_revisions.contains(pin_of(name).unwrap_or(name));
     images.into_iter().filter(|(id, names)| names.iter().chain([id]).any(is_used)).map(|(id, _)| id).collect()
@@ -185,10 +185,10 @@ impl Sharing {
         let mut containers = view
             .tasks()
             .filter(|task| task.node_id.as_ref() == Some(node_id) && task.is_live())
-            .map(|task| &task.spec.container);
+            .flat_map(|task| task.spec.containers());
         let has_name = |image: &str| image.parse().as_ref() == Ok(name);
         let is_awaited = || {
-            let mut images = view.services().map(|service| &service.spec.task.container.image);
+            let mut images = view.services().flat_map(|service| service.spec.task.named_images());
             images.any(|image| has_name(image) && awaits_image(&view, node_id, image))
         };
         let orders = ImageOrders::of(&view);

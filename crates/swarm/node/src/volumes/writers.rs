@@ -37,7 +37,8 @@ impl Writer {
         let Ok(record) = engine.inspect(id) else {
             return Self { shown: "an upload of a file".to_owned(), kind: Kind::Other };
         };
-        let service_id = record.config.labels.get(LABEL_SERVICE_ID).and_then(|id| id.parse::<ServiceId>().ok());
+        let main = engine.inspect(record.main_id().as_str()).ok();
+        let service_id = main.and_then(|main| main.config.labels.get(LABEL_SERVICE_ID)?.parse::<ServiceId>().ok());
         let is_wanted =
             |task_id: TaskId| set.and_then(|set| set.tasks.get(&task_id)).is_some_and(|task| task.is_wanted());
         let kind = match &record.task {

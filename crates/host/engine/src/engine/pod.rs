@@ -1,0 +1,245 @@
+//! The things that the containers of a pod share, and that outlive each of their runs (ADR 0040).
+//!
+//! The sandbox has the id of the main container, and the shared folders are in its directory. `<exec root>/pods/<id>`
+//! is a tmpfs with the pod's `/dev/shm`, and with the mount that keeps its IPC namespace. That mount is made last and
+//! does not survive a reboot, so it tells whether the pod is open.
+
+use std::ffi::CString;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::mount::MountFlags;
+use skep_model::ContainerId;
+use skep_model::container::ContainerConfig;
+use skep_model::path::clean;
+use skep_model::sandbox::Sandbox;
+use skep_os::{blocking, try_blocking};
+
+use super::Engine;
+use crate::container::{ContainerRecord, GraphDirs, PodPlace, TaskExtras};
+use crate::error::{EngineError, Result};
+use crate::handle::Container;
+use crate::spec::mounts::SpecMount;
+use crate::{boxed, rootfs};
+
+const IPC: &str = "ipc";
+const SHM: &str = "shm";
+const DEV_SHM: &str = "/dev/shm";
+
+impl Engine {
+    /// Returns the containers of a task, in no order.
+    pub fn containers_of_task(&self, task_id: &str) -> Vec<Arc<ContainerRecord>> {
+        let records = self.containers().into_iter().map(|container| container.record());
+        records.filter(|record| record.task.as_ref().is_some_and(|task| task.task_id == task_id)).collect()
+    }
+
+    /// Such a container is needed even while it does not run: it may restart, or be the proof that it has completed.
+    pub fn is_in_open_pod(&self, record: &ContainerRecord) -> bool {
+        record.pod().is_some() && self.is_pod_open(record.main_id())
+    }
+
+    fn is_pod_open(&self, main: &ContainerId) -> bool {
+        rootfs::is_mounted(&self.pod_folder(main).join(IPC))
+    }
+
+    /// Creates the namespaces and folders of a pod, given by its main container. Its containers can then be started.
+    #[boxed]
+    pub async fn open_pod(&self, key: &str) -> Result<()> {
+        let main = self.find(key)?;
+        let _operation = main.operation.lock().await;
+        if self.is_pod_open(&main.id) {
+            return Ok(());
+        }
+        let opened = self.try_open_pod(&main).await;
+        if opened.is_err() {
+            self.close_pod_of(&main).await;
+        }
+        opened
+    }
+
+    async fn try_open_pod(&self, main: &Container) -> Result<()> {
+        let record = main.record();
+        let place =
+            record.pod().filter(|_| !main.run_state.borrow().removed).cloned().ok_or_else(|| not_open(&record))?;
+        let sandbox = self.set_up_sandbox(&record).await?;
+        main.update(|record| record.sandbox = Some(sandbox.clone()))?;
+        let (folder, shared) = (self.pod_folder(&main.id), self.shared_folder(&main.id));
+        try_blocking(move || {
+            for (path, text) in
+                [(&record.hosts_path, sandbox.hosts_file), (&record.resolv_conf_path, sandbox.resolv_conf)]
+            {
+                std::fs::write(path, text).map_err(EngineError::file("failed to write", path))?;
+            }
+            make_shared_folders(&shared, &place).map_err(EngineError::file("failed to create", &shared))?;
+            mount_ipc(&folder, place.shm_bytes).map_err(EngineError::file("failed to mount", &folder))
+        })
+        .await
+    }
+
+    /// Removes the namespaces of a pod whose containers have ended. They stay, for their logs.
+    #[boxed]
+    pub async fn close_pod(&self, key: &str) {
+        if let Ok(main) = self.find(key) {
+            let _operation = main.operation.lock().await;
+            self.close_pod_of(&main).await;
+        }
+    }
+
+    /// Does nothing unless `main` is the main container of a pod.
+    pub(super) async fn close_pod_of(&self, main: &Container) {
+        let record = main.record();
+        if !is_main(&record) || main.run_state.borrow().has_pod_ended {
+            return;
+        }
+        let (folder, shared) = (self.pod_folder(&main.id), self.shared_folder(&main.id));
+        blocking(move || {
+            unmount_ipc(&folder);
+            let _ = std::fs::remove_dir_all(shared);
+        })
+        .await;
+        if let Err(error) = self.inner.sandboxes.teardown(&main.id).await {
+            tracing::warn!(container.id = %main.id, %error, "could not remove the network sandbox of a pod");
+        }
+        // While the host goes down, the record on disk must stay "running": an exit with 0 would complete the task.
+        if record.sandbox.is_some() && !self.ends_with_host() {
+            main.update_or_warn(|record| record.sandbox = None);
+        }
+        for container in self.containers().iter().filter(|container| *container.record().main_id() == main.id) {
+            container.update_run_state(|run_state| run_state.has_pod_ended = true);
+        }
+    }
+
+    /// Cleans up after the pods that are not open, and returns the main containers of the others.
+    pub(super) async fn adopt_pods(&self) -> Vec<ContainerId> {
+        let containers = self.containers();
+        let has_run = |main: &ContainerId| {
+            containers
+                .iter()
+                .map(|container| container.record())
+                .any(|record| record.main_id() == main && record.state.runs > 0)
+        };
+        let mut open = Vec::new();
+        for main in containers.iter().filter(|container| is_main(&container.record())) {
+            if self.is_pod_open(&main.id) {
+                open.push(main.id.clone());
+            } else if has_run(&main.id) {
+                self.close_pod_of(main).await;
+            }
+        }
+        open
+    }
+
+    /// Adapts a new container's settings to its pod, and returns the main container if this is another one.
+    pub(super) fn join_pod(
+        &self,
+        task: Option<&TaskExtras>,
+        config: &mut ContainerConfig,
+    ) -> Result<Option<Arc<ContainerRecord>>> {
+        let Some(place) = task.and_then(|task| task.pod.as_ref()) else { return Ok(None) };
+        if let Some(volumes) = &mut config.volumes {
+            volumes.retain(|path, _| !place.shared_folders.contains(&clean(path)));
+        }
+        let Some(main) = &place.main else { return Ok(None) };
+        let main = self.find(main.as_str())?.record();
+        if config.hostname.is_empty() {
+            config.hostname.clone_from(&main.config.hostname);
+        }
+        Ok(Some(main))
+    }
+
+    /// The agent learns of an exit before the supervisor has forgotten the process, and may restart it at once.
+    pub(super) async fn await_end_in_pod(&self, container: &Container) {
+        let record = container.record();
+        if record.pod().is_some() && !record.state.status.is_alive() {
+            self.wait_dead(container, None).await;
+        }
+    }
+
+    /// For a container in a pod: discards the files of its last run, and returns the pod's sandbox.
+    pub(super) async fn prepare_run_in_pod(
+        &self,
+        record: &ContainerRecord,
+        graph: &GraphDirs,
+    ) -> Result<Option<Sandbox>> {
+        if record.pod().is_none() {
+            return Ok(None);
+        }
+        let main = self.find(record.main_id().as_str()).map_err(|_| not_open(record))?.record();
+        let sandbox = main.sandbox.clone().filter(|_| self.is_pod_open(&main.id) && !self.ends_with_host());
+        let sandbox = sandbox.ok_or_else(|| not_open(record))?;
+        let upper = graph.upper.clone();
+        if upper.exists() {
+            try_blocking(move || std::fs::remove_dir_all(&upper).map_err(EngineError::file("failed to remove", upper)))
+                .await?;
+        }
+        Ok(Some(sandbox))
+    }
+
+    pub(super) fn add_pod_mounts(&self, record: &ContainerRecord, mounts: &mut Vec<SpecMount>) {
+        let Some(place) = record.pod() else { return };
+        for (index, target) in place.shared_folders.iter().enumerate() {
+            let source = self.shared_folder(record.main_id()).join(index.to_string());
+            mounts.push(SpecMount::bind(target, source, "rprivate", false));
+        }
+        let has_own_shm = record.host_config.tmpfs.contains_key(DEV_SHM)
+            || mounts.iter().any(|mount| mount.destination == Path::new(DEV_SHM));
+        if place.shares_ipc && !has_own_shm {
+            mounts.push(SpecMount::bind(DEV_SHM, self.pod_folder(record.main_id()).join(SHM), "rprivate", false));
+        }
+    }
+
+    /// The path of the pod's IPC namespace, if the container joins it.
+    pub(super) fn pod_ipc(&self, record: &ContainerRecord) -> Option<PathBuf> {
+        record.pod()?.shares_ipc.then(|| self.pod_folder(record.main_id()).join(IPC))
+    }
+
+    fn pod_folder(&self, main: &ContainerId) -> PathBuf {
+        self.inner.config.exec_root.join("pods").join(main.as_str())
+    }
+
+    fn shared_folder(&self, main: &ContainerId) -> PathBuf {
+        self.inner.config.data_root.join("containers").join(main.as_str()).join("shared")
+    }
+}
+
+fn is_main(record: &ContainerRecord) -> bool {
+    record.pod().is_some_and(|place| place.main.is_none())
+}
+
+fn not_open(record: &ContainerRecord) -> EngineError {
+    EngineError::Conflict(format!("cannot start {}: its task does not run", record.name))
+}
+
+fn make_folder(path: &Path, mode: u32) -> io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// Every user of a container may write to them. On the host, only root reaches them.
+fn make_shared_folders(parent: &Path, place: &PodPlace) -> io::Result<()> {
+    make_folder(parent, 0o700)?;
+    (0..place.shared_folders.len()).try_for_each(|index| make_folder(&parent.join(index.to_string()), 0o777))
+}
+
+fn mount_ipc(folder: &Path, shm_bytes: i64) -> io::Result<()> {
+    unmount_ipc(folder);
+    std::fs::create_dir_all(folder)?;
+    let options = CString::new(format!("mode=0700,size={shm_bytes}"))?;
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    rustix::mount::mount(c"shm", folder, c"tmpfs", flags, &*options)?;
+    make_folder(&folder.join(SHM), 0o1777)?;
+    std::fs::write(folder.join(IPC), "")?;
+    skep_os::on_own_thread("ipc-create", || {
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWIPC)?;
+        Ok(rustix::mount::mount_bind("/proc/thread-self/ns/ipc", folder.join(IPC))?)
+    })?
+}
+
+fn unmount_ipc(folder: &Path) {
+    rootfs::unmount(&folder.join(IPC));
+    rootfs::unmount(folder);
+    let _ = std::fs::remove_dir(folder);
+}

@@ -1,0 +1,149 @@
+//! Carries out the effects that only pods have: their namespaces, facts, hooks and probes.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_agent::pod::{Order, Outcome, PodEvent, PodFacts};
+use skep_agent::spec::pod::{container_name, shares_ipc, shm_bytes};
+use skep_agent::task::{Observation, Started, TaskEvent};
+use skep_engine::Engine;
+use skep_engine::container::{ContainerRecord, PodPlace, Status};
+use skep_model::ContainerId;
+use skep_model::lifecycle::{ProbeKind, ProbeProtocol, ProbeTest};
+use skep_model::task::Task;
+use skep_model::task_error::START_FAILED;
+use skep_proxy::container_probe::{self, Failure};
+use tokio::net::TcpSocket;
+use tokio::sync::mpsc;
+
+use super::{records, sockets};
+
+/// Returns the engine's part of the spec of a task's container, or `None` if the task is no pod.
+pub(super) fn place(task: &Task, index: usize, main: Option<ContainerId>) -> Option<PodPlace> {
+    let (lifecycle, container) = task.spec.lifecycles().zip(task.spec.containers()).nth(index)?;
+    Some(PodPlace {
+        name: lifecycle.name.clone(),
+        main,
+        needs: lifecycle.dependencies().map(|(name, _)| container_name(task, name)).collect(),
+        pre_stop: lifecycle.pre_stop.clone(),
+        shares_ipc: shares_ipc(container),
+        shm_bytes: shm_bytes(task),
+        shared_folders: task.spec.pod.as_ref()?.shared_folders.clone(),
+    })
+}
+
+pub(crate) struct Pods(pub(super) Engine);
+
+impl Pods {
+    /// In the order of the spec.
+    fn records(&self, task: &Task) -> Vec<Option<Arc<ContainerRecord>>> {
+        let all = self.0.containers_of_task(task.id.as_str());
+        let named =
+            |name: &str| all.iter().find(|record| record.pod().is_some_and(|place| place.name == name)).cloned();
+        task.spec.lifecycles().map(|lifecycle| named(&lifecycle.name)).collect()
+    }
+
+    fn facts(&self, records: &[Option<Arc<ContainerRecord>>]) -> PodFacts {
+        PodFacts {
+            is_open: records.iter().flatten().next().is_some_and(|record| self.0.is_in_open_pod(record)),
+            containers: records
+                .iter()
+                .map(|record| record.as_deref().map(records::run_facts).unwrap_or_default())
+                .collect(),
+        }
+    }
+
+    pub(super) fn observe(&self, task: &Task) -> Observation {
+        let records = self.records(task);
+        let main = records.first().and_then(Option::as_deref);
+        self.facts(&records).observation(main.map(records::started).unwrap_or_default())
+    }
+
+    pub(super) async fn open(&self, main_id: &str) -> Result<Started, String> {
+        self.0.open_pod(main_id).await.map_err(|error| format!("{START_FAILED}: {error}"))?;
+        self.0.inspect(main_id).map(|main| records::started(&main)).map_err(|error| error.to_string())
+    }
+
+    /// Sends the pod's facts now and after each change, until its containers are removed.
+    pub(super) async fn watch(&self, task: &Task, events: mpsc::Sender<TaskEvent>) {
+        let (_, mut happened) = self.0.events().subscribe(None);
+        let mut sent = None;
+        loop {
+            let records = self.records(task);
+            let facts = self.facts(&records);
+
+            if sent.replace(facts.clone()).as_ref() != Some(&facts) {
+                let _ = events.send(TaskEvent::Pod(PodEvent::Facts(facts))).await;
+            }
+            if records.iter().all(Option::is_none) {
+                return;
+            }
+            // An error means that events were missed.
+            while let Ok(event) = happened.recv().await {
+                let is_of_pod = records.iter().flatten().any(|record| record.id.as_str() == event.actor_id);
+                if is_of_pod && !event.action.starts_with("exec_") {
+                    break;
+                }
+            }
+        }
+    }
+
+    pub(super) async fn close(&self, main_id: &str) {
+        self.0.close_pod(main_id).await;
+    }
+
+    /// Returns the container if it is still in the run that the order is about.
+    fn in_run(&self, order: &Order) -> Option<Arc<ContainerRecord>> {
+        let record = self.0.inspect(&order.container_id).ok()?;
+        (record.state.runs == order.run && record.state.status == Status::Running).then_some(record)
+    }
+
+    pub(super) async fn run_hooks(&self, task: &Task, order: &Order) -> Result<(), String> {
+        let hooks = task.spec.lifecycles().nth(order.index).map_or(&[][..], |lifecycle| &lifecycle.post_start);
+        self.0.run_post_start(&order.container_id, hooks).await.map_err(|error| error.to_string())
+    }
+
+    pub(super) async fn probe(&self, task: &Task, order: &Order, kind: ProbeKind, after: Duration) -> Outcome {
+        tokio::time::sleep(after).await;
+        let probe = task.spec.lifecycles().nth(order.index).and_then(|lifecycle| lifecycle.probe(kind));
+        let Some((probe, record)) = probe.zip(self.in_run(order)) else { return Outcome::Inconclusive };
+        let frozen_before = self.time_frozen(task);
+        let result = match &probe.test {
+            ProbeTest::Command(command) => {
+                self.0.run_probe(&order.container_id, command, probe.timeout).await.map_err(Failure::from)
+            }
+            ProbeTest::Network { port, on_loopback, protocol } => {
+                self.dial(&record, *port, *on_loopback, protocol, probe.timeout).await
+            }
+        };
+        match result {
+            Ok(()) => Outcome::Passed,
+            Err(_) if self.time_frozen(task) > frozen_before || self.in_run(order).is_none() => Outcome::Inconclusive,
+            Err(error) => Outcome::Failed(skep_model::error::sentence(&*error)),
+        }
+    }
+
+    /// Counts all containers, because a sidecar's probe often depends on the program beside it.
+    fn time_frozen(&self, task: &Task) -> Duration {
+        task.status.container_ids().map(|id| self.0.time_frozen(id)).sum()
+    }
+
+    /// Connects from inside the pod, because the host has no route into an overlay.
+    async fn dial(
+        &self,
+        record: &ContainerRecord,
+        port: u16,
+        on_loopback: bool,
+        protocol: &ProbeProtocol,
+        timeout: Duration,
+    ) -> Result<(), Failure> {
+        let main = self.0.inspect(record.main_id().as_str())?;
+        let own = main.sandbox.iter().flat_map(|sandbox| &sandbox.endpoints).find_map(|endpoint| endpoint.ipv4());
+        let address = own.filter(|_| !on_loopback).unwrap_or(Ipv4Addr::LOCALHOST);
+        let pid = record.state.pid;
+        let socket = skep_os::blocking(move || sockets::network_of(pid)?.run(TcpSocket::new_v4)?).await?;
+        let exchange = async { container_probe::test(socket.connect((address, port).into()).await?, protocol).await };
+        tokio::time::timeout(timeout, exchange).await.map_err(|_| format!("no answer within {timeout:?}"))?
+    }
+}
