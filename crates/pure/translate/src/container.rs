@@ -94,7 +94,7 @@ fn set_labels(input: &Input<'_>, node: &Node, spec: &mut ServiceSpec) {
     (spec.labels, spec.task.container.labels) = (of_service, of_container);
 }
 
-fn is_for_a_proxy(key: &str) -> bool {
+pub(crate) fn is_for_a_proxy(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     key.starts_with("traefik.") || key.starts_with("com.df.") || key.split(['.', '_']).next() == Some("caddy")
 }

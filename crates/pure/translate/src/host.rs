@@ -73,19 +73,15 @@ fn check_runtime(input: &Input<'_>, node: &Node) -> Result<()> {
     }
 }
 
-/// Reads a key that may name another container's namespace, which is refused.
+/// Reads a key that may name another container's namespace. That of a service is left to `pods`, and is empty here.
 pub(crate) fn namespace(input: &Input<'_>, node: &Node, key: &str) -> Result<String> {
     let mode = string(node, key);
-    match node.get(key).filter(|_| mode.starts_with("service:") || mode.starts_with("container:")) {
-        Some(value) => Err(input.refuse(
-            value,
-            format!(
-                "{key} cannot name another container, because a task has one container: run both programs in one \
-                 image, or let them talk over a network"
-            ),
-        )),
-        None => Ok(mode),
+    if let Some(value) = node.get(key).filter(|_| mode.starts_with("container:")) {
+        return Err(
+            input.refuse(value, format!("{key} cannot name a container, which is on one host: use service:NAME"))
+        );
     }
+    Ok(if mode.starts_with("service:") { String::new() } else { mode })
 }
 
 fn with_protocol(port: String) -> String {

@@ -8,7 +8,6 @@ use skep_compose::Node;
 use crate::input::{Input, Result};
 use crate::values::is_set;
 
-const NEEDS_ONE_TASK: &str = "a task has one container. Mount a named volume in both services instead";
 const ONLY_WINDOWS: &str = "it is for Windows containers. Remove it";
 const NO_REAL_TIME: &str = "containers get no real-time budget. Remove it, or use `cpu_shares`";
 const NO_MODELS: &str = "a swarm has no model runner. Run the model's server as a service";
@@ -18,9 +17,6 @@ const NO_ATTESTATIONS: &str = "images are built without attestations";
 
 /// Paths of refused keys, each with the reason and a way out.
 pub const REFUSED: &[(&str, &str)] = &[
-    ("services.*.volumes_from", NEEDS_ONE_TASK),
-    ("services.*.post_start", "tasks have no hooks. Use `pre_start`, or a service that depends on this one"),
-    ("services.*.pre_stop", "tasks have no hooks. Let the program handle `stop_signal`"),
     (
         "services.*.provider",
         "a provider is a program on the client. Run it yourself, and pass its results as variables",

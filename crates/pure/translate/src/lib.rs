@@ -16,6 +16,7 @@ mod build;
 mod bundle;
 mod container;
 mod homes;
+mod hooks;
 mod host;
 mod input;
 pub mod keys;
@@ -24,6 +25,8 @@ mod local;
 mod mounts;
 mod names;
 mod networks;
+mod pod_labels;
+mod pods;
 mod ports;
 mod reader;
 mod resources;
@@ -34,6 +37,7 @@ mod template;
 mod unpacked;
 mod upload;
 mod values;
+mod volumes_from;
 
 use std::time::Duration;
 

@@ -15,7 +15,10 @@ use crate::input::{Input, Result, Service};
 use crate::local::LocalFiles;
 use crate::reader::Reader;
 use crate::values::scalar;
-use crate::{blobs, container, homes, host, keys, lifecycle, mounts, names, networks, ports, resources, source, steps};
+use crate::{
+    blobs, container, homes, hooks, host, keys, lifecycle, mounts, names, networks, pods, ports, resources, source,
+    steps, volumes_from,
+};
 
 /// Shorter values of variables are not hidden in the model's messages, in which they would match by chance.
 const SHORTEST_HIDDEN: usize = 4;
@@ -58,10 +61,13 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     wish.networks = networks::of_stack(&input, &services)?;
     wish.external_volumes = mounts::external_volumes(&input);
     ports::publish(&input, &mut services)?;
+    pods::group(&input, &mut services)?;
+    volumes_from::inherit(&input, &mut services)?;
     steps::add(&input, &images, &mut services)?;
     homes::assign(&input, &mut services)?;
-    for mut service in services {
-        lifecycle::set_updates(&input, &mut service, monitor)?;
+    services.iter_mut().try_for_each(|service| lifecycle::set_updates(&input, service, monitor))?;
+    pods::merge(&input, &mut services)?;
+    for service in services {
         check_service(&input, &service)?;
         let name = service.wish.spec.name.clone();
         if wish.services.insert(name.clone(), service.wish).is_some() {
@@ -96,6 +102,7 @@ fn services<'a>(input: &Input<'a>, stack: &mut StackWish) -> Result<Vec<Service<
         host::translate(input, &mut service)?;
         resources::translate(input, &mut service)?;
         lifecycle::translate(input, &mut service, awaited.contains(key))?;
+        hooks::translate(&mut service);
         networks::attach(input, &mut service)?;
         mounts::translate(input, &local, &mut service)?;
         blobs::translate(input, &mut service, stack)?;

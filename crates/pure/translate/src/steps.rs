@@ -1,12 +1,16 @@
 //! The key `pre_start`: each step is a migration with the service's mounts, networks, secrets and variables.
+//!
+//! A step with `per_replica` is an init container instead. So are the steps after it, which must wait for it, and those
+//! of a service that runs in another's tasks.
 
 use std::collections::BTreeMap;
 
 use skep_compose::Node;
 use skep_model::STACK_LABEL;
 use skep_model::extras::Extras;
+use skep_model::lifecycle::ContainerRole;
 use skep_model::service::{Mode, ServiceSpec};
-use skep_model::stack::wish::ServiceWish;
+use skep_model::stack::wish::{ServiceWish, VolumesFrom};
 use skep_model::stack::{Condition, Gate};
 use skep_model::task::ContainerSpec;
 use skep_model::volume::mounts::SCOPE_LABEL;
@@ -18,19 +22,22 @@ use crate::{container, lifecycle, local, names};
 
 const SLOT: &str = "{{.Task.Slot}}";
 
-/// Adds a job for each step. The steps run one after the other, once the service's dependencies are met.
+/// Adds a job or an init container for each step. The steps run one after the other, once the service's
+/// dependencies are met.
 pub(crate) fn add<'a>(input: &Input<'a>, images: &Images, services: &mut Vec<Service<'a>>) -> Result<()> {
     let mut jobs = Vec::new();
     let mut copied_bytes = 0;
     for service in services.iter_mut().filter(|service| service.wish.spec.mode != Mode::Replicated { replicas: 0 }) {
+        let mut is_init = service.wish.member_of.is_some();
         for (index, step) in service.node.list("pre_start").iter().enumerate() {
+            is_init |= step.flag("per_replica");
             copied_bytes += service.wish.files.iter().map(|files| local::size(&files.archive)).sum::<usize>();
             local::check_total(input, step, copied_bytes)?;
             if jobs.len() == skep_model::stack::MAX_SERVICES {
                 return Err(input.refuse(step, "the stack has too many steps: each counts as a service"));
             }
             let name = names::scoped(input.stack(), &format!("{}-pre-start-{}", service.key, index + 1));
-            let wish = job(input, images, service, step, name.clone())?;
+            let wish = job(input, images, service, step, name.clone(), is_init)?;
             jobs.push(Service { key: service.key, node: step, wish });
             service.wish.gates.push(Gate { service: name, condition: Condition::Completed, restarts: false });
         }
@@ -39,29 +46,46 @@ pub(crate) fn add<'a>(input: &Input<'a>, images: &Images, services: &mut Vec<Ser
     Ok(())
 }
 
-fn job(input: &Input<'_>, images: &Images, service: &Service<'_>, step: &Node, name: String) -> Result<ServiceWish> {
+fn job(
+    input: &Input<'_>,
+    images: &Images,
+    service: &Service<'_>,
+    step: &Node,
+    name: String,
+    is_init: bool,
+) -> Result<ServiceWish> {
     let mut wish = service.wish.clone();
     let ServiceSpec { mut labels, mut task, mode, .. } = wish.spec;
     labels.retain(|key, _| key == STACK_LABEL || key == SCOPE_LABEL);
-    let mode = match (mode, given(step, "per_replica")) {
-        (Mode::Global | Mode::GlobalJob, Some(_)) => Mode::GlobalJob,
-        (Mode::Replicated { replicas: 2.. } | Mode::ReplicatedJob { total_completions: 2.., .. }, Some(flag)) => {
-            let way_out = "remove it to run the step once, or move the step into the image's entrypoint";
-            return Err(input.refuse_key(flag, format!("per_replica needs several containers in one task: {way_out}")));
-        }
-        _ => Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
-    };
-    if mode != Mode::GlobalJob {
+    task.pod = None;
+    let mode = if is_init { mode } else { Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 } };
+    if is_init {
+        task.networks.clear();
+        task.restart = None;
+        task.resources
+            .iter_mut()
+            .for_each(|resources| (resources.reservations, resources.generic) = (None, Vec::new()));
+        wish.member_of.get_or_insert_with(|| service.wish.spec.name.clone());
+        // The step prepares the volumes of the service's image, too.
+        wish.volumes_from.push(VolumesFrom {
+            service: service.wish.spec.name.clone(),
+            is_read_only: false,
+            is_by_slot: true,
+        });
+    } else {
         // The slots of a job count from 0. The step prepares the volumes of the first replica.
         task.container.mounts.iter_mut().for_each(|mount| mount.source = mount.source.replace(SLOT, "1"));
+        for network in &mut task.networks {
+            (network.aliases, network.address) = (Vec::new(), None);
+        }
+        task.restart = Some(lifecycle::never_restarted());
     }
-    for network in &mut task.networks {
-        (network.aliases, network.address) = (Vec::new(), None);
-    }
-    task.restart = Some(lifecycle::never_restarted());
     let own_image = given(step, "image").filter(|image| Some(scalar(image)) != service.node.get("image").map(scalar));
     set_process(step, own_image.is_some(), &mut task.container);
     wish.spec = ServiceSpec { name, labels, mode, task, ..ServiceSpec::default() };
+    if is_init {
+        wish.spec.pod_mut().main.role = ContainerRole::Init;
+    }
     match own_image {
         Some(image) => images.assign(input, image, &mut wish)?,
         None => crate::build::label_image(&mut wish),

@@ -68,7 +68,8 @@ fn surroundings() -> Vec<(&'static str, Value)> {
         ("services.*.networks.*.priority", web(json!({ "networks": { "a": {} } }))),
         ("services.*.ports", web(json!({ "ports": [{ "target": 80 }] }))),
         ("services.*.pre_start", web(json!({ "pre_start": [{ "command": "a" }] }))),
-        ("services.*.pre_start.[].per_replica", web(json!({ "deploy": { "mode": "global" } }))),
+        ("services.*.post_start", web(json!({ "post_start": [{ "command": "a" }] }))),
+        ("services.*.pre_stop", web(json!({ "pre_stop": [{ "command": "a" }] }))),
         ("services.*.volumes", web(json!({ "volumes": [{ "type": "volume", "target": "/data" }] }))),
         ("services.*.volumes.[].source", json!({ "volumes": { "second": {} } })),
         (
@@ -95,7 +96,6 @@ fn surroundings() -> Vec<(&'static str, Value)> {
 /// Whole values for the keys at which a single sample is not valid.
 fn whole_value(path: &str) -> Option<Value> {
     Some(match path.rsplit('.').next()? {
-        "post_start" | "pre_stop" => json!([{ "command": "a" }]),
         "models" if path == "models" => json!({ "text": { "model": "a" } }),
         "provider" => json!({ "type": "a" }),
         "credential_spec" => json!({ "file": "a" }),

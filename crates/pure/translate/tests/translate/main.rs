@@ -6,6 +6,7 @@ mod bundles;
 mod door;
 mod keys;
 mod networks;
+mod pods;
 mod services;
 mod stock;
 mod storage;

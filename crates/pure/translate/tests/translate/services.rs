@@ -122,7 +122,6 @@ fn steps_before_the_start_run_in_order_with_the_mounts_and_without_the_names_of_
     assert!(first.endpoint.is_none() && first.networks()[0].aliases.is_empty());
     assert_eq!(container.extras.as_ref().unwrap().container_name, "");
     assert_eq!((&*second.task.container.image, &*second.task.container.user), ("busybox", ""));
-    assert_web_refused("scale: 2, pre_start: [{ command: a, per_replica: true }]", "several containers in one task");
 }
 
 #[test]
@@ -158,13 +157,6 @@ fn the_monitor_option_replaces_the_period_of_the_file() {
     let bundle = Bundle::of_text("shop", &web_file("deploy: { update_config: { monitor: 1m } }"));
     let period = |monitor| spec(&translate(&bundle, monitor).unwrap(), "web").update.unwrap().monitor;
     assert_eq!((period(None), period(Some(Duration::ZERO))), (Some(Duration::from_secs(60)), Some(Duration::ZERO)));
-}
-
-#[test]
-fn keys_that_need_several_containers_in_one_task_are_refused() {
-    for keys in ["network_mode: 'service:db'", "pid: 'service:db'", "ipc: 'container:db'", "volumes_from: [db]"] {
-        assert_refused(&folder(&format!("{}  db: {{ image: db }}", web_file(keys)), &[]), "a task has one container");
-    }
 }
 
 #[test]
