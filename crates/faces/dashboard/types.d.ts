@@ -51,6 +51,7 @@ type QuotaRow = { Stack: string; Limits: QuotaAmounts; Used: QuotaAmounts };
 
 interface ScheduledRunRow extends Record<"Due" | "Started" | "Duration" | "State" | "Reason" | "Node", string> {
   Run: number;
+  Command: string;
   ExitCode: number | null;
   Output: string | null;
 }
@@ -73,7 +74,13 @@ interface TaskRow {
   Error: string;
   Since: string;
   Outdated: boolean;
+  Containers?: PodContainerRow[];
 }
+
+type PodContainerRow = Record<"Name" | "ID" | "Role" | "Image" | "State" | "Reason", string> & {
+  Tone: Tone;
+  Restarts: number;
+};
 
 type BlobRow = Record<"Name" | "ID" | "Stack" | "UpdatedAt", string> & { Version: number; Services: string[] };
 

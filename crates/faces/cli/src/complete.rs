@@ -136,7 +136,10 @@ pub(crate) fn tasks() -> ArgValueCandidates {
         ask(async |api| {
             let line = api.lines("/skep/watch").await?.next_line().await?.unwrap_or_default();
             let overview: Overview = serde_json::from_str(line.trim_start_matches("data:"))?;
-            Ok(each(&overview.tasks).map(|(_, task)| plain(&task.name)).collect())
+            let tasks = each(&overview.tasks).map(|(_, task)| task);
+            let names =
+                tasks.flat_map(|task| task.containers.iter().map(|container| &container.name).chain([&task.name]));
+            Ok(names.map(|name| plain(name)).collect())
         })
     })
 }

@@ -18,10 +18,12 @@ mod context;
 mod credentials;
 mod disk;
 mod format;
+mod log_stream;
 mod logins;
 mod network;
 mod node;
 mod output;
+mod pod;
 mod proxy;
 mod quota;
 mod schedule;
@@ -97,6 +99,10 @@ pub enum Command {
     Node(Group<node::NodeCommand>),
     /// Commands for services that `docker service` lacks
     Service(Group<service::ServiceCommand>),
+    /// See the containers of tasks that have sidecars, init containers, probes or hooks
+    ///
+    /// Labels give a service these: skep.sidecars=vpn, skep.init=migrate, skep.probe.readiness=http://:8080/ready.
+    Pod(Group<pod::PodCommand>),
     /// List and run scheduled services, and read the output of their runs
     ///
     /// A label gives a service a schedule: skep.cron="30 2 * * *".
@@ -147,6 +153,7 @@ impl Command {
             Self::Swarm(it) => swarm::run(it.daemon, it.command).await?,
             Self::Node(group) => node::run(Api::of(&group.daemon)?, group.command).await?,
             Self::Service(group) => return service::run(&Api::of(&group.daemon)?, group.command).await,
+            Self::Pod(group) => pod::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Schedule(group) => return schedule::run(&Api::of(&group.daemon)?, group.command).await,
             Self::Automation(group) => automation::run(&Api::of(&group.daemon)?, group.command).await?,
             Self::Quota(group) => quota::run(&Api::of(&group.daemon)?, group.command).await?,

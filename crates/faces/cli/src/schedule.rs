@@ -16,7 +16,7 @@ use skep_model::overview::{ScheduledRunRow, Tone};
 use crate::api::{Api, PATIENCE, decode, escaped, is_temporary};
 use crate::format::List;
 use crate::output::{Line, to_stderr};
-use crate::{automation, time};
+use crate::{automation, log_stream, time};
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Time after which a user is told what the command waits for.
@@ -175,7 +175,7 @@ async fn logs(api: &Api, service: &str, number: Option<u64>) -> anyhow::Result<(
     })?;
     if !run.command.is_empty() {
         let output = run.output.as_ref().with_context(|| format!("run {} ({}) has no output", run.run, run.state))?;
-        return Ok(run_log::write(std::io::stdout(), output.as_bytes())?);
+        return Ok(log_stream::write(std::io::stdout(), output.as_bytes())?);
     }
     let reason = if run.reason.is_empty() { "its task has no node yet" } else { &run.reason };
     anyhow::ensure!(!run.task.is_empty(), "run {} ({}) has no output: {reason}", run.run, run.state);

@@ -102,7 +102,8 @@ pub(crate) fn limit_audit_rate(caller_name: &str, role: &Role, line: &str) -> Re
 fn describe(state: &ServerState, request: &Request) -> String {
     let (node, path, query) = (state.node(), request.uri().path(), Params::of(request.uri()));
     let container = path.split('/').skip_while(|segment| *segment != "containers").nth(1);
-    let task = container.and_then(|reference| node.task_of_container(reference).ok()?).map(|task| task.slot_name());
+    let task =
+        container.and_then(|reference| node.task_of_container(reference).ok()?).map(|(task, _)| task.slot_name());
     let host =
         request.extensions().get().and_then(|OnNode(it)| node.node_inspect(it).ok()).map(|it| it.description.hostname);
     let details = [
@@ -135,8 +136,9 @@ async fn check_container(
     request: &mut Request,
 ) -> Result<()> {
     let task = state.node().task_of_container(&object(route, request)?)?;
-    let placed = task.as_ref().and_then(|task| Some((task, task.node_id.as_ref()?, task.status.container.as_ref()?)));
-    let (task, node_id, container) = placed.ok_or_else(|| ApiError::forbidden("it is not the container of a task"))?;
+    let placed = task.as_ref().and_then(|(task, container_id)| Some((task, task.node_id.as_ref()?, container_id)));
+    let (task, node_id, container_id) =
+        placed.ok_or_else(|| ApiError::forbidden("it is not the container of a task"))?;
     operator.may_enter(task).map_err(ApiError::forbidden)?;
     if route.creates_exec {
         let body = read_body(std::mem::take(request.body_mut())).await?;
@@ -146,7 +148,7 @@ async fn check_container(
         *request.body_mut() = Body::from(body);
     }
     request.extensions_mut().insert(OnNode(node_id.to_string()));
-    remote::set_container(route, request, &container.container_id)
+    remote::set_container(route, request, container_id)
 }
 
 fn check_exec(state: &ServerState, caller: &Caller, route: &Route, request: &mut Request) -> Result<()> {

@@ -28,6 +28,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::services::routes,
         routes::explain::routes,
         routes::automation::routes,
+        routes::pods::routes,
         routes::quotas::routes,
         routes::task_commands::routes,
         routes::tasks::routes,

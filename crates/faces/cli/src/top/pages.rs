@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use skep_model::anywhere::PathKind;
-use skep_model::overview::{AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, Tone, VolumeRow, each};
+use skep_model::overview::{
+    AutomationRow, BlobRow, Overview, RevisionRow, SnapshotRow, TaskRow, Tone, VolumeRow, each,
+};
 use skep_model::usage::Usage;
 
 use crate::time;
@@ -267,6 +269,18 @@ fn automation(swarm: &Overview) -> Vec<Row> {
     rows.collect()
 }
 
+/// A pod also has the number of its containers that are well, and their restarts: `running 2/3, 4 restarts`.
+fn task_state(task: &TaskRow) -> String {
+    let all = task.containers.len();
+    let well = task.containers.iter().filter(|container| container.tone == Tone::Good).count();
+    match task.containers.iter().map(|container| u64::from(container.restarts)).sum() {
+        _ if all == 0 => task.state.clone(),
+        0_u64 => format!("{} {well}/{all}", task.state),
+        1 => format!("{} {well}/{all}, 1 restart", task.state),
+        restarts => format!("{} {well}/{all}, {restarts} restarts", task.state),
+    }
+}
+
 fn tasks(swarm: &Overview, of: Option<&Target>) -> Vec<Row> {
     let chosen = each(&swarm.tasks).filter(|(_, it)| of.is_none_or(|of| of.id == it.service || of.id == it.node));
     let rows = chosen.map(|(id, it)| {
@@ -274,8 +288,9 @@ fn tasks(swarm: &Overview, of: Option<&Target>) -> Vec<Row> {
         let node = swarm.nodes.get(&it.node).and_then(Option::as_ref).map_or("", |it| &it.name);
         let [network, disk] =
             [[usage.received, usage.sent], [usage.read, usage.written]].map(|it| it.map(bytes).join(" / "));
+        let state = task_state(it);
         let cells =
-            [&it.name, node, &it.state, &percent(usage.cpu, 1.0), &bytes(usage.memory), &network, &disk, &it.error];
+            [&it.name, node, &state, &percent(usage.cpu, 1.0), &bytes(usage.memory), &network, &disk, &it.error];
         Row { usage, is_unwell: !it.error.is_empty(), ..Row::new(Kind::Task, id, &cells) }
     });
     rows.collect()

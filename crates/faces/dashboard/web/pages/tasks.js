@@ -1,4 +1,5 @@
 // Lists of tasks, and one task.
+import { useState } from "preact/hooks";
 import { mayChange } from "../lib/api.js";
 import { byName, bytes, percent } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
@@ -108,12 +109,36 @@ function showForwarding(task) {
   });
 }
 
+/** @param {{ task: TaskRow, containers: PodContainerRow[] }} props */
+function PodContainers({ task, containers }) {
+  const [entered, enter] = useState("");
+  /** @type {Column<PodContainerRow & { id: string }>[]} */
+  const columns = [
+    ["Name", (row) => row.Name],
+    ["Role", (row) => row.Role],
+    [
+      "State",
+      (row) => row.State,
+      (row) => [tonedBadge(row.State, row.Tone), row.Reason && html`<small>${row.Reason}</small>`],
+    ],
+    ["Restarts", (row) => row.Restarts],
+    ["Image", (row) => row.Image],
+  ];
+  const data = containers.map((row) => ({ ...row, id: row.ID }));
+  return [
+    table("containers", { data }, columns, (row) => mayEnter(task) && button("Terminal", () => enter(row.ID))),
+    entered && html`<${Terminal} key=${entered} node=${task.Node} container=${entered} />`,
+  ];
+}
+
 /** @param {{ id: string, view?: string }} props */
 function Task({ id, view }) {
   const { data, error } = useGet(url`/tasks/${id}`, swarm.Tasks.get(id)?.State);
   if (!data) return [heading("Task"), loading(error)];
   const [task, container] = [toRow(data), data.Status.ContainerStatus?.ContainerID];
+  const containers = swarm.Tasks.get(id)?.Containers;
   const views = {
+    Containers: containers && html`<${PodContainers} task=${task} containers=${containers} />`,
     Logs: html`<${Logs} of="task=${task.id}" />`,
     Usage: html`<${Charts} of="task" id=${task.id} />`,
     Terminal: container && mayEnter(task) && html`<${Terminal} node=${task.Node} container=${container} />`,

@@ -22,6 +22,19 @@ pub(super) fn labels(service: &Service) -> [(&str, &str); 2] {
 }
 
 impl Page {
+    fn pods(&mut self, view: &View) {
+        self.declare("skep_pod_restarts_total", "counter");
+        for task in view.tasks().filter(|task| task.is_live() && task.status.pod.is_some()) {
+            let Some([service, stack]) = view.service(&task.service_id).map(|service| labels(service)) else {
+                continue;
+            };
+            for (lifecycle, report) in task.container_reports() {
+                let labels = [service, stack, ("task", task.id.as_str()), ("container", &lifecycle.name)];
+                self.sample("skep_pod_restarts_total", &labels, report.restarts);
+            }
+        }
+    }
+
     pub(super) fn services(&mut self, view: &View) {
         let lasting =
             view.services().filter(|service| !service.spec.mode.is_job() && !view.is_scheduled(&service.spec));
@@ -34,6 +47,7 @@ impl Page {
         for (service, counts) in &counted {
             self.sample("skep_service_running_tasks", &labels(service), counts.running);
         }
+        self.pods(view);
         self.declare("skep_service_update_state", "gauge");
         for (service, _) in &counted {
             let Some(update) = &service.update_status else { continue };

@@ -94,5 +94,9 @@ fn matching(node: &Node, log: &TaskLog, wanted: &str) -> Option<LogLine> {
     let task =
         view.task(&log.task_id).map_or(log.task_id.to_string(), |task| skep_monitor::overview::task_name(&view, task));
     let host = view.node(&log.node_id).map_or(log.node_id.as_str(), |node| &node.description.hostname);
-    Some(LogLine { time: fixed(log.at), source: plain(&format!("{task}@{host}")), stderr: log.stderr, text })
+    let source = match log.attributes.get(skep_model::pod::labels::CONTAINER) {
+        Some(container) => format!("{task}.{container}@{host}"),
+        None => format!("{task}@{host}"),
+    };
+    Some(LogLine { time: fixed(log.at), source: plain(&source), stderr: log.stderr, text })
 }

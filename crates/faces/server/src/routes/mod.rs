@@ -22,6 +22,7 @@ pub(crate) mod log_search;
 pub(crate) mod monitoring;
 pub(crate) mod networks;
 pub(crate) mod nodes;
+pub(crate) mod pods;
 pub(crate) mod proxy;
 pub(crate) mod quotas;
 pub(crate) mod search;

@@ -1,0 +1,82 @@
+//! `skep pod …`: the containers of tasks, of which the docker CLI shows only the main one.
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use skep_model::overview::PodContainerRow;
+
+use crate::api::{Api, escaped};
+use crate::format::List;
+use crate::{complete, log_stream};
+
+const PODS: &str = "/skep/pods";
+/// Digits of a container's short id.
+const SHORT_ID: usize = 12;
+
+#[derive(Subcommand)]
+pub enum PodCommand {
+    /// List the containers of pods, with their state and restarts
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Only those of this service
+        #[arg(add = complete::names("/services", |service: skep_api::service::Service| service.spec.name))]
+        service: Option<String>,
+        /// Also those of tasks that have ended
+        #[arg(short, long)]
+        all: bool,
+        #[command(flatten)]
+        list: List,
+    },
+    /// Print the output of one container, on any node
+    ///
+    /// `docker service logs --details` has that of all containers.
+    Logs(Logs),
+}
+
+#[derive(Args)]
+pub struct Logs {
+    /// A name such as web.1.vpn, or an id
+    #[arg(add = complete::names(PODS, |row: PodContainerRow| row.name))]
+    container: String,
+    /// Only its last run that has ended, such as the one that crashed
+    #[arg(short, long, conflicts_with_all = ["follow", "tail"])]
+    previous: bool,
+    /// Go on printing, also across restarts
+    #[arg(short, long)]
+    follow: bool,
+    /// Only this number of last lines
+    #[arg(short = 'n', long)]
+    tail: Option<u32>,
+    /// Begin each line with its time
+    #[arg(short, long)]
+    timestamps: bool,
+}
+
+pub(crate) async fn run(api: &Api, command: PodCommand) -> anyhow::Result<()> {
+    match command {
+        PodCommand::Ls { service, all, list } => {
+            let path = format!("{PODS}?all={all}&service={}", escaped(service.as_deref().unwrap_or("")));
+            let rows: Vec<PodContainerRow> = api.get(&path).await?;
+            list.print(&["Name", "Role", "Node", "State", "Restarts", "Image", "Reason"], rows)
+        }
+        PodCommand::Logs(asked) => logs(api, asked).await,
+    }
+}
+
+async fn logs(api: &Api, Logs { container, previous, follow, tail, timestamps }: Logs) -> anyhow::Result<()> {
+    let rows: Vec<PodContainerRow> = api.get(&format!("{PODS}?all=true")).await?;
+    let is_meant = |row: &&PodContainerRow| {
+        row.name == container || (container.len() >= SHORT_ID && row.id.starts_with(&container))
+    };
+    let row = rows.iter().find(is_meant);
+    let row = row.with_context(|| format!("no pod has the container {container}: `skep pod ls` lists the names"))?;
+    let tail = tail.map_or_else(|| "all".to_owned(), |lines| lines.to_string());
+    let mut query = format!("stdout=1&stderr=1&follow={follow}&timestamps={timestamps}&tail={tail}");
+    if previous {
+        anyhow::ensure!(!row.ended_run_started.is_empty(), "no run of {container} has ended: leave out --previous");
+        query += &format!("&since={}", escaped(&row.ended_run_started));
+        if row.started != row.ended_run_started {
+            query += &format!("&until={}", escaped(&row.started));
+        }
+    }
+    log_stream::read(api, &format!("/containers/{}/logs?{query}", escaped(&row.id)), log_stream::print).await
+}
