@@ -24,6 +24,7 @@ fn start_automated_neighbours(lab: &Lab) {
 }
 
 /// `SKEP_E2E_SEED` chooses other faults. With `SKEP_E2E_MINUTES` it goes on with the next seeds for that long.
+/// `SKEP_E2E_POD=1` gives the database a sidecar and a probe.
 #[test]
 fn a_database_loses_no_row_and_outages_do_not_restart_it() {
     let lab = Lab::up(&["--managers", "3", "--workers", "2", "--disk", "1G", "--disk-type", "ext4"]);
@@ -34,8 +35,12 @@ fn a_database_loses_no_row_and_outages_do_not_restart_it() {
     for manager in 1..=3 {
         lab.change(1, &format!("node update --availability drain node{manager}"));
     }
-    let database =
-        Database::start(&lab, "-l skep.priority=10 --reserve-memory 64M -l skep.scale=1..1 -l skep.scale.cpu=1");
+    let mut flags = "-l skep.priority=10 --reserve-memory 64M -l skep.scale=1..1 -l skep.scale.cpu=1".to_owned();
+    if number("SKEP_E2E_POD", 0) == 1 {
+        lab.docker(1, "service create --detach --replicas 0 --name side --mount src=rows,dst=/rows skep/whoami").ok();
+        flags += " -l skep.sidecars=side -l skep.probe.readiness=tcp://:5432";
+    }
+    let database = Database::start(&lab, &flags);
     start_automated_neighbours(&lab);
     let end = Instant::now() + Duration::from_secs(60 * number("SKEP_E2E_MINUTES", 0));
     let mut started_at = database.started_at();

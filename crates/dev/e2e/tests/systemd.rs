@@ -138,6 +138,12 @@ impl<'a> Unit<'a> {
     }
 }
 
+fn end_own_daemon(lab: &Lab) {
+    let own = lab.on(1, &["cat", "/run/skep.pid"]).ok();
+    lab.on(1, &["kill", &own]).ok();
+    eventually(SOON, "the lab's daemon is gone", || lab.on(1, &["kill", "-0", &own]).code != 0);
+}
+
 #[test]
 fn a_unit_starts_reloads_and_restarts_the_daemon_without_harm_to_containers() {
     let lab = Lab::hosts(1);
@@ -146,9 +152,7 @@ fn a_unit_starts_reloads_and_restarts_the_daemon_without_harm_to_containers() {
     }
     lab.give_busybox();
     lab.docker(1, "run -d --name web busybox sleep 1000").ok();
-    let own = lab.on(1, &["cat", "/run/skep.pid"]).ok();
-    lab.on(1, &["kill", &own]).ok();
-    eventually(SOON, "the lab's daemon is gone", || lab.on(1, &["kill", "-0", &own]).code != 0);
+    end_own_daemon(&lab);
 
     // conformance: works | dockerd -H fd:// and systemd's notifications
     let mut unit = Unit::new(&lab);
@@ -222,4 +226,46 @@ fn a_unit_starts_reloads_and_restarts_the_daemon_without_harm_to_containers() {
         });
     }
     assert_eq!(unit.docker(&["inspect", "--format", "{{.State.Status}} {{.State.ExitCode}}", "no"]), "exited 0");
+}
+
+#[test]
+fn a_pod_stops_in_order_with_its_host_and_comes_back() {
+    let lab = Lab::swarm(1, 0);
+    if lab.is_dockerd() {
+        return;
+    }
+    lab.give_busybox();
+    end_own_daemon(&lab);
+    let mut unit = Unit::new(&lab);
+    unit.start();
+    eventually(LATER, "the swarm is back", || unit.docker(&["info", "-f", "{{.Swarm.ControlAvailable}}"]) == "true");
+    let create = |name: &str, options: &[&str]| {
+        let script =
+            format!("trap 'echo {name} stopped >>/d/log; exit 0' TERM; echo {name} runs >>/d/starts; sleep 1d & wait");
+        let command = ["service", "create", "-d", "--no-resolve-image", "--mount=src=d,dst=/d", "--name", name];
+        unit.docker(&[&command, options, &["busybox", "sh", "-c", &script]].concat());
+    };
+    create("side", &["--replicas=0"]);
+    // Its exit code is 0, which this condition would not restart.
+    create(
+        "main",
+        &[
+            "--restart-condition=on-failure",
+            "--restart-delay=100ms",
+            "--label=skep.sidecars=side",
+            "--label=skep.hook.pre-stop=echo hook >>/d/log",
+        ],
+    );
+    let read =
+        |file: &str| std::fs::read_to_string(lab.data_root(1).join("volumes/d/_data").join(file)).unwrap_or_default();
+    eventually(LATER, "both listen to signals", || read("starts").lines().count() == 2);
+
+    unit.set_state("stopping");
+    unit.signal("TERM");
+    unit.ends();
+    assert_eq!(read("log"), "hook\nmain stopped\nside stopped\n");
+
+    unit.set_state("running");
+    unit.start();
+    eventually(LATER, "both are back", || read("starts").lines().count() == 4);
 }

@@ -56,7 +56,11 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
     if head.uri.path() == "/logged" {
         println!("{}", head.uri);
     }
-    let length = body.collect().await?.to_bytes().len();
+    let body = body.collect().await?.to_bytes();
+    if head.uri.path() == "/grpc.health.v1.Health/Check" {
+        return health(&body);
+    }
+    let length = body.len();
     let mut text =
         format!("name={name}\ntask={task}\n{} {} {:?}\nlength={length}\n", head.method, head.uri, head.version);
     text.extend(
@@ -85,4 +89,12 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
             .boxed(),
         None => Full::from(text).boxed(),
     })?)
+}
+
+/// Answers gRPC's health check: the service `up` is SERVING, and any other is NOT_SERVING.
+fn health(request: &[u8]) -> Result<Response<BoxBody<Bytes, Infallible>>, Error> {
+    let status = if request == b"\0\0\0\0\x04\x0a\x02up" { 1 } else { 2 };
+    let message = http_body_util::BodyStream::new(Full::from(vec![0, 0, 0, 0, 2, 0x08, status]));
+    let trailers = HeaderMap::from_iter([("grpc-status".parse()?, 0.into())]);
+    Ok(Response::new(http_body_util::StreamBody::new(message).with_trailers(async { Some(Ok(trailers)) }).boxed()))
 }

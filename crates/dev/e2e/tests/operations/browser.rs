@@ -46,3 +46,8 @@ fn the_dashboard_knows_its_users() {
 fn the_dashboard_steers_automation() {
     run("automation");
 }
+
+#[test]
+fn the_dashboard_shows_the_containers_of_a_pod() {
+    run("pods");
+}
