@@ -242,7 +242,7 @@ fn a_pod_stops_in_order_with_its_host_and_comes_back() {
     let create = |name: &str, options: &[&str]| {
         let script =
             format!("trap 'echo {name} stopped >>/d/log; exit 0' TERM; echo {name} runs >>/d/starts; sleep 1d & wait");
-        let command = ["service", "create", "-d", "--no-resolve-image", "--mount=src=d,dst=/d", "--name", name];
+        let command = ["service", "create", "-d", "--no-resolve-image", "--mount=src=dd,dst=/d", "--name", name];
         unit.docker(&[&command, options, &["busybox", "sh", "-c", &script]].concat());
     };
     create("side", &["--replicas=0"]);
@@ -257,7 +257,7 @@ fn a_pod_stops_in_order_with_its_host_and_comes_back() {
         ],
     );
     let read =
-        |file: &str| std::fs::read_to_string(lab.data_root(1).join("volumes/d/_data").join(file)).unwrap_or_default();
+        |file: &str| std::fs::read_to_string(lab.data_root(1).join("volumes/dd/_data").join(file)).unwrap_or_default();
     eventually(LATER, "both listen to signals", || read("starts").lines().count() == 2);
 
     unit.set_state("stopping");
