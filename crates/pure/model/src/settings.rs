@@ -54,6 +54,8 @@ settings! {
     OIDC_EMAIL_DOMAINS: "oidc.email-domains", "", Kind::Text, "Domains whose addresses count as verified";
     OTHER_TOOLS: "automation.other-tools", "false", Kind::Switch, "Labels of swarm-cronjob, Shepherd and others work";
     NETWORK_ANYWHERE: "network.anywhere", "false", Kind::Switch, "Hosts may be behind NAT; all overlays are encrypted";
+    KUBERNETES_ENABLED: "kubernetes.enabled", "false", Kind::Switch, "Managers serve the Kubernetes API";
+    KUBERNETES_PORT: "kubernetes.port", "6443", Kind::Number(u16::MAX), "TLS port of that API on every manager";
     METRICS_ENABLED: "metrics.enabled", "true", Kind::Switch, "Managers keep a day of usage";
     ALERTS_WEBHOOK: "alerts.webhook", "", HTTP, "URL that gets alerts as JSON";
     ALERTS_NTFY: "alerts.ntfy", "", HTTP, "URL of an ntfy topic";

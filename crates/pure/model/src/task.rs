@@ -230,6 +230,9 @@ pub struct Pod {
     pub shared_folders: Vec<String>,
     /// Services that the labels name as templates, and that do not exist yet. The task is not placed without them.
     pub missing: Vec<String>,
+    /// `None` unless the pod comes from a Kubernetes object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<crate::pod_identity::PodIdentity>,
 }
 
 /// A container of a pod other than the main one.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::kubernetes::Document;
 use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
 use crate::anywhere::TunnelKeys;
@@ -90,4 +91,5 @@ kinds! {
     "git-source": spec GitSource, status GitStatus, format 2;
     "automation": spec AutomationRecord, status (), format 2;
     "quota": spec Quota, status QuotaStatus, format 2;
+    "document": spec Document, status (), format 2;
 }
