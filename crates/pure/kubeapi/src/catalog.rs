@@ -1,0 +1,175 @@
+//! The kinds that the API serves. A new one also needs its line in `scripts/kubernetes/schema.py`.
+
+/// One kind in one version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Resource {
+    /// Empty for the core group.
+    pub group: &'static str,
+    pub version: &'static str,
+    pub plural: &'static str,
+    pub kind: &'static str,
+    pub is_namespaced: bool,
+    pub subresources: &'static [&'static str],
+    pub short_name: Option<&'static str>,
+    /// Whether `kubectl get all` shows it.
+    pub is_in_all: bool,
+    /// Why no object of this kind can be made. It is listed so that a client asks the server and shows the reason.
+    pub refusal: Option<&'static str>,
+}
+
+type GroupVersion = (&'static str, &'static str);
+
+const CORE: GroupVersion = ("", "v1");
+const ADMISSION: GroupVersion = ("admissionregistration.k8s.io", "v1");
+const APPS: GroupVersion = ("apps", "v1");
+const AUTHENTICATION: GroupVersion = ("authentication.k8s.io", "v1");
+const AUTHORIZATION: GroupVersion = ("authorization.k8s.io", "v1");
+const AUTOSCALING: GroupVersion = ("autoscaling", "v2");
+const AUTOSCALING_V1: GroupVersion = (AUTOSCALING.0, "v1");
+const BATCH: GroupVersion = ("batch", "v1");
+const GATEWAY: GroupVersion = ("gateway.networking.k8s.io", "v1");
+const GATEWAY_BETA: GroupVersion = (GATEWAY.0, "v1beta1");
+const GATEWAY_ALPHA: GroupVersion = (GATEWAY.0, "v1alpha2");
+const METRICS: GroupVersion = ("metrics.k8s.io", "v1beta1");
+const NETWORKING: GroupVersion = ("networking.k8s.io", "v1");
+const POLICY: GroupVersion = ("policy", "v1");
+const RBAC: GroupVersion = ("rbac.authorization.k8s.io", "v1");
+const STORAGE: GroupVersion = ("storage.k8s.io", "v1");
+
+const STATUS: &[&str] = &["status"];
+const SCALED: &[&str] = &["scale", "status"];
+const OF_PODS: &[&str] = &["attach", "eviction", "exec", "log", "portforward", "status"];
+
+const NO_OPERATORS: &str = "skep has no custom resources and runs no operators: routes, certificates, backups and \
+                            metrics are built in, and a database runs as a StatefulSet";
+const NO_ADMISSION: &str = "skep has no admission webhooks or policies: its roles decide who may run privileged pods";
+const NO_EXTENSIONS: &str = "skep has no extension servers: it serves metrics.k8s.io itself";
+const NO_DRIVERS: &str = "skep runs no CSI drivers: a claim gets one of its own volumes, or a PersistentVolume on NFS";
+const NO_QUOTAS: &str = "skep has no limits per namespace: set resources.limits on each container";
+
+/// The bodies of subresources.
+pub const SCALE: Resource = namespaced(AUTOSCALING_V1, "scales", "Scale");
+pub const EVICTION: Resource = namespaced(POLICY, "evictions", "Eviction");
+pub const TOKEN_REQUEST: Resource = namespaced(AUTHENTICATION, "tokenrequests", "TokenRequest");
+
+/// The first entry with a plural is the stored version. The first entry of a group has its preferred version.
+pub static ALL: &[Resource] = &[
+    namespaced(CORE, "configmaps", "ConfigMap").short("cm"),
+    namespaced(CORE, "endpoints", "Endpoints").short("ep"),
+    namespaced(CORE, "events", "Event").short("ev"),
+    global(CORE, "namespaces", "Namespace").short("ns").with(STATUS),
+    global(CORE, "nodes", "Node").short("no").with(STATUS),
+    namespaced(CORE, "persistentvolumeclaims", "PersistentVolumeClaim").short("pvc").with(STATUS),
+    global(CORE, "persistentvolumes", "PersistentVolume").short("pv").with(STATUS),
+    namespaced(CORE, "pods", "Pod").short("po").with(OF_PODS).in_all(),
+    namespaced(CORE, "replicationcontrollers", "ReplicationController").short("rc").with(SCALED).in_all(),
+    namespaced(CORE, "secrets", "Secret"),
+    namespaced(CORE, "serviceaccounts", "ServiceAccount").short("sa").with(&["token"]),
+    namespaced(CORE, "services", "Service").short("svc").with(STATUS).in_all(),
+    namespaced(APPS, "controllerrevisions", "ControllerRevision"),
+    namespaced(APPS, "daemonsets", "DaemonSet").short("ds").with(STATUS).in_all(),
+    namespaced(APPS, "deployments", "Deployment").short("deploy").with(SCALED).in_all(),
+    namespaced(APPS, "replicasets", "ReplicaSet").short("rs").with(SCALED).in_all(),
+    namespaced(APPS, "statefulsets", "StatefulSet").short("sts").with(SCALED).in_all(),
+    global(AUTHENTICATION, "selfsubjectreviews", "SelfSubjectReview"),
+    global(AUTHORIZATION, "selfsubjectaccessreviews", "SelfSubjectAccessReview"),
+    global(AUTHORIZATION, "selfsubjectrulesreviews", "SelfSubjectRulesReview"),
+    namespaced(AUTOSCALING, "horizontalpodautoscalers", "HorizontalPodAutoscaler").short("hpa").with(STATUS).in_all(),
+    namespaced(AUTOSCALING_V1, "horizontalpodautoscalers", "HorizontalPodAutoscaler").short("hpa").with(STATUS),
+    namespaced(BATCH, "cronjobs", "CronJob").short("cj").with(STATUS).in_all(),
+    namespaced(BATCH, "jobs", "Job").with(STATUS).in_all(),
+    global(NETWORKING, "ingressclasses", "IngressClass"),
+    namespaced(NETWORKING, "ingresses", "Ingress").short("ing").with(STATUS),
+    namespaced(NETWORKING, "networkpolicies", "NetworkPolicy").short("netpol"),
+    namespaced(POLICY, "poddisruptionbudgets", "PodDisruptionBudget").short("pdb").with(STATUS),
+    global(RBAC, "clusterrolebindings", "ClusterRoleBinding"),
+    global(RBAC, "clusterroles", "ClusterRole"),
+    namespaced(RBAC, "rolebindings", "RoleBinding"),
+    namespaced(RBAC, "roles", "Role"),
+    global(STORAGE, "storageclasses", "StorageClass").short("sc"),
+    global(("scheduling.k8s.io", "v1"), "priorityclasses", "PriorityClass").short("pc"),
+    namespaced(("coordination.k8s.io", "v1"), "leases", "Lease"),
+    namespaced(("discovery.k8s.io", "v1"), "endpointslices", "EndpointSlice"),
+    global(GATEWAY, "gatewayclasses", "GatewayClass").short("gc").with(STATUS),
+    namespaced(GATEWAY, "gateways", "Gateway").short("gtw").with(STATUS),
+    namespaced(GATEWAY, "httproutes", "HTTPRoute").with(STATUS),
+    global(GATEWAY_BETA, "gatewayclasses", "GatewayClass").short("gc").with(STATUS),
+    namespaced(GATEWAY_BETA, "gateways", "Gateway").short("gtw").with(STATUS),
+    namespaced(GATEWAY_BETA, "httproutes", "HTTPRoute").with(STATUS),
+    namespaced(GATEWAY_BETA, "referencegrants", "ReferenceGrant").short("refgrant"),
+    namespaced(GATEWAY_ALPHA, "tcproutes", "TCPRoute").with(STATUS),
+    global(METRICS, "nodes", "NodeMetrics"),
+    namespaced(METRICS, "pods", "PodMetrics"),
+    namespaced(CORE, "limitranges", "LimitRange").short("limits").refused(NO_QUOTAS),
+    namespaced(CORE, "resourcequotas", "ResourceQuota").short("quota").refused(NO_QUOTAS),
+    global(STORAGE, "csidrivers", "CSIDriver").refused(NO_DRIVERS),
+    global(ADMISSION, "mutatingwebhookconfigurations", "MutatingWebhookConfiguration").refused(NO_ADMISSION),
+    global(ADMISSION, "validatingadmissionpolicies", "ValidatingAdmissionPolicy").refused(NO_ADMISSION),
+    global(ADMISSION, "validatingadmissionpolicybindings", "ValidatingAdmissionPolicyBinding").refused(NO_ADMISSION),
+    global(ADMISSION, "validatingwebhookconfigurations", "ValidatingWebhookConfiguration").refused(NO_ADMISSION),
+    global(("apiextensions.k8s.io", "v1"), "customresourcedefinitions", "CustomResourceDefinition").short("crd").refused(NO_OPERATORS),
+    global(("apiregistration.k8s.io", "v1"), "apiservices", "APIService").refused(NO_EXTENSIONS),
+];
+
+pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Resource> {
+    ALL.iter().find(|resource| (resource.plural, resource.group, resource.version) == (plural, group, version))
+}
+
+/// The stored version.
+pub fn by_plural(plural: &str) -> Option<&'static Resource> {
+    ALL.iter().find(|resource| resource.plural == plural)
+}
+
+pub fn by_kind(api_version: &str, kind: &str) -> Option<&'static Resource> {
+    ALL.iter().find(|resource| resource.kind == kind && resource.api_version() == api_version)
+}
+
+const fn global((group, version): GroupVersion, plural: &'static str, kind: &'static str) -> Resource {
+    Resource { group, version, plural, kind, is_namespaced: false, subresources: &[], short_name: None, is_in_all: false, refusal: None }
+}
+
+const fn namespaced(group_version: GroupVersion, plural: &'static str, kind: &'static str) -> Resource {
+    Resource { is_namespaced: true, ..global(group_version, plural, kind) }
+}
+
+impl Resource {
+    pub fn api_version(&self) -> String {
+        match self.group {
+            "" => self.version.to_owned(),
+            group => format!("{group}/{}", self.version),
+        }
+    }
+
+    pub fn has_subresource(&self, name: &str) -> bool {
+        self.subresources.contains(&name)
+    }
+
+    /// Whether it is a custom resource in Kubernetes, whose schema states all its defaults.
+    pub fn is_custom(&self) -> bool {
+        self.group == GATEWAY.0
+    }
+
+    pub fn verbs(&self) -> &'static [&'static str] {
+        match (self.group, self.version) {
+            AUTHENTICATION | AUTHORIZATION => &["create"],
+            METRICS => &["get", "list"],
+            _ => &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"],
+        }
+    }
+
+    const fn short(self, name: &'static str) -> Self {
+        Self { short_name: Some(name), ..self }
+    }
+
+    const fn with(self, subresources: &'static [&'static str]) -> Self {
+        Self { subresources, ..self }
+    }
+
+    const fn in_all(self) -> Self {
+        Self { is_in_all: true, ..self }
+    }
+
+    const fn refused(self, why: &'static str) -> Self {
+        Self { refusal: Some(why), ..self }
+    }
+}

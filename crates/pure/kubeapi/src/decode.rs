@@ -1,0 +1,43 @@
+//! Turns the body of a request into an object whose fields have the right types.
+
+mod conform;
+mod protobuf;
+mod times;
+mod wire;
+
+use serde_json::Value;
+
+pub use self::conform::conform;
+use crate::status::Status;
+
+/// As in Kubernetes.
+const MAX_BYTES: usize = 3 << 20;
+
+/// Reads JSON, YAML or protobuf. A body without a content type is JSON.
+pub fn body(content_type: &str, bytes: &[u8]) -> Result<Value, Status> {
+    if bytes.len() > MAX_BYTES {
+        return Err(Status::new(413, "RequestEntityTooLarge", format!("the body has more than {MAX_BYTES} bytes")));
+    }
+    let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let value = match media_type.as_str() {
+        "" | "application/json" => json(bytes),
+        patch if patch.ends_with("-patch+json") => json(bytes),
+        "application/yaml" | "application/apply-patch+yaml" => json(bytes).or_else(|_| yaml(bytes)),
+        "application/vnd.kubernetes.protobuf" => protobuf::object(bytes).map_err(str::to_owned),
+        other => {
+            let message = format!("the body must be JSON, YAML or Kubernetes' protobuf, not {other}");
+            return Err(Status::new(415, "UnsupportedMediaType", message));
+        }
+    };
+    let value = value.map_err(|why| Status::bad_request(format!("the body cannot be read: {why}")))?;
+    conform::check_size(&value)?;
+    Ok(value)
+}
+
+fn json(bytes: &[u8]) -> Result<Value, String> {
+    serde_json::from_slice(bytes).map_err(|error| error.to_string())
+}
+
+fn yaml(bytes: &[u8]) -> Result<Value, String> {
+    serde_saphyr::from_slice(bytes).map_err(|error| error.to_string())
+}

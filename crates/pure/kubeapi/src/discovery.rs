@@ -1,0 +1,124 @@
+//! The documents from which clients learn what the server has.
+
+mod openapi;
+
+use serde_json::{Value, json};
+
+use crate::catalog::{self, Resource};
+
+/// The release of Kubernetes whose API this is. Charts compare it, and would take `-skep` for a pre-release.
+pub const GIT_VERSION: &str = "v1.34.0+skep";
+const JSON: &str = "application/json";
+
+/// The content type and the body, or `None` if the path is no such document.
+pub fn answer(path: &str) -> Option<(&'static str, Vec<u8>)> {
+    let segments = Vec::from_iter(path.trim_matches('/').split('/'));
+    let text = match segments.as_slice() {
+        ["version"] => version().to_string(),
+        ["api"] => json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}).to_string(),
+        ["apis"] => groups().to_string(),
+        ["apis", name] => group(name)?.to_string(),
+        ["openapi", "v2"] => return Some(("application/octet-stream", openapi::EMPTY_V2.to_vec())),
+        ["openapi", "v3"] => openapi::index().to_string(),
+        ["openapi", "v3", root @ ..] => openapi::document(&resources_at(root), GIT_VERSION)?,
+        root => resource_list(&resources_at(root))?.to_string(),
+    };
+    Some((JSON, text.into_bytes()))
+}
+
+fn resources_at(root: &[&str]) -> Vec<&'static Resource> {
+    let root = root.join("/");
+    catalog::ALL.iter().filter(|resource| openapi::root(resource) == root).collect()
+}
+
+/// Generated clients demand every field.
+fn version() -> Value {
+    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    json!({
+        "major": "1",
+        "minor": "34",
+        "gitVersion": GIT_VERSION,
+        "gitCommit": "",
+        "gitTreeState": "",
+        "buildDate": "",
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": format!("linux/{architecture}"),
+    })
+}
+
+/// In the order of the catalog, which tells clients what to prefer.
+fn distinct(names: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
+    let mut distinct = Vec::new();
+    for name in names {
+        if !name.is_empty() && !distinct.contains(&name) {
+            distinct.push(name);
+        }
+    }
+    distinct
+}
+
+fn groups() -> Value {
+    let names = distinct(catalog::ALL.iter().map(|resource| resource.group));
+    let groups = Vec::from_iter(names.into_iter().filter_map(group));
+    json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
+}
+
+fn group(name: &str) -> Option<Value> {
+    let resources = catalog::ALL.iter().filter(|resource| resource.group == name);
+    let entry = |version| json!({"groupVersion": format!("{name}/{version}"), "version": version});
+    let versions = Vec::from_iter(distinct(resources.map(|resource| resource.version)).into_iter().map(entry));
+    let preferred = versions.first()?;
+    Some(json!({"kind": "APIGroup", "apiVersion": "v1", "name": name, "versions": versions, "preferredVersion": preferred}))
+}
+
+fn resource_list(resources: &[&Resource]) -> Option<Value> {
+    let api_version = resources.first()?.api_version();
+    let mut entries = Vec::new();
+    for resource in resources {
+        entries.push(resource_entry(resource));
+        entries.extend(resource.subresources.iter().map(|name| subresource_entry(resource, name)));
+    }
+    Some(json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": api_version, "resources": entries}))
+}
+
+fn resource_entry(resource: &Resource) -> Value {
+    let mut entry = json!({
+        "name": resource.plural,
+        "singularName": resource.kind.to_ascii_lowercase(),
+        "namespaced": resource.is_namespaced,
+        "kind": resource.kind,
+        "verbs": resource.verbs(),
+    });
+    if let Some(name) = resource.short_name {
+        entry["shortNames"] = json!([name]);
+    }
+    if resource.is_in_all {
+        entry["categories"] = json!(["all"]);
+    }
+    entry
+}
+
+fn subresource_entry(resource: &Resource, name: &str) -> Value {
+    let (body, verbs): (Resource, &[&str]) = match name {
+        "scale" => (catalog::SCALE, &["get", "patch", "update"]),
+        "eviction" => (catalog::EVICTION, &["create"]),
+        "token" => (catalog::TOKEN_REQUEST, &["create"]),
+        "attach" => (Resource { kind: "PodAttachOptions", ..*resource }, &["create", "get"]),
+        "exec" => (Resource { kind: "PodExecOptions", ..*resource }, &["create", "get"]),
+        "portforward" => (Resource { kind: "PodPortForwardOptions", ..*resource }, &["create", "get"]),
+        _ => (*resource, &["get"]),
+    };
+    let mut entry = json!({
+        "name": format!("{}/{name}", resource.plural),
+        "singularName": "",
+        "namespaced": resource.is_namespaced,
+        "kind": body.kind,
+        "verbs": verbs,
+    });
+    if body.group != resource.group {
+        entry["group"] = body.group.into();
+        entry["version"] = body.version.into();
+    }
+    entry
+}
