@@ -25,7 +25,8 @@ impl ServiceReconciler<'_> {
         }
         self.follow_schedule(service, cron);
         self.advance_run(service, cron);
-        if self.start_due_run(service, cron) || self.start_requested_run(service) {
+        let running = self.plan.view().timetable(&service.id).and_then(Timetable::running).cloned();
+        if self.start_due_run(service, cron, running.as_ref()) || self.start_requested_run(service) {
             self.advance_run(service, cron);
         }
         if let Some(next) = self.plan.view().timetable(&service.id).and_then(|timetable| timetable.next_due) {
@@ -50,7 +51,7 @@ impl ServiceReconciler<'_> {
     }
 
     /// Counts from now if the schedule is new, or if the stored time comes from a wrong clock.
-    fn follow_schedule(&mut self, service: &Service, cron: &Cron) {
+    pub(super) fn follow_schedule(&mut self, service: &Service, cron: &Cron) {
         let now = self.plan.now();
         let stored = self.plan.view().timetable(&service.id);
         let ahead = stored.map(|timetable| timetable.covered_until.since(now)).filter(|ahead| *ahead > CLOCK_MARGIN);
@@ -69,13 +70,13 @@ impl ServiceReconciler<'_> {
         }
     }
 
-    /// Deals with the latest due time. Returns whether a run has started.
-    fn start_due_run(&mut self, service: &Service, cron: &Cron) -> bool {
+    /// Deals with the latest due time. `running` is the run that is in its way. Returns whether a run has started.
+    pub(super) fn start_due_run(&mut self, service: &Service, cron: &Cron, running: Option<&Run>) -> bool {
         let (view, now) = (self.plan.view().clone(), self.plan.now());
         let (Some(timetable), Some(schedule)) = (view.timetable(&service.id), &cron.schedule) else { return false };
         let Some(first) = timetable.next_due.filter(|first| *first <= now) else { return false };
         // While due times wait for a run, each is missed at its own deadline, so that a run that hangs is noticed.
-        let is_waiting = cron.overlap == Overlap::Wait && timetable.running().is_some();
+        let is_waiting = cron.overlap == Overlap::Wait && running.is_some();
         let until = if is_waiting { now.minus(cron.deadline) } else { now };
         let due = schedule.latest_between(timetable.covered_until, until).unwrap_or(first);
         // This happens after a wrong clock has reset the schedule.
@@ -84,7 +85,7 @@ impl ServiceReconciler<'_> {
             return false;
         }
         let deadline = due.plus(cron.deadline);
-        let (state, reason) = match (timetable.running(), cron.overlap) {
+        let (state, reason) = match (running, cron.overlap) {
             _ if deadline <= now => {
                 (RunState::Missed, format!("it could not start within {}", in_words(cron.deadline)))
             }
@@ -109,7 +110,7 @@ impl ServiceReconciler<'_> {
     }
 
     /// Returns whether a run has started. A request waits for the end of the last run.
-    fn start_requested_run(&mut self, service: &Service) -> bool {
+    pub(super) fn start_requested_run(&mut self, service: &Service) -> bool {
         let is_due = |timetable: &&Timetable| timetable.is_requested && timetable.running().is_none();
         let Some(timetable) = self.plan.view().timetable(&service.id).filter(is_due) else { return false };
         self.add_run(service, Run { number: timetable.next_number(), ..Run::default() });
@@ -190,7 +191,7 @@ impl ServiceReconciler<'_> {
         self.end_run(service, &run, state, reason, telling.map(Arc::as_ref));
     }
 
-    fn end_run(&mut self, service: &Service, run: &Run, state: RunState, reason: &str, task: Option<&Task>) {
+    pub(super) fn end_run(&mut self, service: &Service, run: &Run, state: RunState, reason: &str, task: Option<&Task>) {
         let now = self.plan.now();
         let node = task.and_then(|task| self.plan.view().node(task.node_id.as_ref()?));
         let has_exited = |task: &&Task| (TaskState::Complete..=TaskState::Failed).contains(&task.status.state);

@@ -19,6 +19,7 @@ use skep_store::{SlotKey, View};
 
 use crate::claim::{Claim, killed_within, predecessors};
 use crate::plan::Plan;
+use crate::volumes::has_home_elsewhere;
 
 /// The task counts as running until its host reports its end.
 const NEVER: Timestamp = Timestamp(i64::MAX);
@@ -69,4 +70,19 @@ pub(super) fn lingering(plan: &Plan, service: &Service, key: &SlotKey) -> Option
     let stopping = predecessors(plan.view(), service, key).into_iter();
     let until = stopping.filter_map(|t| Some((over_at(plan, service, t)?, t.id.clone())));
     until.filter(|(at, _)| *at > plan.now()).max()
+}
+
+/// Whether a pod with a fixed name may still run, so that no other may start under it. On a node that is down this
+/// lasts until the node is removed, the pod is deleted by force, or its data gets another home. With `stop-after`,
+/// [`lingering`] decides.
+pub(super) fn holds_its_name(view: &View, task: &Task) -> bool {
+    let node = task.node_id.as_ref().and_then(|id| view.node(id));
+    let Some(node) = node.filter(|_| task.has_fixed_pod_name() && task.may_be_running()) else { return false };
+    if node.status.state != NodeState::Down {
+        return !task.status.state.is_terminal();
+    }
+    let is_forced = task.desired_state == TaskState::Remove;
+    let is_given_up = view.service(&task.service_id).is_some()
+        && (is_forced || task.stop_after().is_some() || has_home_elsewhere(view, task));
+    !is_given_up && !node.status.has_left()
 }

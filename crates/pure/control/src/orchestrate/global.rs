@@ -1,6 +1,7 @@
 //! Global services: one task on every node that fits.
 
 use skep_model::node::{Availability, Node, NodeState};
+use skep_model::scheduling::TaintEffect;
 use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_store::SlotKey;
@@ -17,7 +18,9 @@ impl ServiceReconciler<'_> {
         for node in &nodes {
             let key = SlotKey::Node(node.id.clone());
             let slot = slots.get(&key);
-            let fits = fits_on(node);
+            // A taint keeps a new pod off the node, and leaves the one that runs there.
+            let is_placed = || slot.is_some_and(|s| s.live().any(|task| task.status.state >= TaskState::Assigned));
+            let fits = fits_on(node) && (service.spec.task.tolerates(node, TaintEffect::NoSchedule) || is_placed());
             let wanted = slot.is_some_and(|s| s.wanted().next().is_some());
             if wanted && !fits {
                 for task in slot.iter().flat_map(|s| s.wanted()) {

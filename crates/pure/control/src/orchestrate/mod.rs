@@ -4,7 +4,8 @@
 //! are replaced ([`restart`]), the number of slots is corrected ([`replicated`], [`global`], [`job`]), slots with an
 //! old template are updated ([`update`]), old tasks are deleted ([`reap`]), some tasks wait for a node that is down
 //! ([`away`]), and some must not run twice ([`fence`]). Automation decides first: when a scheduled job runs ([`cron`]),
-//! and whether a new template must pass a trial ([`canary`]).
+//! and whether a new template must pass a trial ([`canary`]). Services of Kubernetes objects have rules of their own
+//! ([`workload`]).
 
 mod away;
 mod canary;
@@ -17,16 +18,18 @@ mod replicated;
 mod restart;
 mod slot;
 mod update;
+mod workload;
 
 use std::collections::BTreeSet;
 
 use skep_model::automation::cron::Cron;
 use skep_model::automation::scale::Scaling;
 use skep_model::node::{Availability, Node, NodeState};
+use skep_model::pod::NAME_SUFFIX_LENGTH;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
-use skep_store::{Change, NewTask, SlotKey, View};
+use skep_store::{Change, LookupError, NewTask, SlotKey, View};
 
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
@@ -68,6 +71,9 @@ struct ServiceReconciler<'a> {
 
 impl ServiceReconciler<'_> {
     fn reconcile(&mut self, service: &Service) {
+        if let Some(workload) = &service.spec.workload {
+            return self.workload(service, workload.rules);
+        }
         // These come first, because a rollback changes the template that everything else depends on.
         self.judge_canary(service);
         let Some(service) = self.plan.view().service(&service.id).cloned() else { return };
@@ -136,14 +142,25 @@ impl ServiceReconciler<'_> {
         self.plan.push(Change::SetTaskDesired { task_id: task.clone(), desired_state });
     }
 
+    /// A pod's name ends with the beginning of its task's id, so that must be unique, too.
+    fn new_id(&mut self, service: &Service) -> TaskId {
+        loop {
+            let id = TaskId::from_bits(self.ids.next_id());
+            let namesake = || self.plan.view().find_task(&id.as_str()[..NAME_SUFFIX_LENGTH]);
+            if service.spec.workload.is_none() || matches!(namesake(), Err(LookupError::NotFound { .. })) {
+                return id;
+            }
+        }
+    }
+
     /// Creates a task from the service's current template.
     fn create(&mut self, service: &Service, key: &SlotKey, mut start: TaskStart) -> TaskId {
         if self.fenced
             && let Some((_, old)) = fence::lingering(self.plan, service, key)
         {
-            start = TaskStart { start_after: start.start_after, restart: start.restart, ..TaskStart::after(&old) };
+            start = TaskStart { desired_state: TaskState::Ready, replaces: Some(old), ..start };
         }
-        let id = TaskId::from_bits(self.ids.next_id());
+        let id = self.new_id(service);
         let (slot, node_id) = match key {
             SlotKey::Slot(slot) => (Some(*slot), None),
             SlotKey::Node(node) => (None, Some(node.clone())),
@@ -162,6 +179,7 @@ impl ServiceReconciler<'_> {
             replaces: start.replaces,
             restart: start.restart,
             generic: Vec::new(),
+            job_iteration: start.job_iteration,
         })));
         id
     }
@@ -179,11 +197,23 @@ struct TaskStart {
     /// The task starts only once this one has stopped.
     replaces: Option<TaskId>,
     restart: bool,
+    job_iteration: Option<u64>,
 }
 
 impl TaskStart {
     fn at_once() -> Self {
-        Self { desired_state: TaskState::Running, start_after: None, replaces: None, restart: false }
+        Self {
+            desired_state: TaskState::Running,
+            start_after: None,
+            replaces: None,
+            restart: false,
+            job_iteration: None,
+        }
+    }
+
+    /// Prepares the task, and leaves its start to a later decision.
+    fn prepared() -> Self {
+        Self { desired_state: TaskState::Ready, ..Self::at_once() }
     }
 
     /// Prepares the task at once, and starts it when `old` has stopped.

@@ -1,5 +1,6 @@
 //! Deletes tasks that are no longer needed: those of removed services and slots, and those beyond the history limit.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::service::Service;
@@ -19,7 +20,9 @@ pub(super) fn removed_service(plan: &mut Plan, id: &ServiceId) {
     let tasks: Vec<_> = plan.view().tasks_of_service(id).cloned().collect();
     for task in tasks {
         // No node will report about a task that was never assigned.
-        if is_over(plan.view(), &task) || task.status.state < TaskState::Assigned {
+        if (is_over(plan.view(), &task) && !fence::holds_its_name(plan.view(), &task))
+            || task.status.state < TaskState::Assigned
+        {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
         } else {
             plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Remove });
@@ -27,20 +30,25 @@ pub(super) fn removed_service(plan: &mut Plan, id: &ServiceId) {
     }
 }
 
-/// Deletes stopped tasks of removed slots, and the oldest tasks of each slot beyond the history limit.
-pub(super) fn history(plan: &mut Plan, service: &Service) {
-    let tasks: Vec<_> = plan.view().tasks_of_service(&service.id).cloned().collect();
+/// Of these tasks, deletes those that have stopped and are being removed, and gives up those of lost nodes.
+pub(super) fn stopped(plan: &mut Plan, service: &Service, tasks: &[Arc<Task>]) {
     for task in tasks {
         let unwanted = !task.is_wanted();
-        let lingers = still_needed(plan, service, &task);
+        let lingers = still_needed(plan, service, task);
         lingers.into_iter().for_each(|at| plan.wake(at));
-        let removing = task.desired_state >= TaskState::Remove && is_over(plan.view(), &task) && lingers.is_none();
+        let removing = task.desired_state >= TaskState::Remove && is_over(plan.view(), task) && lingers.is_none();
         if removing || (unwanted && task.node_id.is_none()) || (unwanted && task.status.state < TaskState::Assigned) {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
         } else if unwanted && !task.status.state.is_terminal() {
-            orphan(plan, &task);
+            orphan(plan, task);
         }
     }
+}
+
+/// Deletes stopped tasks of removed slots, and the oldest tasks of each slot beyond the history limit.
+pub(super) fn history(plan: &mut Plan, service: &Service) {
+    let tasks: Vec<_> = plan.view().tasks_of_service(&service.id).cloned().collect();
+    stopped(plan, service, &tasks);
     let limit = plan.view().cluster().map_or(5, |c| c.spec.task_history_limit);
     let Ok(limit) = usize::try_from(limit) else { return };
     for slot in slots(plan.view(), &service.id).values() {

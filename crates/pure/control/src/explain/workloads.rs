@@ -1,0 +1,85 @@
+//! Explains the service of a Kubernetes object: its owner, and what its rollout or job waits for.
+
+use skep_model::explain::{Finding, Topic};
+use skep_model::task::{Task, TaskState};
+use skep_model::workload::{JobOutcome, RolloutPhase, RolloutRules, Workload, WorkloadRules};
+
+use super::words::count;
+use super::{ServiceContext, finding};
+
+/// The object as kubectl's arguments.
+fn arguments(workload: &Workload) -> String {
+    let object = &workload.object;
+    format!("{}/{} -n {}", object.resource, object.name, object.namespace)
+}
+
+pub(super) fn owner(workload: &Workload) -> String {
+    format!("A Kubernetes object owns it: see `kubectl describe {}`.", arguments(workload))
+}
+
+impl ServiceContext<'_> {
+    pub(super) fn workload(&self, workload: &Workload, out: &mut Vec<Finding>) {
+        let Some(progress) = self.view.workload_progress(&self.service.id) else { return };
+        let object = arguments(workload);
+        match &workload.rules {
+            WorkloadRules::Lasting(rules) => out.extend(self.rollout(rules, progress.phase, &object)),
+            WorkloadRules::Job(_) if self.view.is_scheduled(&self.service.spec) => return,
+            WorkloadRules::Job(rules) => match progress.jobs.first().and_then(|job| job.outcome) {
+                Some(JobOutcome::Complete) => return,
+                Some(outcome) => {
+                    let advice = format!("See `kubectl logs {object}`. To run it again, delete it and create it anew.");
+                    out.push(finding(Topic::Failing, format!("The Job has failed: {}.", outcome.reason()), advice));
+                }
+                None if rules.is_suspended => {
+                    out.push(finding(Topic::Update, "The Job is suspended.", "Set its spec.suspend to false."));
+                }
+                None => {}
+            },
+            WorkloadRules::Once => {}
+        }
+        let failed = self.with(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
+        if let Some(task) = failed.iter().max_by_key(|task| task.status.at) {
+            out.push(finding(Topic::Failing, format!("The pod {} ended: {}.", pod_name(task), task.status.error), ""));
+        }
+        let is_replaced = |task: &Task| {
+            self.tasks
+                .iter()
+                .any(|next| next.slot == task.slot && next.desired_state == TaskState::Running && !self.is_lost(next))
+        };
+        let is_stuck = |task: &Task| self.is_lost(task) && task.may_be_running() && task.stop_after().is_none();
+        for task in self.with(|task| task.ordinal().is_some() && is_stuck(task) && !is_replaced(task)) {
+            let (pod, namespace) = (pod_name(&task), &workload.object.namespace);
+            let says = format!("The pod {pod} is not replaced, because it may still run on its node, which is down.");
+            let advice = format!("If that host is off, run `kubectl delete pod {pod} -n {namespace} --force`.");
+            out.push(finding(Topic::Update, says, advice));
+        }
+    }
+
+    fn rollout(&self, rules: &RolloutRules, phase: RolloutPhase, object: &str) -> Option<Finding> {
+        let old = count(self.with(|task| task.is_live() && !self.service.is_current(task)).len(), "old pod");
+        let unready = self.with(|task| task.desired_state == TaskState::Running && !self.view.is_pod_ready(task));
+        let stopping = self.with(|task| !task.is_wanted() && task.may_be_running());
+        let waits = match (unready.iter().min_by_key(|task| task.slot), stopping.first()) {
+            (Some(task), _) => format!("the pod {} to become ready", pod_name(task)),
+            (None, Some(task)) => format!("the pod {} to end", pod_name(task)),
+            (None, None) if !rules.min_ready.is_zero() => "its new pods to stay ready for minReadySeconds".to_owned(),
+            (None, None) => "a node that takes no new pods, or for data to move".to_owned(),
+        };
+        let (says, advice) = match phase {
+            RolloutPhase::Complete => return None,
+            RolloutPhase::Progressing => (format!("Its rollout waits for {waits}, with {old} left."), String::new()),
+            RolloutPhase::Paused => {
+                (format!("Its rollout is paused, with {old} left."), format!("Run `kubectl rollout resume {object}`."))
+            }
+            RolloutPhase::Stalled => (
+                format!("Its rollout has passed its progress deadline. It waits for {waits}, with {old} left."),
+                format!("Correct the template, or run `kubectl rollout undo {object}`."),
+            ),
+        };
+        Some(finding(Topic::Update, says, advice))
+    }
+}
+
+fn pod_name(task: &Task) -> String {
+    task.pod_name().unwrap_or_else(|| task.slot_name())
+}

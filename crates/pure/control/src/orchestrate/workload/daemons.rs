@@ -1,0 +1,69 @@
+//! Updates the pods of a DaemonSet. Which nodes have one is decided as for any global service.
+
+use std::collections::BTreeMap;
+
+use skep_model::NodeId;
+use skep_model::service::Service;
+use skep_model::workload::{RolloutRules, RolloutStrategy};
+use skep_store::SlotKey;
+
+use super::Pod;
+use crate::orchestrate::global::takes_new;
+use crate::orchestrate::{ServiceReconciler, TaskStart, on_lost_node};
+
+/// The pods of one node.
+#[derive(Default)]
+struct Pair {
+    old: Option<Pod>,
+    new: Option<Pod>,
+}
+
+impl ServiceReconciler<'_> {
+    pub(super) fn daemons(&mut self, service: &Service, rules: &RolloutRules) {
+        self.global(service);
+        let pairs = self.pairs(service, rules);
+        let (surge, unavailable) = match rules.strategy {
+            RolloutStrategy::Rolling { surge, unavailable } => {
+                (surge.rounded_up(pairs.len()), unavailable.rounded_up(pairs.len()))
+            }
+            RolloutStrategy::Recreate | RolloutStrategy::OnDelete => (0, 1),
+        };
+        let is_busy = |pair: &&Pair| pair.new.as_ref().or(pair.old.as_ref()).is_some_and(|pod| !pod.is_available);
+        let mut room = surge.max(unavailable).max(1).saturating_sub(pairs.values().filter(is_busy).count());
+        for (node, Pair { old, new }) in pairs {
+            let Some(old) = old else { continue };
+            if let Some(new) = new {
+                if new.is_available {
+                    self.stop(&old.task);
+                }
+            } else if self.plan.view().node(&node).is_some_and(takes_new) && (room > 0 || !old.is_available) {
+                room -= usize::from(old.is_available);
+                let start = if surge > 0 && old.is_available {
+                    TaskStart::at_once()
+                } else {
+                    self.stop(&old.task);
+                    TaskStart::after(&old.task.id)
+                };
+                self.create(service, &SlotKey::Node(node), start);
+            }
+        }
+        self.start_due(service);
+    }
+
+    /// Leaves out the nodes that are down. An update during a surge leaves two old pods on a node: the worse one stops.
+    fn pairs(&mut self, service: &Service, rules: &RolloutRules) -> BTreeMap<NodeId, Pair> {
+        let mut pods = self.pods(service, rules);
+        pods.retain(|pod| !on_lost_node(self.plan.view(), &pod.task));
+        pods.sort_by_key(|pod| pod.is_available);
+        let mut pairs: BTreeMap<NodeId, Pair> = BTreeMap::new();
+        for pod in pods {
+            let Some(node) = pod.task.node_id.clone() else { continue };
+            let pair = pairs.entry(node).or_default();
+            let place = if pod.is_outdated { &mut pair.old } else { &mut pair.new };
+            if let Some(worse) = place.replace(pod) {
+                self.stop(&worse.task);
+            }
+        }
+        pairs
+    }
+}

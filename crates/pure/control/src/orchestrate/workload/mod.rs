@@ -1,0 +1,146 @@
+//! The rules for services of Kubernetes objects, in place of Docker's restart policy and update.
+//!
+//! [`replicas`], [`ordinals`] and [`daemons`] choose the pods that last, and [`rollout`] records how far they are.
+//! [`jobs`] runs pods to their end. Slots, fences and schedules are those of all services.
+
+mod daemons;
+mod jobs;
+mod ordinals;
+mod replicas;
+mod rollout;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_model::resource::Owner;
+use skep_model::service::{Mode, Service};
+use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
+use skep_model::workload::{PodEdit, RolloutRules, RolloutStrategy, WorkloadProgress, WorkloadRules};
+
+use super::{ServiceReconciler, fence, may_keep, on_lost_node, reap};
+use crate::volumes::{holds_update, stays_for_its_move};
+
+/// A wanted task, as a rollout sees it.
+#[derive(Clone)]
+struct Pod {
+    task: Arc<Task>,
+    is_available: bool,
+    /// True if the rollout has to replace it.
+    is_outdated: bool,
+    /// True if it must run on until its data has moved.
+    is_held: bool,
+}
+
+impl ServiceReconciler<'_> {
+    pub(super) fn workload(&mut self, stored: &Service, rules: WorkloadRules) {
+        self.store_count(stored);
+        let service = self.plan.view().effective(stored);
+        self.fenced = fence::applies(self.plan.view(), &service);
+        match rules {
+            WorkloadRules::Lasting(rules) => self.lasting(&service, &rules),
+            WorkloadRules::Job(rules) => self.jobs(&service, &rules),
+            WorkloadRules::Once => self.once(&service),
+        }
+        self.forget_edits(stored);
+        let tasks = self.plan.view().tasks_of_service(&stored.id).count() as u64;
+        self.edit_progress(stored, |progress| {
+            progress.tasks = tasks;
+            progress.seen_version = stored.spec_version;
+        });
+    }
+
+    fn lasting(&mut self, service: &Service, rules: &RolloutRules) {
+        self.stop_ended(service);
+        self.stop_displaced(service);
+        match (service.spec.mode, rules.ordinals) {
+            (Mode::Replicated { replicas }, Some(order)) => self.ordinals(service, rules, order, replicas),
+            (Mode::Replicated { replicas }, None) => self.replicas(service, rules, replicas as usize),
+            _ => self.daemons(service, rules),
+        }
+        self.record_rollout(service, rules);
+
+        // Pods leave no history.
+        for task in self.tasks(service) {
+            if !task.is_wanted() && task.status.state.is_terminal() && !fence::holds_its_name(self.plan.view(), &task) {
+                self.desire(&task.id, TaskState::Remove);
+            }
+        }
+        let tasks = self.tasks(service);
+        reap::stopped(self.plan, service, &tasks);
+    }
+
+    /// A pod ends by itself only if its host rejects it or its lease runs out. The delay keeps that from looping.
+    fn stop_ended(&mut self, service: &Service) {
+        for task in self.tasks(service).iter().filter(|task| task.is_wanted() && task.status.state.is_terminal()) {
+            if self.plan.has_come(self.plan.at_the_latest(task.meta.created_at).plus(DEFAULT_RESTART_DELAY)) {
+                self.stop(task);
+            }
+        }
+    }
+
+    /// Stops the pods that cannot stay on their nodes.
+    fn stop_displaced(&mut self, service: &Service) {
+        for task in self.tasks(service).iter().filter(|task| task.is_live()) {
+            let view = self.plan.view();
+            let stays = task.node_id.as_ref().is_none_or(|id| may_keep(view.node(id)))
+                || stays_for_its_move(view, task)
+                || (on_lost_node(view, task) && fence::holds_its_name(view, task));
+            if !stays && !self.waits_for_its_node(service, task) {
+                self.stop(task);
+            }
+        }
+    }
+
+    fn stop(&mut self, task: &Task) {
+        if task.is_wanted() {
+            self.desire(&task.id, TaskState::Shutdown);
+        }
+    }
+
+    fn tasks(&self, service: &Service) -> Vec<Arc<Task>> {
+        self.plan.view().tasks_of_service(&service.id).cloned().collect()
+    }
+
+    fn pods(&mut self, service: &Service, rules: &RolloutRules) -> Vec<Pod> {
+        let mut pods = Vec::new();
+        for task in self.tasks(service).into_iter().filter(|task| task.is_wanted()) {
+            let is_forced = task.spec.force_update != service.spec.task.force_update;
+            // A pod without a node may wait for a claim that only the new template knows.
+            let is_replaced = rules.strategy != RolloutStrategy::OnDelete || is_forced || task.node_id.is_none();
+            let is_spared = rules.ordinals.is_some_and(|order| task.slot <= Some(order.partition));
+            let is_outdated = is_replaced && !is_spared && !service.is_current(&task);
+            let is_held = is_outdated && holds_update(self.plan.view(), service, &task);
+            pods.push(Pod { is_available: self.is_available(&task, rules.min_ready), is_outdated, is_held, task });
+        }
+        pods
+    }
+
+    fn is_available(&mut self, task: &Task, min_ready: Duration) -> bool {
+        self.plan.view().is_pod_ready(task)
+            && (min_ready.is_zero()
+                || task.ready_since().is_some_and(|since| self.plan.has_come(since.plus(min_ready))))
+    }
+
+    fn progress(&self, service: &Service) -> WorkloadProgress {
+        self.plan.view().workload_progress(&service.id).cloned().unwrap_or_default()
+    }
+
+    fn edit_progress(&mut self, service: &Service, edit: impl FnOnce(&mut WorkloadProgress)) {
+        let mut progress = self.progress(service);
+        edit(&mut progress);
+        if self.plan.view().workload_progress(&service.id) != Some(&progress) {
+            self.plan.push(self.plan.view().put_workload_progress(&service.id, progress));
+        }
+    }
+
+    /// Removes the labels that users gave to pods that are gone.
+    fn forget_edits(&mut self, service: &Service) {
+        let view = self.plan.view();
+        let owner = Owner::Service(service.id.clone());
+        let stale =
+            view.all::<PodEdit>().filter(|edit| edit.owner == Some(&owner) && view.find_task(edit.name).is_err());
+        for removal in Vec::from_iter(stale.filter_map(|edit| view.delete::<PodEdit>(edit.name))) {
+            self.plan.push(removal);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Records how far a rollout is: in the workload's progress for kubectl, and as an update's status for Docker's clients.
+
+use skep_model::service::{Mode, Service, UpdateState, UpdateStatus};
+use skep_model::workload::{RolloutPhase, RolloutRules, WorkloadProgress};
+
+use super::Pod;
+use crate::orchestrate::{ServiceReconciler, on_lost_node};
+
+impl ServiceReconciler<'_> {
+    pub(super) fn record_rollout(&mut self, service: &Service, rules: &RolloutRules) {
+        let mut pods = self.pods(service, rules);
+        pods.retain(|pod| pod.task.slot.is_some() || !on_lost_node(self.plan.view(), &pod.task));
+        let has_all = !matches!(service.spec.mode, Mode::Replicated { replicas } if pods.len() as u64 != replicas);
+        let is_done = has_all && pods.iter().all(|pod| pod.is_available && !pod.is_outdated);
+
+        let mut progress = self.progress(service);
+        // A partition needs a template for its lower slots, even if the first one has never been ready.
+        let is_first_of_set = rules.ordinals.is_some() && progress.settled_version.is_none();
+        if is_first_of_set || (is_done && pods.iter().all(|pod| service.is_current(&pod.task))) {
+            progress.settled_version = Some(service.spec_version);
+        }
+        let settled = self.plan.view().before_rollout(service);
+        let is_settled =
+            |pod: &&Pod| pod.is_outdated && settled.as_ref().is_some_and(|settled| settled.is_current(&pod.task));
+        progress.settled_pods = pods.iter().filter(is_settled).count() as u64;
+        if !rules.min_ready.is_zero() {
+            let times = pods.iter().filter(|pod| pod.is_available).filter_map(|pod| pod.task.ready_since());
+            progress.available_if_ready_by = times.max().unwrap_or_default();
+        }
+
+        let is_new = progress.seen_version != service.spec_version;
+        let phase = match progress.phase {
+            _ if rules.is_paused => RolloutPhase::Paused,
+            _ if is_done => RolloutPhase::Complete,
+            RolloutPhase::Complete if !is_new && !pods.iter().any(|pod| pod.is_outdated) => RolloutPhase::Complete,
+            _ if !is_new && self.is_stalled(rules, &progress, &pods) => RolloutPhase::Stalled,
+            _ => RolloutPhase::Progressing,
+        };
+        if is_new || phase != progress.phase {
+            progress.phase = phase;
+            progress.phase_since = self.plan.now();
+            // This sets the timer of the deadline.
+            self.is_stalled(rules, &progress, &pods);
+        }
+        self.report_update(service, &progress);
+        self.edit_progress(service, |stored| *stored = progress);
+    }
+
+    /// A new pod that becomes ready is progress.
+    fn is_stalled(&mut self, rules: &RolloutRules, progress: &WorkloadProgress, pods: &[Pod]) -> bool {
+        let Some(deadline) = rules.progress_deadline else { return false };
+        let successes = pods.iter().filter(|pod| !pod.is_outdated).filter_map(|pod| pod.task.ran_since);
+        let last_progress = successes.fold(progress.phase_since, Ord::max);
+        match progress.phase {
+            RolloutPhase::Progressing => self.plan.has_come(last_progress.plus(deadline)),
+            RolloutPhase::Stalled => last_progress == progress.phase_since,
+            RolloutPhase::Paused | RolloutPhase::Complete => false,
+        }
+    }
+
+    fn report_update(&mut self, service: &Service, progress: &WorkloadProgress) {
+        let reported = service.update_status.as_ref();
+        let has_old = self.plan.view().tasks_of_service(&service.id).any(|task| !service.is_current(task));
+        let is_complete = progress.phase == RolloutPhase::Complete;
+        if reported.is_none() && (is_complete || !has_old) {
+            return;
+        }
+        let (state, message) = match progress.phase {
+            RolloutPhase::Progressing => (UpdateState::Updating, "update in progress"),
+            RolloutPhase::Paused => (UpdateState::Paused, "its Deployment is paused"),
+            RolloutPhase::Stalled => (UpdateState::Paused, "no new pod became ready within the progress deadline"),
+            RolloutPhase::Complete => (UpdateState::Completed, "update completed"),
+        };
+        let started_at = reported.map_or(progress.phase_since, |status| status.started_at);
+        let completed_at = is_complete.then_some(progress.phase_since);
+        let status = UpdateStatus { state, started_at, completed_at, message: message.to_owned() };
+        if reported != Some(&status) {
+            self.set_status(service, status);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! HorizontalPodAutoscalers. One becomes the `skep.scale` labels of its target's service.
+
+use serde_json::{Value, json};
+use skep_kubeapi::{Status, quantity};
+use skep_model::automation::scale;
+use skep_model::automation::scale::Obstacle;
+use skep_model::kubernetes::ObjectName;
+use skep_model::lifecycle::ContainerRole;
+use skep_model::service::{Mode, ServiceSpec};
+use skep_model::task::TaskSpec;
+use skep_store::View;
+
+use super::cells::{column, number};
+use super::census::{Census, condition};
+use super::docker;
+use crate::fields::Fields;
+use crate::fields::Use::{Done, NoEffect, Only, Refused};
+use crate::json::Json;
+use crate::kind::{Column, Kind};
+use crate::write::Write;
+use crate::{meta, names};
+
+pub(crate) struct Autoscalers;
+
+const PLURAL: &str = "horizontalpodautoscalers";
+/// The bounds of `skep.scale` and of its cooldown.
+const MAX_REPLICAS: u64 = 1000;
+const MIN_COOLDOWN_SECONDS: u64 = 4;
+const CPU_ONLY: &str = "scale by the resource cpu, or by requests with the annotation skep.scale.requests";
+const OWN_STEPS: &str = "skep's autoscaler chooses its steps itself";
+
+const FIELDS: Fields = &[
+    ("spec.scaleTargetRef spec.minReplicas spec.maxReplicas spec.metrics.resource.target", Done),
+    ("spec.metrics", Refused(CPU_ONLY)),
+    ("spec.metrics.type", Only(&["Resource"], CPU_ONLY)),
+    ("spec.metrics.resource.name", Only(&["cpu"], CPU_ONLY)),
+    ("spec.behavior", NoEffect(OWN_STEPS)),
+    ("spec.behavior.scaleDown.stabilizationWindowSeconds", Done),
+    ("spec.behavior.scaleDown.selectPolicy spec.behavior.scaleUp.selectPolicy", Only(&["Max", "Min"], OWN_STEPS)),
+];
+const COLUMNS: &[Column] = &[
+    column("Reference", |object, _| {
+        let target = &object["spec"]["scaleTargetRef"];
+        format!("{}/{}", target["kind"].text(), target["name"].text()).into()
+    }),
+    column("Targets", |object, _| {
+        let target = &object["spec"]["metrics"][0]["resource"]["target"];
+        let percent = target.get("averageUtilization").or(object["spec"].get("targetCPUUtilizationPercentage"));
+        let goal = percent.map_or_else(|| target["averageValue"].text().to_owned(), |percent| format!("{percent}%"));
+        format!("cpu: {goal}").into()
+    }),
+    column("MinPods", |object, _| number(&object["spec"]["minReplicas"])),
+    column("MaxPods", |object, _| number(&object["spec"]["maxReplicas"])),
+    column("Replicas", |object, _| number(&object["status"]["currentReplicas"])),
+];
+
+impl Kind for Autoscalers {
+    fn resource(&self) -> &'static str {
+        PLURAL
+    }
+
+    fn fields(&self) -> Fields {
+        FIELDS
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        let refuse = |why: &str| write.invalid("spec.scaleTargetRef", why);
+        let target = target_of(object)
+            .ok_or_else(|| refuse("name a Deployment, StatefulSet, ReplicaSet or ReplicationController"))?;
+        if docker::find(write.view, &target).is_some() {
+            return Err(refuse("it is a Docker service: give that the label skep.scale"));
+        }
+        if let Some(other) = of_target(write, &target).filter(|other| other.name() != object.name()) {
+            return Err(refuse(&format!("the autoscaler {} scales it already", other.name())));
+        }
+        if object["spec"]["maxReplicas"].as_u64() > Some(MAX_REPLICAS) {
+            return Err(write.invalid("spec.maxReplicas", format!("skep scales to at most {MAX_REPLICAS} pods")));
+        }
+        for name in old.and_then(target_of).into_iter().chain([target]) {
+            write.recompile(name);
+        }
+        Ok(())
+    }
+
+    fn remove(&self, write: &mut Write<'_>, object: &Value) -> Result<(), Status> {
+        if let Some(target) = target_of(object) {
+            write.recompile(target);
+        }
+        Ok(())
+    }
+
+    fn add_status(&self, view: &View, object: &mut Value) -> u64 {
+        let Some(service) = target_of(object).and_then(|target| names::service_of(view, &target)) else {
+            let since = meta::parse_time(&object["metadata"]["creationTimestamp"]).unwrap_or_default();
+            let missing = condition("AbleToScale", "False", "FailedGetScale", "The target does not exist.", since);
+            object["status"] = json!({"desiredReplicas": 0, "conditions": [missing]});
+            return 0;
+        };
+        let census = Census::of(view, service);
+        object["status"] = status(&census, object);
+        census.index()
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        COLUMNS
+    }
+}
+
+fn target_of(autoscaler: &Value) -> Option<ObjectName> {
+    let target = &autoscaler["spec"]["scaleTargetRef"];
+    let kind = target["kind"].text();
+    let is_scalable = matches!(kind, "Deployment" | "StatefulSet" | "ReplicaSet" | "ReplicationController");
+    is_scalable
+        .then(|| ObjectName::new(&format!("{}s", kind.to_lowercase()), autoscaler.namespace(), target["name"].text()))
+}
+
+fn of_target(write: &Write<'_>, target: &ObjectName) -> Option<Value> {
+    write
+        .documents(PLURAL, Some(&target.namespace))
+        .into_iter()
+        .find(|object| target_of(object).as_ref() == Some(target))
+}
+
+/// Adds the labels of the autoscaler that names the write's workload. As in Kubernetes, 0 replicas switch it off.
+pub(super) fn apply(write: &mut Write<'_>, compiled: &mut ServiceSpec) {
+    let Mode::Replicated { replicas: replicas @ 1.. } = compiled.mode else { return };
+    let Some(autoscaler) = of_target(write, &write.name) else { return };
+    let spec = &autoscaler["spec"];
+    let min = spec["minReplicas"].as_u64().unwrap_or(1).max(1);
+    let max = spec["maxReplicas"].as_u64().unwrap_or(1).max(min);
+    let Some(millis) = target_millis(&autoscaler, &compiled.task) else {
+        write.warn(format!(
+            "the autoscaler {} only keeps its bounds, because the pods request no cpu",
+            autoscaler.name()
+        ));
+        compiled.mode = Mode::Replicated { replicas: replicas.clamp(min, max) };
+        return;
+    };
+    compiled.labels.insert(scale::LABEL.to_owned(), format!("{min}..{max}"));
+    compiled.labels.insert(scale::CPU_LABEL.to_owned(), (millis as f64 / 1000.0).to_string());
+    if let Some(seconds) = spec["behavior"]["scaleDown"]["stabilizationWindowSeconds"].as_u64() {
+        compiled.labels.insert("skep.scale.cooldown".to_owned(), format!("{}s", seconds.max(MIN_COOLDOWN_SECONDS)));
+    }
+}
+
+/// The thousandths of a core that each pod should use.
+fn target_millis(autoscaler: &Value, template: &TaskSpec) -> Option<i64> {
+    let lasting = template
+        .lifecycles()
+        .zip(template.requirements())
+        .filter(|(lifecycle, _)| lifecycle.role != ContainerRole::Init);
+    let requested: i64 =
+        lasting.filter_map(|(_, resources)| Some(resources?.reservations?.nano_cpus / 1_000_000)).sum();
+    let targets = autoscaler["spec"]["metrics"].items().iter().map(|metric| &metric["resource"]["target"]);
+    let millis = targets.filter_map(|target| match target["averageUtilization"].as_i64() {
+        Some(percent) => (requested > 0).then(|| requested.saturating_mul(percent) / 100),
+        None => quantity::millis(&target["averageValue"]),
+    });
+    Some(millis.min()?.max(1))
+}
+
+fn status(census: &Census<'_>, object: &Value) -> Value {
+    let service = census.service;
+    let count = census.view.scaled_count(service);
+    let obstacle = census.view.automation(&service.id).and_then(|record| record.scaling?.obstacle);
+    let (is_active, reason, message) = match (target_millis(object, &service.spec.task), count, obstacle) {
+        (None, ..) => ("False", "FailedGetResourceMetric", "The pods request no cpu."),
+        (_, None, _) => ("False", "ScalingDisabled", "The target has 0 replicas."),
+        (.., Some(Obstacle::Unmeasured)) => ("False", "FailedGetResourceMetric", "Some hosts report no usage."),
+        _ => ("True", "ValidMetricFound", "`skep automation history` has the measurements."),
+    };
+    let since = service.meta.updated_at;
+    let mut conditions = vec![
+        condition("AbleToScale", "True", "ReadyForNewScale", "The target exists.", since),
+        condition("ScalingActive", is_active, reason, message, since),
+    ];
+    if obstacle == Some(Obstacle::AtMaximum) {
+        conditions.push(condition("ScalingLimited", "True", "TooManyReplicas", "The load needs more pods.", since));
+    }
+    json!({"currentReplicas": census.pods.len(), "desiredReplicas": count.unwrap_or(0), "conditions": conditions})
+}

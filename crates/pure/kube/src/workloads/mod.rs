@@ -1,0 +1,23 @@
+//! Workloads and their pods. Each stored workload is compiled to one service ([`service`]), whose rules the leader
+//! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`census`]). Docker's services show as
+//! workloads, too ([`docker`]).
+
+pub(crate) mod autoscalers;
+mod cells;
+mod census;
+pub(crate) mod cron_jobs;
+pub(crate) mod daemon_sets;
+pub(crate) mod deployments;
+mod docker;
+pub(crate) mod history;
+pub(crate) mod jobs;
+mod own_pods;
+pub(crate) mod pods;
+pub(crate) mod replica_sets;
+mod runs;
+mod service;
+pub(crate) mod stateful_sets;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::jobs::expiries;

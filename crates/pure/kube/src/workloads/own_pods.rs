@@ -1,0 +1,55 @@
+//! Compiles a pod that a user has made to a service with one task.
+
+use serde_json::{Value, json};
+use skep_kubeapi::Status;
+use skep_model::pod_identity::PodNaming;
+use skep_model::service::{Mode, ServiceSpec};
+use skep_model::workload::{OrdinalRules, RolloutRules, RolloutStrategy, WorkloadRules};
+
+use super::service::Shape;
+use super::{history, service};
+use crate::json::Json;
+use crate::names;
+use crate::write::Write;
+
+pub(super) fn compile(write: &mut Write<'_>, pod: &Value) -> Result<ServiceSpec, Status> {
+    if let Some(set) = set_of(pod.name()).filter(|set| write.document("statefulsets", pod.namespace(), set).is_some()) {
+        return Err(write.invalid("metadata.name", format!("the StatefulSet {set} gives such names to its pods")));
+    }
+    let first = first_template(write);
+    let mut template = service::canonical(&json!({"metadata": {"uid": pod["metadata"]["uid"]}, "spec": pod["spec"]}));
+    if let Some(first) = &first {
+        // Neither new labels nor the node that the API shows may replace the task.
+        template["metadata"] = first["metadata"].clone();
+        if first["spec"]["nodeName"].is_null() {
+            template["spec"].remove_member("nodeName");
+        }
+    } else {
+        for key in ["labels", "annotations"] {
+            template["metadata"][key] = json!(pod["metadata"][key].text_map());
+        }
+        template["metadata"]["annotations"].remove_member(history::LAST_APPLIED);
+    }
+
+    let (mode, rules) = if pod["spec"]["restartPolicy"] == "Always" {
+        let ordinals = Some(OrdinalRules::default());
+        let rules = RolloutRules { strategy: RolloutStrategy::Recreate, ordinals, ..RolloutRules::default() };
+        (Mode::Replicated { replicas: 1 }, WorkloadRules::Lasting(rules))
+    } else if first.is_some_and(|first| first["spec"] != template["spec"]) {
+        return Err(write.invalid("spec", "a pod that runs once cannot change: delete it and create it again"));
+    } else {
+        (Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 }, WorkloadRules::Once)
+    };
+    let naming = PodNaming::Fixed(pod.name().to_owned());
+    service::compile(write, pod, Shape { template, path: "", naming, mode, rules })
+}
+
+fn first_template(write: &Write<'_>) -> Option<Value> {
+    let service = names::service_of(write.view, &write.name)?;
+    serde_json::from_str(&service.spec.task.pod.as_ref()?.identity.as_ref()?.template).ok()
+}
+
+/// The name of the StatefulSet that would have a pod of this name.
+pub(super) fn set_of(pod: &str) -> Option<&str> {
+    pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok()).map(|(set, _)| set)
+}

@@ -1,0 +1,189 @@
+//! Pods: the tasks of all services, and the pods that users make.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use skep_kubeapi::Status;
+use skep_model::kubernetes::ObjectName;
+use skep_model::pod_identity::PodNaming;
+use skep_model::resource::{Owner, Resource};
+use skep_model::task::Task;
+use skep_model::workload::PodEdit;
+use skep_store::View;
+
+use super::census::Census;
+use super::{census, docker, own_pods, runs, service};
+use crate::fields::Fields;
+use crate::fields::Use::Like;
+use crate::json::Json;
+use crate::kind::{Column, Kind, Scope};
+use crate::write::Write;
+use crate::{meta, names, pod};
+
+pub(crate) struct Pods;
+
+/// Limit of the labels and annotations of a workload's pod that a user has changed.
+const MAX_EDIT_BYTES: usize = 256 << 10;
+const FIELDS: Fields = &[("spec", Like(pod::FIELDS))];
+
+impl Kind for Pods {
+    fn resource(&self) -> &'static str {
+        "pods"
+    }
+
+    fn fields(&self) -> Fields {
+        FIELDS
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+        let compiled = own_pods::compile(write, object)?;
+        write.put_service(compiled);
+        Ok(())
+    }
+
+    fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
+        service::remove(write);
+        Ok(())
+    }
+
+    fn add_status(&self, view: &View, object: &mut Value) -> u64 {
+        object["status"] = json!({"phase": "Pending"});
+        let Some(service) = service::of(view, "pods", object) else { return 0 };
+        if let Some(task) = view.tasks_of_service(&service.id).find(|task| names::is_shown(view, task)) {
+            add_node_and_status(view, task, object);
+        }
+        Census::of(view, service).index()
+    }
+
+    fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
+        let is_in_scope =
+            |task: &&Arc<Task>| task.identity().is_none_or(|identity| scope.has_namespace(&identity.namespace));
+        let tasks = match scope.namespace.zip(scope.name) {
+            Some((namespace, name)) => Vec::from_iter(names::find_task(view, namespace, name)),
+            None => view.tasks().filter(is_in_scope).collect(),
+        };
+        let mut templates = BTreeMap::new();
+        let pods = tasks.into_iter().filter_map(|task| {
+            let (namespace, name) = names::pod_of(view, task).filter(|(namespace, name)| scope.has(namespace, name))?;
+            let template =
+                templates.entry((&task.service_id, task.spec_version)).or_insert_with(|| template_of(view, task));
+            Some(of_task(view, task, &namespace, &name, template.as_ref()?))
+        });
+        pods.collect()
+    }
+
+    fn edit_derived(&self, write: &mut Write<'_>, object: &Value, old: &Value) -> Result<(), Status> {
+        let view = write.view;
+        let task =
+            names::find_task(view, old.namespace(), old.name()).filter(|task| view.service(&task.service_id).is_some());
+        let task = task.ok_or_else(|| write.forbidden("the pod is being deleted"))?;
+        if task.identity().is_none() {
+            return Err(docker::belongs_to(write, &task.service_name));
+        }
+        let [rest, old_rest] = [object, old].map(|pod| {
+            let mut rest = pod.clone();
+            rest["metadata"].remove_member("labels");
+            rest["metadata"].remove_member("annotations");
+            rest
+        });
+        if rest != old_rest {
+            return Err(
+                write.forbidden("only the labels and annotations of a workload's pod can change: edit its template")
+            );
+        }
+        let metadata = &object["metadata"];
+        if metadata.to_string().len() > MAX_EDIT_BYTES {
+            return Err(write.invalid("metadata", format!("it is larger than {} KiB", MAX_EDIT_BYTES >> 10)));
+        }
+        let edit = PodEdit { labels: metadata["labels"].text_map(), annotations: metadata["annotations"].text_map() };
+        if task.first_pod_labels().iter().any(|(key, value)| edit.labels.get(key) != Some(value)) {
+            write.warn("the pod stays in its workload whatever its labels are, so no other pod takes its place");
+        }
+        let owner = Owner::Service(task.service_id.clone());
+        write.change(view.put(Resource::new(task.id.as_str(), edit).owned_by(Some(owner))));
+        Ok(())
+    }
+
+    fn remove_derived(&self, write: &mut Write<'_>, object: &Value) -> Result<(), Status> {
+        match names::find_task(write.view, object.namespace(), object.name()) {
+            // Docker's jobs count their tasks, and would run this one again.
+            Some(task) if task.identity().is_none() && task.job_iteration.is_some() && !task.is_live() => {
+                return Err(docker::belongs_to(write, &task.service_name));
+            }
+            Some(task) => names::stop_pod(write, task),
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        pod::COLUMNS
+    }
+}
+
+fn template_of(view: &View, task: &Task) -> Option<Value> {
+    task.identity()
+        .map_or_else(|| docker::template_of(view, task), |identity| serde_json::from_str(&identity.template).ok())
+}
+
+fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Value) -> Value {
+    let edit = view.get::<PodEdit>(task.id.as_str());
+    let index = census::index_of(view, task).max(edit.as_ref().map_or(0, |edit| edit.meta.version));
+    let mut object = meta::derived("pods", namespace, name, task.id.as_str(), task.meta.created_at, index);
+    let metadata = &mut object["metadata"];
+    for key in ["labels", "annotations", "ownerReferences"] {
+        if let Some(value) = template["metadata"].get(key) {
+            metadata[key] = value.clone();
+        }
+    }
+    match (task.identity().map(|identity| &identity.naming), task.job_iteration) {
+        (Some(PodNaming::Fixed(_)), _) => metadata["uid"] = template["metadata"]["uid"].clone(),
+        (Some(PodNaming::Ordinal { .. }), _) => metadata["labels"] = json!(task.first_pod_labels()),
+        (Some(PodNaming::Random { prefix }), Some(iteration @ 1..)) => {
+            let cron_job = ObjectName::new("cronjobs", namespace, prefix);
+            let job = runs::job(&cron_job, &task.service_id, iteration, task.meta.created_at, 0);
+            metadata["ownerReferences"] = json!([meta::owner_reference(&job)]);
+            metadata["labels"] = json!(task.first_pod_labels());
+        }
+        _ => {}
+    }
+    if let Some(edit) = edit {
+        metadata["labels"] = json!(edit.spec.labels);
+        metadata["annotations"] = json!(edit.spec.annotations);
+    }
+    if !task.is_wanted() && task.may_be_running() {
+        let grace = service::seconds(&template["spec"]["terminationGracePeriodSeconds"])
+            .unwrap_or_else(|| task.stop_grace_period());
+        metadata["deletionTimestamp"] = meta::time(task.meta.updated_at.plus(grace)).into();
+        metadata["deletionGracePeriodSeconds"] = grace.as_secs().into();
+    }
+    object["spec"] = template["spec"].clone();
+    if task.ordinal().is_some() {
+        object["spec"]["hostname"] = name.into();
+        add_claims(&mut object["spec"], name);
+    }
+    add_node_and_status(view, task, &mut object);
+    object
+}
+
+/// A mount without a volume names one of the StatefulSet's claim templates.
+fn add_claims(spec: &mut Value, pod: &str) {
+    let mut volumes = spec["volumes"].items().to_vec();
+    let containers = spec["containers"].items().iter().chain(spec["initContainers"].items());
+    for name in containers.flat_map(|container| container["volumeMounts"].items()).map(|mount| mount["name"].text()) {
+        if !volumes.iter().any(|volume| volume["name"] == name) {
+            volumes.push(json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{pod}")}}));
+        }
+    }
+    if !volumes.is_empty() {
+        spec["volumes"] = volumes.into();
+    }
+}
+
+fn add_node_and_status(view: &View, task: &Task, object: &mut Value) {
+    if let Some(node) = task.node_id.as_ref().and_then(|id| view.node(id)) {
+        object["spec"]["nodeName"] = node.kubernetes_name().into();
+    }
+    pod::add_status(view, task, object);
+}

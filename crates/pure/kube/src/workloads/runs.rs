@@ -1,0 +1,97 @@
+//! The status of a job, and the runs of a CronJob as Jobs.
+
+use serde_json::{Value, json};
+use skep_kubeapi::{catalog, defaults};
+use skep_model::kubernetes::ObjectName;
+use skep_model::pod::JOB_NAME_LABELS;
+use skep_model::task::Task;
+use skep_model::workload::{JobOutcome, JobRecord};
+use skep_model::{ServiceId, Timestamp};
+use skep_store::View;
+
+use super::census::{Census, add_counts, condition};
+use super::service;
+use crate::json::Json;
+use crate::kind::Scope;
+use crate::write::Write;
+use crate::{documents, meta, names};
+
+pub(super) fn status(census: &Census<'_>, job: &JobRecord) -> Value {
+    let is_own = |task: &Task| task.job_iteration == Some(job.iteration);
+    let mut status = json!({"ready": census.count(|task| is_own(task) && census.view.is_pod_ready(task))});
+    let counts =
+        [("active", census.count(is_own)), ("succeeded", job.succeeded as usize), ("failed", job.failed as usize)];
+    add_counts(&mut status, &counts);
+    if let Some(start) = job.started_at {
+        status["startTime"] = meta::time(start).into();
+    }
+    let Some((outcome, end)) = job.outcome.zip(job.ended_at) else {
+        if job.started_at.is_none() {
+            let since = census.service.meta.updated_at;
+            status["conditions"] =
+                json!([condition("Suspended", "True", "JobSuspended", "The job is suspended.", since)]);
+        }
+        return status;
+    };
+    let (kinds, reason) = match outcome {
+        JobOutcome::Complete => (["SuccessCriteriaMet", "Complete"], "CompletionsReached"),
+        JobOutcome::TooManyFailures => (["FailureTarget", "Failed"], "BackoffLimitExceeded"),
+        JobOutcome::TooLate => (["FailureTarget", "Failed"], "DeadlineExceeded"),
+        JobOutcome::Deleted => (["FailureTarget", "Failed"], "Deleted"),
+    };
+    status["conditions"] = Value::from_iter(kinds.map(|kind| condition(kind, "True", reason, outcome.reason(), end)));
+    if outcome == JobOutcome::Complete {
+        status["completionTime"] = meta::time(end).into();
+    }
+    status
+}
+
+/// Begins the Job of a run. Its name is that of `Task::run_name`.
+pub(super) fn job(cron_job: &ObjectName, service: &ServiceId, iteration: u64, start: Timestamp, index: u64) -> Value {
+    let name = format!("{}-{iteration}", cron_job.name);
+    meta::derived("jobs", &cron_job.namespace, &name, &format!("{service}/{iteration}"), start, index)
+}
+
+pub(super) fn list(view: &View, scope: Scope<'_>) -> Vec<Value> {
+    let mut objects = Vec::new();
+    for cron_job in documents::list(view, "cronjobs", scope.namespace) {
+        let Some(service) = service::of(view, "cronjobs", &cron_job) else { continue };
+        let census = Census::of(view, service);
+        let records = census.progress.into_iter().flat_map(|progress| &progress.jobs);
+        let shown = records.filter(|record| record.outcome != Some(JobOutcome::Deleted));
+        objects.extend(shown.map(|record| of_run(&census, &cron_job, record)));
+    }
+    objects
+}
+
+fn of_run(census: &Census<'_>, cron_job: &Value, record: &JobRecord) -> Value {
+    let service = census.service;
+    let start = record.started_at.unwrap_or(service.meta.updated_at);
+    let mut object = job(&names::workload_of(service), &service.id, record.iteration, start, census.index());
+    let template = &cron_job["spec"]["jobTemplate"];
+    for key in ["labels", "annotations"].into_iter().filter(|key| template["metadata"][*key].is_object()) {
+        object["metadata"][key] = template["metadata"][key].clone();
+    }
+    object["metadata"]["ownerReferences"] = json!([meta::owner_reference(cron_job)]);
+    object["spec"] = template["spec"].clone();
+    for key in JOB_NAME_LABELS {
+        object["spec"]["template"]["metadata"]["labels"][key] = object.name().into();
+    }
+    object["spec"]["selector"] = json!({"matchLabels": {JOB_NAME_LABELS[0]: object.name()}});
+    if let Some(resource) = catalog::by_plural("jobs") {
+        defaults::apply(resource, &mut object);
+    }
+    object["status"] = status(census, record);
+    object
+}
+
+/// Has the leader stop and forget a run. Returns `None` if the write's object is no run.
+pub(super) fn delete(write: &mut Write<'_>) -> Option<()> {
+    let view = write.view;
+    let (cron_job, iteration) = write.name.name.rsplit_once('-')?;
+    let service = names::service_of(view, &ObjectName::new("cronjobs", &write.name.namespace, cron_job))?;
+    let mut progress = view.workload_progress(&service.id)?.clone();
+    progress.jobs.iter_mut().find(|job| job.iteration.to_string() == iteration)?.outcome = Some(JobOutcome::Deleted);
+    write.change(view.put_workload_progress(&service.id, progress));
+    Some(())
+}

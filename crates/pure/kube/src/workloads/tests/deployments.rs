@@ -1,0 +1,89 @@
+use super::*;
+
+#[test]
+fn a_bad_update_stalls_with_its_old_pods_and_an_undo_keeps_them() {
+    let mut web = Web::new("Deployment", json!({"replicas": 4}));
+    assert_eq!(web.reason(), "NewReplicaSetAvailable");
+    web.roll_out("bad");
+    assert_eq!(web.images(), "bad bad one one one");
+    web.pass(601);
+    assert_eq!(web.reason(), "ProgressDeadlineExceeded");
+    assert!(web.explanation().contains("kubectl rollout undo deployments/web"));
+
+    web.change(json!({"minReadySeconds": 0, "progressDeadlineSeconds": 500}));
+    web.delete_pods();
+    assert_eq!(web.images(), "bad bad one one one", "lost pods get their own template again");
+    let before = web.names("pods");
+    web.roll_out("one");
+    assert_eq!(web.images(), "one one one one");
+    assert_eq!(web.names("pods").iter().filter(|pod| before.contains(pod)).count(), 3);
+    assert_eq!(web.object()["metadata"]["annotations"]["deployment.kubernetes.io/revision"], "3");
+    assert_eq!(web.names("replicasets").len(), 2);
+    assert_eq!(web.cluster.view().tasks_len(), 4);
+}
+
+#[test]
+fn a_paused_deployment_scales_and_keeps_its_template() {
+    let mut web = Web::new("Deployment", json!({"revisionHistoryLimit": 0}));
+    web.change(json!({"paused": true}));
+    web.roll_out("two");
+    web.change(json!({"replicas": 2}));
+    assert_eq!(web.images(), "one one");
+    web.change(json!({"paused": false}));
+    assert_eq!(web.images(), "two two");
+    assert_eq!(web.names("replicasets").len(), 1);
+}
+
+#[test]
+fn a_pod_is_available_after_min_ready_seconds() {
+    let mut web = Web::new("Deployment", json!({"minReadySeconds": 30}));
+    assert!(web.object()["status"]["availableReplicas"].is_null());
+    web.pass(30);
+    web.roll_out("two");
+    assert_eq!(web.images(), "one two");
+    assert_eq!(web.object()["status"]["availableReplicas"], 1);
+    web.pass(30);
+    assert_eq!(web.images(), "two");
+}
+
+#[test]
+fn the_only_writer_of_a_volume_stops_before_its_successor_starts() {
+    let mut web = Web::new("Deployment", json!({}));
+    for image in ["one", "bad"] {
+        let mut template = template(image, "Always");
+        template["spec"]["volumes"] = json!([{"name": "data", "hostPath": {"path": "/srv/data"}}]);
+        template["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
+        web.patch(json!({"spec": {"template": template}}));
+        web.cluster.tick();
+        assert_eq!(web.images(), "one");
+        web.pass(0);
+        assert_eq!(web.images(), image);
+    }
+}
+
+#[test]
+fn a_replica_set_gives_a_new_template_only_to_new_pods() {
+    let mut web = Web::new("ReplicaSet", json!({}));
+    web.roll_out("two");
+    web.change(json!({"replicas": 2}));
+    assert_eq!(web.images(), "one two");
+}
+
+#[test]
+fn an_autoscaler_sets_the_count_and_leaves_it_when_it_goes() {
+    let mut web = Web::new("Deployment", json!({}));
+    let autoscaler = "{apiVersion: autoscaling/v1, kind: HorizontalPodAutoscaler, metadata: {name: first}, spec: \
+        {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}, minReplicas: 3, maxReplicas: 5, \
+        targetCPUUtilizationPercentage: 50}}";
+    web.cluster.apply(autoscaler).unwrap();
+    web.pass(0);
+    let labels = |web: &Web| web.cluster.view().find_service("default_web").unwrap().spec.labels.clone();
+    assert_eq!(labels(&web)["skep.scale.cpu"], "0.1");
+    assert_eq!(web.object()["spec"]["replicas"], 3);
+    assert!(web.cluster.apply(&autoscaler.replace("first", "second")).unwrap_err().message().contains("already"));
+
+    web.cluster.delete("horizontalpodautoscalers", "default", "first").unwrap();
+    web.pass(0);
+    assert!(!labels(&web).contains_key("skep.scale"));
+    assert_eq!(web.images(), "one one one");
+}

@@ -1,0 +1,72 @@
+//! The name and the labels of a task that is the pod of a Kubernetes workload.
+
+use crate::pod_identity::{PodIdentity, PodNaming};
+use crate::service::Service;
+use crate::task::Task;
+use crate::{Labels, Timestamp};
+
+/// Number of characters of a task's id in the name of its pod.
+pub const NAME_SUFFIX_LENGTH: usize = 5;
+/// The name is also a hostname, which has at most 63 characters.
+const MAX_PREFIX_LENGTH: usize = 62 - NAME_SUFFIX_LENGTH;
+pub const JOB_NAME_LABELS: [&str; 2] = ["batch.kubernetes.io/job-name", "job-name"];
+
+impl Task {
+    pub fn identity(&self) -> Option<&PodIdentity> {
+        self.spec.pod.as_ref()?.identity.as_ref()
+    }
+
+    pub fn pod_name(&self) -> Option<String> {
+        Some(match &self.identity()?.naming {
+            PodNaming::Fixed(name) => name.clone(),
+            PodNaming::Ordinal { prefix, .. } => format!("{prefix}-{}", self.ordinal()?),
+            PodNaming::Random { prefix } => {
+                let run = self.run_name();
+                let prefix = run.as_ref().unwrap_or(prefix);
+                format!("{prefix:.MAX_PREFIX_LENGTH$}-{:.NAME_SUFFIX_LENGTH$}", self.id.as_str())
+            }
+        })
+    }
+
+    pub fn ordinal(&self) -> Option<u64> {
+        let PodNaming::Ordinal { first, .. } = self.identity()?.naming else { return None };
+        first.checked_add(self.slot?.checked_sub(1)?)
+    }
+
+    /// Whether the next task of its slot has the same name as a pod.
+    pub fn has_fixed_pod_name(&self) -> bool {
+        self.identity().is_some_and(|identity| !matches!(identity.naming, PodNaming::Random { .. }))
+    }
+
+    /// The name of its Job, if that is the run of a CronJob. Other Jobs stay at the iteration 0.
+    pub fn run_name(&self) -> Option<String> {
+        let PodNaming::Random { prefix } = &self.identity()?.naming else { return None };
+        self.job_iteration.filter(|iteration| *iteration > 0).map(|iteration| format!("{prefix}-{iteration}"))
+    }
+
+    /// The labels that the pod was made with. `View::pod_labels` has the present ones.
+    pub fn first_pod_labels(&self) -> Labels {
+        let mut labels = self.identity().map_or_else(Labels::new, |identity| identity.labels.clone());
+        if let Some(ordinal) = self.ordinal() {
+            labels.insert("apps.kubernetes.io/pod-index".to_owned(), ordinal.to_string());
+            labels.extend(self.pod_name().map(|name| ("statefulset.kubernetes.io/pod-name".to_owned(), name)));
+        }
+        if let Some(run) = self.run_name() {
+            labels.extend(JOB_NAME_LABELS.map(|key| (key.to_owned(), run.clone())));
+        }
+        labels
+    }
+
+    /// The time since which it is ready, by its host's clock. A restart of a container begins it again.
+    pub fn ready_since(&self) -> Option<Timestamp> {
+        let starts = self.container_reports().map(|(_, report)| report.started_at);
+        starts.chain(self.ran_since).max().filter(|_| self.is_ready())
+    }
+}
+
+impl Service {
+    /// Whether the task has the service's template. A workload that returns to an earlier one keeps the pods of that.
+    pub fn is_current(&self, task: &Task) -> bool {
+        task.spec_version == self.spec_version || (self.spec.workload.is_some() && *task.spec == self.spec.task)
+    }
+}
