@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skep_model::ContainerId;
+use skep_model::pod_setup::RunValues;
 use skep_os::file::Durability;
 use skep_os::locked;
 use tokio::sync::watch;
@@ -95,6 +96,10 @@ pub(crate) struct Container {
     pub(crate) failed_starts: AtomicU32,
     /// Secrets of a task, kept only in memory. After a restart of the daemon, the agent sends them again.
     pub(crate) task_files: Mutex<Vec<TaskFile>>,
+    /// The next start takes them.
+    pub(crate) run_values: Mutex<Option<RunValues>>,
+    /// Held while the volumes of the pod are prepared, updated or removed. Only that of the main container is used.
+    pub(crate) pod_volumes: Arc<Mutex<()>>,
     pub(crate) frozen_time: Mutex<FrozenTime>,
 }
 
@@ -118,6 +123,8 @@ impl Container {
             saving: Mutex::default(),
             failed_starts: AtomicU32::new(0),
             task_files: Mutex::default(),
+            run_values: Mutex::default(),
+            pod_volumes: Arc::default(),
             frozen_time: Mutex::default(),
         }
     }

@@ -26,6 +26,8 @@ mod cgroup;
 mod handle;
 mod kernel;
 mod logs;
+mod ownership;
+mod projected;
 mod quota;
 mod rootfs;
 mod seccomp;

@@ -27,6 +27,18 @@ const SERVING: [u8; 2] = [0x08, 0x01];
 /// The reason for the user.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+/// The failure of a request that the server has answered.
+#[derive(Debug)]
+pub struct BadStatus(http::StatusCode);
+
+impl std::fmt::Display for BadStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "status {}", self.0)
+    }
+}
+
+impl std::error::Error for BadStatus {}
+
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -36,26 +48,33 @@ pub async fn test(stream: TcpStream, protocol: &ProbeProtocol) -> Result<(), Fai
     let peer = stream.peer_addr();
     match protocol {
         ProbeProtocol::Tcp => Ok(()),
-        ProbeProtocol::Http { path, has_tls: false } => get(Box::new(stream), &peer?.to_string(), path).await,
-        ProbeProtocol::Http { path, has_tls: true } => {
+        ProbeProtocol::Http { path, has_tls: false, headers } => {
+            get(Box::new(stream), &peer?.to_string(), path, headers).await
+        }
+        ProbeProtocol::Http { path, has_tls: true, headers } => {
             let peer = peer?;
             let stream = TlsConnector::from(Arc::new(client::trusting())).connect(peer.ip().into(), stream).await?;
-            get(Box::new(stream), &peer.to_string(), path).await
+            get(Box::new(stream), &peer.to_string(), path, headers).await
         }
         ProbeProtocol::Grpc { service } => check_health(stream, &peer?.to_string(), service).await,
     }
 }
 
-async fn get(stream: Box<dyn Stream>, host: &str, path: &str) -> Result<(), Failure> {
+async fn get(stream: Box<dyn Stream>, host: &str, path: &str, headers: &[(String, String)]) -> Result<(), Failure> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let request = Request::get(path).header(header::HOST, host).header(header::USER_AGENT, USER_AGENT);
-    let request = request.header(header::ACCEPT, "*/*").header(header::CONNECTION, "close");
+    let defaults = [("host", host), ("user-agent", USER_AGENT), ("accept", "*/*"), ("connection", "close")];
+    let defaults =
+        defaults.into_iter().filter(|(name, _)| !headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name)));
+    // An empty value only removes the default.
+    let own =
+        headers.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.as_str(), value.as_str()));
+    let request = defaults.chain(own).fold(Request::get(path), |request, (name, value)| request.header(name, value));
     let response = sender.send_request(request.body(Full::<Bytes>::default())?).await?;
     let status = response.status();
     // Servers log an error if their client leaves before the body.
     let _ = Limited::new(response.into_body(), MAX_BODY).collect().await;
-    if status.is_success() || status.is_redirection() { Ok(()) } else { Err(format!("status {status}").into()) }
+    if status.is_success() || status.is_redirection() { Ok(()) } else { Err(BadStatus(status).into()) }
 }
 
 async fn check_health(stream: TcpStream, host: &str, service: &str) -> Result<(), Failure> {

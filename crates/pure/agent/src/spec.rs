@@ -2,6 +2,7 @@
 
 mod extras;
 pub mod pod;
+pub mod values;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -129,12 +130,15 @@ fn config(task: &Task, node: &NodeFacts, context: &Context<'_>) -> Result<Contai
 /// The image inside skep. Its server reports its task and node.
 const BUILTIN_IMAGE: &str = "skep/whoami";
 
+pub fn is_builtin(image: &str) -> bool {
+    image.parse::<Reference>().is_ok_and(|image| image.familiar_name() == BUILTIN_IMAGE)
+}
+
 /// The spec's variables, with templates filled in. The built-in image also gets its task and node. Other images get no
 /// variable that their spec does not name.
 fn environment(task: &Task, node: &NodeFacts, context: &Context<'_>) -> Result<Vec<String>, String> {
-    let image = task.spec.container.image.parse::<Reference>();
     let mut env = Vec::new();
-    if image.is_ok_and(|image| image.familiar_name() == BUILTIN_IMAGE) {
+    if is_builtin(&task.spec.container.image) {
         env.push(format!("SKEP_TASK_NAME={}", task.name()));
         env.push(format!("SKEP_NODE={}", node.hostname));
     }
@@ -354,7 +358,9 @@ fn endpoints(
     host: &mut HostConfig,
 ) -> Result<Vec<EndpointRequest>, String> {
     let named = |name: &str| task.spec.networks.iter().any(|n| n.target == name);
-    let mut out: Vec<EndpointRequest> = task.networks.iter().map(|attachment| overlay(task, attachment)).collect();
+    // The data plane connects a workload's pod to the ingress network, because that may happen at any time.
+    let own = task.networks.iter().filter(|attachment| task.identity().is_none() || named(attachment.network_id.as_str()));
+    let mut out: Vec<EndpointRequest> = own.map(|attachment| overlay(task, attachment)).collect();
     let mut leads_out = false;
     for asked in &task.spec.networks {
         let Ok(id) = asked.target.parse::<NetworkId>() else { continue };

@@ -1,5 +1,6 @@
 //! The life of one container in a pod: when it starts, how it is probed, and its hooks.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,8 @@ pub enum ContainerRole {
     /// A program of its own that has joined the task, such as a client of a VPN. Unless it has a readiness probe, the
     /// others serve on while it is down.
     Guest,
+    /// A further ordinary container of a Kubernetes pod. The task ends when it and the main one have both ended.
+    Peer,
 }
 
 impl ContainerRole {
@@ -45,6 +48,7 @@ impl ContainerRole {
             Self::Init => "init",
             Self::Sidecar => "sidecar",
             Self::Guest => "guest",
+            Self::Peer => "peer",
         }
     }
 }
@@ -85,6 +89,8 @@ pub enum ProbeTest {
     Command(Vec<String>),
     /// A connection from inside the pod, to its own address or to loopback.
     Network { port: u16, on_loopback: bool, protocol: ProbeProtocol },
+    /// The same to another address.
+    Remote { address: Ipv4Addr, port: u16, protocol: ProbeProtocol },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +100,8 @@ pub enum ProbeProtocol {
     Http {
         path: String,
         has_tls: bool,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        headers: Vec<(String, String)>,
     },
     /// gRPC's health checking protocol, without TLS. An empty name means the whole server.
     Grpc {
@@ -129,6 +137,16 @@ pub struct Hook {
     pub dir: String,
     pub env: Vec<String>,
     pub is_privileged: bool,
+    /// Takes the place of the command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<HookAction>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HookAction {
+    Sleep(Duration),
+    /// An HTTP request, which succeeds with any answer.
+    Request(ProbeTest),
 }
 
 impl Lifecycle {

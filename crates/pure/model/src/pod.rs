@@ -8,12 +8,15 @@ pub mod labels;
 mod probes;
 #[cfg(test)]
 mod tests;
+mod workloads;
 
 use std::time::Duration;
 
 pub use self::check::{MAX_CONTAINERS, check};
+pub use self::workloads::{JOB_NAME_LABELS, NAME_SUFFIX_LENGTH};
 use crate::STACK_LABEL;
 use crate::lifecycle::{ContainerRole, Lifecycle};
+use crate::pod_setup::PodSetup;
 use crate::pod_status::{ContainerReport, Failures};
 use crate::service::ServiceSpec;
 use crate::task::{
@@ -22,6 +25,11 @@ use crate::task::{
 };
 
 impl TaskSpec {
+    /// `None` unless the task is the pod of a Kubernetes object.
+    pub fn setup(&self) -> Option<&PodSetup> {
+        self.pod.as_ref()?.setup.as_deref()
+    }
+
     pub fn members(&self) -> &[PodMember] {
         self.pod.as_ref().map_or(&[], |pod| &pod.members)
     }
@@ -74,18 +82,30 @@ impl TaskSpec {
         std::iter::once(self.resources.as_ref()).chain(self.members().iter().map(|member| member.resources.as_ref()))
     }
 
-    /// The sum of all containers' reservations.
+    /// The sum of all containers' reservations. A Kubernetes pod's init containers run only beside its sidecars.
     pub fn reserved(&self) -> Resources {
-        let reservations = self.requirements().filter_map(|requirements| requirements?.reservations);
-        reservations.fold(Resources::default(), |sum, more| Resources {
-            nano_cpus: sum.nano_cpus.saturating_add(more.nano_cpus),
-            memory_bytes: sum.memory_bytes.saturating_add(more.memory_bytes),
-            pids: sum.pids.saturating_add(more.pids),
-        })
+        let of_roles = |is_counted: fn(ContainerRole) -> bool| {
+            let roles =
+                std::iter::once(ContainerRole::Main).chain(self.members().iter().map(|member| member.lifecycle.role));
+            let counted = self.requirements().zip(roles).filter(move |(_, role)| is_counted(*role));
+            counted.filter_map(|(requirements, _)| requirements?.reservations)
+        };
+        let add = |sum, more| combine(sum, more, i64::saturating_add);
+        if self.setup().is_none() {
+            return of_roles(|_| true).fold(Resources::default(), add);
+        }
+        let sidecars = of_roles(|role| role == ContainerRole::Sidecar).fold(Resources::default(), add);
+        let running = of_roles(|role| role != ContainerRole::Init).fold(Resources::default(), add);
+        of_roles(|role| role == ContainerRole::Init)
+            .fold(running, |most, init| combine(most, add(sidecars, init), i64::max))
     }
 
-    /// The longest time that a stop takes. The containers of a pod stop one after the other.
+    /// The longest time that a stop takes. The containers of a pod stop one after the other, and those of a Kubernetes
+    /// pod share one period.
     pub fn stop_grace_period(&self) -> Duration {
+        if let Some(shared) = self.setup().and(self.container.stop_grace_period) {
+            return shared;
+        }
         let periods =
             self.containers().map(|container| container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD));
         periods.fold(Duration::ZERO, Duration::saturating_add)
@@ -93,6 +113,14 @@ impl TaskSpec {
 
     pub fn remove_credentials(&mut self) {
         self.containers_mut().for_each(|(_, container)| container.pull_auth = None);
+    }
+}
+
+fn combine(one: Resources, other: Resources, operation: fn(i64, i64) -> i64) -> Resources {
+    Resources {
+        nano_cpus: operation(one.nano_cpus, other.nano_cpus),
+        memory_bytes: operation(one.memory_bytes, other.memory_bytes),
+        pids: operation(one.pids, other.pids),
     }
 }
 

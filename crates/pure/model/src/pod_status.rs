@@ -41,6 +41,41 @@ pub struct ContainerReport {
     pub previous_started_at: Timestamp,
     /// The reason why it is not ready, such as `waits for vpn`.
     pub reason: String,
+    /// True once the hooks and the startup probe of its present run have passed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_started: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_end: Option<RunEnd>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lack: Option<Lack>,
+}
+
+/// The end of a run, or a start that failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunEnd {
+    /// Zero if the start failed.
+    pub started_at: Timestamp,
+    pub at: Timestamp,
+    pub code: i64,
+    pub cause: String,
+}
+
+/// Something without which a container cannot start. It waits for it, which is no failure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lack {
+    /// A value for its variables or a user other than root, in Kubernetes' words.
+    Setting(String),
+    /// The content of a volume.
+    Files(String),
+}
+
+impl Lack {
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Setting(text) | Self::Files(text) => text,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

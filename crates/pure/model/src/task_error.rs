@@ -13,3 +13,8 @@ pub const CUT_OFF: &str =
 pub const REPLACED: &str = "killed because its replacement already wrote to the same storage";
 /// Beginning of the error of a pod whose labels name a service that does not exist.
 pub const LACKS_TEMPLATE: &str = "waits for the template service";
+/// The beginnings of a Kubernetes pod's errors while it waits for an image, whose quoted name follows.
+pub const PULL_FAILED: &str = "Failed to pull image";
+pub const NEVER_PULLED: &str = "The pull policy is Never, and the node lacks the image";
+/// The error of a pod that its host has evicted.
+pub const OVER_DISK_LIMIT: &str = "evicted: it has written more than its sizeLimit or ephemeral-storage limit allows";

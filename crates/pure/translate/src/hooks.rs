@@ -26,5 +26,6 @@ fn hook(node: &Node) -> Hook {
         dir: string(node, "working_dir"),
         env: node.map("environment").map(variable).collect(),
         is_privileged: node.flag("privileged"),
+        action: None,
     }
 }

@@ -11,6 +11,7 @@ use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use skep_model::container::{ContainerConfig, HostConfig};
 use skep_model::lifecycle::Hook;
+use skep_model::pod_setup::{FolderMount, FsGroup, Medium};
 use skep_model::sandbox::{EndpointRequest, Sandbox};
 use skep_model::{ContainerId, Timestamp};
 
@@ -64,6 +65,24 @@ pub struct PodPlace {
     pub shm_bytes: i64,
     /// Paths of the folders that all containers of the pod have.
     pub shared_folders: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub setup: Option<Box<PlaceSetup>>,
+}
+
+/// The lasting settings of a container in a Kubernetes pod, as in [`skep_model::pod_setup`]. Such a container starts
+/// only with the values for that run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlaceSetup {
+    pub folders: Vec<Medium>,
+    pub folder_mounts: Vec<FolderMount>,
+    pub fs_group: Option<FsGroup>,
+    /// It follows the hostname in `/etc/hosts`. The kernel's domain name is too short for it.
+    pub domain: String,
+    pub group: Option<u32>,
+    pub refuses_root: bool,
+    pub has_secret_variables: bool,
+    pub disk_limit: Option<u64>,
 }
 
 /// A file or folder that came with a task's stack: a [`skep_model::shipped::Shipped`] with its archive.
@@ -263,6 +282,10 @@ pub struct GraphDirs {
 impl ContainerRecord {
     pub fn tty(&self) -> bool {
         self.config.tty
+    }
+
+    pub fn setup(&self) -> Option<&PlaceSetup> {
+        self.pod()?.setup.as_deref()
     }
 
     pub fn pod(&self) -> Option<&PodPlace> {

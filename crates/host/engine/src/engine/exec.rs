@@ -279,6 +279,7 @@ impl Engine {
         // A linked container may have stopped meanwhile.
         let linked = self.linked(record).unwrap_or_default();
         let mut env = super::start::environment(record, &user, &linked, config.tty);
+        self.add_run_variables(record, &mut env)?;
         let name = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
         for variable in &config.env {
             env.retain(|e| name(e) != name(variable));

@@ -21,6 +21,7 @@ mod mounts;
 mod observe;
 mod pod;
 mod pod_commands;
+mod pod_volumes;
 mod remove;
 mod restart;
 mod run;

@@ -42,7 +42,14 @@ impl Engine {
             }
         };
         let cgroup = self.cgroup(&container.record());
-        try_blocking(move || Ok(top(&cgroup.pids(), long))).await
+        let mut top = skep_os::blocking(move || top(&cgroup.pids(), long)).await;
+        // Viewers may list processes, and `$(NAME)` puts the values of Secrets into arguments.
+        if container.record().setup().is_some_and(|setup| setup.has_secret_variables) {
+            for command in top.processes.iter_mut().filter_map(|line| line.last_mut()) {
+                command.truncate(command.find(' ').unwrap_or(command.len()));
+            }
+        }
+        Ok(top)
     }
 
     /// Returns one reading, with an earlier one as `previous` unless `one_shot`.

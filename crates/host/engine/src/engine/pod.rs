@@ -67,6 +67,7 @@ impl Engine {
         let sandbox = self.set_up_sandbox(&record).await?;
         main.update(|record| record.sandbox = Some(sandbox.clone()))?;
         let (folder, shared) = (self.pod_folder(&main.id), self.shared_folder(&main.id));
+        let engine = self.clone();
         try_blocking(move || {
             for (path, text) in
                 [(&record.hosts_path, sandbox.hosts_file), (&record.resolv_conf_path, sandbox.resolv_conf)]
@@ -74,7 +75,8 @@ impl Engine {
                 std::fs::write(path, text).map_err(EngineError::file("failed to write", path))?;
             }
             make_shared_folders(&shared, &place).map_err(EngineError::file("failed to create", &shared))?;
-            mount_ipc(&folder, place.shm_bytes).map_err(EngineError::file("failed to mount", &folder))
+            let mounted = mount_shm(&folder, place.shm_bytes).and_then(|()| engine.make_pod_volumes(&record));
+            mounted.and_then(|()| mount_ipc(&folder)).map_err(EngineError::file("failed to mount", &folder))
         })
         .await
     }
@@ -95,7 +97,9 @@ impl Engine {
             return;
         }
         let (folder, shared) = (self.pod_folder(&main.id), self.shared_folder(&main.id));
+        let volumes = main.pod_volumes.clone();
         blocking(move || {
+            let _turn = skep_os::locked(&volumes);
             unmount_ipc(&folder);
             let _ = std::fs::remove_dir_all(shared);
         })
@@ -140,7 +144,12 @@ impl Engine {
     ) -> Result<Option<Arc<ContainerRecord>>> {
         let Some(place) = task.and_then(|task| task.pod.as_ref()) else { return Ok(None) };
         if let Some(volumes) = &mut config.volumes {
-            volumes.retain(|path, _| !place.shared_folders.contains(&clean(path)));
+            let mounts = place.setup.iter().flat_map(|setup| &setup.folder_mounts);
+            let targets = Vec::from_iter(mounts.map(|mount| &mount.target).chain(&place.shared_folders));
+            volumes.retain(|path, _| !targets.contains(&&clean(path)));
+        }
+        if let Some(group) = place.setup.as_ref().and_then(|setup| setup.group) {
+            config.user = format!("{}:{group}", config.user.split_once(':').map_or(&*config.user, |(user, _)| user));
         }
         let Some(main) = &place.main else { return Ok(None) };
         let main = self.find(main.as_str())?.record();
@@ -184,6 +193,7 @@ impl Engine {
             let source = self.shared_folder(record.main_id()).join(index.to_string());
             mounts.push(SpecMount::bind(target, source, "rprivate", false));
         }
+        mounts.extend(self.pod_volume_mounts(record));
         let has_own_shm = record.host_config.tmpfs.contains_key(DEV_SHM)
             || mounts.iter().any(|mount| mount.destination == Path::new(DEV_SHM));
         if place.shares_ipc && !has_own_shm {
@@ -196,11 +206,11 @@ impl Engine {
         record.pod()?.shares_ipc.then(|| self.pod_folder(record.main_id()).join(IPC))
     }
 
-    fn pod_folder(&self, main: &ContainerId) -> PathBuf {
+    pub(super) fn pod_folder(&self, main: &ContainerId) -> PathBuf {
         self.inner.config.exec_root.join("pods").join(main.as_str())
     }
 
-    fn shared_folder(&self, main: &ContainerId) -> PathBuf {
+    pub(super) fn shared_folder(&self, main: &ContainerId) -> PathBuf {
         self.inner.config.data_root.join("containers").join(main.as_str()).join("shared")
     }
 }
@@ -224,13 +234,16 @@ fn make_shared_folders(parent: &Path, place: &PodPlace) -> io::Result<()> {
     (0..place.shared_folders.len()).try_for_each(|index| make_folder(&parent.join(index.to_string()), 0o777))
 }
 
-fn mount_ipc(folder: &Path, shm_bytes: i64) -> io::Result<()> {
+fn mount_shm(folder: &Path, shm_bytes: i64) -> io::Result<()> {
     unmount_ipc(folder);
     std::fs::create_dir_all(folder)?;
     let options = CString::new(format!("mode=0700,size={shm_bytes}"))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     rustix::mount::mount(c"shm", folder, c"tmpfs", flags, &*options)?;
-    make_folder(&folder.join(SHM), 0o1777)?;
+    make_folder(&folder.join(SHM), 0o1777)
+}
+
+fn mount_ipc(folder: &Path) -> io::Result<()> {
     std::fs::write(folder.join(IPC), "")?;
     skep_os::on_own_thread("ipc-create", || {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWIPC)?;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skep_model::lifecycle::Hook;
+use skep_model::lifecycle::{Hook, HookAction};
 use skep_os::{clock, locked};
 
 use super::Engine;
@@ -63,7 +63,14 @@ impl Engine {
     }
 
     async fn run_command(&self, container: &Container, hook: &Hook, timeout: Duration) -> Result<()> {
-        let Hook { command, user, dir, env, is_privileged } = hook.clone();
+        let Hook { command, user, dir, env, is_privileged, action } = hook.clone();
+        if let Some(HookAction::Sleep(time)) = action {
+            self.wait_dead(container, Some(time.min(timeout))).await;
+        }
+        // The agent sends a hook's request, because the engine knows no networks.
+        if action.is_some() {
+            return Ok(());
+        }
         let config = ExecConfig {
             cmd: command,
             user,

@@ -3,6 +3,7 @@
 
 mod secrets;
 pub(super) mod step;
+mod values;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -281,7 +282,7 @@ impl Engine {
             container_id: record.id.clone(),
             container_name: record.name.clone(),
             hostname: record.config.hostname.clone(),
-            domainname: record.config.domainname.clone(),
+            domainname: record.setup().map_or(&record.config.domainname, |setup| &setup.domain).clone(),
             mode,
             is_task: record.task.is_some(),
             endpoints,
@@ -441,6 +442,7 @@ impl Preparation {
             args.splice(0..0, ["/sbin/docker-init", "init", "--"].map(str::to_owned));
         }
         let mut env = environment(&record, &user, &self.linked, record.config.tty);
+        self.apply_run_values(user.uid, &mut args, &mut env)?;
         edits.set_variables(&mut env);
         let capabilities = spec::capabilities::resolve(&host.cap_add, &host.cap_drop, host.privileged)?;
         let mut security = self.security(capabilities)?;

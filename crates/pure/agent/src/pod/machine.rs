@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::lifecycle::{ContainerRole, WaitUntil};
 use skep_model::pod_status::{ContainerPhase, Failures, PodStatus};
-use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, Task};
+use skep_model::task::{DEFAULT_STOP_GRACE_PERIOD, RestartCondition, Task};
 
 use super::member::{LOST, Member, Step, policy_in_place};
 use super::{Action, Order, Outcome, PodEvent, PodFacts, Process};
@@ -13,6 +13,8 @@ use crate::observation::{Exit, RETRY_DELAY, ports_awaited};
 
 /// Position of the main container.
 const MAIN: usize = 0;
+/// Time that a sidecar gets for its stop signal if the others have used up the shared grace period.
+const LAST_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
@@ -29,6 +31,8 @@ struct Ending {
     /// Time for open connections, which only the first containers to stop get.
     drain: Duration,
     kills: bool,
+    /// The end of the grace period, if all containers share one.
+    deadline: Option<Timestamp>,
     closing: Progress,
 }
 
@@ -36,6 +40,9 @@ struct Ending {
 pub(crate) struct PodMachine {
     members: Vec<Member>,
     has_facts: bool,
+    shared_grace: Option<Duration>,
+    /// True if each ordinary container runs to its own end, as in a Job.
+    awaits_peers: bool,
     /// True if the pod publishes ports, and no readiness probe says when it listens on them.
     awaits_ports: bool,
     listening: Progress,
@@ -53,12 +60,19 @@ impl PodMachine {
         let containers = task.spec.lifecycles().zip(task.spec.containers()).zip(policies);
         let members = containers.map(|((lifecycle, container), own_policy)| {
             let grace = container.stop_grace_period.unwrap_or(DEFAULT_STOP_GRACE_PERIOD);
-            Member::new(lifecycle.clone(), policy_in_place(task, lifecycle.role, own_policy), grace)
+            Member::new(
+                lifecycle.clone(),
+                policy_in_place(task, lifecycle.role, own_policy),
+                grace,
+                task.spec.setup().is_some(),
+            )
         });
         let has_readiness_probe = task.spec.lifecycles().any(|lifecycle| lifecycle.readiness.is_some());
         Some(Box::new(Self {
             members: members.collect(),
             has_facts: false,
+            shared_grace: task.spec.setup().map(|_| task.stop_grace_period()),
+            awaits_peers: task.spec.restart.is_some_and(|policy| policy.condition != RestartCondition::Any),
             awaits_ports: !has_readiness_probe && !ports_awaited(task).is_empty(),
             listening: if task.can_serve() { Progress::Done } else { Progress::NotOrdered },
             ending: None,
@@ -137,12 +151,18 @@ impl PodMachine {
     }
 
     fn end(&mut self, exit: Option<Exit>, drain: Duration) -> &mut Ending {
-        self.ending.get_or_insert(Ending { exit, drain, kills: false, closing: Progress::NotOrdered })
+        self.ending.get_or_insert(Ending { exit, drain, kills: false, deadline: None, closing: Progress::NotOrdered })
     }
 
     /// Returns the task's result, if the main container has ended or another one has failed for good.
     fn verdict(&self) -> Option<Exit> {
+        let ordinary = || self.members.iter().filter(|member| member.is_ordinary());
+        let is_awaiting = self.awaits_peers && !ordinary().all(Member::has_finished);
+        let has_failure = ordinary().any(|member| matches!(member.step, Step::Failed(_)));
         self.members.iter().find_map(|member| match (&member.step, member.lifecycle.role) {
+            _ if is_awaiting && member.is_ordinary() && member.has_finished() => None,
+            (Step::Ended(_), _) if has_failure => None,
+            (Step::Ended(exit), ContainerRole::Peer) => Some(exit.clone()),
             (Step::Ended(exit) | Step::Failed(exit), ContainerRole::Main) => Some(exit.clone()),
             (Step::Failed(Exit { code, cause }), role) => {
                 let place = format!("{} container {}", role.as_str(), member.lifecycle.name);
@@ -160,6 +180,7 @@ impl PodMachine {
         if let Some(exit) = self.verdict() {
             self.end(Some(exit), Duration::ZERO);
         }
+        self.shorten_grace(now);
         let retries = self.retry_at.take_if(|at| *at <= now).is_some();
         let mut orders = Vec::new();
         for index in 0..self.members.len() {
@@ -176,6 +197,13 @@ impl PodMachine {
         let action = self.tend_pod(&orders);
         orders.extend(action.map(|action| self.order(MAIN, action)));
         orders
+    }
+
+    /// Leaves the containers that stop later only the rest of a shared grace period.
+    fn shorten_grace(&mut self, now: Timestamp) {
+        let Some((ending, grace)) = self.ending.as_mut().zip(self.shared_grace) else { return };
+        let rest = ending.deadline.get_or_insert(now.plus(grace)).since(now);
+        self.members.iter_mut().for_each(|member| member.grace = rest.max(LAST_GRACE).min(grace));
     }
 
     /// Returns the next actions for a running container.
@@ -307,8 +335,9 @@ impl PodMachine {
         let known = self.members.iter().filter(|_| self.has_facts);
         let containers = Vec::from_iter(known.map(|member| member.report(self.awaited_by(member), is_ending)));
         let mut reports = self.members.iter().zip(&containers).filter(|_| !is_ending);
-        let troubled =
-            reports.find(|(_, report)| matches!(report.phase, ContainerPhase::Unready | ContainerPhase::Restarting));
+        let troubled = reports.find(|(_, report)| {
+            report.lack.is_some() || matches!(report.phase, ContainerPhase::Unready | ContainerPhase::Restarting)
+        });
         let trouble = troubled.map(|(member, report)| format!("{} {}", member.lifecycle.name, report.reason));
         let listens = !self.awaits_ports || self.listening == Progress::Done;
         let is_serving = !is_ending && listens && self.servers().all(Member::is_ready);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::lifecycle::{ContainerRole, Lifecycle, ProbeKind, WaitUntil};
-use skep_model::pod_status::{ContainerPhase, ContainerReport};
+use skep_model::pod_status::{ContainerPhase, ContainerReport, Lack, RunEnd};
 use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task};
 use skep_model::time::in_words;
 
@@ -14,6 +14,8 @@ use crate::observation::{Exit, Health};
 
 const SHORTEST_DELAY: Duration = Duration::from_millis(100);
 const LONGEST_BACKOFF: Duration = Duration::from_mins(5);
+/// Time between two tries to start a container that lacks something.
+const LACK_PAUSE: Duration = Duration::from_secs(1);
 /// A run of this length resets the delay.
 const GOOD_RUN: Duration = Duration::from_mins(10);
 /// Exit code of a container that could not be started, as the engine has it.
@@ -33,7 +35,8 @@ pub(crate) fn backoff(policy: RestartPolicy, earlier_failures: u32) -> Duration 
 pub(crate) fn policy_in_place(task: &Task, role: ContainerRole, own: Option<RestartPolicy>) -> RestartPolicy {
     let of_task = task.spec.restart.unwrap_or_default();
     let never = RestartPolicy { condition: RestartCondition::None, ..of_task };
-    let is_counted_by_leader = task.job_iteration.is_some() || of_task.max_attempts > 0;
+    let is_counted_by_leader =
+        task.spec.setup().is_none() && (task.job_iteration.is_some() || of_task.max_attempts > 0);
     match (role, own) {
         // The leader takes a task for ended once its lease has run out.
         _ if task.stop_after().is_some() => never,
@@ -72,6 +75,10 @@ pub(super) struct Member {
     streak: u32,
     /// Its last end and the delay after it, in words.
     restart_reason: String,
+    /// True if the first restart after a good run has no delay, as in Kubernetes.
+    restarts_at_once: bool,
+    last_end: Option<RunEnd>,
+    lack: Option<Lack>,
 }
 
 /// State that a restart resets.
@@ -91,7 +98,7 @@ pub(super) struct Run {
 pub(super) type Setback = (Timestamp, String);
 
 impl Member {
-    pub(super) fn new(lifecycle: Lifecycle, restart: RestartPolicy, grace: Duration) -> Self {
+    pub(super) fn new(lifecycle: Lifecycle, restart: RestartPolicy, grace: Duration, restarts_at_once: bool) -> Self {
         Self {
             lifecycle,
             grace,
@@ -101,6 +108,9 @@ impl Member {
             restart,
             streak: 0,
             restart_reason: String::new(),
+            restarts_at_once,
+            last_end: None,
+            lack: None,
         }
     }
 
@@ -110,9 +120,14 @@ impl Member {
             // Runs that this machine has not seen have all ended.
             self.streak += facts.runs - self.facts.runs - 1;
             self.run = Run::default();
+            self.lack = None;
             self.step = Step::Running;
         }
         self.facts = facts;
+        if let (Process::Exited { exit, at }, Step::Running) = (&self.facts.process, &self.step) {
+            let cause = self.run.fault.as_ref().unwrap_or(&exit.cause);
+            self.last_end = Some(run_end(self.facts.started_at, *at, exit.code, cause));
+        }
         match (self.facts.process.clone(), &self.step) {
             (Process::NoContainer, Step::Ended(_) | Step::Failed(_)) if is_ending => {}
             (Process::NoContainer, _) => {
@@ -130,6 +145,7 @@ impl Member {
 
     /// Trusts an earlier daemon's report about this run, so that a restart of the daemon costs no request.
     pub(super) fn adopt(&mut self, report: &ContainerReport) {
+        self.last_end = self.last_end.take().or_else(|| report.last_end.clone());
         let is_same_run = report.started_at == self.facts.started_at && self.step == Step::Running;
         if is_same_run && matches!(report.phase, ContainerPhase::Ready | ContainerPhase::Unready) {
             self.run.was_ready = true;
@@ -148,7 +164,9 @@ impl Member {
         let may_complete = match self.lifecycle.role {
             ContainerRole::Init => true,
             ContainerRole::Sidecar => false,
-            ContainerRole::Main | ContainerRole::Guest => self.restart.condition != RestartCondition::Any,
+            ContainerRole::Main | ContainerRole::Guest | ContainerRole::Peer => {
+                self.restart.condition != RestartCondition::Any
+            }
         };
         if may_complete && exit == Exit::default() {
             self.step = Step::Ended(exit);
@@ -163,7 +181,8 @@ impl Member {
         let RestartPolicy { condition, max_attempts, .. } = self.restart;
         let has_attempts = max_attempts == 0 || u64::from(self.streak) < max_attempts;
         if condition != RestartCondition::None && has_attempts {
-            let delay = backoff(self.restart, self.streak);
+            let delayed_before = self.streak.checked_sub(self.restarts_at_once.into());
+            let delay = delayed_before.map_or(SHORTEST_DELAY, |earlier| backoff(self.restart, earlier));
             self.streak = self.streak.saturating_add(1);
             self.step = Step::Delayed { until: at.plus(delay) };
             self.restart_reason =
@@ -182,7 +201,13 @@ impl Member {
     pub(super) fn record(&mut self, action: Action, outcome: Outcome, now: Timestamp) -> Option<Setback> {
         match (action, outcome) {
             (Action::Start, Outcome::Barred(cause)) => self.step = Step::Failed(Exit { code: NOT_STARTED, cause }),
+            (Action::Start, Outcome::Lacks(lack)) if self.step == Step::Starting => {
+                self.lack = Some(lack);
+                self.step = Step::Delayed { until: now.plus(LACK_PAUSE) };
+            }
             (Action::Start, Outcome::Failed(cause)) if self.step == Step::Starting => {
+                self.lack = None;
+                self.last_end = Some(run_end(Timestamp::ZERO, now, NOT_STARTED, &cause));
                 let words = format!("could not be started ({cause:.MAX_REASON$})");
                 return Some(self.fail(Exit { code: NOT_STARTED, cause }, now, words));
             }
@@ -245,6 +270,16 @@ impl Member {
         matches!(self.step, Step::Ended(_)) || (self.satisfies(WaitUntil::Started) && self.passes(ProbeKind::Readiness))
     }
 
+    /// Whether it has run to an end after which its policy asks for no restart.
+    pub(super) fn has_finished(&self) -> bool {
+        let may_fail = self.restart.condition == RestartCondition::None && self.facts.process != Process::NoContainer;
+        matches!(self.step, Step::Ended(_)) || (may_fail && matches!(self.step, Step::Failed(_)))
+    }
+
+    pub(super) fn is_ordinary(&self) -> bool {
+        matches!(self.lifecycle.role, ContainerRole::Main | ContainerRole::Peer)
+    }
+
     pub(super) fn may_run(&self) -> bool {
         matches!(self.step, Step::Starting | Step::Running)
     }
@@ -261,6 +296,9 @@ impl Member {
             }
             _ if is_ending => (ContainerPhase::Stopped, "is not started, because its task ends".to_owned()),
             (Step::Due, Some(name)) => (ContainerPhase::Waiting, format!("waits for {name}")),
+            _ if self.lack.is_some() => {
+                (ContainerPhase::Waiting, format!("waits: {:.MAX_REASON$}", self.lack.as_ref().map_or("", Lack::text)))
+            }
             _ if self.restart_reason.is_empty() => (ContainerPhase::Waiting, "is about to start".to_owned()),
             _ => (ContainerPhase::Restarting, self.restart_reason.clone()),
         };
@@ -271,6 +309,9 @@ impl Member {
             started_at: self.facts.started_at,
             previous_started_at: self.facts.previous_started_at,
             reason,
+            has_started: self.has_started(),
+            last_end: self.last_end.clone(),
+            lack: self.lack.clone(),
         }
     }
 
@@ -288,4 +329,8 @@ impl Member {
             (None, None) => "is not healthy yet".to_owned(),
         }
     }
+}
+
+fn run_end(started_at: Timestamp, at: Timestamp, code: i64, cause: &str) -> RunEnd {
+    RunEnd { started_at, at, code, cause: format!("{cause:.MAX_REASON$}") }
 }

@@ -16,6 +16,7 @@ pub(crate) use machine::PodMachine;
 pub(crate) use member::{backoff, policy_in_place};
 use skep_model::Timestamp;
 use skep_model::lifecycle::ProbeKind;
+use skep_model::pod_status::Lack;
 
 use crate::observation::{ContainerFacts, Exit, Health, Observation, Started};
 
@@ -109,6 +110,8 @@ pub enum Outcome {
     Failed(String),
     /// The task may not use its volumes any more, so another start would not help.
     Barred(String),
+    /// The container was not started, and waits.
+    Lacks(Lack),
     /// A probe met a container that was frozen for a backup.
     Inconclusive,
 }

@@ -53,7 +53,7 @@ impl Prober {
                     self.last_error = error;
                 }
             }
-            Outcome::Inconclusive => {}
+            Outcome::Inconclusive | Outcome::Lacks(_) => {}
         }
         if self.passes >= probe.successes {
             self.has_passed = Some(true);

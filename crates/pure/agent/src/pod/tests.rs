@@ -7,7 +7,7 @@ use skep_model::assignment::{AssignmentSet, Guard};
 use skep_model::lifecycle::ContainerRole;
 use skep_model::pod::labels::PodLabels;
 use skep_model::service::ServiceSpec;
-use skep_model::task::{PodMember, Task, TaskState};
+use skep_model::task::{PodMember, RestartCondition, RestartPolicy, Task, TaskState};
 
 use super::*;
 use crate::task::{Effect, TaskEvent};
@@ -315,4 +315,53 @@ fn a_writer_that_may_have_been_replaced_is_not_restarted_in_place() {
     host.exit("vpn", 137);
     host.does(60, "start vpn, start web, stop web");
     assert_eq!(host.task.status.state, TaskState::Failed);
+}
+
+/// A Kubernetes pod with the ordinary containers `web` and `peer`.
+fn kubernetes_pod(condition: RestartCondition) -> Task {
+    let mut task = Task { job_iteration: Some(0), ..pod(&[("sidecars", "peer")]) };
+    let spec = Arc::make_mut(&mut task.spec);
+    spec.restart = Some(RestartPolicy { condition, delay: Some(Duration::from_secs(10)), ..RestartPolicy::default() });
+    let pod = spec.pod.as_mut().unwrap();
+    pod.setup = Some(Box::default());
+    pod.main.after.clear();
+    pod.members[0].lifecycle.role = ContainerRole::Peer;
+    task
+}
+
+#[test]
+fn a_kubernetes_pod_restarts_at_once_and_then_with_growing_delays() {
+    let mut host = Host::new(kubernetes_pod(RestartCondition::OnFailure), &[]);
+    host.exit("web", 0);
+    host.exit("peer", 1);
+    host.does(1, "start web, start peer, start peer");
+    for delay in [10, 20, 40] {
+        host.exit("peer", 7);
+        host.does(delay - 1, "");
+        host.does(1, "start peer");
+    }
+    host.pass(1);
+    host.restart_daemon();
+    host.does(1, "");
+    assert_eq!(host.task.container_reports().last().unwrap().1.last_end.as_ref().unwrap().code, 7);
+    host.exit("peer", 0);
+    assert_eq!(host.task.status.state, TaskState::Complete);
+}
+
+#[test]
+fn a_kubernetes_pod_that_never_restarts_fails_when_its_last_container_has_ended() {
+    for (failing, other) in [("web", "peer"), ("peer", "web")] {
+        let mut host = Host::new(kubernetes_pod(RestartCondition::None), &[]);
+        host.exit(failing, 3);
+        host.does(60, "start web, start peer");
+        host.exit(other, 0);
+        assert!(host.task.status.error.starts_with("task: non-zero exit (3)"), "{:?}", host.task.status);
+    }
+}
+
+#[test]
+fn a_kubernetes_pod_that_never_restarts_still_waits_for_its_image() {
+    let mut host = Host::new(kubernetes_pod(RestartCondition::None), &["pull"]);
+    host.failing.clear();
+    host.does(2, "start web, start peer");
 }

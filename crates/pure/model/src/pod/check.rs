@@ -40,7 +40,7 @@ fn check_lifecycle(lifecycle: &Lifecycle) -> Result<(), Invalid> {
     if lifecycle.hooks().count() > MAX_HOOKS {
         return invalid(format!("{name} may have {MAX_HOOKS} hooks"));
     }
-    if lifecycle.hooks().any(|hook| hook.command.is_empty()) {
+    if lifecycle.hooks().any(|hook| hook.command.is_empty() && hook.action.is_none()) {
         return invalid(format!("a hook of {name} has no command"));
     }
     Ok(())

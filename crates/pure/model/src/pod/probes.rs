@@ -69,7 +69,9 @@ fn parse_test(text: &str) -> Option<ProbeTest> {
     }
     let protocol = match scheme {
         "tcp" if path.is_empty() => ProbeProtocol::Tcp,
-        "http" | "https" => ProbeProtocol::Http { path: format!("/{path}"), has_tls: scheme == "https" },
+        "http" | "https" => {
+            ProbeProtocol::Http { path: format!("/{path}"), has_tls: scheme == "https", headers: Vec::new() }
+        }
         "grpc" => ProbeProtocol::Grpc { service: path.to_owned() },
         _ => return None,
     };

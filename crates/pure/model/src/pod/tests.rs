@@ -53,7 +53,7 @@ fn removing_the_labels_leaves_exactly_what_a_file_has_set() {
 fn a_probe_is_a_url_or_a_command() {
     let test = |text| compiled(named("web"), &[("probe.startup", text)]).pod.unwrap().main.startup.unwrap().test;
     let command = |words: &[&str]| ProbeTest::Command(words.iter().map(|word| (*word).to_owned()).collect());
-    let protocol = ProbeProtocol::Http { path: "/a?b=c".to_owned(), has_tls: true };
+    let protocol = ProbeProtocol::Http { path: "/a?b=c".to_owned(), has_tls: true, headers: Vec::new() };
     assert_eq!(test("https://localhost:8443/a?b=c"), ProbeTest::Network { port: 8443, on_loopback: true, protocol });
     assert_eq!(test(r#"cmd:["a", "b c"]"#), command(&["a", "b c"]));
     assert_eq!(test("cmd:[ -e /ready ]"), command(&["/bin/sh", "-c", "[ -e /ready ]"]));

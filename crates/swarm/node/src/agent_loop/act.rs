@@ -14,7 +14,9 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::{Executor, TaskContext};
+use super::pod_supply::PodSupply;
 use super::pods::Pods;
+use super::session::Assignments;
 use super::volume_gate::VolumeGate;
 
 /// An effect that is being carried out.
@@ -23,6 +25,7 @@ pub(super) struct Act {
     pub(super) heavy: Arc<Semaphore>,
     pub(super) context: Arc<TaskContext>,
     pub(super) gate: VolumeGate,
+    pub(super) assignments: watch::Receiver<Option<Assignments>>,
     /// The task's volumes that have a home.
     pub(super) homed: BTreeSet<String>,
     pub(super) results: mpsc::Sender<(TaskId, TaskEvent)>,
@@ -60,6 +63,19 @@ impl Act {
         self.task.spec.pod.as_ref().and_then(|_| self.executor.pods())
     }
 
+    /// Returns `None` unless the task is a Kubernetes pod.
+    fn supply(&self) -> Option<Box<PodSupply>> {
+        let Pods(engine) = self.task.spec.setup().and_then(|_| self.pods())?;
+        Some(Box::new(PodSupply { engine, assignments: self.assignments.clone(), task: self.task.clone() }))
+    }
+
+    async fn pull(&self) -> Result<(), String> {
+        match self.supply() {
+            Some(supply) => Box::pin(supply.prepare_host(&*self.executor)).await,
+            None => self.executor.pull(&self.task).await,
+        }
+    }
+
     /// Returns `None` if the node ends first.
     async fn perform_in_pod(&self, order: &Order) -> Option<Outcome> {
         let (pods, id) = (self.pods()?, order.container_id.as_str());
@@ -69,6 +85,11 @@ impl Act {
                 let own = by_container(&self.task).nth(order.index).filter(|_| !self.cancel.is_cancelled())?;
                 if let Err(reason) = self.gate.check(&self.task.id, &self.homed).await {
                     return Some(Outcome::Barred(reason));
+                }
+                if let Some(supply) = self.supply()
+                    && let Err(lack) = supply.prepare_start(order.index, id).await
+                {
+                    return Some(Outcome::Lacks(lack));
                 }
                 self.start(&own, id).await.map(drop)
             }
@@ -81,6 +102,7 @@ impl Act {
                 self.cancel.run_until_cancelled(self.executor.listening(id, &ports, LISTEN_TIMEOUT)).await.map(Ok)?
             }
             Action::Stop { drain, grace } => {
+                let grace = self.cancel.run_until_cancelled(pods.request_stop(&self.task, order, grace)).await?;
                 self.cancel.run_until_cancelled(self.executor.stop(id, drain, grace)).await?
             }
             Action::Kill => self.executor.kill(id).await,
@@ -102,7 +124,7 @@ impl Act {
                 }
                 TaskEvent::Observed(observation)
             }
-            Effect::Pull => match self.cancel.run_until_cancelled(self.executor.pull(&self.task)).await {
+            Effect::Pull => match self.cancel.run_until_cancelled(self.pull()).await {
                 Some(pulled) => TaskEvent::Pulled(pulled),
                 None => return,
             },
@@ -180,9 +202,13 @@ impl Act {
     async fn watch(&self, container_id: &str) {
         let (events, mut happened) = mpsc::channel(16);
         let watch = async {
-            match self.pods() {
-                Some(pods) => pods.watch(&self.task, events).await,
-                None => self.executor.watch(container_id, events).await,
+            match (self.pods(), self.supply()) {
+                (Some(pods), Some(supply)) => tokio::select! {
+                    () = pods.watch(&self.task, events.clone()) => {}
+                    () = Box::pin(supply.tend(container_id, events)) => {}
+                },
+                (Some(pods), None) => pods.watch(&self.task, events).await,
+                (None, _) => self.executor.watch(container_id, events).await,
             }
         };
         let pass_on = async {

@@ -18,7 +18,7 @@ use skep_engine::container::{
 };
 use skep_engine::volume::{Seals, Volume};
 use skep_engine::{Engine, EngineError};
-use skep_image::{ImageError, RegistryAuth};
+use skep_image::{ImageError, ProgressSender, PullOptions, RegistryAuth};
 use skep_model::ErrorKind;
 use skep_model::container::MountPoint;
 use skep_model::generic::GenericResource;
@@ -118,11 +118,25 @@ impl EngineExecutor {
         if let Some(id) = request.image.parse().ok().filter(|_| is_bare_id(&request.image)) {
             return images.fetch_by_id(&id).await;
         }
-        let auth = match &request.auth {
-            Some(header) => RegistryAuth::from_header(&String::from_utf8_lossy(&header.0))?,
-            None => None,
-        };
-        images.pull_for_task(&request.image, auth).await
+        images.pull_for_task(&request.image, auth_of(request)?).await
+    }
+
+    /// Pulls an image that the host has. That copy serves while the registry cannot be reached, but not if it refuses.
+    async fn refresh_image(&self, request: &PullRequest) -> Result<(), ImageError> {
+        // The first caller downloads what is new. The others then only ask, all at once.
+        let turn = self.pull_turn(&request.image);
+        let first = turn.try_lock();
+        if first.is_err() {
+            drop(turn.lock().await);
+        }
+        let options = PullOptions { auth: auth_of(request)?, platform: None };
+        match self.engine.images().pull(&request.image, options, ProgressSender::silent()).await {
+            Err(error @ ImageError::Registry(_)) => {
+                tracing::info!(image = request.image, %error, "cannot reach the registry: using the host's image");
+                Ok(())
+            }
+            pulled => pulled.map(drop),
+        }
     }
 
     /// Same as [`Self::get_image`], with Docker's text for a task's error.
@@ -214,6 +228,10 @@ impl EngineExecutor {
             Ok(()) | Err(_) => Ok(()),
         }
     }
+}
+
+fn auth_of(request: &PullRequest) -> Result<Option<RegistryAuth>, ImageError> {
+    request.auth.as_ref().map_or(Ok(None), |header| RegistryAuth::from_header(&String::from_utf8_lossy(&header.0)))
 }
 
 fn plan(task: &Task, context: &TaskContext) -> Result<ContainerPlan, String> {
@@ -309,6 +327,13 @@ impl Executor for EngineExecutor {
             self.pull_for_container(&own).await?;
         }
         Ok(())
+    }
+
+    async fn pull_for_pod(&self, request: &PullRequest, refreshes: bool) -> Result<(), String> {
+        let is_refresh =
+            refreshes && !spec::is_builtin(&request.image) && self.engine.images().resolve(&request.image).is_ok();
+        let pulled = if is_refresh { self.refresh_image(request).await } else { self.get_image(request).await };
+        pulled.map_err(|error| error.sentence())
     }
 
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use skep_agent::slot::Found;
-use skep_agent::spec::NodeFacts;
+use skep_agent::spec::{NodeFacts, PullRequest};
 use skep_agent::task::{Observation, Started, TaskEvent};
 use skep_boxed::boxed;
 use skep_cluster::message::LogRequest;
@@ -59,6 +59,10 @@ pub(crate) trait Executor: Send + Sync + 'static {
     }
     async fn observe(&self, task: &Task) -> Observation;
     async fn pull(&self, task: &Task) -> Result<(), String>;
+    /// Gets one image. With `refreshes`, the registry is asked even if the host has it.
+    async fn pull_for_pod(&self, _request: &PullRequest, _refreshes: bool) -> Result<(), String> {
+        Ok(())
+    }
     async fn create(&self, task: &Task, context: &TaskContext) -> Result<String, String>;
     /// Whether other hosts may reach a volume that the container writes to.
     fn has_shared_volume(&self, container_id: &str) -> bool;

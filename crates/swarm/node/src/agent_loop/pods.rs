@@ -2,22 +2,29 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use skep_agent::pod::{Order, Outcome, PodEvent, PodFacts};
-use skep_agent::spec::pod::{container_name, shares_ipc, shm_bytes};
+use skep_agent::spec::pod::{container_name, domain, shares_ipc, shm_bytes};
 use skep_agent::task::{Observation, Started, TaskEvent};
 use skep_engine::Engine;
-use skep_engine::container::{ContainerRecord, PodPlace, Status};
+use skep_engine::container::{ContainerRecord, PlaceSetup, PodPlace, Status};
 use skep_model::ContainerId;
-use skep_model::lifecycle::{ProbeKind, ProbeProtocol, ProbeTest};
+use skep_model::lifecycle::{Hook, HookAction, ProbeKind, ProbeProtocol, ProbeTest};
 use skep_model::task::Task;
 use skep_model::task_error::START_FAILED;
-use skep_proxy::container_probe::{self, Failure};
+use skep_proxy::container_probe::{self, BadStatus, Failure};
 use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
 
 use super::{records, sockets};
+
+/// A `post_start` request is repeated for this long, because the program has only just been started.
+const LISTEN_PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_PAUSE: Duration = Duration::from_millis(200);
+const POST_START_TIMEOUT: Duration = Duration::from_hours(1);
+/// Time that a program gets for its stop signal if a request has used up its grace period.
+const LAST_GRACE: Duration = Duration::from_secs(2);
 
 /// Returns the engine's part of the spec of a task's container, or `None` if the task is no pod.
 pub(super) fn place(task: &Task, index: usize, main: Option<ContainerId>) -> Option<PodPlace> {
@@ -30,7 +37,23 @@ pub(super) fn place(task: &Task, index: usize, main: Option<ContainerId>) -> Opt
         shares_ipc: shares_ipc(container),
         shm_bytes: shm_bytes(task),
         shared_folders: task.spec.pod.as_ref()?.shared_folders.clone(),
+        setup: place_setup(task, index),
     })
+}
+
+fn place_setup(task: &Task, index: usize) -> Option<Box<PlaceSetup>> {
+    let setup = task.spec.setup()?;
+    let own = setup.containers.get(index)?;
+    Some(Box::new(PlaceSetup {
+        folders: setup.folders.iter().map(|folder| folder.medium).collect(),
+        folder_mounts: own.folder_mounts.clone(),
+        fs_group: setup.fs_group,
+        domain: domain(task),
+        group: own.group,
+        refuses_root: own.refuses_root,
+        has_secret_variables: own.data().any(|data| data.is_secret),
+        disk_limit: own.disk_limit,
+    }))
 }
 
 pub(crate) struct Pods(pub(super) Engine);
@@ -101,7 +124,49 @@ impl Pods {
 
     pub(super) async fn run_hooks(&self, task: &Task, order: &Order) -> Result<(), String> {
         let hooks = task.spec.lifecycles().nth(order.index).map_or(&[][..], |lifecycle| &lifecycle.post_start);
+        let begun = Instant::now();
+        while let Err(error) = self.send_requests(order, hooks, POST_START_TIMEOUT).await {
+            if begun.elapsed() > LISTEN_PATIENCE {
+                return Err(error);
+            }
+            tokio::time::sleep(REQUEST_PAUSE).await;
+        }
         self.0.run_post_start(&order.container_id, hooks).await.map_err(|error| error.to_string())
+    }
+
+    /// Sends the requests among the `pre_stop` hooks, and returns the rest of the grace period.
+    pub(super) async fn request_stop(&self, task: &Task, order: &Order, grace: Duration) -> Duration {
+        let hooks = task.spec.lifecycles().nth(order.index).map_or(&[][..], |lifecycle| &lifecycle.pre_stop);
+        let begun = Instant::now();
+        if let Err(error) = self.send_requests(order, hooks, grace).await {
+            tracing::info!(task.id = %task.id, error, "a pre_stop hook failed");
+        }
+        grace.saturating_sub(begun.elapsed()).max(grace.min(LAST_GRACE))
+    }
+
+    async fn send_requests(&self, order: &Order, hooks: &[Hook], timeout: Duration) -> Result<(), String> {
+        for hook in hooks {
+            if let Some(HookAction::Request(request)) = &hook.action
+                && let Some(record) = self.in_run(order)
+                && let Err(error) = self.test(&record, request, timeout).await
+                && !error.is::<BadStatus>()
+            {
+                return Err(skep_model::error::sentence(&*error));
+            }
+        }
+        Ok(())
+    }
+
+    async fn test(&self, record: &ContainerRecord, test: &ProbeTest, timeout: Duration) -> Result<(), Failure> {
+        match test {
+            ProbeTest::Command(command) => Ok(self.0.run_probe(record.id.as_str(), command, timeout).await?),
+            ProbeTest::Network { port, on_loopback, protocol } => {
+                self.dial(record, *port, on_loopback.then_some(Ipv4Addr::LOCALHOST), protocol, timeout).await
+            }
+            ProbeTest::Remote { address, port, protocol } => {
+                self.dial(record, *port, Some(*address), protocol, timeout).await
+            }
+        }
     }
 
     pub(super) async fn probe(&self, task: &Task, order: &Order, kind: ProbeKind, after: Duration) -> Outcome {
@@ -109,15 +174,7 @@ impl Pods {
         let probe = task.spec.lifecycles().nth(order.index).and_then(|lifecycle| lifecycle.probe(kind));
         let Some((probe, record)) = probe.zip(self.in_run(order)) else { return Outcome::Inconclusive };
         let frozen_before = self.time_frozen(task);
-        let result = match &probe.test {
-            ProbeTest::Command(command) => {
-                self.0.run_probe(&order.container_id, command, probe.timeout).await.map_err(Failure::from)
-            }
-            ProbeTest::Network { port, on_loopback, protocol } => {
-                self.dial(&record, *port, *on_loopback, protocol, probe.timeout).await
-            }
-        };
-        match result {
+        match self.test(&record, &probe.test, probe.timeout).await {
             Ok(()) => Outcome::Passed,
             Err(_) if self.time_frozen(task) > frozen_before || self.in_run(order).is_none() => Outcome::Inconclusive,
             Err(error) => Outcome::Failed(skep_model::error::sentence(&*error)),
@@ -134,13 +191,13 @@ impl Pods {
         &self,
         record: &ContainerRecord,
         port: u16,
-        on_loopback: bool,
+        address: Option<Ipv4Addr>,
         protocol: &ProbeProtocol,
         timeout: Duration,
     ) -> Result<(), Failure> {
         let main = self.0.inspect(record.main_id().as_str())?;
         let own = main.sandbox.iter().flat_map(|sandbox| &sandbox.endpoints).find_map(|endpoint| endpoint.ipv4());
-        let address = own.filter(|_| !on_loopback).unwrap_or(Ipv4Addr::LOCALHOST);
+        let address = address.or(own).unwrap_or(Ipv4Addr::LOCALHOST);
         let pid = record.state.pid;
         let socket = skep_os::blocking(move || sockets::network_of(pid)?.run(TcpSocket::new_v4)?).await?;
         let exchange = async { container_probe::test(socket.connect((address, port).into()).await?, protocol).await };

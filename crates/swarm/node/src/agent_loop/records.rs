@@ -8,6 +8,7 @@ use skep_agent::task::{ContainerFacts, Exit, Health, Started};
 use skep_engine::container::{ContainerRecord, HealthStatus, Status};
 use skep_model::NetworkId;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
+use skep_model::task_error::OOM_KILLED;
 
 pub(super) fn started(record: &ContainerRecord) -> Started {
     Started {
@@ -61,7 +62,7 @@ pub(super) fn health_of(status: HealthStatus) -> Health {
 
 pub(super) fn exit_of(record: &ContainerRecord) -> Exit {
     let cause = match (record.state.oom_killed, record.state.error.as_str()) {
-        (true, _) => "OOM killed".to_owned(),
+        (true, _) => OOM_KILLED.to_owned(),
         (false, error) => error.to_owned(),
     };
     Exit { code: i64::from(record.state.exit_code), cause }

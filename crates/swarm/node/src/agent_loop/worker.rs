@@ -36,6 +36,7 @@ pub(crate) struct WorkerLoop {
     worker: Worker,
     context: Arc<TaskContext>,
     gate: VolumeGate,
+    assignments: watch::Receiver<Option<Assignments>>,
     /// Volumes with a home, by task, from the same assignments as the worker's tasks.
     homed: BTreeMap<TaskId, BTreeSet<String>>,
     heavy: Arc<Semaphore>,
@@ -85,6 +86,7 @@ impl WorkerLoop {
             worker,
             context: Arc::new(context),
             gate,
+            assignments: assignments.clone(),
             homed: BTreeMap::new(),
             heavy: Arc::new(Semaphore::new(HEAVY_AT_ONCE)),
             results,
@@ -189,6 +191,7 @@ impl WorkerLoop {
                         heavy: self.heavy.clone(),
                         context: self.context.clone(),
                         gate: self.gate.clone(),
+                        assignments: self.assignments.clone(),
                         homed: self.homed.get(&task_id).cloned().unwrap_or_default(),
                         results: self.results.clone(),
                         answered: self.answered.clone(),

@@ -14,6 +14,8 @@ use crate::task::{Effect, earlier};
 /// Shortest time between two reports in the same state, because each is an entry in the swarm's log. The end of
 /// serving is reported at once.
 const REPORT_PAUSE: Duration = Duration::from_millis(500);
+/// A Kubernetes pod's pull secret often comes a moment after the pod.
+const FIRST_PULL_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pacing {
@@ -42,16 +44,19 @@ impl TaskMachine {
         }
     }
 
-    /// A pod that restarts in place also waits in place for a missing image.
+    /// A pod that restarts in place also waits in place for a missing image, and so does every Kubernetes pod.
     pub(super) fn waits_for_images(&self) -> bool {
-        self.pod.is_some() && policy_in_place(&self.task, ContainerRole::Main, None).condition != RestartCondition::None
+        let restarts = policy_in_place(&self.task, ContainerRole::Main, None).condition != RestartCondition::None;
+        self.pod.is_some() && (restarts || self.task.spec.setup().is_some())
     }
 
     pub(super) fn pull_later(&mut self, error: &str, now: Timestamp, out: &mut Vec<Effect>) {
         let Some(pod) = &mut self.pod else { return };
         let earlier_failures = pod.count_failure(now, format!("a pull failed ({error})"));
         let (status, _) = pod.status();
-        self.wake_at = Some(now.plus(backoff(self.task.spec.restart.unwrap_or_default(), earlier_failures)));
+        let mut policy = self.task.spec.restart.unwrap_or_default();
+        policy.delay = self.task.spec.setup().map(|_| FIRST_PULL_DELAY).or(policy.delay);
+        self.wake_at = Some(now.plus(backoff(policy, earlier_failures)));
         self.report_pod(status, error.to_owned(), now, out);
     }
 

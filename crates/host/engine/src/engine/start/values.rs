@@ -1,0 +1,119 @@
+//! Applies the values for one run of a Kubernetes pod's container, and prepares its volumes.
+//!
+//! The variables and arguments are written only to the runtime spec in the exec root, which no API shows.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::mount::MountPropagationFlags;
+use sha2::{Digest, Sha256};
+use skep_model::pod_setup::{FsGroup, Medium, RunValues};
+use skep_model::volume_owner::is_plain;
+use skep_os::locked;
+
+use super::{Engine, Preparation, SUBPATHS};
+use crate::container::{ContainerRecord, MountRecord};
+use crate::error::{EngineError, Result};
+use crate::{ownership, rootfs};
+
+impl Engine {
+    /// Gives a container the values for its next start.
+    pub fn set_run_values(&self, key: &str, values: RunValues) {
+        if let Ok(container) = self.find(key) {
+            *locked(&container.run_values) = Some(values);
+        }
+    }
+
+    /// Adds the variables with which such a container was started, perhaps by an earlier daemon.
+    pub(in crate::engine) fn add_run_variables(&self, record: &ContainerRecord, env: &mut Vec<String>) -> Result<()> {
+        if record.setup().is_none() {
+            return Ok(());
+        }
+        let path = self.bundle(&record.id).join("config.json");
+        let spec = fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<serde_json::Value>(&text)?));
+        let spec = spec.map_err(EngineError::file("failed to read", &path))?;
+        let lines = spec["process"]["env"].as_array().into_iter().flatten();
+        let variables = lines.filter_map(|line| line.as_str()?.split_once('='));
+        set_variables(env, &variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+        Ok(())
+    }
+}
+
+fn set_variables(env: &mut Vec<String>, variables: &std::collections::BTreeMap<String, String>) {
+    env.retain(|line| !line.split_once('=').is_some_and(|(name, _)| variables.contains_key(name)));
+    env.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
+}
+
+impl Preparation {
+    pub(super) fn apply_run_values(&mut self, uid: u32, args: &mut Vec<String>, env: &mut Vec<String>) -> Result<()> {
+        let record = self.record.clone();
+        let Some(setup) = record.setup() else { return Ok(()) };
+        let values = locked(&self.engine.find(record.id.as_str())?.run_values).take();
+        let values = values.ok_or_else(|| EngineError::Conflict(format!("only its pod can start {}", record.name)))?;
+        // The image's /etc/passwd can make a number the name of root.
+        if setup.refuses_root && uid == 0 {
+            return Err(EngineError::Invalid("container has runAsNonRoot, and its user is root".to_owned()));
+        }
+        args.truncate(args.len().saturating_sub(values.words.len()));
+        args.extend(values.words);
+        set_variables(env, &values.variables);
+        let bundle = self.engine.bundle(&record.id);
+        let closed =
+            fs::create_dir_all(&bundle).and_then(|()| fs::set_permissions(&bundle, Permissions::from_mode(0o700)));
+        closed.map_err(EngineError::file("failed to create", &bundle))?;
+
+        let main = self.engine.find(record.main_id().as_str())?;
+        let _turn = locked(&main.pod_volumes);
+        for mount in record.mounts.iter().filter(|mount| mount.kind == "volume" && mount.rw && !mount.anonymous) {
+            self.share(mount, setup.fs_group)
+                .map_err(EngineError::file("failed to set the group of", &mount.destination))?;
+        }
+        for (index, mount) in self.mounts.iter_mut().enumerate() {
+            if let Some(part) = values.subpaths.get(&*mount.destination.to_string_lossy()) {
+                let bound = bind_part(&mount.source, part, &bundle.join(SUBPATHS), &format!("part-{index}"));
+                mount.source =
+                    bound.map_err(EngineError::file("failed to prepare the subPath at", &mount.destination))?;
+            }
+        }
+        self.make_nested_mount_points().map_err(EngineError::file("failed to create a mount point in", &record.name))
+    }
+
+    /// Does it once in each pod, because a program may restrict its files afterwards. Network storage is left alone.
+    fn share(&self, mount: &MountRecord, group: Option<FsGroup>) -> io::Result<()> {
+        let marker = self.engine.pod_folder(self.record.main_id()).join(hex::encode(Sha256::digest(&mount.name)));
+        let volume = self.engine.volumes().inspect(&mount.name).map_err(io::Error::other)?;
+        if marker.exists() || !is_plain(&volume.driver, &volume.options) {
+            return Ok(());
+        }
+        ownership::share(&volume.mountpoint, group)?;
+        fs::write(marker, "")
+    }
+
+    /// The runtime cannot create a mount point in a projected folder, which is read-only.
+    fn make_nested_mount_points(&self) -> io::Result<()> {
+        let volumes = self.engine.pod_volumes(&self.record);
+        for outer in self.mounts.iter().filter(|mount| volumes.contains(&(Medium::Projected, mount.source.clone()))) {
+            for inner in &self.mounts {
+                let Ok(below) = inner.destination.strip_prefix(&outer.destination) else { continue };
+                let point = outer.source.join(below);
+                if inner.source.is_dir() {
+                    fs::create_dir_all(point)?;
+                } else if let Some(parent) = point.parent().filter(|_| !point.exists()) {
+                    fs::create_dir_all(parent)?;
+                    fs::write(point, "")?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn bind_part(volume: &Path, part: &str, folder: &Path, name: &str) -> io::Result<PathBuf> {
+    ownership::create_subpath(volume, part)?;
+    let bound = rootfs::mount_subpath(volume, part, rootfs::Links::Beneath, folder, name)?;
+    // Otherwise removing this bind would also unmount what the host has mounted below a hostPath.
+    rustix::mount::mount_change(&bound, MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+    Ok(bound)
+}

@@ -1,0 +1,17 @@
+//! Compiles a PodSpec to the template of a task, and shows a task's status as a pod's.
+
+mod columns;
+mod container;
+mod fields;
+mod network;
+mod probes;
+mod states;
+mod status;
+mod template;
+mod values;
+mod volumes;
+
+pub(crate) use self::columns::COLUMNS;
+pub(crate) use self::fields::FIELDS;
+pub(crate) use self::status::add_status;
+pub(crate) use self::template::compile;
