@@ -205,6 +205,7 @@ impl TryFrom<NodeSpec> for model::NodeSpec {
             name: spec.name,
             labels: spec.labels,
             role: role(&spec.role)?,
+            marks: None,
             availability: match spec.availability.as_str() {
                 "" => return ConvertError::invalid(r#"invalid Availability: """#),
                 text => availability(text)?,

@@ -7,6 +7,7 @@ use skep_model::service::{Mode, Service, UpdateOrder, UpdateState};
 use skep_model::settings::FAILOVER_DELAY;
 use skep_model::storage::{Storage, failover_delay, written_by};
 use skep_model::task::{Task, TaskSpec};
+use skep_model::volume::claims::{Backing, VolumeClaim};
 use skep_store::{SlotKey, View};
 
 /// Time for the kill to take effect on a machine under load.
@@ -27,7 +28,10 @@ pub(crate) struct Claim {
 impl Claim {
     /// The mounts are the task's; everything else is the service's, so that a change counts during an outage.
     pub(crate) fn of(view: &View, service: &Service, task: &Task) -> Option<Self> {
-        Self::of_template(view, service, &task.spec, task.stop_after())
+        let mut claim = Self::of_template(view, service, &task.spec, task.stop_after())?;
+        let mut volumes = task.spec.claimed_volumes(task.slot).filter_map(|name| view.get::<VolumeClaim>(&name));
+        claim.is_shared |= volumes.any(|volume| matches!(volume.spec.backing, Backing::Share { .. }));
+        Some(claim)
     }
 
     pub(crate) fn of_template(

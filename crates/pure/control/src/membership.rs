@@ -45,7 +45,7 @@ pub fn admit(
     Some(Change::CreateNode(Box::new(Node {
         id: node_id.clone(),
         meta: Meta::default(),
-        spec: NodeSpec { name: String::new(), labels: Labels::new(), role, availability },
+        spec: NodeSpec { name: String::new(), labels: Labels::new(), role, availability, marks: None },
         role,
         description: NodeDescription { hostname: hostname.to_owned(), ..NodeDescription::default() },
         status: NodeStatus { state: NodeState::Unknown, since: now, ..NodeStatus::default() },

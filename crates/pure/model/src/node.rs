@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::generic::GenericResource;
 use crate::inventory::Inventory;
+use crate::scheduling::Taint;
 use crate::{Labels, Meta, NetworkId, NodeId, Timestamp};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,6 +34,17 @@ pub struct NodeSpec {
     pub labels: Labels,
     pub role: Role,
     pub availability: Availability,
+    /// An update without it keeps the node's, because Docker's clients do not know it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marks: Option<Box<NodeMarks>>,
+}
+
+/// The settings of a node that only the Kubernetes API has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeMarks {
+    pub taints: Vec<Taint>,
+    pub annotations: Labels,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -142,3 +154,14 @@ pub struct ManagerInfo {
 /// Node label. With `true`, other nodes trust a worker's build cache and image names as they trust a manager's. With
 /// `false`, they use neither.
 pub const BUILDER_LABEL: &str = "skep.builder";
+
+/// Normalises the names of architectures, which the kernel, Go and users write differently.
+pub fn normal_architecture(text: &str) -> String {
+    match text.to_lowercase().as_str() {
+        "x86_64" => "amd64".into(),
+        "aarch64" => "arm64".into(),
+        "i386" | "i686" => "386".into(),
+        "armv7l" | "armhf" => "arm".into(),
+        other => other.into(),
+    }
+}

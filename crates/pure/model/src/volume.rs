@@ -4,6 +4,7 @@
 //! host what to do about a volume. [`HostVolumes`] is that host's report of its disk. [`mounts`] says which mounts of a
 //! service they apply to.
 
+pub mod claims;
 mod host;
 pub mod mounts;
 mod order;

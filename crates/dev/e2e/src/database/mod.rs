@@ -62,6 +62,11 @@ impl Database {
             entrypoint = image::ENTRYPOINT,
         );
         lab.docker_words(1, &words(&line)).ok();
+        Self::connect(lab)
+    }
+
+    /// Starts the writer for a database whose port 5432 is published on every host.
+    pub fn connect(lab: &Lab) -> Self {
         let hosts = (1..=lab.size()).map(|node| lab.address(node).to_owned()).collect();
         let shared = Arc::new(Shared { hosts, committed: Mutex::default(), is_over: AtomicBool::new(false) });
         shared.ask("create table if not exists rows (id bigint primary key)");

@@ -16,7 +16,8 @@ pub(crate) fn update(request: &Request<'_>, reference: &str, version: u64, spec:
         check_demotion(request, node)?;
     }
     validate::node_labels(&spec.labels)?;
-    let change = Change::SetNodeSpec { node_id: node.id.clone(), spec: spec.clone() };
+    let marks = spec.marks.as_ref().or(node.spec.marks.as_ref()).cloned();
+    let change = Change::SetNodeSpec { node_id: node.id.clone(), spec: NodeSpec { marks, ..spec.clone() } };
     request.admit_update(ObjectKey::Node(node.id.clone()), version, vec![change])
 }
 

@@ -14,6 +14,7 @@ use skep_model::automation::images::{ImageCandidate, ImageStage, ImageUpdates, I
 use skep_model::backup::BackupRun;
 use skep_model::images::{HostImages, ImageState};
 use skep_model::node::NodeState;
+use skep_model::node::normal_architecture;
 use skep_model::reference::shortened;
 use skep_model::schedule::CLOCK_MARGIN;
 use skep_model::service::{Service, UpdateState};
@@ -21,8 +22,6 @@ use skep_model::stack::{Outcome, Stack};
 use skep_model::time::in_words;
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::{Change, View};
-
-use crate::fit::normal_architecture;
 
 /// Time after a due time in which an update may begin. People choose the hour for a reason.
 const WINDOW: Duration = Duration::from_hours(1);

@@ -19,6 +19,15 @@ use crate::fit::{Check, Hardware, Refusal};
 pub(super) const FREE_SPACE: &str =
     "Free some space on that host (`docker system df` there shows what takes it), or enlarge its disk.";
 
+const ADVICE_FOR_PODS: [(Refusal, &str); 6] = [
+    (Refusal::NodeAffinity, "Compare its nodeName, nodeSelector and affinity with `kubectl get nodes --show-labels`."),
+    (Refusal::Taint, "`kubectl describe nodes` shows the taints: add a toleration, or remove the taint."),
+    (Refusal::VolumeAffinity, "`kubectl describe pv` shows the nodes that reach its PersistentVolume."),
+    (Refusal::PodAffinity, "It needs a node beside the pods that its podAffinity selects."),
+    (Refusal::PodAntiAffinity, "A required podAntiAffinity holds both ways: add a node, or make the rule preferred."),
+    (Refusal::Spread, "Its nodes need the label of each topologyKey, and room in the domain with the fewest pods."),
+];
+
 impl ServiceContext<'_> {
     pub(super) fn without_node(&self, out: &mut Vec<Finding>) {
         for (error, tasks) in self.by_error(|t| t.status.state == TaskState::Pending) {
@@ -154,6 +163,8 @@ impl ServiceContext<'_> {
                 "skep.place.apart holds both ways; `skep automation ls` shows the services that have it.".to_owned(),
             );
         }
+        let for_pods = ADVICE_FOR_PODS.into_iter().filter(|(refusal, _)| refusal.is_in(error));
+        advice.extend(for_pods.map(|(_, text)| text.to_owned()));
         if Refusal::Disk.is_in(error) {
             let full = self.view.nodes().filter(|node| disk::is_nearly_full(node));
             let full: Vec<String> = full.map(|node| words::hostname(node).to_owned()).collect();

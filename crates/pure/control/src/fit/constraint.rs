@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use skep_model::constraint::Constraint;
-use skep_model::node::{Node, Role};
+use skep_model::node::{Node, Role, normal_architecture};
 
 /// A constraint with a parsed key. Keys are case-insensitive except for the names of labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,16 +87,5 @@ impl Check {
         } else {
             false
         }
-    }
-}
-
-/// Normalises the names of architectures, which the kernel, Go and users write differently.
-pub(crate) fn normal_architecture(text: &str) -> String {
-    match text.to_lowercase().as_str() {
-        "x86_64" => "amd64".into(),
-        "aarch64" => "arm64".into(),
-        "i386" | "i686" => "386".into(),
-        "armv7l" | "armhf" => "arm".into(),
-        other => other.into(),
     }
 }

@@ -1,5 +1,6 @@
 //! Finds a node for the tasks of volumes that have to move.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use skep_model::service::Service;
@@ -9,7 +10,10 @@ use skep_store::View;
 use super::node_loads::{NodeLoads, ServicePlacement};
 use super::requirements::Requirements;
 
-/// Room on the nodes, less what other moves have taken. Each function takes one service for each task that moves.
+/// The service and the slot of a task that moves.
+type Slot<'a> = (&'a Service, Option<u64>);
+
+/// Room on the nodes, less what other moves have taken.
 pub(crate) struct Destinations<'a> {
     view: &'a View,
     /// Computed at the first question, because most decisions move nothing.
@@ -28,23 +32,42 @@ impl<'a> Destinations<'a> {
         Self { view, room: None, taken: Vec::new() }
     }
 
-    pub(crate) fn take(&mut self, services: &[&Service], node: &NodeId) {
-        self.taken.extend(services.iter().map(|service| (service.id.clone(), node.clone())));
+    pub(crate) fn take(&mut self, slots: &[Slot<'_>], node: &NodeId) {
+        self.taken.extend(slots.iter().map(|(service, _)| (service.id.clone(), node.clone())));
     }
 
     /// The service that a node cannot run, with the reason.
-    pub(crate) fn refusal(&mut self, services: &[&Service], node: &NodeId) -> Option<String> {
+    pub(crate) fn refusal(&mut self, slots: &[Slot<'_>], node: &NodeId) -> Option<String> {
+        let tasks = match self.tasks_of(slots) {
+            Ok(tasks) => tasks,
+            Err(reason) => return Some(reason),
+        };
         let room = self.room();
-        room.refusal(services, room.nodes.position(node)?)
+        room.refusal(&tasks, room.nodes.position(node)?)
     }
 
-    /// The nodes that can run all the tasks, those with the fewest tasks of their services first.
-    pub(crate) fn ranked(&mut self, services: &[&Service]) -> Vec<NodeId> {
+    /// The nodes that can run all the tasks: those that they prefer, then those with the fewest of their services.
+    pub(crate) fn ranked(&mut self, slots: &[Slot<'_>]) -> Vec<NodeId> {
+        let Ok(tasks) = self.tasks_of(slots) else { return Vec::new() };
         let room = self.room();
         let mut fitting: Vec<usize> = room.nodes.order().iter().map(|(_, node)| *node).collect();
-        fitting.retain(|node| room.refusal(services, *node).is_none());
-        fitting.sort_by_cached_key(|node| services.iter().map(|service| room.own(&service.id, *node)).sum::<u32>());
+        fitting.retain(|node| room.refusal(&tasks, *node).is_none());
+        fitting.sort_by_cached_key(|node| {
+            let score: i64 = tasks.iter().map(|(_, requirements)| requirements.score(*node)).sum();
+            (Reverse(score), slots.iter().map(|(service, _)| room.own(&service.id, *node)).sum::<u32>())
+        });
         fitting.into_iter().map(|node| room.nodes.loads()[node].node.id.clone()).collect()
+    }
+
+    fn tasks_of<'s>(&mut self, slots: &[Slot<'s>]) -> Result<Vec<(&'s Service, Requirements)>, String> {
+        let view = self.view;
+        let nodes = &self.room().nodes;
+        let leaving = Vec::from_iter(slots.iter().map(|(service, slot)| (&service.id, *slot)));
+        let tasks = slots.iter().map(|&(service, _)| {
+            let own = requirements(service).map_err(|reason| format!("{}: {reason}", service.spec.name))?;
+            Ok((service, nodes.in_place_of(view, own, &leaving)))
+        });
+        tasks.collect()
     }
 
     fn room(&mut self) -> &mut Room {
@@ -70,18 +93,14 @@ impl Room {
         self.placements.entry(service.clone()).or_insert_with(|| self.nodes.placement(service)).own[node]
     }
 
-    fn refusal(&mut self, services: &[&Service], node: usize) -> Option<String> {
+    fn refusal(&mut self, tasks: &[(&Service, Requirements)], node: usize) -> Option<String> {
         let mut load = self.nodes.loads()[node].clone();
-        for service in services {
+        for (service, requirements) in tasks {
             let name = &service.spec.name;
-            let requirements = match requirements(service) {
-                Ok(requirements) => requirements,
-                Err(reason) => return Some(format!("{name}: {reason}")),
-            };
             if let Some(refusal) = requirements.refusal(&load, self.own(&service.id, node)) {
                 return Some(format!("{name}: {}", refusal.phrase()));
             }
-            load.reserve(&requirements);
+            load.reserve(requirements);
         }
         None
     }

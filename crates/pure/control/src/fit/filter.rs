@@ -1,10 +1,10 @@
 //! Finds the first of a task's requirements that a node does not meet, in swarmkit's order of filters.
 
 use skep_model::kernel;
-use skep_model::node::Node;
+use skep_model::node::{Node, normal_architecture};
+use skep_model::scheduling::TaintEffect;
 use skep_model::task::Platform;
 
-use super::constraint::normal_architecture;
 use super::node_loads::Load;
 use super::requirements::Requirements;
 
@@ -23,6 +23,12 @@ pub(crate) enum Refusal {
     MaxReplicas,
     With,
     Apart,
+    NodeAffinity,
+    Taint,
+    VolumeAffinity,
+    PodAffinity,
+    PodAntiAffinity,
+    Spread,
     /// Not in swarmkit. It comes last, so that it means that the node fits in every other way.
     Disk,
 }
@@ -42,6 +48,12 @@ impl Refusal {
             Self::MaxReplicas => "max replicas per node limit exceed",
             Self::With => "skep.place.with not satisfied",
             Self::Apart => "skep.place.apart not satisfied",
+            Self::NodeAffinity => "node selector or affinity not satisfied",
+            Self::Taint => "untolerated taint",
+            Self::VolumeAffinity => "persistent volume out of reach",
+            Self::PodAffinity => "pod affinity not satisfied",
+            Self::PodAntiAffinity => "pod anti-affinity not satisfied",
+            Self::Spread => "topology spread not satisfied",
             Self::Disk => "disk nearly full",
         }
     }
@@ -57,6 +69,10 @@ impl Requirements {
     pub(crate) fn fits_node(&self, node: &Node) -> bool {
         self.constraints_hold(node)
             && self.runs_on(node)
+            && self
+                .pod
+                .iter()
+                .all(|pod| pod.rules.nodes.allows(node) && pod.rules.tolerates(node, TaintEffect::NoExecute))
             && self.hardware.has_devices(node)
             && self.hardware.has_addresses(node)
     }
@@ -95,11 +111,31 @@ impl Requirements {
             Some(Refusal::With)
         } else if self.relation.as_ref().is_some_and(|relation| relation.has_wrong_company(&load.tenants)) {
             Some(Refusal::Apart)
+        } else if let Some(refusal) = self.refusal_of_pod(node) {
+            Some(refusal)
         } else if load.is_nearly_full {
             Some(Refusal::Disk)
         } else {
             None
         }
+    }
+
+    fn refusal_of_pod(&self, node: &Node) -> Option<Refusal> {
+        let rules = &self.pod.as_ref()?.rules;
+        if !rules.nodes.allows(node) {
+            return Some(Refusal::NodeAffinity);
+        }
+        if !rules.tolerates(node, TaintEffect::NoSchedule) {
+            return Some(Refusal::Taint);
+        }
+        let verdicts = self.verdicts.as_ref()?;
+        let barred = [
+            (&verdicts.without_data, Refusal::VolumeAffinity),
+            (&verdicts.without_peers, Refusal::PodAffinity),
+            (&verdicts.repelled, Refusal::PodAntiAffinity),
+            (&verdicts.crowded, Refusal::Spread),
+        ];
+        barred.into_iter().find(|(nodes, _)| nodes.contains(&node.id)).map(|(_, refusal)| refusal)
     }
 
     /// An empty field of a platform matches any value.

@@ -9,6 +9,7 @@ mod hardware;
 mod node_loads;
 mod relations;
 mod requirements;
+mod topology;
 mod vacancies;
 
 use skep_model::NodeId;
@@ -17,7 +18,7 @@ use skep_model::service::ServiceSpec;
 use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_store::{SlotKey, View};
 
-pub(crate) use constraint::{Check, normal_architecture};
+pub(crate) use constraint::Check;
 pub(crate) use destinations::Destinations;
 pub(crate) use filter::Refusal;
 pub(crate) use hardware::Hardware;

@@ -1,17 +1,20 @@
 //! Load of every node, kept up to date while tasks are placed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use skep_model::generic::{GenericResource, GenericStock};
 use skep_model::node::{Availability, Node, NodeState};
+use skep_model::scheduling::NodeChoice;
 use skep_model::task::{Task, TaskState};
+use skep_model::volume::claims::VolumeClaim;
 use skep_model::{NodeId, ServiceId, TaskId, Timestamp};
 use skep_store::{FailureRecord, View};
 
 use super::relations::Relations;
 use super::requirements::{HostPort, Requirements, host_ports};
+use super::topology::{Resident, Residents, Survey};
 
 /// A node with this many failures of one service within the window is chosen last (swarmkit's `maxFailures`).
 const MAX_FAILURES: usize = 5;
@@ -92,6 +95,8 @@ pub(crate) struct NodeLoads {
     own: BTreeMap<ServiceId, Vec<usize>>,
     /// Tasks that this decision stops to make room. Their resources are free only once they have ended.
     pub(super) evicted: BTreeSet<TaskId>,
+    residents: Residents,
+    has_taints: bool,
 }
 
 /// Placement of one service. Both vectors have the positions of `NodeLoads::loads`.
@@ -107,11 +112,16 @@ impl NodeLoads {
     pub(crate) fn new<'a>(view: &View, services: impl Iterator<Item = &'a ServiceId>) -> Self {
         let mut own: BTreeMap<_, _> = services.map(|id| (id.clone(), Vec::new())).collect();
         let relations = Relations::of(view);
+        let mut residents = Residents::default();
         let loads = view.nodes().enumerate().map(|(position, node)| {
             let mut load = Load::empty(node);
             // Tasks that are not assigned yet count once they are placed.
             for task in view.tasks_of_node(&node.id).filter(|t| t.status.state >= TaskState::Assigned) {
                 load.add(task);
+                let is_given_up = !task.is_wanted() && node.status.state == NodeState::Down;
+                if task.identity().is_some() && !task.status.state.is_terminal() && !is_given_up {
+                    residents.add(position, Resident::Stored(task.clone(), OnceLock::new()));
+                }
                 if task.is_live() && relations.get(&task.service_id).is_some() {
                     load.tenants.push(task.service_id.clone());
                 }
@@ -127,7 +137,58 @@ impl NodeLoads {
             loads,
             own,
             evicted: BTreeSet::new(),
+            residents,
+            has_taints: view.nodes().any(|node| !node.taints().is_empty()),
         }
+    }
+
+    /// Adds to a template's requirements what the other pods and its claims mean for one task. Returns `None` if they
+    /// mean nothing.
+    pub(crate) fn among_pods(&self, view: &View, requirements: &Requirements, task: &Task) -> Option<Requirements> {
+        requirements.pod.as_ref()?;
+        let claims = task.spec.claimed_volumes(task.slot).filter_map(|name| view.get::<VolumeClaim>(&name));
+        let reaches = Vec::from_iter(claims.map(|claim| &claim.spec.nodes).filter(|nodes| !nodes.0.is_empty()));
+        if reaches.is_empty() && !self.needs_survey(requirements) {
+            return None;
+        }
+        let mut own = requirements.clone();
+        Arc::make_mut(own.pod.as_mut()?).labels = view.pod_labels(task);
+        Some(self.surveyed(view, own, &reaches, &[(&task.service_id, task.slot)], true))
+    }
+
+    /// The same for a task that starts once the tasks of these slots have ended.
+    pub(super) fn in_place_of(
+        &self,
+        view: &View,
+        requirements: Requirements,
+        slots: &[(&ServiceId, Option<u64>)],
+    ) -> Requirements {
+        if self.needs_survey(&requirements) {
+            self.surveyed(view, requirements, &[], slots, false)
+        } else {
+            requirements
+        }
+    }
+
+    fn needs_survey(&self, requirements: &Requirements) -> bool {
+        let Some(rules) = requirements.pod.as_ref().map(|pod| &pod.rules) else { return false };
+        let is_plain = rules.preferred_nodes.is_empty() && rules.affinities.is_empty() && rules.spreads.is_empty();
+        !is_plain || self.has_taints || self.residents.has_repelling()
+    }
+
+    fn surveyed(
+        &self,
+        view: &View,
+        requirements: Requirements,
+        reaches: &[&NodeChoice],
+        leaving: &[(&ServiceId, Option<u64>)],
+        may_overlap: bool,
+    ) -> Requirements {
+        let verdicts = requirements.pod.as_deref().map(|pod| {
+            let nodes = self.loads.iter().map(|load| &*load.node).collect();
+            Box::new(Survey { view, nodes, residents: &self.residents, pod, leaving, may_overlap }.verdicts(reaches))
+        });
+        Requirements { verdicts, ..requirements }
     }
 
     pub(crate) fn position(&self, node: &NodeId) -> Option<usize> {
@@ -161,6 +222,9 @@ impl NodeLoads {
         load.total += 1;
         self.order.insert((load.total, node));
         placement.own[node] += 1;
+        if let Some(pod) = &requirements.pod {
+            self.residents.add(node, Resident::New(pod.clone()));
+        }
         given
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use skep_model::automation::Policy;
 use skep_model::automation::placement::{OUTSIDE, PlacementRules};
+use skep_model::scheduling::{PriorityClass, SYSTEM_PRIORITIES};
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
 use skep_model::{STACK_LABEL, ServiceId};
@@ -18,6 +19,7 @@ pub(crate) struct Relations(BTreeMap<ServiceId, Arc<Relation>>);
 pub(crate) struct Relation {
     pub(crate) service: ServiceId,
     pub(crate) rules: PlacementRules,
+    never_evicts: bool,
     /// Services that must have a task on the node. `None` stands for one that does not exist.
     pub(crate) with: BTreeSet<Option<ServiceId>>,
     /// Services that have this one in their `with`.
@@ -37,6 +39,18 @@ pub(crate) fn named_service<'a>(view: &'a View, service: &Service, name: &str) -
             let mut found = find(&format!("{stack}_{name}")).into_iter().chain(find(name));
             found.find(|other| other.spec.labels.get(STACK_LABEL) == Some(stack))
         }
+    }
+}
+
+/// Finds a class by its name. The empty name has the default.
+pub(super) fn priority_class(view: &View, name: &str) -> Option<PriorityClass> {
+    if name.is_empty() {
+        let mut classes = view.all::<PriorityClass>().map(|stored| *stored.spec);
+        return Some(classes.find(|class| class.is_default).unwrap_or_default());
+    }
+    match SYSTEM_PRIORITIES.into_iter().find(|(system, _)| *system == name) {
+        Some((_, value)) => Some(PriorityClass { value, ..PriorityClass::default() }),
+        None => view.get::<PriorityClass>(name).map(|stored| *stored.spec),
     }
 }
 
@@ -67,13 +81,28 @@ impl Relations {
             }
             all.edit(id).rules = rules;
         }
+        for service in view.services() {
+            let class = service.spec.task.scheduling().and_then(|rules| priority_class(view, &rules.priority_class));
+            if let Some(class) = class.filter(|class| *class != PriorityClass::default()) {
+                let relation = all.edit(&service.id);
+                relation.rules.priority = class.value;
+                relation.never_evicts = class.never_evicts;
+            }
+        }
         all
     }
 
     fn edit(&mut self, id: &ServiceId) -> &mut Relation {
         Arc::make_mut(self.0.entry(id.clone()).or_insert_with(|| {
             let (with, followers, apart) = Default::default();
-            Arc::new(Relation { service: id.clone(), rules: PlacementRules::default(), with, followers, apart })
+            Arc::new(Relation {
+                service: id.clone(),
+                rules: PlacementRules::default(),
+                never_evicts: false,
+                with,
+                followers,
+                apart,
+            })
         }))
     }
 
@@ -92,7 +121,7 @@ impl Relations {
     /// Whether some service may have a lower priority than this one.
     pub(crate) fn may_evict(&self, service: &ServiceId) -> bool {
         let lowest = self.0.values().map(|relation| relation.rules.priority).fold(0, i32::min);
-        self.priority(service) > lowest
+        self.priority(service) > lowest && self.get(service).is_none_or(|relation| !relation.never_evicts)
     }
 
     /// Returns the service's followers, their followers, and so on.

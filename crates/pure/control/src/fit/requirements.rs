@@ -15,7 +15,8 @@ use skep_store::View;
 
 use super::constraint::Check;
 use super::hardware::Hardware;
-use super::relations::{Relation, Relations};
+use super::relations::{Relation, Relations, priority_class};
+use super::topology::{Newcomer, Verdicts};
 
 /// A port on a host, with its address; `None` is all.
 pub(crate) type HostPort = (Protocol, u16, Option<IpAddr>);
@@ -37,6 +38,10 @@ pub(crate) struct Requirements {
     pub(crate) preferences: Vec<String>,
     /// See [`Self::related`].
     pub(crate) relation: Option<Arc<Relation>>,
+    /// `None` unless the task comes from a Kubernetes object.
+    pub(crate) pod: Option<Arc<Newcomer>>,
+    /// They hold for one task, until the next is placed: see `NodeLoads::among_pods`.
+    pub(crate) verdicts: Option<Box<Verdicts>>,
 }
 
 impl Requirements {
@@ -46,6 +51,11 @@ impl Requirements {
             return Err(format!("{LACKS_TEMPLATE} {name}"));
         }
         let mut requirements = Self::of(&task.spec, &task.ports)?.related(view, &task.service_id);
+        if let Some(class) = task.spec.scheduling().map(|rules| &rules.priority_class)
+            && priority_class(view, class).is_none()
+        {
+            return Err(format!("the priority class {class} does not exist"));
+        }
         let networks = task.networks.iter().filter_map(|attached| view.network(&attached.network_id));
         for spec in networks.map(|network| &network.spec).filter(|spec| !spec.is_node_local()) {
             requirements.kernel.insert(kernel::VXLAN);
@@ -57,6 +67,11 @@ impl Requirements {
     /// Adds the service's affinities, which are not part of its template.
     pub(crate) fn related(self, view: &View, service: &ServiceId) -> Self {
         Self { relation: Relations::of(view).get(service).cloned(), ..self }
+    }
+
+    /// How much a pod prefers the node at this position.
+    pub(crate) fn score(&self, node: usize) -> i64 {
+        self.verdicts.as_ref().and_then(|verdicts| verdicts.scores.get(&node)).copied().unwrap_or(0)
     }
 
     /// Adds the constraints of the services with which the task shares a volume.
@@ -81,6 +96,8 @@ impl Requirements {
             max_replicas: placement.max_replicas,
             preferences: placement.preferences,
             relation: None,
+            pod: Newcomer::of(spec).map(Arc::new),
+            verdicts: None,
         })
     }
 }

@@ -29,6 +29,7 @@ impl Vacancies {
     pub(crate) fn take(&mut self, service: &Service, task: &Task) -> bool {
         let Ok(requirements) = Requirements::of(&service.spec.task, &task.ports) else { return false };
         let requirements = requirements.related(&self.view, &service.id);
+        let requirements = self.nodes.in_place_of(&self.view, requirements, &[(&service.id, task.slot)]);
         let nodes = &mut self.nodes;
         let placement = self.placements.entry(service.id.clone()).or_insert_with(|| nodes.placement(&service.id));
         let fits = |node: &usize| requirements.refusal(&nodes.loads()[*node], placement.own[*node]).is_none();

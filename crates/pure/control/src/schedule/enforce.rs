@@ -19,6 +19,7 @@ use crate::volumes::stays_for_its_move;
 
 /// Checks all active nodes. A drained one loses its tasks anyway, and a paused one keeps them.
 pub(crate) fn enforce_requirements(plan: &mut Plan) {
+    super::taints::enforce(plan);
     let mut known: BTreeMap<(ServiceId, u64), Option<Requirements>> = BTreeMap::new();
     let mut violations: Vec<TaskId> = Vec::new();
     let view = plan.view();

@@ -10,6 +10,7 @@ mod groups;
 mod moves;
 mod priority;
 mod spread;
+mod taints;
 mod with_volumes;
 
 #[cfg(test)]
@@ -31,6 +32,7 @@ use spread::Candidates;
 
 use crate::fit::{NodeLoads, Refusal, Relations, Requirements, ServicePlacement};
 use crate::stacks::is_rolling_out;
+use crate::volumes::unusable_claim;
 
 /// Waiting tasks of one template, each with its position among all waiting tasks.
 #[derive(Default)]
@@ -141,6 +143,10 @@ impl Placer {
     fn fixed(&mut self, view: &View, placement: &mut ServicePlacement, task: &Task) -> Option<Outcome> {
         let node = self.nodes.position(task.node_id.as_ref()?)?;
         let checked = Requirements::of_task(view, task).and_then(|requirements| {
+            if let Some(reason) = unusable_claim(view, task) {
+                return Err(reason);
+            }
+            let requirements = self.nodes.among_pods(view, &requirements, task).unwrap_or(requirements);
             let refusal = requirements.refusal(&self.nodes.loads()[node], placement.own[node]);
             let refusal = refusal.filter(|it| *it != Refusal::Disk || !full_disk::has_run_before(view, task));
             refusal.map_or(Ok(requirements), |reason| Err(explain::one(reason)))
@@ -162,27 +168,40 @@ impl Placer {
             }
         };
         let mut candidates = Candidates::new(&self.nodes, placement, &requirements);
-        let mut explanation = None;
+        let mut explanation: Option<String> = None;
+        let mut was_surveyed = false;
         for (place, task) in tasks {
-            let by_data = self.with_volumes(view, placement, &requirements, task);
-            if let Some(outcome) = by_data.or_else(|| self.with_followers(view, placement, &requirements, task)) {
-                self.outcomes[*place] = Some(outcome);
-                // The ranks of the nodes have changed behind the back of `candidates`.
-                candidates = Candidates::new(&self.nodes, placement, &requirements);
+            // A survey is costly, and would find for this pod what it found for its twin.
+            if let Some(text) = explanation.as_ref().filter(|_| was_surveyed && task.ordinal().is_none()) {
+                self.outcomes[*place] = Some(Outcome::Waits(text.clone()));
                 continue;
             }
-            let home = full_disk::home(view, &self.nodes, &self.nearly_full, placement, &requirements, task);
+            let own = self.nodes.among_pods(view, &requirements, task);
+            let requirements = own.as_ref().unwrap_or(&requirements);
+            if own.is_some() || was_surveyed {
+                candidates = Candidates::new(&self.nodes, placement, requirements);
+                explanation = None;
+            }
+            was_surveyed = own.is_some();
+            let by_data = self.with_volumes(view, placement, requirements, task);
+            if let Some(outcome) = by_data.or_else(|| self.with_followers(view, placement, requirements, task)) {
+                self.outcomes[*place] = Some(outcome);
+                // The ranks of the nodes have changed behind the back of `candidates`.
+                candidates = Candidates::new(&self.nodes, placement, requirements);
+                continue;
+            }
+            let home = full_disk::home(view, &self.nodes, &self.nearly_full, placement, requirements, task);
             let elsewhere = match home {
                 Some(Home::Preferred(_)) => None,
-                Some(Home::LastResort(_)) | None => candidates.next(&mut self.nodes, placement, &requirements),
+                Some(Home::LastResort(_)) | None => candidates.next(&mut self.nodes, placement, requirements),
             };
             self.outcomes[*place] = Some(match (elsewhere, home) {
                 (Some((node, generic)), _) => Outcome::Placed(node, generic),
                 (None, Some(Home::Preferred(node) | Home::LastResort(node))) => {
-                    Outcome::Placed(node, self.nodes.place(node, placement, &requirements))
+                    Outcome::Placed(node, self.nodes.place(node, placement, requirements))
                 }
                 (None, None) => {
-                    let text = explanation.get_or_insert_with(|| explain::all(&self.nodes, placement, &requirements));
+                    let text = explanation.get_or_insert_with(|| explain::all(&self.nodes, placement, requirements));
                     Outcome::Waits(text.clone())
                 }
             });

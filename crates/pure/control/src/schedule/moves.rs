@@ -138,6 +138,7 @@ fn choose(plan: &mut Plan, nodes: &NodeLoads, service: &Service) -> Option<Choic
     let tasks = Vec::from_iter(placed.filter(|(_, node)| nodes.loads()[*node].open));
     let requirements = Requirements::of_task(&view, tasks.first()?.0).ok()?;
     let relation = requirements.relation.clone()?;
+    let requirements = nodes.among_pods(&view, &requirements, tasks.first()?.0).unwrap_or(requirements);
     let mut placement = nodes.placement(&service.id);
     placement.mark_failing(nodes, view.failures(&service.id), service.spec_version, plan.now());
     let spread = Spread::of(nodes, &placement, &requirements);
@@ -240,5 +241,6 @@ fn begin(plan: &mut Plan, service: &Service, Choice { task, to, sentence }: &Cho
         replaces: None,
         restart: false,
         generic: Vec::new(),
+        job_iteration: None,
     })));
 }

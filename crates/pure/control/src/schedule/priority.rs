@@ -33,7 +33,8 @@ impl Placer {
             if is_moved || !matches!(self.outcomes[place], Some(Outcome::Waits(_))) {
                 continue;
             }
-            let Ok(mut requirements) = Requirements::of_task(view, task) else { return };
+            let Ok(requirements) = Requirements::of_task(view, task) else { return };
+            let mut requirements = self.nodes.among_pods(view, &requirements, task).unwrap_or(requirements);
             let only_on = match volumes::place(view, task, &self.new_homes) {
                 Place::Anywhere => task.node_id.clone(),
                 Place::Home { node, .. } => Some(node),

@@ -37,6 +37,8 @@ pub(super) enum Candidates {
     /// up to this bound are taken or do not fit.
     Fresh(Bound<(u32, usize)>),
     Ranked(Branch),
+    /// The preferences of one pod decide before the ranks.
+    Scored,
 }
 
 /// A tree of the nodes by their values of the preferences.
@@ -120,7 +122,9 @@ impl Branch {
 
 impl Candidates {
     pub(super) fn new(nodes: &NodeLoads, placement: &ServicePlacement, requirements: &Requirements) -> Self {
-        if requirements.preferences.is_empty() {
+        if requirements.verdicts.as_ref().is_some_and(|verdicts| !verdicts.scores.is_empty()) {
+            Self::Scored
+        } else if requirements.preferences.is_empty() {
             Self::Fresh(Bound::Unbounded)
         } else {
             Self::Ranked(Branch::root(nodes, placement, requirements))
@@ -135,6 +139,12 @@ impl Candidates {
         placement: &mut ServicePlacement,
         requirements: &Requirements,
     ) -> Option<(usize, Vec<GenericResource>)> {
+        if let Self::Scored = self {
+            let ranks = (0..nodes.loads().len()).filter_map(|node| Rank::of(nodes, placement, requirements, node));
+            let merit = |rank: &Rank| (placement.failing[rank.node()], Reverse(requirements.score(rank.node())), *rank);
+            let node = ranks.min_by_key(merit)?.node();
+            return Some((node, nodes.place(node, placement, requirements)));
+        }
         if let Self::Fresh(after) = self {
             let fits = |node: usize| {
                 placement.own[node] == 0

@@ -62,6 +62,7 @@ impl Placer {
         if is_excused {
             load.open = load.node.status.state == NodeState::Ready;
             checked.constraints.clear();
+            checked.pod = None;
         }
         match checked.refusal(&load, placement.own[node]) {
             None | Some(Refusal::Disk) => Ok(Outcome::Placed(node, self.nodes.place(node, placement, requirements))),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::task::{Task, TaskState};
+use skep_model::volume::claims::VolumeClaim;
 use skep_model::volume::mounts;
 use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
@@ -40,7 +41,9 @@ pub(crate) fn register(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
 /// Returns `None` if the volume needs no home: no task writes to it, or its data is not in a folder of the engine.
 fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> Option<Record> {
     let mut of_tasks = uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(|used| &used.mounts);
-    let writer = of_tasks.find(|mount| mount.name == name && mount.is_written)?;
+    // A claim's reader may come before its writer, and must be on the same node.
+    let is_claim = view.get::<VolumeClaim>(name).is_some();
+    let writer = of_tasks.find(|mount| mount.name == name && (mount.is_written || is_claim))?;
     if is_homeless_somewhere(view, name) {
         return None;
     }
@@ -49,6 +52,8 @@ fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> O
     let in_use_on: BTreeSet<&NodeId> = uses.of_volume(name).filter_map(|used| last_used_on(view, used, name)).collect();
     match Vec::from_iter(in_use_on)[..] {
         [] => {}
+        // Those tasks had an earlier claim of this name.
+        _ if is_claim => {}
         [node] => status.settle(node.clone(), Origin::Existing),
         [..] => status.home = Home::EveryHost,
     }

@@ -42,7 +42,7 @@ pub fn preview_drain(view: &View, node: &NodeId) -> Vec<Drained> {
             },
         };
         if let Ok(to) = &to {
-            destinations.take(&group.services(), to);
+            destinations.take(&group.slots(), to);
         }
         let line = |volume: &&Record| Drained { name: volume.name.clone(), bytes: volume.bytes(view), to: to.clone() };
         drained.extend(here.iter().map(line));

@@ -7,6 +7,7 @@
 
 mod adopt;
 mod backups;
+mod claims;
 mod drain;
 mod homes;
 mod job_orders;
@@ -29,11 +30,14 @@ use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Move, Origin, Volume};
 use skep_store::{Change, View};
 
 pub(crate) use self::adopt::register;
+pub(crate) use self::claims::unusable_claim;
 pub use self::drain::{Drained, preview_drain};
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};
 pub use self::place::obstacle;
-pub(crate) use self::place::{Place, has_home_on_its_node, holds_update, place, stays_for_its_move};
+pub(crate) use self::place::{
+    Place, has_home_elsewhere, has_home_on_its_node, holds_update, place, stays_for_its_move,
+};
 use self::record::Records;
 pub use self::uses::{User, users};
 use self::uses::{Uses, volumes_of};
@@ -99,7 +103,7 @@ fn stop_tasks_without_their_data(plan: &mut Plan) {
                 || has_old_data
                 || !matches!(&volume.status.home, Home::Node { node, .. } if task.node_id.as_ref() == Some(node))
         });
-        if is_misplaced {
+        if is_misplaced || claims::has_lost_a_claim(&view, task) {
             plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Shutdown });
         }
     }

@@ -35,7 +35,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
         let mut volumes = records.with_home(&group.names);
         progress::advance(plan, uses, records, &group, &mut volumes);
         match volumes.iter().find_map(|volume| volume.status.moving.as_ref()) {
-            Some(moving) => destinations.take(&group.services(), &moving.to),
+            Some(moving) => destinations.take(&group.slots(), &moving.to),
             None => resting.push(group),
         }
         records.replace(volumes);
@@ -55,7 +55,7 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &mut Records) {
             (Verdict::Impossible(reason), _) => refuse_request(&mut volumes, &reason, plan.now()),
             (Verdict::Move(..), Some(at)) if at > plan.now() && !is_requested => plan.wake(at),
             (Verdict::Move(to, cause), _) => {
-                destinations.take(&group.services(), &to);
+                destinations.take(&group.slots(), &to);
                 volumes.iter_mut().for_each(|volume| begin(volume, &to, cause, plan.now()));
             }
         }

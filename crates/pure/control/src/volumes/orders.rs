@@ -13,9 +13,9 @@ use skep_model::volume::{
 };
 use skep_store::View;
 
-use super::job_orders;
 use super::record::{Record, report};
 use super::uses::{Uses, tasks_on, volumes_of};
+use super::{claims, job_orders};
 
 /// Time beside its grace period in which a task leaves the balancers and is killed.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
@@ -40,6 +40,13 @@ impl<'a> Orders<'a> {
 
     /// Adds a node's orders to a set that has its tasks.
     pub(crate) fn add(&self, node: &NodeId, set: &mut AssignmentSet) {
+        let is_new = |task: &Task| task.is_wanted() && task.status.state == TaskState::Assigned;
+        set.tasks.retain(|_, task| !is_new(task) || !claims::has_lost_a_claim(self.view, task));
+        self.add_duties(node, set);
+        set.tasks.values_mut().for_each(|task| claims::bind(self.view, task));
+    }
+
+    fn add_duties(&self, node: &NodeId, set: &mut AssignmentSet) {
         let view = self.view;
         let Some(report) = report(view, node) else { return };
         let marked = report.volumes.iter().filter(|(_, volume)| volume.marker.is_some()).map(|(name, _)| name);

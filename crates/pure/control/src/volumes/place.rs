@@ -13,8 +13,9 @@ use skep_store::View;
 
 use super::adopt::filled_copies;
 use super::backups::is_being_restored;
+use super::claims::unusable_claim;
 use super::record::{Record, is_lost, node_name, report, reports};
-use super::uses::{Group, Uses, volumes_of};
+use super::uses::{Group, Uses, is_closed_to_pod, volumes_of};
 use crate::fit::{fits_service, fits_statically, last_node};
 
 /// The nodes that a task's volumes allow.
@@ -45,6 +46,9 @@ pub(crate) enum Place {
 
 /// `chosen` has the homes that this decision gave to other tasks' volumes, which the view does not show yet.
 pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>) -> Place {
+    if let Some(reason) = unusable_claim(view, task) {
+        return Place::Nowhere(reason);
+    }
     let volumes = volumes_of(view, task);
     let Some(first) = volumes.first() else { return Place::Anywhere };
     let uses = Uses::of(view);
@@ -66,7 +70,10 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     let of_group = || group.names.iter().find_map(|name| Some((name.as_str(), home_of(name)?)));
     if let Some((volume, node)) = own.into_iter().next().or_else(of_group) {
         let is_paused = view.node(&node).is_some_and(|node| node.spec.availability == Availability::Pause);
-        let could_not_leave = |status: &VolumeStatus| is_leaving(status) || (is_paused && status.failure.is_some());
+        // The move lasts only while such a pod waits for it.
+        let waits_for_move = view.node(&node).is_some_and(|node| is_closed_to_pod(node, &task.spec));
+        let could_not_leave =
+            |status: &VolumeStatus| (is_leaving(status) && !waits_for_move) || (is_paused && status.failure.is_some());
         let is_excused = volumes.iter().any(|volume| could_not_leave(volume.status))
             && last_node(view, task).as_ref() == Some(&node);
         return Place::Home { node, is_excused, volume: volume.to_owned(), unplaced };
@@ -155,6 +162,11 @@ pub(crate) fn holds_update(view: &View, service: &Service, task: &Task) -> bool 
     stays_for_its_move(view, task) && node.is_some_and(|node| !fits_service(&service.spec)(node))
 }
 
+/// Whether a task's data has left its node, as after a restore or the promotion of a standby.
+pub(crate) fn has_home_elsewhere(view: &View, task: &Task) -> bool {
+    !has_home_on_its_node(view, task) && volumes_of(view, task).iter().any(|volume| volume.status.home.node().is_some())
+}
+
 /// Whether a task's node is the home of one of its volumes, so that no other node can replace it.
 pub(crate) fn has_home_on_its_node(view: &View, task: &Task) -> bool {
     let volumes = volumes_of(view, task);
@@ -202,6 +214,7 @@ fn unfit_home(view: &View, task: &Task, home: &NodeId, name: &str) -> Option<Str
     let state = match node.spec.availability {
         Availability::Drain => "is drained",
         _ if !fits_statically(&task.spec)(node) => "does not meet the service's constraints",
+        _ if is_closed_to_pod(node, &task.spec) => "is cordoned or tainted",
         Availability::Pause => return Some(format!("the volume {name} is on {home}, which is paused; make it active")),
         Availability::Active => return None,
     };

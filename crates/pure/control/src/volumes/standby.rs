@@ -128,7 +128,7 @@ fn choose(view: &View, group: &Group<'_>, home: &NodeId, destinations: &mut Dest
         standbys.filter(|standby| standby.node == *node).count()
     };
     let fits = |node: &NodeId| view.node(node).is_some_and(|node| can_keep(group)(node));
-    let nodes = destinations.ranked(&group.services()).into_iter();
+    let nodes = destinations.ranked(&group.slots()).into_iter();
     let others = nodes.filter(|node| node != home && is_ready(view, node) && report(view, node).is_some());
     others.filter(fits).min_by_key(standbys_on)
 }

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_model::node::Node;
+use skep_model::node::{Availability, Node};
 use skep_model::resource::Stored;
+use skep_model::scheduling::TaintEffect;
 use skep_model::service::Service;
-use skep_model::task::Task;
+use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::volume::mounts::{self, HomedMount, may_have_homes};
 use skep_model::volume::{Home, Volume};
 use skep_model::{NodeId, STACK_LABEL, ServiceId};
-use skep_store::View;
+use skep_store::{SlotKey, View};
 
+use super::claims;
 use super::record::report;
 use crate::fit::fits_service;
 
@@ -29,6 +31,8 @@ pub(super) struct Use {
     /// `None` if the service has no tasks.
     pub(super) slot: Option<u64>,
     pub(super) mounts: Vec<HomedMount>,
+    /// The template of its Kubernetes pod, while that waits for a node.
+    pub(super) waiting_pod: Option<Arc<TaskSpec>>,
 }
 
 #[derive(Default)]
@@ -54,12 +58,13 @@ impl Uses {
         let mut uses = Self::default();
         for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task)) {
             for slot in slots(view, service) {
-                let mut mounts = mounts::of_slot(service, slot.unwrap_or(1));
+                let mut mounts = claims::resolve(view, &service.spec.task, mounts::of_slot(service, slot.unwrap_or(1)));
                 mounts.retain(|mount| !is_barred(view, mount));
                 for mount in &mounts {
                     uses.by_name.entry(mount.name.clone()).or_default().push(uses.all.len());
                 }
-                uses.all.push(Use { service: service.clone(), slot, mounts });
+                let waiting_pod = waiting_pod(view, service, slot);
+                uses.all.push(Use { service: service.clone(), slot, mounts, waiting_pod });
             }
         }
         uses
@@ -128,11 +133,28 @@ impl Group<'_> {
         self.uses.iter().map(|used| &*used.service).collect()
     }
 
+    pub(super) fn slots(&self) -> Vec<(&Service, Option<u64>)> {
+        self.uses.iter().map(|used| (&*used.service, used.slot)).collect()
+    }
+
     /// Whether a node meets the constraints and platforms of all the group's services.
     pub(super) fn fits(&self) -> impl Fn(&Node) -> bool + use<> {
         let checks: Vec<_> = self.uses.iter().map(|used| fits_service(&used.service.spec)).collect();
         move |node| checks.iter().all(|fits| fits(node))
     }
+}
+
+fn waiting_pod(view: &View, service: &Service, slot: Option<u64>) -> Option<Arc<TaskSpec>> {
+    service.spec.task.scheduling()?;
+    let key = SlotKey::Slot(slot?);
+    let mut tasks = view.tasks_of_slot(&service.id, &key);
+    tasks.find(|task| task.is_wanted() && task.status.state < TaskState::Assigned).map(|task| task.spec.clone())
+}
+
+/// Whether a cordon or a taint keeps a new Kubernetes pod off the node.
+pub(super) fn is_closed_to_pod(node: &Node, template: &TaskSpec) -> bool {
+    let is_cordoned = node.spec.availability == Availability::Pause;
+    template.scheduling().is_some_and(|rules| is_cordoned || !rules.tolerates(node, TaintEffect::NoSchedule))
 }
 
 /// The slots that have a task, or a single `None` for a service without tasks. A job that has ended has none, so that
@@ -162,7 +184,8 @@ fn homed_volume<'a>(view: &'a View, name: &str) -> Option<Stored<'a, Volume>> {
 pub(super) fn volumes_of<'a>(view: &'a View, task: &Task) -> Vec<Stored<'a, Volume>> {
     let service = view.service(&task.service_id).filter(|_| task.spec.mounts().next().is_some());
     let Some(service) = service else { return Vec::new() };
-    let names: BTreeSet<String> = mounts::of_task(service, task).into_iter().map(|mount| mount.name).collect();
+    let mounts = claims::resolve(view, &task.spec, mounts::of_task(service, task));
+    let names: BTreeSet<String> = mounts.into_iter().map(|mount| mount.name).collect();
     names.iter().filter_map(|name| homed_volume(view, name)).collect()
 }
 

@@ -33,6 +33,13 @@ pub struct HomedMount {
 }
 
 impl HomedMount {
+    /// The mount of the marker volume that stands for a folder of the host.
+    pub fn marker(name: String, folder: &str) -> Self {
+        // A backup of the marker would pass for one of the folder.
+        let labels = [(FOLDER_LABEL, folder), ("skep.backup", "off")];
+        Self { name, is_written: true, labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into() }
+    }
+
     /// Whether an operator added the mount, and a volume of `stack` is not that operator's.
     pub fn is_barred_from(&self, stack: &str) -> bool {
         self.labels.contains_key(CONFINED_LABEL) && self.labels.get(STACK_LABEL).is_none_or(|own| own != stack)
@@ -81,7 +88,13 @@ fn local_mounts<'a>(spec: &ServiceSpec, template: &'a TaskSpec) -> impl Iterator
 
 /// Whether any mount of the service can follow a home.
 pub fn follows_homes(spec: &ServiceSpec) -> bool {
-    !is_node_scoped(&spec.labels) && !matches!(spec.mode, Mode::Global | Mode::GlobalJob)
+    let wants_homes = has_single_copies(spec) || !is_node_scoped(&spec.labels);
+    wants_homes && !matches!(spec.mode, Mode::Global | Mode::GlobalJob)
+}
+
+/// The claim of a Kubernetes workload has one copy, whatever the labels say.
+fn has_single_copies(spec: &ServiceSpec) -> bool {
+    spec.task.pod.as_ref().is_some_and(|pod| pod.identity.is_some())
 }
 
 fn labelled_folders(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
@@ -109,11 +122,9 @@ fn folder_markers(spec: &ServiceSpec, template: &TaskSpec) -> Vec<HomedMount> {
     let marker = |folder: &str| {
         let is_inside = |mount: &&Mount| host_path(mount).is_some_and(|path| is_within(&clean(path), folder));
         let is_written = template.mounts().filter(is_inside).map(|mount| !mount.read_only).max()?;
-        // A backup of the marker would pass for one of the folder.
-        let labels = [(FOLDER_LABEL, folder), ("skep.backup", "off")];
-        let labels = labels.into_iter().chain(stack.map(|stack| (STACK_LABEL, stack.as_str())));
-        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        Some(HomedMount { name: marker_name(stack.unwrap_or(&spec.name), folder), is_written, labels })
+        let mut marker = HomedMount::marker(marker_name(stack.unwrap_or(&spec.name), folder), folder);
+        marker.labels.extend(stack.map(|stack| (STACK_LABEL.to_owned(), stack.clone())));
+        Some(HomedMount { is_written, ..marker })
     };
     labelled_folders(spec).filter(|_| follows_homes(spec)).filter_map(marker).collect()
 }
@@ -128,7 +139,9 @@ pub fn marker_name(stack: &str, folder: &str) -> String {
 
 /// Whether the service has several replicas, and each host keeps its own copy of a volume that they all use.
 fn has_slots_apart(spec: &ServiceSpec) -> bool {
-    has_several_slots(spec.mode) && spec.labels.get(REPLICAS_LABEL).is_none_or(|value| value != "together")
+    has_several_slots(spec.mode)
+        && !has_single_copies(spec)
+        && spec.labels.get(REPLICAS_LABEL).is_none_or(|value| value != "together")
 }
 
 fn has_several_slots(mode: Mode) -> bool {
@@ -167,7 +180,7 @@ fn homed(service: &Service, template: &TaskSpec, service_labels: &Labels, slot: 
     let (service_id, service_name) = (&service.id, service.spec.name.as_str());
     let fill = |text: &str, slot| expand(text, &SlotContext { service_id, service_name, service_labels, slot }).ok();
     let homed = local_mounts(&service.spec, template).filter_map(|mount| {
-        let name = fill(&mount.source, slot)?;
+        let name = template.claimed_volume(mount, Some(slot)).or_else(|| fill(&mount.source, slot))?;
         if has_slots_apart(&service.spec) && fill(&mount.source, slot.wrapping_add(1))? == name {
             return None;
         }

@@ -63,11 +63,11 @@ fn choose_nodes(
         let node = match requested.or(of_companion).or_else(|| homes.find(|home| can_restore(home))) {
             Some(node) => node.clone(),
             None => {
-                let fitting = destinations.ranked(&group.services()).into_iter().find(can_restore);
+                let fitting = destinations.ranked(&group.slots()).into_iter().find(can_restore);
                 let node = fitting.ok_or_else(|| {
                     format!("no node can run all services that use the volume {name}; name one with --node")
                 })?;
-                destinations.take(&group.services(), &node);
+                destinations.take(&group.slots(), &node);
                 node
             }
         };

@@ -7,7 +7,7 @@ use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::record::{Record, is_lost, is_ready, node_name, report, too_old};
-use crate::volumes::uses::Group;
+use crate::volumes::uses::{Group, is_closed_to_pod};
 
 pub(in crate::volumes) enum Verdict {
     /// The group is on one node, and may stay there.
@@ -41,7 +41,7 @@ pub(in crate::volumes) fn choose(
     let Some(to) = gathering_place else {
         // A node that has failed may fail again, so each attempt tries the next.
         let attempts = volumes.iter().filter_map(|volume| Some(volume.status.failure.as_ref()?.attempts)).max();
-        let mut nodes = destinations.ranked(&group.services());
+        let mut nodes = destinations.ranked(&group.slots());
         nodes.retain(|node| report(view, node).is_some());
         // The standby would have to make way, and leave the volume without one during the move.
         nodes.sort_by_key(|node| volumes.iter().filter_map(Record::standby).any(|(standby, _)| standby == node));
@@ -51,7 +51,7 @@ pub(in crate::volumes) fn choose(
         };
     };
     let is_home_already = leaving.len() < volumes.len();
-    let refusal = if is_home_already { None } else { destinations.refusal(&group.services(), to) };
+    let refusal = if is_home_already { None } else { destinations.refusal(&group.slots(), to) };
     let target = node_name(view, to);
     match refusal {
         _ if is_lost(view, to) => Verdict::Impossible(format!("{target} is down")),
@@ -76,10 +76,16 @@ pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record
     fitting.max().map(|(_, home)| home)
 }
 
-/// Whether a node is not drained, and meets the constraints of all the group's services.
+/// Whether a node is not drained, and meets the constraints of all the group's services. A cordoned node keeps the
+/// data of a Kubernetes pod only until that pod is replaced.
 pub(in crate::volumes) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
     let fits = group.fits();
-    move |node| node.spec.availability != Availability::Drain && fits(node)
+    let waiting = Vec::from_iter(group.uses.iter().filter_map(|used| used.waiting_pod.clone()));
+    move |node| {
+        node.spec.availability != Availability::Drain
+            && fits(node)
+            && !waiting.iter().any(|pod| is_closed_to_pod(node, pod))
+    }
 }
 
 /// Returns `None` if the volume's home can send it.

@@ -1,0 +1,61 @@
+//! Makes the derived events of one object.
+
+use serde_json::{Value, json};
+use skep_kubeapi::catalog;
+use skep_model::Timestamp;
+use skep_model::kubernetes::ObjectName;
+use skep_store::View;
+
+use crate::meta;
+use crate::names::short_hash;
+
+/// Stands between the object's name and a hash in the name of a derived event.
+const INFIX: &str = ".skep";
+
+pub(super) struct Subject {
+    pub(super) object: ObjectName,
+    pub(super) uid: String,
+    /// The newest log index of what its events are computed from.
+    pub(super) index: u64,
+}
+
+pub(super) fn may_be_derived(name: &str) -> bool {
+    name.contains(INFIX)
+}
+
+impl Subject {
+    pub(super) fn stored(view: &View, object: &ObjectName, index: u64) -> Option<Self> {
+        Some(Self { object: object.clone(), uid: view.document(object)?.spec.uid.clone(), index })
+    }
+
+    pub(super) fn normal(&self, reason: &str, at: Timestamp, message: &str) -> Value {
+        self.event("Normal", reason, at, message)
+    }
+
+    pub(super) fn warning(&self, reason: &str, at: Timestamp, message: &str) -> Value {
+        self.event("Warning", reason, at, message)
+    }
+
+    fn event(&self, severity: &str, reason: &str, at: Timestamp, message: &str) -> Value {
+        let ObjectName { resource, namespace, name } = &self.object;
+        let seed = format!("{} {reason} {message}", self.uid);
+        let own_name = format!("{name:.200}{INFIX}{}", short_hash(&seed));
+        let mut event = meta::derived(super::EVENTS, namespace, &own_name, &seed, at, self.index);
+        let resource = catalog::by_plural(resource);
+        event["involvedObject"] = json!({
+            "apiVersion": resource.map(|resource| resource.api_version()),
+            "kind": resource.map(|resource| resource.kind),
+            "namespace": namespace,
+            "name": name,
+            "uid": self.uid,
+        });
+        event["type"] = severity.into();
+        event["reason"] = reason.into();
+        event["message"] = message.into();
+        event["source"] = json!({"component": "skep"});
+        event["firstTimestamp"] = meta::time(at).into();
+        event["lastTimestamp"] = meta::time(at).into();
+        event["count"] = 1.into();
+        event
+    }
+}

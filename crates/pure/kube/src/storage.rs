@@ -1,0 +1,24 @@
+//! Claims, PersistentVolumes and StorageClasses, on skep's volumes with a home (ADR 0027).
+//!
+//! A pod's template names only the claim (`mounts`). The claim is compiled to a `VolumeClaim` (`claims`, `binding`),
+//! which the leader reads when it places the pod.
+
+mod binding;
+mod claims;
+mod classes;
+mod drain;
+mod mounts;
+mod sets;
+mod sources;
+mod volumes;
+
+pub(crate) use self::claims::Claims;
+pub(crate) use self::classes::StorageClasses;
+pub(crate) use self::drain::{is_leaving, leaves_with_its_data, stopped_by_eviction};
+pub(crate) use self::mounts::{claim_mount, nfs_mount, template_mount};
+pub(crate) use self::sets::{CLAIM_FIELDS, reconcile_claims, release_claims, sets_without_claims};
+pub(crate) use self::volumes::PersistentVolumes;
+
+pub(crate) const CLAIMS: &str = "persistentvolumeclaims";
+const VOLUMES: &str = "persistentvolumes";
+const CLASSES: &str = "storageclasses";
