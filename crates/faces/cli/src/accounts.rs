@@ -15,8 +15,8 @@ use crate::settings::{announce_dashboard, dashboard_url};
 use crate::{complete, time};
 
 const ACCOUNTS: &str = "/skep/accounts";
-const TOKENS: &str = "/skep/tokens";
-const ROLE_HELP: &str = "read-only, operator:STACK[,STACK] or admin";
+pub(crate) const TOKENS: &str = "/skep/tokens";
+pub(crate) const ROLE_HELP: &str = "read-only, operator:STACK[,STACK] or admin";
 
 #[derive(Subcommand)]
 pub enum AccountCommand {
@@ -75,7 +75,7 @@ pub enum TokenCommand {
     },
 }
 
-fn roles() -> ArgValueCandidates {
+pub(crate) fn roles() -> ArgValueCandidates {
     ArgValueCandidates::new(|| ["read-only", "operator:", "admin"].map(Into::into).into())
 }
 

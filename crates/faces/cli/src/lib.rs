@@ -18,6 +18,7 @@ mod context;
 mod credentials;
 mod disk;
 mod format;
+mod kubeconfig;
 mod log_stream;
 mod logins;
 mod network;
@@ -82,6 +83,9 @@ pub enum Command {
     Token(Group<accounts::TokenCommand>),
     /// Manage the swarm's settings for the dashboard, single sign-on and alerts
     Settings(Group<settings::SettingsCommand>),
+    /// Print a configuration for kubectl, Helm and k9s, with a new token
+    #[command(after_help = kubeconfig::EXAMPLES)]
+    Kubeconfig(kubeconfig::Kubeconfig),
     /// List alerts, and test their channels
     Alert(Group<alerts::AlertCommand>),
     /// Open a shell in a task on any node
@@ -146,6 +150,7 @@ impl Command {
             Self::Account(it) => accounts::account(&Api::of(&it.daemon)?, it.command).await?,
             Self::Token(it) => accounts::token(&Api::of(&it.daemon)?, it.command).await?,
             Self::Settings(it) => settings::run(&Api::of(&it.daemon)?, it.command).await?,
+            Self::Kubeconfig(command) => command.run().await?,
             Self::Alert(it) => alerts::run(&Api::of(&it.daemon)?, it.command).await?,
             Self::Shell(it) => return it.run().await,
             Self::PortForward(it) => it.run().await?,

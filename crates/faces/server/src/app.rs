@@ -47,7 +47,7 @@ pub(crate) enum Entrance {
 pub(crate) struct App {
     pub(crate) state: ServerState,
     entrance: Entrance,
-    quota: Quota,
+    pub(crate) quota: Quota,
 }
 
 impl App {

@@ -9,6 +9,8 @@
 //!   web (dashboard's port) ---+                                                           \-> stream/*
 //! ```
 //!
+//! `kubernetes` serves the Kubernetes API on a port of its own.
+//!
 //! Read first: [`Server`], then `route` and `app`, then any file of `routes`.
 
 mod app;
@@ -22,6 +24,7 @@ mod gate;
 mod host;
 #[cfg(test)]
 mod json_schema;
+mod kubernetes;
 mod listen;
 mod metrics;
 mod monitor;

@@ -26,7 +26,7 @@ use crate::state::ServerState;
 /// An HTTP connection to a node's API.
 pub(crate) type NodeApi = hyper::client::conn::http1::SendRequest<Body>;
 
-fn connection_lost(node_id: &NodeId, error: &hyper::Error) -> ApiError {
+pub(crate) fn connection_lost(node_id: &NodeId, error: &hyper::Error) -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("lost the connection to node {node_id}: {error}"))
 }
 

@@ -50,6 +50,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::sessions::routes,
         routes::accounts::routes,
         routes::settings::routes,
+        routes::kubernetes::routes,
         routes::unserved::routes,
     ];
     files.into_iter().flat_map(|routes| routes()).collect()

@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::app::{App, Entrance};
 use crate::listen::{Connection, Listener};
 use crate::state::ServerState;
-use crate::{boxed, deploys, metrics, monitor, web};
+use crate::{boxed, deploys, kubernetes, metrics, monitor, web};
 
 /// Time that running requests have to end when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +55,10 @@ impl Server {
             loops.spawn(accept_loop(listener, max_connections, Arc::new(handle), stop.clone(), connections.clone()));
         }
         loops.spawn(serve_managers(state.node().connections(), app.clone(), stop.clone(), connections.clone()));
-        loops.spawn(web::run(app.clone(), stop.clone(), connections.clone()));
+        // Both wait for changes of the swarm. In one task they share the wakeup.
+        let dashboard = web::run(app.clone(), stop.clone(), connections.clone());
+        let kubernetes = stop.clone().run_until_cancelled_owned(kubernetes::run(state.clone(), app.quota.clone()));
+        loops.spawn(futures_util::future::join(dashboard, kubernetes).map(drop));
         while loops.join_next().await.is_some() {}
         state.stop().cancel();
         connections.close();

@@ -14,6 +14,7 @@ use skep_model::{NodeId, Timestamp};
 use skep_node::Node;
 use skep_observer::Observer;
 use skep_os::{read_locked, write_locked};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -66,6 +67,8 @@ struct Inner {
     exec_owners: Mutex<VecDeque<(String, Caller)>>,
     observer: Observer,
     deployer: Arc<Deployer>,
+    /// The open port of the Kubernetes API, or why it is not open. `None` while it should not be.
+    kubernetes_port: watch::Sender<Option<Result<u16, String>>>,
     /// Ends all streams and hijacked connections.
     stop: CancellationToken,
     /// Work that outlives its connection: hijacked streams, and changes whose client has disconnected.
@@ -88,6 +91,7 @@ impl ServerState {
                 exec_owners: Mutex::default(),
                 observer,
                 deployer,
+                kubernetes_port: watch::Sender::default(),
                 stop: CancellationToken::new(),
                 work: TaskTracker::new(),
             }),
@@ -124,6 +128,10 @@ impl ServerState {
 
     pub(crate) fn deployer(&self) -> &Arc<Deployer> {
         &self.inner.deployer
+    }
+
+    pub(crate) fn kubernetes_port(&self) -> &watch::Sender<Option<Result<u16, String>>> {
+        &self.inner.kubernetes_port
     }
 
     pub(crate) fn images(&self) -> &ImageStore {

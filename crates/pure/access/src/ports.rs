@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
 use skep_model::service::{Protocol, ServiceSpec};
+use skep_model::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
 use skep_store::View;
 
 /// Ports on which the hosts of the swarm reach each other.
@@ -16,17 +17,58 @@ pub fn swarm_ports(view: &View) -> BTreeSet<(Protocol, u16)> {
         (Protocol::Udp, vxlan.saturating_add(1)),
     ];
     let managers = view.nodes().filter_map(|node| node.manager.as_ref());
-    managers.map(|manager| (Protocol::Tcp, manager.address.port())).chain(fixed).collect()
+    let of_managers = managers.map(|manager| manager.address.port()).chain(kubernetes_port(&view.settings()));
+    of_managers.map(|port| (Protocol::Tcp, port)).chain(fixed).collect()
+}
+
+/// The port of the Kubernetes API, while that is switched on.
+pub fn kubernetes_port(settings: &Settings) -> Option<u16> {
+    settings.is_on(KUBERNETES_ENABLED).then(|| settings.number(KUBERNETES_PORT))
+}
+
+/// Checks that new settings do not put the Kubernetes API on a port that is taken.
+pub(crate) fn check_kubernetes_port(view: &View, settings: &Settings) -> Result<(), String> {
+    let present = kubernetes_port(&view.settings());
+    let Some(wanted) = kubernetes_port(settings).filter(|port| Some(*port) != present) else { return Ok(()) };
+    let publisher = view.services().find(|service| {
+        let given = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        let asked = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        given.chain(asked).any(|port| port.protocol == Protocol::Tcp && port.published_port == wanted)
+    });
+    let holder = match publisher {
+        Some(service) => format!("the service {}", service.spec.name),
+        None if swarm_ports(view).contains(&(Protocol::Tcp, wanted)) => "the swarm".to_owned(),
+        None => return Ok(()),
+    };
+    Err(format!("{holder} uses port {wanted}: set kubernetes.port to another one"))
 }
 
 /// Why a service may not publish its ports. The mesh takes all packets to a published port on every host. If it took
 /// one of the swarm's own ports, hosts could not reach each other any more, not even to learn that the service was
 /// removed.
 pub fn reserved_port(view: &View, spec: &ServiceSpec) -> Option<String> {
+    if let Some(reason) = port_of_cluster_service(view, spec) {
+        return Some(reason);
+    }
     let own = swarm_ports(view);
     let port = spec.ingress_ports().find(|port| own.contains(&(port.protocol, port.published_port)))?;
+    if port.protocol == Protocol::Tcp && Some(port.published_port) == kubernetes_port(&view.settings()) {
+        let number = port.published_port;
+        return Some(format!("port '{number}/tcp' is that of the Kubernetes API; publish another one"));
+    }
     Some(format!(
         "port '{}/{}' is used between the hosts of the swarm, so it cannot be published on them; publish another one",
         port.published_port, port.protocol
     ))
+}
+
+/// A service keeps a port that it has: a load balancer that asks for it stays pending.
+fn port_of_cluster_service(view: &View, spec: &ServiceSpec) -> Option<String> {
+    let numbers = |spec: &ServiceSpec| {
+        BTreeSet::from_iter(spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| (port.protocol, port.published_port)))
+    };
+    let held = view.find_service(&spec.name).map_or_else(|_| BTreeSet::new(), |present| numbers(&present.spec));
+    let added = &numbers(spec) - &held;
+    let ((protocol, number), name) = view.ports_of_cluster_services().into_iter().find(|(port, _)| added.contains(port))?;
+    Some(format!("port '{number}/{protocol}' is already in use by the Kubernetes Service {name}; publish another one"))
 }

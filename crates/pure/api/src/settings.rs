@@ -1,4 +1,4 @@
-//! `/skep/settings`, `/skep/dashboard` and `/skep/proxy/update`.
+//! `/skep/settings`, `/skep/dashboard`, `/skep/kubernetes` and `/skep/proxy/update`.
 
 use std::collections::BTreeMap;
 
@@ -20,4 +20,15 @@ pub type Changes = BTreeMap<String, Option<String>>;
 pub struct Dashboard {
     #[serde(rename = "URL")]
     pub url: String,
+}
+
+/// The Kubernetes API of one manager.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct KubernetesApi {
+    /// The manager's advertised address.
+    pub address: String,
+    pub port: u16,
+    /// PEM of the roots that a client must trust.
+    pub authority: String,
 }

@@ -69,7 +69,7 @@ impl Metrics {
     }
 
     /// The rates of a node and its tasks, by id.
-    pub(crate) fn current(&self, node_id: &NodeId) -> impl Iterator<Item = (&String, Usage)> {
+    pub fn current(&self, node_id: &NodeId) -> impl Iterator<Item = (&String, Usage)> {
         self.nodes.get(node_id).into_iter().flat_map(|it| &it.usage).map(|(id, (_, rates))| (id, *rates))
     }
 

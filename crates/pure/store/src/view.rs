@@ -151,6 +151,12 @@ impl View {
         self.derived.get_or_compute(|| compute(self))
     }
 
+    /// Returns the same state without what [`Self::derived`] has remembered, for a view that is kept for long.
+    #[must_use]
+    pub fn without_cache(&self) -> Self {
+        Self { derived: Derived::default(), ..self.clone() }
+    }
+
     /// The highest term whose batch was applied.
     pub fn term(&self) -> u64 {
         self.term

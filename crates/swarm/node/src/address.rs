@@ -35,6 +35,11 @@ fn is_candidate(address: &Address) -> bool {
     !address.ip.is_loopback() && !made_by_engine
 }
 
+/// The addresses at which other machines may reach this host.
+pub(crate) fn outward() -> Result<Vec<Ipv4Addr>> {
+    Ok(host_addresses()?.into_iter().filter(is_candidate).map(|address| address.ip).collect())
+}
+
 /// Returns true if the address belongs to this host, false also if that cannot be determined.
 pub(crate) fn is_own(ip: IpAddr) -> bool {
     host_addresses().is_ok_and(|all| all.iter().any(|address| IpAddr::V4(address.ip) == ip))

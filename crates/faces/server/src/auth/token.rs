@@ -19,7 +19,7 @@ pub(crate) fn digest(text: &str) -> String {
 }
 
 /// Returns the name and spec of a valid token.
-pub(super) fn find<'a>(view: &View, text: &'a str, now: Timestamp) -> Option<(&'a str, Token)> {
+pub(crate) fn find<'a>(view: &View, text: &'a str, now: Timestamp) -> Option<(&'a str, Token)> {
     let (name, _) = text.strip_prefix("skep_")?.rsplit_once('_')?;
     let token = view.get::<Token>(name)?.spec.clone();
     (token.digest == digest(text) && token.expires_at.is_none_or(|end| now < end)).then_some((name, token))

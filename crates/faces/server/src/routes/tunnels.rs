@@ -1,31 +1,20 @@
 //! Connections into a container that Docker's API lacks: a terminal for browsers, and port forwarding.
 
-use std::time::Duration;
-
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use axum::response::Response;
 use futures_util::{SinkExt, StreamExt};
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use skep_engine::Engine;
 use skep_engine::container::Attached;
 use skep_model::error::sentence;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::Message;
 
 use crate::error::{ApiError, Result};
-use crate::extract::{Params, Path, header};
+use crate::extract::{Params, Path};
 use crate::route::{Forward, Need, Route, doc, get, post};
 use crate::state::ServerState;
-
-/// RFC 6455, section 1.3.
-const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Keeps proxies from closing a quiet terminal.
-const PING_PERIOD: Duration = Duration::from_secs(25);
+use crate::stream::upgrade::{PING_PERIOD, to_websocket, upgrade, websocket};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -38,17 +27,6 @@ pub(crate) fn routes() -> Vec<Route> {
                 .status(101),
         ),
     ]
-}
-
-/// Returns the connection that follows the response, and the response.
-fn upgrade(request: &mut Request, protocol: &'static str) -> Result<(OnUpgrade, Response)> {
-    if !header(request.headers(), "upgrade").eq_ignore_ascii_case(protocol) {
-        return Err(ApiError::invalid(format!("the request needs the header `Upgrade: {protocol}`")));
-    }
-    Ok((
-        hyper::upgrade::on(request),
-        (StatusCode::SWITCHING_PROTOCOLS, [("connection", "Upgrade"), ("upgrade", protocol)]).into_response(),
-    ))
 }
 
 async fn forward(
@@ -68,7 +46,7 @@ async fn forward(
 
 /// Starts an exec. The messages of the WebSocket are its input and output.
 async fn terminal(State(state): State<ServerState>, Path(id): Path<String>, mut request: Request) -> Result<Response> {
-    let (client, response) = upgrade(&mut request, "websocket")?;
+    let (client, response) = to_websocket(&mut request)?;
     state.engine().exec_to_start(&id)?;
     let (engine, stop) = (state.engine().clone(), state.stop().clone());
     state.work().spawn(async move {
@@ -76,15 +54,11 @@ async fn terminal(State(state): State<ServerState>, Path(id): Path<String>, mut 
         stop.run_until_cancelled(converse(client, &engine, &id)).await;
         engine.exec_hang_up(&id);
     });
-    let key = header(request.headers(), "sec-websocket-key").to_owned() + WEBSOCKET_GUID;
-    let accept = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, key.as_bytes()));
-    Ok(([("sec-websocket-accept", accept)], response).into_response())
+    Ok(response)
 }
 
 async fn converse(client: Upgraded, engine: &Engine, exec_id: &str) -> Option<()> {
-    let config = WebSocketConfig::default().max_message_size(Some(1 << 20));
-    let (mut screen, mut keyboard) =
-        WebSocketStream::from_raw_socket(TokioIo::new(client), Role::Server, Some(config)).await.split();
+    let (mut screen, mut keyboard) = websocket(client).await.split();
     let Attached { mut stdin, mut output, .. } = match engine.exec_start_attached(exec_id).await {
         Ok(attached) => attached,
         Err(error) => {

@@ -6,3 +6,4 @@ pub(crate) mod hijack;
 pub(crate) mod lines;
 pub(crate) mod logs;
 pub(crate) mod stdcopy;
+pub(crate) mod upgrade;

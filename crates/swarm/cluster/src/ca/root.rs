@@ -120,6 +120,23 @@ impl Signer {
         Ok(params.signed_by(&other.key, &self.issuer)?.pem())
     }
 
+    /// Makes a key and a certificate for a TLS server, and returns them as one PEM. It is no node's identity: it has no
+    /// role and no swarm in its subject, and cannot authenticate a client.
+    pub fn sign_server(&self, common_name: &str, names: Vec<String>, life: Duration) -> Result<String> {
+        let key = NodeKey::generate()?;
+        let mut params = CertificateParams::new(names)?;
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::CommonName, common_name);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        // Python's strict verification demands it.
+        params.use_authority_key_identifier_extension = true;
+        params.serial_number = Some(random_serial());
+        set_validity(&mut params, life);
+        Ok(key.pem() + &params.signed_by(&key.0, &self.issuer)?.pem() + &self.intermediates)
+    }
+
     /// Signs the key in a request. The names in the request are ignored: the caller decides who the node is.
     pub fn sign(
         &self,

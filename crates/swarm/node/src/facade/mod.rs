@@ -12,6 +12,7 @@ mod door;
 mod images;
 mod info;
 mod join_tokens;
+mod kubernetes;
 mod listeners;
 mod logs;
 mod networks;

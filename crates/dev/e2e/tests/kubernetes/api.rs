@@ -1,0 +1,164 @@
+//! The port, tokens, the verbs and watches.
+
+use serde_json::Value;
+use skep_e2e::Following;
+
+use crate::cluster::Cluster;
+
+const WEB: &str = "
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+      - name: web
+        image: busybox
+        env: [{name: A, value: a}, {name: B, value: b}]
+";
+
+/// Defines `api`, a curl with the admin's token that trusts only the swarm's root.
+const CURL: &str = r#"docker swarm ca >root.pem
+    api() { get --cacert root.pem -H "Authorization: Bearer $(sed -n 's/.*token: "\(.*\)"/\1/p' kubeconfig)" "$@"; }"#;
+
+#[test]
+fn kubectl_applies_compares_and_is_refused_as_in_kubernetes() {
+    let cluster = Cluster::new(1, 0);
+    cluster.write("web.yaml", WEB);
+    cluster.says("kubectl apply --dry-run=server -f web.yaml", "created (server dry run)");
+    assert_eq!(cluster.apply(WEB), "deployment.apps/web created");
+    assert_eq!(cluster.apply(WEB), "deployment.apps/web unchanged");
+    assert_eq!(cluster.sh("kubectl diff -f web.yaml").ok(), "");
+    cluster.sh("kubectl get deploy web -o json >stale.json").ok();
+    cluster.apply(&WEB.replace(", {name: B, value: b}", ""));
+    assert_eq!(cluster.get("deploy web", "{.spec.template.spec.containers[0].env[*].name}"), "A");
+
+    cluster.try_apply(&WEB.replace("replicas", "replicaz")).fails(r#"unknown field "spec.replicaz""#);
+    cluster.says("sed 's/replicas/replicaz/; s/web/new/' web.yaml | kubectl create -f -", "(BadRequest)");
+    cluster.says("sed s/replicas/replicaz/ web.yaml | kubectl apply --validate=warn --dry-run=server -f -", "Warning:");
+    cluster
+        .try_apply(&WEB.replace("app: web", "app: other"))
+        .fails(r#"The Deployment "web" is invalid: spec.selector"#);
+    cluster.sh("kubectl replace -f stale.json").fails("(Conflict)");
+    cluster.sh("kubectl delete deploy web --dry-run=server; kubectl get deploy web").ok();
+
+    // These have bodies in protobuf.
+    cluster.sh("kubectl create deployment none --image busybox --replicas=0").ok();
+    assert_eq!(cluster.get("deploy none", "{.spec.replicas}"), "0");
+    cluster.sh("for name in a b c; do kubectl create secret generic $name --from-literal key=value; done").ok();
+    assert_eq!(cluster.get("secret a", "{.data.key}"), "dmFsdWU=");
+    assert_eq!(cluster.sh("kubectl auth can-i create pods").ok(), "yes");
+
+    assert_eq!(cluster.get("secrets --chunk-size 2", "{.items[*].metadata.name}"), "a b c");
+    cluster.sh("kubectl delete --raw '/api/v1/namespaces/default/secrets?fieldSelector=metadata.name!=b'").ok();
+    assert_eq!(cluster.get("secrets", "{.items[*].metadata.name}"), "b");
+    cluster
+        .sh("head -c 4000000 /dev/zero | kubectl create --raw /api/v1/namespaces -f -")
+        .fails("RequestEntityTooLarge");
+
+    cluster.write("kustomization.yaml", "namePrefix: test-\nresources: [web.yaml]");
+    assert_eq!(cluster.sh("kubectl apply -k .").ok(), "deployment.apps/test-web created");
+    cluster.says("kubectl explain deployment.spec.replicas", "replicas <integer>");
+    let audit = std::fs::read_to_string(cluster.lab.data_root(1).join("audit.log")).expect("the audit log");
+    assert!(audit.lines().any(|line| line.contains("token admin (") && line.contains("test-web")), "{audit}");
+}
+
+#[test]
+fn the_port_follows_settings_roles_and_the_root_and_needs_a_token() {
+    let cluster = Cluster::new(1, 1);
+    let curl = |arguments: &str| format!("{CURL}\n{arguments}");
+    for (protocol, host) in [("--http1.1", "$NODE1"), ("--http2", "kubernetes.default.svc")] {
+        cluster.says(&curl(&format!("api {protocol} https://{host}:6443/version")), "gitVersion");
+    }
+    cluster.says("get -k https://$NODE1:6443/api/v1/secrets", r#""code":401"#);
+    cluster.says("openssl s_client -connect $NODE1:6443 </dev/null | openssl x509 -noout -purpose", "SSL client : No");
+    cluster.sh("kubectl --as ada get pods").fails("does not impersonate");
+
+    cluster.sh("skep kubeconfig --role read-only >viewer").ok();
+    for command in ["get secrets", "create configmap a", "get --raw /api/v1/namespaces/default/pods/a/exec"] {
+        cluster.sh(&format!("kubectl --kubeconfig viewer {command}")).fails(r#"User "kubectl-1" cannot"#);
+    }
+    let mut watch = Following::start(cluster.command(&["--kubeconfig", "viewer", "get", "namespaces", "--watch"]));
+    watch.await_text("default");
+    cluster.sh("kubectl create namespace shop").ok();
+    watch.await_text("shop");
+    cluster.sh("skep token rm kubectl-1").ok();
+    watch.await_end();
+    cluster.sh("kubectl --kubeconfig viewer get pods").fails("Unauthorized");
+
+    cluster
+        .sh("docker service create -d --no-resolve-image --replicas 0 -p 6443:80 busybox")
+        .fails("that of the Kubernetes API");
+    cluster.sh("docker service create -d --no-resolve-image --replicas 0 -p 7443:80 --name web busybox").ok();
+    cluster.sh("skep settings set kubernetes.port=7443").fails("the service web uses port 7443");
+
+    let on_node2 = "kubectl --server https://$NODE2:6443 get namespace shop";
+    cluster.sh(on_node2).fails("refused");
+    cluster.change("docker node promote node2");
+    cluster.soon(on_node2, "Active");
+    cluster.change("docker node demote node2");
+    cluster.soon(on_node2, "refused");
+
+    cluster.change("docker swarm ca --rotate --detach");
+    cluster.soon("docker swarm ca | cmp - root.pem", "differ");
+    cluster.soon(&curl("api https://$NODE1:6443/version"), "gitVersion");
+    cluster.sh("kubectl get namespace shop").ok();
+
+    cluster
+        .sh("skep settings set kubernetes.port=8443; skep kubeconfig >moved; kubectl --kubeconfig moved get ns")
+        .ok();
+    cluster.soon("kubectl get namespaces", "refused");
+    cluster.sh("skep settings set kubernetes.enabled=false").ok();
+    cluster.soon("kubectl --kubeconfig moved get namespaces", "refused");
+    cluster.sh("skep kubeconfig").fails("skep settings set kubernetes.enabled=true");
+}
+
+/// Watches the pods on a manager until `count` events have come.
+fn events(cluster: &Cluster, manager: usize, query: &str, count: usize) -> Vec<Value> {
+    let script = format!("exec kubectl --server https://$NODE{manager}:6443 get --raw '/api/v1/pods?watch=1&{query}'");
+    let watch = Following::start(cluster.script(&script));
+    skep_e2e::eventually(skep_e2e::LATER, &script, || watch.seen().matches('\n').count() >= count);
+    watch.seen().lines().take(count).map(|line| serde_json::from_str(line).expect("an event")).collect()
+}
+
+fn metadata<'a>(event: &'a Value, key: &str) -> &'a str {
+    event["object"]["metadata"][key].as_str().unwrap_or_else(|| panic!("{event}"))
+}
+
+#[test]
+fn a_watch_that_is_cut_inside_a_batch_resumes_on_another_manager() {
+    let cluster = Cluster::new(2, 0);
+    cluster.soon("kubectl --server https://$NODE2:6443 get namespaces", "default");
+    let mut attempt = 0;
+    // A busy manager may pass over an index, and must then answer 410.
+    skep_e2e::eventually(skep_e2e::LATER, "the other manager has the same index", || {
+        attempt += 1;
+        let list: Value = serde_json::from_str(&cluster.sh("kubectl get --raw /api/v1/pods").ok()).expect("a list");
+        let from = |version: &str| format!("labelSelector=app=web{attempt}&resourceVersion={version}");
+        let pending = WEB.replace("replicas: 0", "replicas: 3") + "      nodeSelector: {no-such: node}";
+        cluster.apply(&pending.replace("web", &format!("web{attempt}")));
+        let batch = events(&cluster, 1, &from(list["metadata"]["resourceVersion"].as_str().expect("a version")), 3);
+        assert!(batch.iter().all(|event| event["type"] == "ADDED"), "{batch:?}");
+
+        let cut = from(metadata(&batch[0], "resourceVersion"));
+        let is_known = events(&cluster, 2, &cut, 1)[0]["object"]["code"] != 410;
+        let names = |events: &[Value]| Vec::from_iter(events.iter().map(|event| metadata(event, "name").to_owned()));
+        assert!(!is_known || names(&events(&cluster, 2, &cut, 3)) == names(&batch));
+        is_known
+    });
+    assert_eq!(events(&cluster, 2, "resourceVersion=3", 1)[0]["object"]["code"], 410);
+    let initial = events(&cluster, 2, "labelSelector=app=web1&sendInitialEvents=true&allowWatchBookmarks=true", 4);
+    assert_eq!(initial[3]["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
+    cluster.says("kubectl get --raw '/api/v1/pods?watch=1&timeoutSeconds=1&allowWatchBookmarks=1'", "BOOKMARK");
+
+    // Writes on two managers overtake each other, and are decided again.
+    let maps =
+        (0..20).map(|_| "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {generateName: map-, labels: {a: b}}\n");
+    cluster.write("maps.yaml", &String::from_iter(maps));
+    cluster.sh("kubectl create -f maps.yaml & kubectl --server https://$NODE2:6443 create -f maps.yaml; wait $!").ok();
+    cluster.soon("kubectl get configmaps -l a=b -o name | wc -l", "40");
+}

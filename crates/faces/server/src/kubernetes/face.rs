@@ -1,0 +1,105 @@
+//! The state that requests share. It exists only while the port is open.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use skep_kube::serving::history::{History, expired};
+use skep_kubeapi::Status;
+use skep_node::Node;
+use skep_os::clock::monotonic;
+use skep_os::locked;
+use skep_store::View;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::answer::{Result, status_of};
+use super::feeds::Feeds;
+use crate::quota::Quota;
+use crate::state::ServerState;
+
+/// Limit of lists and snapshots that are computed at once, because each holds all its objects in memory.
+const PARALLEL_COMPUTATIONS: usize = 4;
+/// Time that this manager gets to reach an index that the leader or another manager has.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct Face {
+    pub(super) state: ServerState,
+    pub(super) quota: Quota,
+    pub(super) history: Mutex<History>,
+    pub(super) feeds: Feeds,
+    /// Held from a decision to its write. The door refuses a write that another has overtaken.
+    pub(super) turn_to_write: tokio::sync::Mutex<()>,
+    /// Ends all connections and streams.
+    pub(super) closed: CancellationToken,
+    computations: Arc<Semaphore>,
+}
+
+impl Face {
+    pub(super) fn new(state: ServerState, quota: Quota) -> Self {
+        Self {
+            state,
+            quota,
+            history: Mutex::default(),
+            feeds: Feeds::default(),
+            turn_to_write: tokio::sync::Mutex::default(),
+            closed: CancellationToken::new(),
+            computations: Arc::new(Semaphore::new(PARALLEL_COMPUTATIONS)),
+        }
+    }
+
+    pub(super) fn node(&self) -> &Node {
+        self.state.node()
+    }
+
+    /// Returns the newest View, and keeps it, so that a watch can begin at every version that a client has read.
+    pub(super) fn view(&self) -> Result<View> {
+        let view = self.node().view().map_err(status_of)?;
+        locked(&self.history).remember(&view, monotonic());
+        Ok(view)
+    }
+
+    /// Returns the newest View once it has this index of the log.
+    pub(super) async fn view_from(&self, index: u64) -> Result<View> {
+        let mut changes = self.node().changes();
+        let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
+        loop {
+            let view = self.view()?;
+            if view.index() >= index {
+                return Ok(view);
+            }
+            if !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+                return Err(expired(index));
+            }
+        }
+    }
+
+    pub(super) async fn view_at(&self, index: u64) -> Result<View> {
+        let newest = self.view_from(index).await?;
+        if newest.index() == index { Ok(newest) } else { locked(&self.history).at(index) }
+    }
+
+    /// Like [`off_thread`], but waits while too much else is computed.
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let place = self.computations.clone().acquire_owned().await;
+        off_thread(move || {
+            let _place = place;
+            work()
+        })
+        .await
+    }
+}
+
+/// Runs pure work on a thread that may block. A panic in it fails only its request.
+pub(super) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    // Boxed, so that tokio's task is compiled once for each result and not for each closure.
+    let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
+    tokio::task::spawn_blocking(work).await.map_err(interrupted)?
+}
+
+pub(super) fn interrupted(error: tokio::task::JoinError) -> Status {
+    tracing::error!(%error, "a handler of the Kubernetes API did not finish");
+    Status::internal("the request's handler failed, see the daemon's log")
+}

@@ -1,0 +1,63 @@
+//! Switches a connection from HTTP to a WebSocket or another protocol.
+
+use std::time::Duration;
+
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use crate::error::{ApiError, Result};
+use crate::extract::header;
+
+/// RFC 6455, section 1.3.
+const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// Keeps proxies from closing a quiet terminal.
+pub(crate) const PING_PERIOD: Duration = Duration::from_secs(25);
+
+pub(crate) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Returns the connection that follows the response, and the response.
+pub(crate) fn upgrade(request: &mut Request, protocol: &'static str) -> Result<(OnUpgrade, Response)> {
+    if !header(request.headers(), "upgrade").eq_ignore_ascii_case(protocol) {
+        return Err(ApiError::invalid(format!("the request needs the header `Upgrade: {protocol}`")));
+    }
+    Ok((
+        hyper::upgrade::on(request),
+        (StatusCode::SWITCHING_PROTOCOLS, [("connection", "Upgrade"), ("upgrade", protocol)]).into_response(),
+    ))
+}
+
+pub(crate) fn to_websocket(request: &mut Request) -> Result<(OnUpgrade, Response)> {
+    let (client, response) = upgrade(request, "websocket")?;
+    let key = header(request.headers(), "sec-websocket-key").to_owned() + WEBSOCKET_GUID;
+    let accept = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, key.as_bytes()));
+    Ok((client, ([("sec-websocket-accept", accept)], response).into_response()))
+}
+
+/// Chooses the first of `served` that the client offers.
+pub(crate) fn to_subprotocol(request: &mut Request, served: &[&'static str]) -> Result<(OnUpgrade, Response)> {
+    let is_offered = |protocol: &&str| {
+        let lists = request.headers().get_all("sec-websocket-protocol").iter().flat_map(|value| value.to_str());
+        lists.flat_map(|list| list.split(',')).any(|offered| offered.trim() == *protocol)
+    };
+    let chosen = served.iter().copied().find(is_offered).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "this needs a WebSocket with the protocol {}: use a newer client",
+            served.join(" or ")
+        ))
+    })?;
+    let (client, response) = to_websocket(request)?;
+    Ok((client, ([("sec-websocket-protocol", chosen)], response).into_response()))
+}
+
+pub(crate) async fn websocket(client: Upgraded) -> WebSocket {
+    let config = WebSocketConfig::default().max_message_size(Some(1 << 20));
+    WebSocketStream::from_raw_socket(TokioIo::new(client), Role::Server, Some(config)).await
+}

@@ -1,0 +1,18 @@
+//! The API on the wire, without its sockets: what a URL asks for, and the bytes of lists, watches and streams.
+//!
+//! Read first: `target`, then `listing` and `watch`.
+
+pub mod containers;
+pub mod filter;
+pub mod history;
+pub mod listing;
+pub mod metrics;
+pub mod query;
+pub mod shape;
+pub mod spdy;
+pub mod target;
+pub mod upload;
+pub mod watch;
+
+#[cfg(test)]
+mod tests;

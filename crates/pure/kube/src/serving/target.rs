@@ -1,0 +1,133 @@
+//! Reads from a request's method and URL which objects it is about, and what it does with them.
+
+use skep_access::kubernetes::Action;
+use skep_kubeapi::{Resource, Status, catalog};
+
+use super::filter::Filter;
+use super::query::Query;
+use crate::kind::Scope;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Get,
+    List,
+    Watch,
+    Create,
+    Update,
+    Patch,
+    Delete,
+    DeleteCollection,
+    Log,
+    /// exec, attach or port-forward.
+    Connect,
+}
+
+#[derive(Clone)]
+pub struct Target {
+    pub operation: Operation,
+    pub resource: &'static Resource,
+    /// Empty for all namespaces, and for a kind that has none.
+    pub namespace: String,
+    /// Empty for a collection, unless a field selector narrows it to one object.
+    pub name: String,
+    pub subresource: String,
+    pub filter: Filter,
+}
+
+pub fn unknown_path() -> Status {
+    Status::new(404, "NotFound", "the server could not find the requested resource")
+}
+
+pub fn wrong_method() -> Status {
+    Status::new(405, "MethodNotAllowed", "the server does not allow this method on the requested resource")
+}
+
+impl Target {
+    /// `path` is decoded. Returns `None` if it is above all resources, as those of discovery are.
+    pub fn parse(method: &str, path: &str, query: &Query) -> Result<Option<Self>, Status> {
+        let segments = Vec::from_iter(path.trim_matches('/').split('/'));
+        let (group, version, rest) = match &segments[..] {
+            ["api", version, rest @ ..] if !rest.is_empty() => ("", *version, rest),
+            ["apis", group, version, rest @ ..] if !rest.is_empty() => (*group, *version, rest),
+            _ => return Ok(None),
+        };
+        // Older clients ask for a watch in the path.
+        let (has_watch_prefix, rest) = match rest {
+            ["watch", rest @ ..] => (true, rest),
+            _ => (false, rest),
+        };
+        let (namespace, rest) = match rest {
+            ["namespaces", namespace, rest @ ..] if !matches!(rest, [] | ["status" | "finalize"]) => (*namespace, rest),
+            _ => ("", rest),
+        };
+        let (plural, name, subresource) = match *rest {
+            [plural] => (plural, "", ""),
+            [plural, name] => (plural, name, ""),
+            [_, _, "proxy", ..] => return Err(refused("the API's proxy", "kubectl port-forward")),
+            [_, _, "ephemeralcontainers"] => return Err(refused("ephemeral containers", "kubectl exec")),
+            [plural, name, subresource] => (plural, name, subresource),
+            _ => return Err(unknown_path()),
+        };
+        let resource = catalog::find(group, version, plural).ok_or_else(unknown_path)?;
+        let spans_namespaces = resource.is_namespaced && namespace.is_empty();
+        let is_misplaced = (spans_namespaces && !name.is_empty()) || (!resource.is_namespaced && !namespace.is_empty());
+        if is_misplaced || segments.contains(&"") || !(subresource.is_empty() || resource.has_subresource(subresource))
+        {
+            return Err(unknown_path());
+        }
+        let operation = match (method, name, subresource) {
+            ("GET", _, "") if has_watch_prefix || query.flag("watch") => Operation::Watch,
+            ("GET", "", _) => Operation::List,
+            _ if has_watch_prefix || spans_namespaces => return Err(wrong_method()),
+            ("GET", _, "" | "status" | "scale") => Operation::Get,
+            ("GET", _, "log") => Operation::Log,
+            ("GET" | "POST", _, "exec" | "attach" | "portforward") => Operation::Connect,
+            ("POST", "", _) | ("POST", _, "eviction" | "token") => Operation::Create,
+            ("DELETE", "", _) => Operation::DeleteCollection,
+            (_, "", _) => return Err(wrong_method()),
+            ("DELETE", _, "") => Operation::Delete,
+            ("PUT", _, "" | "status" | "scale") => Operation::Update,
+            ("PATCH", _, "" | "status" | "scale") => Operation::Patch,
+            _ => return Err(wrong_method()),
+        };
+        let filter = Filter::parse(resource, query)?;
+        let is_narrowed = name.is_empty() && matches!(operation, Operation::List | Operation::Watch);
+        let name = filter.name().filter(|_| is_narrowed).unwrap_or(name).to_owned();
+        let [namespace, subresource] = [namespace, subresource].map(str::to_owned);
+        Ok(Some(Self { operation, resource, namespace, name, subresource, filter }))
+    }
+
+    pub fn action(&self) -> Action {
+        let verb = match self.operation {
+            Operation::Get | Operation::Log => "get",
+            Operation::List => "list",
+            Operation::Watch => "watch",
+            // A WebSocket begins with a GET, but the right to read must not open a shell.
+            Operation::Create | Operation::Connect => "create",
+            Operation::Update => "update",
+            Operation::Patch => "patch",
+            Operation::Delete => "delete",
+            Operation::DeleteCollection => "deletecollection",
+        };
+        Action {
+            verb: verb.to_owned(),
+            group: self.resource.group.to_owned(),
+            resource: self.resource.plural.to_owned(),
+            subresource: self.subresource.clone(),
+            // The roles in a namespace also decide about the namespace itself.
+            namespace: if self.resource.plural == "namespaces" { self.name.clone() } else { self.namespace.clone() },
+            name: self.name.clone(),
+        }
+    }
+
+    pub fn scope(&self) -> Scope<'_> {
+        Scope {
+            namespace: Some(self.namespace.as_str()).filter(|namespace| !namespace.is_empty()),
+            name: Some(self.name.as_str()).filter(|name| !name.is_empty()),
+        }
+    }
+}
+
+fn refused(what: &str, instead: &str) -> Status {
+    Status::bad_request(format!("skep does not serve {what}: use `{instead}`"))
+}
