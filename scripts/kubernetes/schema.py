@@ -93,7 +93,7 @@ def shape_of(name: str, schema: Json) -> str:
 
 
 def when_empty(field: go_types.GoField, shape: str) -> str:
-    if field.is_pointer:
+    if field.is_pointer or shape == "Quantity":
         return "Kept"
     if shape == "Struct":
         return "Added"

@@ -107,7 +107,9 @@ pub static ALL: &[Resource] = &[
     global(ADMISSION, "validatingadmissionpolicies", "ValidatingAdmissionPolicy").refused(NO_ADMISSION),
     global(ADMISSION, "validatingadmissionpolicybindings", "ValidatingAdmissionPolicyBinding").refused(NO_ADMISSION),
     global(ADMISSION, "validatingwebhookconfigurations", "ValidatingWebhookConfiguration").refused(NO_ADMISSION),
-    global(("apiextensions.k8s.io", "v1"), "customresourcedefinitions", "CustomResourceDefinition").short("crd").refused(NO_OPERATORS),
+    global(("apiextensions.k8s.io", "v1"), "customresourcedefinitions", "CustomResourceDefinition")
+        .short("crd")
+        .refused(NO_OPERATORS),
     global(("apiregistration.k8s.io", "v1"), "apiservices", "APIService").refused(NO_EXTENSIONS),
 ];
 
@@ -125,7 +127,17 @@ pub fn by_kind(api_version: &str, kind: &str) -> Option<&'static Resource> {
 }
 
 const fn global((group, version): GroupVersion, plural: &'static str, kind: &'static str) -> Resource {
-    Resource { group, version, plural, kind, is_namespaced: false, subresources: &[], short_name: None, is_in_all: false, refusal: None }
+    Resource {
+        group,
+        version,
+        plural,
+        kind,
+        is_namespaced: false,
+        subresources: &[],
+        short_name: None,
+        is_in_all: false,
+        refusal: None,
+    }
 }
 
 const fn namespaced(group_version: GroupVersion, plural: &'static str, kind: &'static str) -> Resource {
@@ -144,7 +156,7 @@ impl Resource {
         self.subresources.contains(&name)
     }
 
-    /// Whether it is a custom resource in Kubernetes, whose schema states all its defaults.
+    /// Whether it is a custom resource in Kubernetes, which takes no strategic patches.
     pub fn is_custom(&self) -> bool {
         self.group == GATEWAY.0
     }

@@ -18,6 +18,9 @@ pub fn body(content_type: &str, bytes: &[u8]) -> Result<Value, Status> {
     if bytes.len() > MAX_BYTES {
         return Err(Status::new(413, "RequestEntityTooLarge", format!("the body has more than {MAX_BYTES} bytes")));
     }
+    if is_crowded_json(bytes) {
+        return Err(conform::too_many_values());
+    }
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let value = match media_type.as_str() {
         "" | "application/json" => json(bytes),
@@ -34,10 +37,36 @@ pub fn body(content_type: &str, bytes: &[u8]) -> Result<Value, Status> {
     Ok(value)
 }
 
+/// Finds too many values before they take memory. Each one follows a comma or an opening bracket.
+fn is_crowded_json(bytes: &[u8]) -> bool {
+    if !matches!(bytes.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return false;
+    }
+    let (mut values, mut is_in_text) = (0, false);
+    let mut rest = bytes.iter();
+    while let Some(byte) = rest.next() {
+        match byte {
+            b'\\' => _ = rest.next(),
+            b'"' => is_in_text = !is_in_text,
+            b',' | b'[' | b'{' if !is_in_text => values += 1,
+            _ => {}
+        }
+    }
+    values > conform::MAX_VALUES
+}
+
 fn json(bytes: &[u8]) -> Result<Value, String> {
     serde_json::from_slice(bytes).map_err(|error| error.to_string())
 }
 
 fn yaml(bytes: &[u8]) -> Result<Value, String> {
-    serde_saphyr::from_slice(bytes).map_err(|error| error.to_string())
+    let options = serde_saphyr::options! {
+        // File modes are written as 0644.
+        legacy_octal_numbers: true,
+        // The lines around a fault may hold a secret.
+        with_snippet: false,
+        // Aliases must not make it larger than a body may be.
+        budget: serde_saphyr::budget! { max_total_scalar_bytes: MAX_BYTES },
+    };
+    serde_saphyr::from_slice_with_options(bytes, options).map_err(|error| error.to_string())
 }

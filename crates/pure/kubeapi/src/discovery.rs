@@ -69,7 +69,9 @@ fn group(name: &str) -> Option<Value> {
     let entry = |version| json!({"groupVersion": format!("{name}/{version}"), "version": version});
     let versions = Vec::from_iter(distinct(resources.map(|resource| resource.version)).into_iter().map(entry));
     let preferred = versions.first()?;
-    Some(json!({"kind": "APIGroup", "apiVersion": "v1", "name": name, "versions": versions, "preferredVersion": preferred}))
+    Some(
+        json!({"kind": "APIGroup", "apiVersion": "v1", "name": name, "versions": versions, "preferredVersion": preferred}),
+    )
 }
 
 fn resource_list(resources: &[&Resource]) -> Option<Value> {

@@ -12,6 +12,8 @@ pub mod patch;
 pub mod quantity;
 pub mod schema;
 mod status;
+#[cfg(test)]
+mod tests;
 pub mod validate;
 
 pub use crate::catalog::Resource;

@@ -27,6 +27,15 @@ pub(crate) fn normalised(value: &Value) -> Option<String> {
     Quantity::of(value).map(Quantity::text)
 }
 
+/// Rounds up.
+pub(crate) fn round_to_millis(value: &mut Value) {
+    if let Some(exact) = Quantity::of(value)
+        && let Some(nanos) = exact.nanos.checked_next_multiple_of(NANOS_PER_MILLI)
+    {
+        *value = Quantity { nanos, ..exact }.text().into();
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Notation {
     Decimal,

@@ -115,7 +115,8 @@ impl Status {
             "code": self.code,
         });
         if let Some(subject) = &self.subject {
-            status["details"] = without_empty([("name", &subject.name), ("group", subject.group), ("kind", subject.kind)]);
+            status["details"] =
+                without_empty([("name", &subject.name), ("group", subject.group), ("kind", subject.kind)]);
         }
         if !self.causes.is_empty() {
             status["details"]["causes"] = self.causes.iter().map(Cause::to_json).collect();

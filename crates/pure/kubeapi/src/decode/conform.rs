@@ -15,7 +15,8 @@ use crate::status::Status;
 const MAX_DEPTH: usize = 64;
 /// A value takes up to a hundred times more memory than its text.
 pub(super) const MAX_VALUES: usize = 100_000;
-const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 /// Refuses wrong types, drops empty values, and writes quantities and times in their usual way.
 /// Unknown fields are removed, and their paths returned.
@@ -32,9 +33,13 @@ pub fn conform(resource: &Resource, object: &mut Value) -> Result<Vec<String>, S
 pub(super) fn check_size(value: &Value) -> Result<(), Status> {
     match count(value, MAX_DEPTH) {
         Some(..=MAX_VALUES) => Ok(()),
-        Some(_) => Err(Status::new(413, "RequestEntityTooLarge", format!("the object has more than {MAX_VALUES} values"))),
+        Some(_) => Err(too_many_values()),
         None => Err(Status::bad_request(format!("the object has more than {MAX_DEPTH} levels"))),
     }
+}
+
+pub(super) fn too_many_values() -> Status {
+    Status::new(413, "RequestEntityTooLarge", format!("the object has more than {MAX_VALUES} values"))
 }
 
 /// `None` if it has more than `levels` levels.
@@ -77,7 +82,12 @@ fn any(schema: Schema, value: &mut Value, path: &str, unknown: &mut Vec<String>)
 }
 
 /// Puts them in the order of their declaration, so that equal objects have equal text.
-fn fields(schema: Schema, members: &mut Map<String, Value>, path: &str, unknown: &mut Vec<String>) -> Result<(), String> {
+fn fields(
+    schema: Schema,
+    members: &mut Map<String, Value>,
+    path: &str,
+    unknown: &mut Vec<String>,
+) -> Result<(), String> {
     let path_of = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
     let mut given = std::mem::take(members);
     for field in schema.declarations() {

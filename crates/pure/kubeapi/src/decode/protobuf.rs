@@ -33,7 +33,13 @@ struct Reader {
 
 impl Reader {
     /// `outer` has the numbers that lead to this message, if JSON inlines it.
-    fn message(&mut self, schema: Schema, outer: &[u64], message: Wire<'_>, object: &mut Map<String, Value>) -> Result<()> {
+    fn message(
+        &mut self,
+        schema: Schema,
+        outer: &[u64],
+        message: Wire<'_>,
+        object: &mut Map<String, Value>,
+    ) -> Result<()> {
         let mut rest = message.bytes()?;
         while let Some((number, wire)) = next_field(&mut rest)? {
             let numbers = [outer, &[number]].concat();

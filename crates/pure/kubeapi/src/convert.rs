@@ -1,0 +1,48 @@
+//! Converts between the version in which a kind is stored and its others. Only autoscalers differ in their fields.
+
+use serde_json::{Value, json};
+
+use crate::catalog::{self, Resource};
+
+const TARGET: &str = "targetCPUUtilizationPercentage";
+
+pub(crate) fn cpu_metrics(percent: &Value) -> Value {
+    json!([{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": percent}}}])
+}
+
+fn is_old_autoscaler(resource: &Resource) -> bool {
+    resource.kind == "HorizontalPodAutoscaler" && resource.version == "v1"
+}
+
+fn take(object: &mut Value, part: &str, key: &str) -> Option<Value> {
+    object.get_mut(part)?.as_object_mut()?.shift_remove(key)
+}
+
+pub fn to_stored(resource: &Resource, object: &mut Value) {
+    object["apiVersion"] = catalog::by_plural(resource.plural).unwrap_or(resource).api_version().into();
+    if is_old_autoscaler(resource)
+        && let Some(percent) = take(object, "spec", TARGET)
+    {
+        object["spec"]["metrics"] = cpu_metrics(&percent);
+    }
+}
+
+pub fn from_stored(resource: &Resource, object: &mut Value) {
+    object["apiVersion"] = resource.api_version().into();
+    if !is_old_autoscaler(resource) {
+        return;
+    }
+    take(object, "spec", "behavior");
+    take(object, "status", "conditions");
+    let places = [
+        ("spec", "metrics", "target", TARGET),
+        ("status", "currentMetrics", "current", "currentCPUUtilizationPercentage"),
+    ];
+    for (part, list, measure, key) in places {
+        let percent =
+            take(object, part, list).and_then(|metrics| metrics[0]["resource"][measure]["averageUtilization"].as_i64());
+        if let Some(percent) = percent {
+            object[part][key] = percent.into();
+        }
+    }
+}

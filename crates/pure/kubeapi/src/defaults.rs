@@ -1,0 +1,95 @@
+//! Fills in the values that Kubernetes gives to fields that a client has left out. Objects have passed the schema.
+
+mod fill;
+mod pods;
+mod workloads;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use self::fill::{each, fill};
+use crate::catalog::Resource;
+
+const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
+const AFFINITY_SECONDS: u32 = 3 * 3600;
+
+pub fn apply(resource: &Resource, object: &mut Value) {
+    match resource.kind {
+        "Pod" => each(object, "spec", &pods::of_pod),
+        "Service" => {
+            fill(object, "spec.type", "ClusterIP");
+            each(object, "spec", &of_service);
+        }
+        "Secret" => of_secret(object),
+        "Namespace" if object["metadata"].is_object() => {
+            object["metadata"]["labels"]["kubernetes.io/metadata.name"] = object["metadata"]["name"].clone();
+        }
+        "Endpoints" => each(object, "subsets.ports", &|port| fill(port, "protocol", "TCP")),
+        "EndpointSlice" => each(object, "ports", &|port| {
+            fill(port, "name", "");
+            fill(port, "protocol", "TCP");
+        }),
+        "NetworkPolicy" => of_network_policy(object),
+        "PersistentVolumeClaim" => fill(object, "spec.volumeMode", "Filesystem"),
+        "PersistentVolume" => {
+            fill(object, "spec.volumeMode", "Filesystem");
+            fill(object, "spec.persistentVolumeReclaimPolicy", "Retain");
+            each(object, "spec.hostPath", &|source| fill(source, "type", ""));
+        }
+        "StorageClass" => {
+            fill(object, "reclaimPolicy", "Delete");
+            fill(object, "volumeBindingMode", "Immediate");
+        }
+        "PriorityClass" => fill(object, "preemptionPolicy", "PreemptLowerPriority"),
+        "RoleBinding" | "ClusterRoleBinding" => {
+            fill(object, "roleRef.apiGroup", RBAC_GROUP);
+            each(object, "subjects", &|subject| {
+                if subject["kind"] != "ServiceAccount" {
+                    fill(subject, "apiGroup", RBAC_GROUP);
+                }
+            });
+        }
+        _ => workloads::apply(resource, object),
+    }
+}
+
+fn of_service(spec: &mut Value) {
+    fill(spec, "sessionAffinity", "None");
+    if spec["sessionAffinity"] == "ClientIP" {
+        fill(spec, "sessionAffinityConfig.clientIP.timeoutSeconds", AFFINITY_SECONDS);
+    } else if let Some(members) = spec.as_object_mut() {
+        members.shift_remove("sessionAffinityConfig");
+    }
+    each(spec, "ports", &|port| {
+        fill(port, "protocol", "TCP");
+        if port["targetPort"].is_null() || port["targetPort"] == 0 || port["targetPort"] == "" {
+            port["targetPort"] = port["port"].clone();
+        }
+    });
+    if spec["type"] != "ExternalName" {
+        fill(spec, "internalTrafficPolicy", "Cluster");
+    }
+    if spec["type"] == "NodePort" || spec["type"] == "LoadBalancer" || spec["externalIPs"].is_array() {
+        fill(spec, "externalTrafficPolicy", "Cluster");
+    }
+    if spec["type"] == "LoadBalancer" {
+        fill(spec, "allocateLoadBalancerNodePorts", true);
+    }
+}
+
+fn of_secret(secret: &mut Value) {
+    fill(secret, "type", "Opaque");
+    if let Some(Value::Object(texts)) = secret.as_object_mut().and_then(|members| members.shift_remove("stringData")) {
+        for (key, text) in texts {
+            secret["data"][key] = STANDARD.encode(text.as_str().unwrap_or("")).into();
+        }
+    }
+}
+
+fn of_network_policy(policy: &mut Value) {
+    fill(policy, "spec.podSelector", json!({}));
+    let has_egress = policy["spec"]["egress"].get(0).is_some();
+    fill(policy, "spec.policyTypes", if has_egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) });
+    each(policy, "spec.ingress|egress.ports", &|port| fill(port, "protocol", "TCP"));
+}
