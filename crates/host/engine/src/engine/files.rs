@@ -221,6 +221,10 @@ impl Engine {
             .iter()
             .filter(|mount| matches!(mount.kind.as_str(), "bind" | "volume") && scope != Scope::RootOnly);
         let mounts: Vec<&MountRecord> = mounts.collect();
+        // Its subpaths are known only during a run.
+        if record.setup().is_some() && !mounts.is_empty() {
+            return Err(EngineError::Unavailable("a pod's volumes can only be reached while it runs".to_owned()));
+        }
         if let Some(part) = mounts.iter().find(|mount| !mount.subpath.is_empty()) {
             let text =
                 format!("{} is a part of a volume, and can only be reached while the container runs", part.destination);

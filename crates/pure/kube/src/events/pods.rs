@@ -30,7 +30,7 @@ pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
 fn of_task(view: &View, pod: &Subject, task: &Task, events: &mut Vec<Value>) {
     let (status, changed_at) = (&task.status, task.meta.updated_at);
     let is_assigned = status.state >= TaskState::Assigned;
-    if !status.error.is_empty() {
+    if !status.error.is_empty() && task.container_reports().all(|(_, report)| report.lack.is_none()) {
         events.push(pod.warning(if is_assigned { "Failed" } else { "FailedScheduling" }, changed_at, &status.error));
     }
     let Some(node) = task.node_id.as_ref().filter(|_| is_assigned).and_then(|id| view.node(id)) else { return };
