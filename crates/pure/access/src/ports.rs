@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use skep_model::kubernetes::services::ClusterService;
 use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
 use skep_model::service::{Protocol, ServiceSpec};
 use skep_model::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
@@ -38,7 +39,10 @@ pub(crate) fn check_kubernetes_port(view: &View, settings: &Settings) -> Result<
     let holder = match publisher {
         Some(service) => format!("the service {}", service.spec.name),
         None if swarm_ports(view).contains(&(Protocol::Tcp, wanted)) => "the swarm".to_owned(),
-        None => return Ok(()),
+        None => match view.ports_of_cluster_services().get(&(Protocol::Tcp, wanted)) {
+            Some(name) => format!("the Service {name}"),
+            None => return Ok(()),
+        },
     };
     Err(format!("{holder} uses port {wanted}: set kubernetes.port to another one"))
 }
@@ -65,10 +69,18 @@ pub fn reserved_port(view: &View, spec: &ServiceSpec) -> Option<String> {
 /// A service keeps a port that it has: a load balancer that asks for it stays pending.
 fn port_of_cluster_service(view: &View, spec: &ServiceSpec) -> Option<String> {
     let numbers = |spec: &ServiceSpec| {
-        BTreeSet::from_iter(spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| (port.protocol, port.published_port)))
+        BTreeSet::from_iter(
+            spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| (port.protocol, port.published_port)),
+        )
     };
     let held = view.find_service(&spec.name).map_or_else(|_| BTreeSet::new(), |present| numbers(&present.spec));
-    let added = &numbers(spec) - &held;
-    let ((protocol, number), name) = view.ports_of_cluster_services().into_iter().find(|(port, _)| added.contains(port))?;
+    let mut added = &numbers(spec) - &held;
+    // Some applications have a host port and a load balancer with the same number, and either may come first.
+    let namespace = spec.workload.as_ref().map(|workload| workload.object.namespace.as_str());
+    for own in view.all::<ClusterService>().filter(|stored| stored.name.split('/').next() == namespace) {
+        own.spec.balancer_ports().for_each(|(port, _)| _ = added.remove(&port));
+    }
+    let ((protocol, number), name) =
+        view.ports_of_cluster_services().into_iter().find(|(port, _)| added.contains(port))?;
     Some(format!("port '{number}/{protocol}' is already in use by the Kubernetes Service {name}; publish another one"))
 }

@@ -60,6 +60,10 @@ fn kubectl_applies_compares_and_is_refused_as_in_kubernetes() {
         .sh("head -c 4000000 /dev/zero | kubectl create --raw /api/v1/namespaces -f -")
         .fails("RequestEntityTooLarge");
 
+    cluster.sh("kubectl create configmap last").ok();
+    cluster.sh("kubectl delete --raw /api/v1/namespaces/default/configmaps");
+    assert_eq!(cluster.get("configmaps", "{.items[*].metadata.name}"), "kube-root-ca.crt");
+
     cluster.write("kustomization.yaml", "namePrefix: test-\nresources: [web.yaml]");
     assert_eq!(cluster.sh("kubectl apply -k .").ok(), "deployment.apps/test-web created");
     cluster.says("kubectl explain deployment.spec.replicas", "replicas <integer>");

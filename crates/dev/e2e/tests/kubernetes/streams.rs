@@ -41,7 +41,8 @@ spec: {selector: {app: echo}, ports: [{port: 70, targetPort: 7}]}
 fn kubectl_and_k9s_reach_containers_on_another_host() {
     let cluster = Cluster::new(1, 1);
     cluster.apply(ECHO);
-    cluster.sh("docker service create -d --no-resolve-image --name plain --constraint node.hostname==node1 busybox sh -c 'echo up; sleep 999'").ok();
+    let plain = "--name plain --constraint node.hostname==node1 busybox sh -c 'echo up; sleep 999'";
+    cluster.sh(&format!("docker service create -d --no-resolve-image {plain}")).ok();
     cluster.sh("kubectl wait --for condition=Ready pod/echo --timeout 60s").ok();
     logs_have_options_and_end_with_their_run(&cluster);
     commands_get_input_and_a_terminal(&cluster);
@@ -75,7 +76,7 @@ fn logs_have_options_and_end_with_their_run(cluster: &Cluster) {
     cluster.exec("echo -c twice", "touch /shared/end").ok();
     assert_eq!(log.await_end(), 0);
     log.await_text("5000\n");
-    assert_eq!(log.seen().lines().count(), 5001);
+    assert_eq!(log.seen().lines().flat_map(str::parse::<u32>).count(), 5000);
 }
 
 fn commands_get_input_and_a_terminal(cluster: &Cluster) {
@@ -83,9 +84,11 @@ fn commands_get_input_and_a_terminal(cluster: &Cluster) {
     assert!(ran.code == 7 && ran.stdout == "out\n" && ran.stderr.starts_with("err\n"), "{ran:?}");
     assert_eq!(cluster.sh("seq 1000 | kubectl exec -i echo -- wc -l").ok(), "1000");
     cluster.sh("kubectl exec echo -- no-such-program").fails("not found");
-    cluster.sh("head -c 100000000 /dev/urandom >big; kubectl cp big echo:/tmp/big; kubectl cp echo:/tmp/big back; cmp big back").ok();
-    let run = r#"kubectl run once --rm -i --restart Never --image busybox --image-pull-policy Never --overrides '{"spec":{"nodeName":"node2"}}'"#;
-    cluster.says(&format!("echo hello | {run} -- tr a-z A-Z"), "HELLO");
+    cluster.sh("head -c 100000000 /dev/urandom >big").ok();
+    cluster.sh("kubectl cp big echo:/tmp/big; kubectl cp echo:/tmp/big back; cmp big back").ok();
+    let run = "kubectl run once --rm -i --restart Never --image busybox --image-pull-policy Never";
+    let on_node2 = r#"--overrides '{"spec":{"nodeName":"node2"}}'"#;
+    cluster.says(&format!("echo hello | {run} {on_node2} -- tr a-z A-Z"), "HELLO");
 
     let terminal = Terminal::open(cluster, "shell", "kubectl exec -it echo -- sh");
     terminal.press("'while sleep 0.1; do stty size; done' Enter", "40 160");

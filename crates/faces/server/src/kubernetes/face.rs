@@ -58,6 +58,12 @@ impl Face {
         Ok(view)
     }
 
+    /// Whether the log has gone back, as when a backup is restored. The kept Views are then of another history.
+    pub(super) fn is_rewound(&self) -> bool {
+        let seen = locked(&self.history).newest_index();
+        self.node().view().is_ok_and(|view| view.index() < seen)
+    }
+
     /// Returns the newest View once it has this index of the log.
     pub(super) async fn view_from(&self, index: u64) -> Result<View> {
         let mut changes = self.node().changes();

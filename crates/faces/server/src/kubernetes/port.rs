@@ -43,6 +43,7 @@ pub(crate) async fn run(state: ServerState, quota: Quota) {
     loop {
         let wanted = wanted(state.node());
         let kept = open.take().filter(|open| wanted.as_ref().is_some_and(|(number, _)| *number == open.number));
+        let kept = kept.filter(|open| !open.face.is_rewound());
         let outcome = match wanted {
             Some((number, basis)) => Some(Box::pin(reconcile(&state, &quota, kept, number, basis)).await),
             None => None,

@@ -93,18 +93,21 @@ impl Writer {
         .await
     }
 
-    /// Deletes one object after the other, and stops at the first that is refused.
+    /// Deletes one object after the other. One that is forbidden, such as `kube-root-ca.crt`, does not keep the rest.
     async fn delete_all(&self, target: Target, request: verbs::Request) -> Result<Response> {
         let view = self.face.view()?;
         let select =
             move || Ok(Vec::from_iter(listing::selected(&view, &target).iter().map(|object| object.name().to_owned())));
+        let mut refusal = None;
         for name in self.face.compute(select).await? {
             match self.write(verbs::Request { name, ..request.clone() }).await {
+                Err(status) if status.code() == 403 => refusal = Some(status),
                 Err(status) if status.code() != 404 => return Err(status),
                 _ => {}
             }
         }
-        Ok(answer::json(200, &json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})))
+        let success = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"});
+        refusal.map_or_else(|| Ok(answer::json(200, &success)), Err)
     }
 
     async fn write(&self, mut request: verbs::Request) -> Result<Outcome> {

@@ -18,7 +18,7 @@ pub struct History {
 
 /// The error after which a client lists again.
 pub fn expired(index: u64) -> Status {
-    Status::new(410, "Expired", format!("too old resource version: this manager has no state at index {index}"))
+    Status::new(410, "Expired", format!("the resource version has expired: this manager has no state at index {index}"))
 }
 
 impl History {
@@ -29,6 +29,10 @@ impl History {
         while self.views.len() > MAX_VIEWS || self.views.values().nth(1).is_some_and(is_old) {
             self.views.pop_first();
         }
+    }
+
+    pub fn newest_index(&self) -> u64 {
+        self.views.last_key_value().map_or(0, |(index, _)| *index)
     }
 
     /// A neighbouring View is no substitute: it may lack an object that the client has seen.

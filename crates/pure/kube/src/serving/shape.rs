@@ -110,7 +110,8 @@ fn columns(resource: &Resource) -> Vec<&'static Column> {
 
 fn definition(column: &Column) -> Value {
     let format = if column.name == NAME.name { "name" } else { "" };
-    json!({"name": column.name, "type": "string", "format": format, "description": "", "priority": u8::from(column.is_wide)})
+    let priority = u8::from(column.is_wide);
+    json!({"name": column.name, "type": "string", "format": format, "description": "", "priority": priority})
 }
 
 fn row(columns: &[&Column], object: Value, row_object: RowObject, now: Timestamp) -> Value {
