@@ -15,6 +15,7 @@ mod drops;
 mod engine;
 mod http;
 mod idle;
+mod kubernetes;
 mod lab;
 mod network;
 mod overlays;
@@ -59,6 +60,8 @@ enum Part {
     Dashboard,
     /// Move, backup and restore of a volume under a writer, beside rsync and restic; skep only, needs both
     Volumes,
+    /// kubectl on one host, beside a real Kubernetes; docs/kubernetes/performance.md lists what the peer needs
+    Kubernetes,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,
     /// Live nodes reported as down, on an idle network and under packet loss; takes twice --minutes
@@ -82,7 +85,8 @@ pub(crate) struct Options {
     /// Daemon to compare with; skipped if it is not installed
     #[arg(long, default_value = "dockerd")]
     peer: String,
-    /// Rounds of the engine, services, deploy, http and volumes parts on each side, in turn; the median is printed
+    /// Rounds of the engine, services, deploy, http, volumes and kubernetes parts on each side, in turn; the median is
+    /// printed
     #[arg(long, default_value_t = 1)]
     rounds: usize,
     /// Number of leaders and of hosts that the cluster part kills on skep; the other daemon takes long, and has three
@@ -107,6 +111,9 @@ pub(crate) struct Options {
     /// Number of files that share that size; 1000000 measures a million small ones
     #[arg(long, default_value_t = 10_000)]
     volume_files: u64,
+    /// Number of pods that the kubernetes part lists
+    #[arg(long, default_value_t = 5000)]
+    listed_pods: u64,
     /// Measure only skep
     #[arg(long)]
     alone: bool,
@@ -145,9 +152,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let is_installed = |peer: &&str| Command::new(peer).arg("--version").output().is_ok_and(|o| o.status.success());
     let peer = Some(options.peer.as_str()).filter(|_| !options.alone).filter(is_installed);
     let run = Run { skep: &skep, peer, rounds: options.rounds, options, tar: &tar };
-    parts.into_iter().try_for_each(|part| run.measure(part, &mut ours, &mut theirs))?;
-    print(&ours, &theirs, "dockerd");
-    if peer.is_none() {
+    parts.iter().try_for_each(|part| run.measure(*part, &mut ours, &mut theirs))?;
+    print(&ours, &theirs, if parts.contains(&Part::Kubernetes) { "peer" } else { "dockerd" });
+    if peer.is_none() && parts != [Part::Kubernetes] {
         println!("\n{} is not installed or not wanted: no peer in this run", options.peer);
     }
     Ok(())
@@ -217,6 +224,14 @@ impl Run<'_> {
                 for _ in 0..rounds {
                     volumes::measure(skep, options, tar, ours)?;
                     backups::measure(skep, options, tar, ours)?;
+                }
+            }
+            Part::Kubernetes => {
+                for _ in 0..rounds {
+                    if !options.alone && options.against.is_none() {
+                        kubernetes::measure_peer(skep, options, tar, theirs)?;
+                    }
+                    kubernetes::measure(skep, options, tar, ours)?;
                 }
             }
             Part::Scheduler => scheduler::measure()?,

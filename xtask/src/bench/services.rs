@@ -12,6 +12,9 @@ use super::lab::Lab;
 use super::{Figures, Options};
 
 pub(super) const IMAGE: &str = "bench/busybox:latest";
+/// Patterns of the command lines of a host's processes that are not in a container.
+pub(super) const SKEP_PROCESSES: &str = "^[^ ]+ (daemon --|supervisor --|companion )";
+const DOCKER_PROCESSES: &str = "^(dockerd|containerd|.*/containerd-shim)";
 
 /// Tar archive of a root file system with one static busybox. Removed when the value is dropped.
 pub(super) struct ImageTar(pub(super) PathBuf);
@@ -101,7 +104,8 @@ pub(super) fn measure(
 
     let id = api.create(&spec("roll", 10, &[]))?;
     api.await_running(&id, 10, |_| true)?;
-    put("manager_pss_10_tasks_mib".into(), host_memory_mib(&lab, daemon)?);
+    let processes = if daemon.is_some() { DOCKER_PROCESSES } else { SKEP_PROCESSES };
+    put("manager_pss_10_tasks_mib".into(), memory_mib(&lab, processes)?);
     let begun = Instant::now();
     api.update(&id, &spec("roll", 10, &["V=2"]))?;
     api.await_running(&id, 10, |t| t["Spec"]["ContainerSpec"]["Env"] == json!(["V=2"]))?;
@@ -162,14 +166,8 @@ fn secrets(api: &mut Api, put: &mut impl FnMut(String, f64)) -> anyhow::Result<(
     Ok(())
 }
 
-/// Proportional memory of the manager's daemon processes, in MiB: of everything in its PID namespace that is not in a
-/// container.
-fn host_memory_mib(lab: &Lab, daemon: Option<&str>) -> anyhow::Result<f64> {
-    let pattern = if daemon.is_some() {
-        "^(dockerd|containerd|.*/containerd-shim)"
-    } else {
-        "^[^ ]+ (daemon --|supervisor --|companion )"
-    };
+/// Proportional memory of the first host's processes whose command lines match the pattern, in MiB.
+pub(super) fn memory_mib(lab: &Lab, pattern: &str) -> anyhow::Result<f64> {
     let script = format!(
         "t=0; for p in $(pgrep -f '{pattern}'); do k=$(awk '/^Pss:/{{print $2}}' /proc/$p/smaps_rollup 2>/dev/null); t=$((t+${{k:-0}})); done; echo $t"
     );
