@@ -1,14 +1,14 @@
 //! Says which real applications skep accepts, and why it refuses the others. Their manifests are not in the project.
 //!
-//!     SKEP_KUBE_CORPUS=FOLDER cargo test -p skep-kube corpus -- --ignored --nocapture
+//!     SKEP_KUBE_CORPUS=FOLDER cargo test -p skep-kube corpus -- --nocapture
 //!
 //! The folder has one file of manifests for each application, and a file `ORIGINS` with lines `FILE step STEP …`.
-//! An application must be accepted unless its step is `-`.
+//! An application must be accepted unless its step is `-`. Without the variable, the test has one of our own.
 
 use std::collections::BTreeSet;
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use skep_kubeapi::catalog;
 
 use super::plain;
@@ -41,10 +41,23 @@ fn refusals(manifests: &str) -> BTreeSet<String> {
     refusals
 }
 
+/// Gitea's chart has one.
 #[test]
-#[ignore = "needs SKEP_KUBE_CORPUS"]
-fn real_applications_are_accepted() {
-    let folder = std::env::var("SKEP_KUBE_CORPUS").unwrap();
+fn a_load_balancer_on_the_port_of_ssh_is_accepted_and_stays_pending() {
+    let mut swarm = Cluster::new();
+    for (port, is_pending) in [(22, true), (2222, false)] {
+        let (name, spec) = (format!("git{port}"), json!({"type": "LoadBalancer", "ports": [{"port": port}]}));
+        let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
+        apply(&mut swarm, &service).unwrap();
+        swarm.settle();
+        let shown = swarm.get("services", "default", &name).unwrap();
+        assert_eq!(shown["status"]["loadBalancer"]["ingress"].items().is_empty(), is_pending);
+    }
+}
+
+#[test]
+fn applications_are_accepted() {
+    let folder = std::env::var("SKEP_KUBE_CORPUS").unwrap_or_else(|_| "src/tests/corpus".to_owned());
     let read = |name: &str| fs::read_to_string(format!("{folder}/{name}")).unwrap();
     let mut wrongly_refused = Vec::new();
     for line in read("ORIGINS").lines() {

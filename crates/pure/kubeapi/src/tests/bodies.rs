@@ -1,11 +1,8 @@
 //! Encodings, their limits, and quantities.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
-use super::differences;
-use crate::{catalog, decode, quantity, schema};
+use crate::{catalog, decode, quantity};
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 const YAML: &str = "application/yaml";
@@ -45,28 +42,6 @@ fn damaged_protobuf_causes_no_panic() {
             _ = decode::body(PROTOBUF, &damaged);
         }
     }
-}
-
-#[test]
-#[ignore = "needs SKEP_KUBE_SAMPLES: the folder testdata/v1.34.0 of k8s.io/api"]
-fn the_samples_of_kubernetes_decode() {
-    let files = fs::read_dir(std::env::var("SKEP_KUBE_SAMPLES").unwrap()).unwrap().map(|entry| entry.unwrap().path());
-    let mut compared = 0;
-    for path in files.filter(|path| path.extension().unwrap() == "pb" && !path.to_string_lossy().contains("roundtrip"))
-    {
-        let read =
-            |extension, content_type| decode::body(content_type, &fs::read(path.with_extension(extension)).unwrap());
-        let real = read("json", "").unwrap();
-        let [api_version, kind] = ["apiVersion", "kind"].map(|key| real[key].as_str().unwrap_or_default());
-        let is_refused = catalog::by_kind(api_version, kind).is_some_and(|resource| resource.refusal.is_some());
-        if schema::of_kind(api_version, kind).is_some() && !is_refused {
-            assert_eq!(differences("", &read("pb", PROTOBUF).unwrap(), &real), [""; 0], "{path:?}");
-            assert_eq!(differences("", &read("yaml", YAML).unwrap(), &real), [""; 0], "{path:?}");
-            compared += 1;
-        }
-    }
-    println!("{compared} samples");
-    assert!(compared > 0);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Compares defaults and checks with a real API server's, as `scripts/kubernetes/verdicts.py` has recorded them.
 
+use std::collections::BTreeSet;
 use std::io::BufReader;
 
 use flate2::read::GzDecoder;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::differences;
 use crate::{catalog, decode, defaults, validate};
 
 /// Parts of pointers, by kind, at which the server chooses a value. That is the work of `skep-kube`.
@@ -20,7 +20,7 @@ const CHOSEN: &[(&str, &str)] = &[
 
 /// Parts of `POINTER=VALUE`, by kind, that this crate lets pass although Kubernetes refuses them.
 const LET_PASS: &[(&str, &str)] = &[
-    // `skep-kube` reads these values, and refuses those that it cannot carry out.
+    // `skep-kube` reads these values itself.
     ("Pod", "/fieldRef /resourceFieldRef"),
     ("Deployment", "/fieldRef /resourceFieldRef /nvidia.com"),
     ("StatefulSet", "/fieldRef"),
@@ -73,6 +73,21 @@ fn records() -> Vec<Record> {
     let other = std::env::var_os("SKEP_KUBE_VERDICTS").map(|path| std::fs::read(path).unwrap());
     let deflated = other.as_deref().unwrap_or(include_bytes!("verdicts.gz"));
     serde_json::from_reader(BufReader::new(GzDecoder::new(deflated))).unwrap()
+}
+
+/// One line for each place at which two values differ. Each line begins with the place's JSON pointer.
+fn differences(pointer: &str, ours: &Value, real: &Value) -> Vec<String> {
+    match (ours, real) {
+        (Value::Object(left), Value::Object(right)) => {
+            let keys = BTreeSet::from_iter(left.keys().chain(right.keys()));
+            keys.into_iter().flat_map(|key| differences(&format!("{pointer}/{key}"), &ours[key], &real[key])).collect()
+        }
+        (Value::Array(left), Value::Array(right)) if left.len() == right.len() => {
+            (0..left.len()).flat_map(|at| differences(&format!("{pointer}/{at}"), &ours[at], &real[at])).collect()
+        }
+        _ if ours == real => Vec::new(),
+        _ => vec![format!("{pointer}: {ours}, but Kubernetes has {real}")],
+    }
 }
 
 fn is_listed(list: &[(&str, &str)], object: &Value, pointer: &str) -> bool {
