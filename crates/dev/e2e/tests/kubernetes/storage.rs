@@ -145,6 +145,8 @@ fn a_database_in_a_stateful_set_loses_no_row() {
         survives(&format!("{fault:?}"), fault.restarts_the_database(), &|| inflict(&cluster, fault, before));
         assert_eq!(host(&cluster) != before, fault.moves_the_database(), "{fault:?} on node{before}");
     }
+    cluster.change("docker service scale --detach default_db_sts=2");
+    cluster.await_value("pvc rows-db-1", "{.status.phase}", "Bound");
 }
 
 fn host(cluster: &Cluster) -> usize {

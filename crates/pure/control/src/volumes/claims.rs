@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use skep_model::kubernetes::ObjectName;
 use skep_model::task::{Task, TaskSpec, TaskState};
+use skep_model::volume::Volume;
 use skep_model::volume::claims::{Backing, VolumeClaim, split_volume_name};
 use skep_model::volume::mounts::HomedMount;
 use skep_store::View;
@@ -40,6 +41,10 @@ pub(crate) fn unusable_claim(view: &View, task: &Task) -> Option<String> {
             }
             Some(claim) if claim.is_for_one_pod && is_taken(view, task, &volume) => {
                 "is ReadWriteOncePod, and another pod has it".to_owned()
+            }
+            // Without the record nothing would keep its pods on one node.
+            Some(VolumeClaim { backing: Backing::Own { .. }, .. }) if view.get::<Volume>(&volume).is_none() => {
+                format!("has no home; a host may have another kind of volume named {volume}")
             }
             Some(_) => return None,
         };

@@ -59,11 +59,18 @@ impl Uses {
         for service in view.services().filter(|s| may_have_homes(&s.spec, &s.spec.task)) {
             for slot in slots(view, service) {
                 let mut mounts = claims::resolve(view, &service.spec.task, mounts::of_slot(service, slot.unwrap_or(1)));
+                let waiting = waiting_pod(view, service, slot);
+                // A rollout also makes pods of the earlier template, whose claims may need their first home.
+                if let Some(task) = waiting.as_ref().filter(|task| !service.is_current(task)) {
+                    let earlier = claims::resolve(view, &task.spec, mounts::of_task(service, task));
+                    let home = |name: &str| view.get::<Volume>(name)?.status.home.node();
+                    mounts.extend(earlier.into_iter().filter(|mount| home(&mount.name).is_none()));
+                }
                 mounts.retain(|mount| !is_barred(view, mount));
                 for mount in &mounts {
                     uses.by_name.entry(mount.name.clone()).or_default().push(uses.all.len());
                 }
-                let waiting_pod = waiting_pod(view, service, slot);
+                let waiting_pod = waiting.map(|task| task.spec.clone());
                 uses.all.push(Use { service: service.clone(), slot, mounts, waiting_pod });
             }
         }
@@ -144,11 +151,11 @@ impl Group<'_> {
     }
 }
 
-fn waiting_pod(view: &View, service: &Service, slot: Option<u64>) -> Option<Arc<TaskSpec>> {
+fn waiting_pod(view: &View, service: &Service, slot: Option<u64>) -> Option<Arc<Task>> {
     service.spec.task.scheduling()?;
     let key = SlotKey::Slot(slot?);
     let mut tasks = view.tasks_of_slot(&service.id, &key);
-    tasks.find(|task| task.is_wanted() && task.status.state < TaskState::Assigned).map(|task| task.spec.clone())
+    tasks.find(|task| task.is_wanted() && task.status.state < TaskState::Assigned).cloned()
 }
 
 /// Whether a cordon or a taint keeps a new Kubernetes pod off the node.

@@ -76,7 +76,10 @@ fn of_containers(pod: &Subject, task: &Task, events: &mut Vec<Value>) {
             (None, _) => pod.normal("Waiting", at, &message),
         });
     }
-    if let Some(failures) = task.failures_in_place().filter(|failures| failures.last != task.status.error) {
+    let error = &task.status.error;
+    if let Some(failures) =
+        task.failures_in_place().filter(|failures| error.is_empty() || !failures.last.contains(error))
+    {
         let mut event = pod.warning("Failed", failures.first_at, &failures.last);
         event["lastTimestamp"] = meta::time(failures.last_at).into();
         event["count"] = failures.count.into();

@@ -2,9 +2,12 @@
 
 use serde_json::{Value, json};
 use skep_control::dispatch::Assigner;
+use skep_model::ServiceId;
 use skep_model::resource::Resource;
+use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::task::{Mount, MountKind};
 use skep_model::volume::{Arrival, ArrivalState, Home, HostVolumes, LocalVolume, Origin, Volume, VolumeStatus};
+use skep_store::Change;
 
 use super::placement::{assert_event, budget, edit_node, evict, places, pods_of, required, start, workload};
 use super::plain;
@@ -257,4 +260,27 @@ fn a_budget_counts_all_pods_that_the_move_of_a_shared_claim_stops() {
     edit_node(&mut cluster, 1, "spec: {unschedulable: true}");
     let pod = pods_of(&cluster, "web").remove(0);
     assert_eq!(evict(&mut cluster, pod.name()).unwrap_err().code(), 429);
+}
+
+#[test]
+fn a_claim_does_not_take_the_volume_of_a_docker_service() {
+    let mut cluster = Cluster::new();
+    let mut spec = ServiceSpec { name: "old".into(), mode: Mode::Replicated { replicas: 1 }, ..ServiceSpec::default() };
+    spec.task.container.mounts.push(Mount { source: "default_pvc.data".into(), ..Mount::default() });
+    cluster.commit(vec![Change::CreateService(Box::new(Service::new(ServiceId::from_bits(1), spec)))]);
+    start(&mut cluster, &claim("data", ""));
+    start(&mut cluster, &user("web", 1, "data"));
+    assert_event(&cluster, "the claim data is pending: a Docker service has the volume default_pvc.data");
+    let before = record(&cluster, "data");
+    remove(&mut cluster, CLAIMS, "data");
+    assert_eq!(record(&cluster, "data"), before);
+}
+
+#[test]
+fn pods_of_an_earlier_template_share_one_copy_too() {
+    let mut cluster = Cluster::new();
+    start(&mut cluster, &user("web", 3, "data"));
+    start(&mut cluster, &user("web", 3, "other"));
+    start(&mut cluster, &claim("data", ""));
+    assert_eq!(places(&cluster, "web"), "-111");
 }

@@ -86,8 +86,4 @@ impl TaskSpec {
     pub fn claimed_volumes(&self, slot: Option<u64>) -> impl Iterator<Item = String> {
         self.mounts().filter_map(move |mount| self.claimed_volume(mount, slot))
     }
-
-    pub fn writes_to_claim(&self) -> bool {
-        self.mounts().any(|mount| !mount.read_only && self.claimed_volume(mount, None).is_some())
-    }
 }
