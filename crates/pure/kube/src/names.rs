@@ -138,8 +138,8 @@ pub fn container_names(task: &Task) -> Vec<String> {
     vec![dns_name(short.unwrap_or(&task.service_name))]
 }
 
-/// Deletes a pod. Its workload replaces it. With a grace period of 0, the user vouches that a pod on a node that is down
-/// does not run.
+/// Deletes a pod. Its workload replaces it. With a grace period of 0, the user vouches that a pod on a node that is
+/// down does not run.
 pub(crate) fn stop_pod(write: &mut Write<'_>, task: &Task) {
     let task_id = task.id.clone();
     let is_forced = write.grace_seconds == Some(0) && task.identity().is_some();

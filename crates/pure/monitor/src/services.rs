@@ -12,6 +12,7 @@ use skep_model::service::{Mode, PortConfig, Service, UpdateState};
 use skep_model::stack::Stack;
 use skep_model::task::{Task, TaskSpec, TaskState, TaskStatus};
 use skep_model::volume::{Volume, mounts};
+use skep_model::workload::{JobOutcome, JobRecord};
 use skep_model::{STACK_LABEL, Timestamp};
 use skep_store::View;
 
@@ -112,8 +113,17 @@ fn slots_without_data(view: &View, service: &Service) -> BTreeSet<u64> {
     crate::volumes::waiting_tasks(view, service).filter_map(|(task, _)| task.slot).collect()
 }
 
+/// The record of a Kubernetes Job. It outlasts the Job's pods.
+fn job_record<'a>(view: &'a View, service: &Service) -> Option<&'a JobRecord> {
+    service.spec.workload.as_ref().filter(|_| !view.is_scheduled(&service.spec))?;
+    view.workload_progress(&service.id)?.jobs.first()
+}
+
 /// The slots in `excused` count as running.
 fn is_failing(view: &View, service: &Service, counts: &TaskCounts, excused: &BTreeSet<u64>, now: Timestamp) -> bool {
+    if let Some(outcome) = job_record(view, service).and_then(|job| job.outcome) {
+        return outcome != JobOutcome::Complete;
+    }
     let counts_in = |task: &&Task| task.slot.is_none_or(|slot| !excused.contains(&slot));
     let tasks = || current_tasks(view, service).filter(counts_in);
     let failed = || failed_tasks(view, service).filter(counts_in);
@@ -217,6 +227,9 @@ pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
                 t.desired_state == TaskState::Complete && t.status.state != TaskState::Complete && current(t)
             }),
         },
-        completed: count(&|t| is_job && t.status.state == TaskState::Complete && current(t)),
+        completed: job_record(view, service).map_or_else(
+            || count(&|t| is_job && t.status.state == TaskState::Complete && current(t)),
+            |job| job.succeeded,
+        ),
     }
 }

@@ -25,8 +25,8 @@ spec:
         env: [{name: B, value: b}, {name: A, value: a}]
         readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 1}
         securityContext: {capabilities: {drop: [NET_RAW, MKNOD]}}
-        volumeMounts: [{name: scratch, mountPath: /scratch}]
-      volumes: [{name: scratch, emptyDir: {}}]
+        volumeMounts: [{name: scratch, mountPath: /scratch, readOnly: true}]
+      volumes: [{name: scratch, hostPath: {path: /tmp}}]
 ---
 apiVersion: v1
 kind: Service
@@ -93,7 +93,7 @@ fn rollouts_lose_no_request_and_both_apis_show_one_swarm() {
 
 fn roll_out_under_load(cluster: &Cluster) {
     let hosts: [SocketAddr; 2] =
-        [1, 2].map(|node| cluster.sh(&format!("echo $NODE{node}:30080")).ok().parse().unwrap());
+        [1, 2].map(|node| cluster.sh(&format!("echo $NODE{node}:30080")).ok().parse().expect("an address"));
     eventually(LATER, "both hosts answer", || hosts.iter().all(|host| load::get(*host).is_ok()));
     let load = Load::start(2, Duration::from_millis(20), &hosts, load::get);
     cluster.sh("kubectl set image deploy/web web=skep/whoami:latest").ok();

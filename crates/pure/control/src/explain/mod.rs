@@ -14,6 +14,7 @@ mod routes;
 mod storage;
 mod ways;
 mod words;
+mod workloads;
 
 #[cfg(test)]
 mod home_tests;
@@ -52,6 +53,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     about.past(&mut explanation);
     about.restarts_in_place(&mut explanation);
     explanation.findings.extend(routes::findings(view, service));
+    explanation.automation.extend(service.spec.workload.as_deref().map(workloads::owner));
     automation::add(view, service, now, &mut explanation);
     explanation.findings.sort_by_key(|finding| finding.about);
     explanation.checked.push("its tasks, their nodes and volumes, its last update and recent failures".to_owned());
@@ -105,9 +107,12 @@ impl<'a> ServiceContext<'a> {
     fn present(&self) -> Explanation {
         let (summary, complete) = self.summary();
         let mut findings = Vec::new();
-        self.update(&mut findings);
+        match &self.service.spec.workload {
+            Some(workload) => self.workload(workload, &mut findings),
+            None => self.update(&mut findings),
+        }
         // The history of a schedule says how its runs have ended.
-        if self.view.timetable(&self.service.id).is_none() {
+        if self.view.timetable(&self.service.id).is_none() && self.service.spec.workload.is_none() {
             self.ended(&mut findings);
         }
         self.without_address(&mut findings);
@@ -176,6 +181,9 @@ impl<'a> ServiceContext<'a> {
                 (text, wanted > 0 && busy == wanted)
             }
             Mode::ReplicatedJob { total_completions, .. } => {
+                // The pods of a Kubernetes Job may have been deleted.
+                let record = self.view.workload_progress(&self.service.id).and_then(|progress| progress.jobs.first());
+                let complete = record.map_or(complete, |job| job.succeeded as usize);
                 let total = usize::try_from(total_completions).unwrap_or(usize::MAX);
                 (format!("{name}: {complete} of {} complete, {busy} running.", count(total, "task")), complete >= total)
             }

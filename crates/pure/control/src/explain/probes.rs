@@ -200,8 +200,12 @@ fn other_builds(view: &View, service: &Service, probed: &[Probed<'_>], named: Op
     if image.split(':').next() == Some(BUILTIN_IMAGE) {
         return None;
     }
-    let advice =
-        format!("Run the newest build in all tasks with `docker service update --force --image {image} {name}`.");
+    let advice = match service.spec.workload {
+        Some(_) => "Give the image a new tag or a digest with `kubectl set image`.".to_owned(),
+        None => {
+            format!("Run the newest build in all tasks with `docker service update --force --image {image} {name}`.")
+        }
+    };
     let mut by_architecture = BTreeMap::<&str, BTreeMap<&str, Vec<Arc<Task>>>>::new();
     for (task, container) in probed {
         let builds = by_architecture.entry(&container.image.architecture).or_default();

@@ -47,7 +47,9 @@ impl ServiceContext<'_> {
                 .any(|next| next.slot == task.slot && next.desired_state == TaskState::Running && !self.is_lost(next))
         };
         let is_stuck = |task: &Task| self.is_lost(task) && task.may_be_running() && task.stop_after().is_none();
-        for task in self.with(|task| task.ordinal().is_some() && is_stuck(task) && !is_replaced(task)) {
+        for task in self
+            .with(|task| task.ordinal().is_some() && is_stuck(task) && !self.waits_for_data(task) && !is_replaced(task))
+        {
             let (pod, namespace) = (pod_name(&task), &workload.object.namespace);
             let says = format!("The pod {pod} is not replaced, because it may still run on its node, which is down.");
             let advice = format!("If that host is off, run `kubectl delete pod {pod} -n {namespace} --force`.");

@@ -1,5 +1,5 @@
-//! Interchangeable pods, as of a Deployment. A rollout keeps two bounds: at most `replicas + surge` pods are wanted, and
-//! it stops no pod that is needed for `replicas - unavailable` available ones. A bad template therefore stalls.
+//! Interchangeable pods, as of a Deployment. A rollout keeps two bounds: at most `replicas + surge` pods are wanted.
+//! It stops no pod that is needed for `replicas - unavailable` available ones. A bad template therefore stalls.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +67,12 @@ impl ServiceReconciler<'_> {
         if count == 0 {
             return;
         }
-        let tasks = self.tasks(service);
+        let view = self.plan.view();
+        let of_removed =
+            view.services_with_tasks().filter(|id| view.service(id).is_none()).flat_map(|id| view.tasks_of_service(id));
+        let mut tasks = self.tasks(service);
+        // A workload that is deleted and made again has the same storage.
+        tasks.extend(of_removed.filter(|task| task.service_name == service.spec.name).cloned());
         let taken = BTreeSet::from_iter(tasks.iter().filter(|task| task.is_wanted()).filter_map(|task| task.slot));
         let stopping = tasks.iter().filter(|task| !task.is_wanted() && task.may_be_running() && task.node_id.is_some());
         let stopping = BTreeMap::from_iter(stopping.filter_map(|task| Some((task.slot?, &task.id))));

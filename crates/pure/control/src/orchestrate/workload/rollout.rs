@@ -1,4 +1,4 @@
-//! Records how far a rollout is: in the workload's progress for kubectl, and as an update's status for Docker's clients.
+//! Records how far a rollout is: in the workload's progress for kubectl, and as an update's status for Docker.
 
 use skep_model::service::{Mode, Service, UpdateState, UpdateStatus};
 use skep_model::workload::{RolloutPhase, RolloutRules, WorkloadProgress};

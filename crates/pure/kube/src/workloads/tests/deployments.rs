@@ -87,3 +87,23 @@ fn an_autoscaler_sets_the_count_and_leaves_it_when_it_goes() {
     assert!(!labels(&web).contains_key("skep.scale"));
     assert_eq!(web.images(), "one one one");
 }
+
+#[test]
+fn a_deployment_that_is_made_again_waits_for_the_last_writer_of_its_claim() {
+    let mut web = Web::new("Deployment", json!({}));
+    web.roll_out("two");
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, \
+        spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+    web.cluster.apply(claim).unwrap();
+    let mut template = template("three", "Always");
+    template["spec"]["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    template["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
+
+    web.cluster.delete("deployments", "default", "web").unwrap();
+    web.cluster.apply(&manifest("Deployment", json!({}))).unwrap();
+    web.patch(json!({"spec": {"template": template}}));
+    web.cluster.tick();
+    assert_eq!(web.images(), "two");
+    web.pass(0);
+    assert_eq!(web.images(), "three");
+}

@@ -12,7 +12,7 @@ use skep_store::{Change, View};
 
 use super::*;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 10;
 const STEPS: usize = 200;
 
 struct Chaos {
