@@ -1,18 +1,21 @@
 //! Decides for the hosts' proxies which services are routed, on which networks, and on which ports.
 
 pub mod containers;
+pub(crate) mod pod_calls;
+pub(crate) mod route_sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use skep_model::access::{Account, Token};
+use skep_model::kubernetes::calls::{CallRule, ProxiedPod};
 use skep_model::network::Network;
 use skep_model::proxy::{self, EAST_WEST_LABEL, HTTP_LABEL, ProxySettings, RoutedService, identity_domain};
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::{self, DASHBOARD_DOMAIN, DASHBOARD_PORT};
 use skep_model::take_over::Stage;
 use skep_model::task::TaskState;
-use skep_model::{Labels, NetworkId, NodeId, STACK_LABEL, ServiceId};
+use skep_model::{Labels, NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
 use skep_routes::certificates::{self, Issuer};
 use skep_routes::config::Config;
 use skep_routes::settings::Settings;
@@ -29,6 +32,8 @@ pub struct Routing {
     pub dashboard: BTreeMap<u16, String>,
     /// Plain containers by their node, whose proxy alone routes to them.
     pub containers: BTreeMap<NodeId, containers::OfNode>,
+    /// See [`skep_model::assignment::AssignmentSet::proxied_pods`].
+    pub(crate) pods: BTreeMap<TaskId, ProxiedPod>,
     /// True if only containers have routes, so that only their nodes open the ports.
     is_only_for_containers: bool,
     /// Every host has an address on these.
@@ -49,9 +54,13 @@ impl Routing {
         let mut routing = Self { settings, dashboard: dashboard(view).into_iter().collect(), ..Self::default() };
         let candidates: Vec<_> = view.services().filter(|service| selection::may_have_routes(&service.spec)).collect();
         let has_containers = view.nodes().any(|node| !node.description.containers.is_empty());
-        if !candidates.is_empty() || !routing.settings.is_empty() || has_containers {
+        if !candidates.is_empty() || !routing.settings.is_empty() || has_containers || route_sets::exist(view) {
             routing.select(view, &candidates);
         }
+        let calls = pod_calls::PodCalls::of(view);
+        routing.networks.extend(calls.routed.values().filter_map(|routed| routed.network.clone()));
+        routing.services.extend(calls.routed);
+        routing.pods = calls.pods;
         routing
     }
 
@@ -66,6 +75,8 @@ impl Routing {
             || event.is_about::<settings::Settings>()
             || event.is_about::<Account>()
             || event.is_about::<Token>()
+            || event.is_about::<CallRule>()
+            || route_sets::depend_on(event)
     }
 
     fn select(&mut self, view: &View, candidates: &[&Arc<Service>]) {
@@ -77,20 +88,28 @@ impl Routing {
             _ => selection::public_labels(&service.spec, &settings),
         };
         let public: Vec<Labels> = candidates.iter().map(labels_of).collect();
-        let has_routers =
-            public.iter().any(|labels| !labels.is_empty()) || self.settings.keys().any(|key| key.contains(".routers."));
+        let has_route_sets = route_sets::exist(view);
+        let has_routers = has_route_sets
+            || public.iter().any(|labels| !labels.is_empty())
+            || self.settings.keys().any(|key| key.contains(".routers."));
         let containers = containers::select(view, &settings, take_over.map(|(replaced, _)| replaced));
         if let Some((replaced, stage)) = take_over.filter(|_| settings.enabled != Some(false)) {
             self.ports = ports_in_take_over(view, &settings, replaced, stage);
             self.is_prepared = stage == Stage::Prepared;
         } else if settings.enabled.unwrap_or(has_routers || !containers.is_empty()) {
             self.is_only_for_containers = settings.enabled.is_none() && !has_routers;
-            let is_asked_for = !self.settings.is_empty() || public.iter().any(|labels| labels.contains_key(HTTP_LABEL));
+            let is_asked_for = has_route_sets
+                || !self.settings.is_empty()
+                || public.iter().any(|labels| labels.contains_key(HTTP_LABEL));
             self.ports = ports(view, &settings, is_asked_for);
         }
         if self.has_public_routes() {
             self.networks.extend(containers.values().flatten().filter_map(|(_, routed)| routed.network.clone()));
             self.containers = containers;
+            for (id, routed) in route_sets::routed(view) {
+                self.networks.extend(routed.network.clone());
+                self.services.insert(id, routed);
+            }
         }
         for (service, mut labels) in candidates.iter().zip(public) {
             if !self.has_public_routes() {
@@ -152,6 +171,7 @@ impl Routing {
             virtual_ips: vips.map(|vip| (vip.network_id.clone(), vip.ip())).collect(),
             labels,
             container: None,
+            routes: None,
         };
         self.networks.extend(routed.network.iter().chain(routed.virtual_ips.keys()).cloned());
         self.services.insert(service.id.clone(), Arc::new(routed));
@@ -178,7 +198,9 @@ impl Routing {
 
     /// Compiles the routes that all hosts have.
     pub fn compile(&self, view: &View) -> Config {
-        self.compile_with(&containers::OfNode::new(), &proxy::files(view.secrets().map(|secret| &**secret)))
+        let of_routes = route_sets::secrets(view);
+        let files = proxy::files(view.secrets().map(|secret| &**secret).chain(&of_routes));
+        self.compile_with(&containers::OfNode::new(), &files)
     }
 
     /// Compiles the routes of a node with these containers.
@@ -221,6 +243,7 @@ impl Routing {
             .chain(certificates::wanted(config))
             .filter(|(name, _)| answers_challenges || self.is_dashboard_domain(name))
             .chain(identities)
+            .chain(pod_calls::all_identity_names(view).into_iter().map(|name| (name, Issuer::EastWest)))
             .collect()
     }
 }

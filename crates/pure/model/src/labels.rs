@@ -471,6 +471,12 @@ pub const ALL: &[Label] = &[
         "Path of Traefik's file that a secret stands for. In state format 1 also the name that a hidden secret is for",
     ),
     by_skep(
+        "skep.proxy.hosts",
+        Object::Secret,
+        "host names",
+        "Hosts that the certificate of a Kubernetes Secret may serve",
+    ),
+    by_skep(
         "skep.proxy.detail",
         Object::Secret,
         "text",

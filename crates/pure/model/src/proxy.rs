@@ -6,6 +6,8 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::kubernetes::calls::PodEndpoints;
+use crate::route_set::RouteSet;
 use crate::secret::{Secret, SecretBytes};
 use crate::{Labels, Meta, NetworkId, SecretId};
 
@@ -20,6 +22,8 @@ pub const PURPOSE_LABEL: &str = "skep.proxy";
 /// Label of a secret that the swarm made: the name, token or server that it is for. On a file: the path that it
 /// stands for.
 pub const SUBJECT_LABEL: &str = "skep.proxy.subject";
+/// Label of a certificate on its way from a Kubernetes Secret to the proxies: the hosts that it may serve.
+pub const HOSTS_LABEL: &str = "skep.proxy.hosts";
 /// Port on overlays at which proxies take each other's east-west requests.
 pub const PEER_PORT: u16 = 15443;
 
@@ -52,6 +56,9 @@ pub struct RoutedService {
     /// Set if this is a plain container. Only its own host is told of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<ContainerTarget>,
+    /// Set if this is an object of the Kubernetes API. It has no labels and no tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routes: Option<Box<RouteSet>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +111,8 @@ pub struct Endpoints {
     pub meters: BTreeMap<String, crate::load::Meter>,
     /// The tasks in `pools` that are canaries.
     pub canaries: BTreeSet<Ipv4Addr>,
+    #[serde(default, skip_serializing_if = "PodEndpoints::is_empty")]
+    pub pods: PodEndpoints,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +123,16 @@ pub struct PoolMember {
     pub is_local: bool,
     /// The proxy on its host.
     pub proxy: Option<Ipv4Addr>,
+    /// Set for a backend of a Kubernetes Service, where each can have another port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<MemberPort>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberPort {
+    OnOverlay(u16),
+    /// The member is reached from the host's own network.
+    Outside(u16),
 }
 
 /// The use that the proxy makes of a secret. Users give the first three purposes. The others are for the secrets in

@@ -1,11 +1,13 @@
 //! Who issues the certificate for a name, and when the next one is due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::certificate::{EAST_WEST_ISSUER, LOCAL_ISSUER};
+use skep_model::proxy::HOSTS_LABEL;
+use skep_model::secret::Secret;
 
 use crate::config::Config;
 use crate::rule::covers;
@@ -42,6 +44,16 @@ pub struct Validity {
     pub issuer: Option<String>,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
+}
+
+/// Narrows a certificate's names to the hosts that its secret may serve. Whoever can write the Secret of one route must
+/// not replace the certificates of others.
+pub fn served_names(secret: &Secret, names: Vec<String>) -> Vec<String> {
+    let Some(hosts) = secret.labels.get(HOSTS_LABEL) else { return names };
+    let allowed = names.iter().filter(|name| hosts.split(',').any(|host| host == "*" || covers(host, name)));
+    let covered = hosts.split(',').filter(|host| names.iter().any(|name| covers(name, host)));
+    let served: BTreeSet<&str> = allowed.map(String::as_str).chain(covered).collect();
+    served.into_iter().map(str::to_owned).collect()
 }
 
 /// The names that need a certificate of their own: those for which their issuer makes no wildcard.

@@ -63,6 +63,8 @@ pub struct Router {
     pub rule: Arc<Rule>,
     pub rule_text: String,
     pub priority: i64,
+    /// Orders routers of one priority, lowest first. It is zero but for the routes of Kubernetes.
+    pub(crate) rank: usize,
     /// True for a router of a container that is not trusted. It comes after all others, whatever its priority.
     pub(crate) is_guest: bool,
     /// True if the router has TLS only because it is on port 443. It comes after the others of its priority, whose

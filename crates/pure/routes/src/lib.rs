@@ -14,6 +14,7 @@ pub mod containers;
 pub mod header;
 pub mod middleware;
 pub mod path;
+pub mod pod_calls;
 pub mod regexp;
 pub mod resolver;
 pub mod rule;
@@ -30,7 +31,7 @@ mod expression;
 mod harmless;
 mod options;
 
-pub use compile::{check_labels, compile};
+pub use compile::{check_labels, check_route, compile};
 
 /// Contents of secrets, by name. Where Traefik's options name a file, skep reads the secret of that name.
 pub type Files = std::collections::BTreeMap<String, String>;

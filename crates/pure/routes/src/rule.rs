@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use http::HeaderName;
 use http::request::Parts;
 use ipnet::IpNet;
+use skep_model::route_set::{HostMatch, HostRoute, PathMatch, ValueMatch};
 
 use crate::Result;
 use crate::expression::{Call, Expression};
@@ -54,6 +55,9 @@ enum Matcher {
 enum Pattern {
     Exact(String),
     Prefix(String),
+    Suffix(String),
+    /// A path and all paths below it.
+    Segments(String),
     /// A name such as `*.example.com`, in which `*` stands for one label.
     Wildcard(String),
     Regex(Regex),
@@ -68,6 +72,10 @@ impl Pattern {
         match self {
             Self::Exact(exact) => text == exact,
             Self::Prefix(prefix) => text.starts_with(prefix),
+            Self::Suffix(suffix) => text.ends_with(suffix),
+            Self::Segments(path) => {
+                text.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            }
             Self::Wildcard(name) => covers(name, text),
             Self::Regex(regex) => regex.is_match(text),
         }
@@ -87,6 +95,38 @@ impl Rule {
     /// Parses a rule with the functions of an HTTP router.
     pub fn for_requests(text: &str) -> Result<Self> {
         Self::parse(text, Scope::Http)
+    }
+
+    /// Builds the rule of a Kubernetes route on one of its hosts.
+    pub(crate) fn of_route(route: &HostRoute, on: &HostMatch) -> Result<Self> {
+        let mut matchers = match on {
+            HostMatch::Any => Vec::new(),
+            HostMatch::Exact(_) | HostMatch::ChildOf(_) => vec![host(&on.to_string())?],
+            HostMatch::Below(domain) => vec![Matcher::Host(Pattern::Suffix(format!(".{domain}")))],
+        };
+        // An expression must be valid alone, or its parentheses could undo the anchors.
+        let whole = |text: &str| Pattern::regex(text).and(Pattern::regex(&format!("^(?:{text})$")));
+        let decoded = |path: &str| crate::path::decode(path).into_owned();
+        matchers.push(Matcher::Path(match &route.path {
+            PathMatch::Rest => Pattern::Prefix(String::new()),
+            PathMatch::Exact(path) => Pattern::Exact(decoded(path)),
+            PathMatch::Segments(path) => Pattern::Segments(decoded(path)),
+            PathMatch::Start(path) => Pattern::Prefix(decoded(path)),
+            PathMatch::Regex(text) => whole(text)?,
+            PathMatch::StartRegex(text) => Pattern::regex(text).and(Pattern::regex(&format!("(?i)^(?:{text})")))?,
+        }));
+        matchers.extend(route.method.clone().map(Matcher::Method));
+        let pattern = |ValueMatch { value, is_regex, .. }: &ValueMatch| {
+            if *is_regex { whole(value) } else { Ok(Pattern::Exact(value.clone())) }
+        };
+        for header in &route.headers {
+            let name = header.name.parse().map_err(|_| format!("{:?} is not a header name", header.name))?;
+            matchers.push(Matcher::Header(name, pattern(header)?));
+        }
+        for parameter in &route.query {
+            matchers.push(Matcher::Query(parameter.name.clone(), pattern(parameter)?));
+        }
+        Ok(Self(Expression::All(matchers.into_iter().map(Expression::Call).collect())))
     }
 
     pub(crate) fn all(rules: impl IntoIterator<Item = Self>) -> Self {

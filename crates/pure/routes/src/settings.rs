@@ -89,6 +89,10 @@ pub enum Side {
     Tasks,
     /// East-west: this proxy's addresses on overlays, for the proxies of all hosts.
     Peers,
+    /// A Kubernetes Service's address, for the pods of this host.
+    Pods,
+    /// This proxy's address on the pods' network, for the proxies of all hosts.
+    PodPeers,
 }
 
 #[derive(Clone, Default)]
@@ -179,6 +183,15 @@ impl Settings {
         };
         self.entry_points.get_key_value(&name).or_else(other).ok_or_else(|| {
             format!("there is no entry point {name}; add it with `skep proxy set entrypoints.{name}.address=:PORT`")
+        })
+    }
+
+    /// Finds an entry point by its name or its port. 80 and 443 also mean the usual ones after they were moved.
+    pub fn entry_point_at(&self, name_or_port: &str) -> Result<(&String, &Listen)> {
+        let Ok(port) = name_or_port.parse::<u16>() else { return self.entry_point(name_or_port) };
+        let usual = || self.entry_point(USUAL_ENTRY_POINTS.iter().find(|(usual, _)| *usual == port)?.1[0]).ok();
+        self.entry_points.iter().find(|(_, listen)| listen.address.port() == port).or_else(usual).ok_or_else(|| {
+            format!("the proxy has no port {port}; add it with `skep proxy set entrypoints.NAME.address=:{port}`")
         })
     }
 }

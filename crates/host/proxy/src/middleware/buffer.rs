@@ -8,6 +8,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame};
 use skep_routes::header;
+use skep_routes::middleware::MAX_BUFFER_BYTES;
 use tokio::io::{AsyncSeekExt, AsyncWriteExt};
 use tokio_util::io::ReaderStream;
 
@@ -40,4 +41,12 @@ pub(super) async fn fill(headers: &mut HeaderMap, body: &mut Body, limit: u64, m
     }
     headers.insert(CONTENT_LENGTH, length.into());
     Ok(())
+}
+
+/// Refuses a body that is longer than `limit`. Reads it only if its length is not announced.
+pub(super) async fn limit(headers: &mut HeaderMap, body: &mut Body, limit: u64) -> Result<(), StatusCode> {
+    if header::text(headers, CONTENT_LENGTH).parse().is_ok_and(|length: u64| length <= limit) {
+        return Ok(());
+    }
+    fill(headers, body, limit, MAX_BUFFER_BYTES).await
 }

@@ -4,6 +4,7 @@ mod auth;
 mod buffer;
 mod compress;
 mod password;
+mod repeat;
 mod subrequest;
 
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -15,12 +16,14 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use http::header::{LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use skep_model::route_set::MILLION;
 use skep_os::clock::monotonic;
 use skep_os::locked;
 use skep_routes::header;
 use skep_routes::middleware::Middleware;
 use skep_routes::middleware::breaker::{Breaker, Sample};
 use skep_routes::middleware::compress::Compress;
+use skep_routes::middleware::header_changes::HeaderChanges;
 use skep_routes::middleware::headers::{Headers, Verdict};
 
 use crate::body::{self, Body, Request, Response};
@@ -32,6 +35,7 @@ use crate::table::{MiddlewareState, RouterState};
 enum Later<'a> {
     Nothing,
     Headers(&'a Headers, HeaderMap),
+    HeaderChanges(&'a HeaderChanges),
     Cookies(Vec<HeaderValue>),
     Compress(&'a Compress, Option<&'static str>),
     Record(&'a Breaker, Duration),
@@ -62,10 +66,14 @@ pub(crate) async fn run(
     let table = exchange.table;
     let mut pending = Vec::new();
     let mut hides_client = false;
+    let mut attempts = None;
     let mut response = 'answer: {
         for (position, middleware) in table.plan.config.routers[router].middlewares.iter().enumerate() {
             let state = State { router: &table.routers[router], position };
             hides_client |= matches!(&**middleware, Middleware::Headers(headers) if headers.hides_client());
+            if let Middleware::Attempts(own) = &**middleware {
+                attempts = Some(own);
+            }
             match on_request(exchange, middleware, state, &mut head, &mut body).await {
                 Continue(Later::Nothing) => {}
                 Continue(later) => pending.push((later, state)),
@@ -75,12 +83,20 @@ pub(crate) async fn run(
         if !hides_client || head.headers.contains_key(header::FORWARDED_FOR) {
             exchange.client.append_address(&mut head.headers);
         }
-        forward::send(exchange, service, Request::from_parts(head, body)).await
+        let request = Request::from_parts(head, body);
+        match attempts {
+            Some(attempts) => Box::pin(repeat::send(exchange, service, request, attempts)).await,
+            None => forward::send(exchange, service, request).await,
+        }
     };
     for (later, state) in pending.into_iter().rev() {
         on_response(exchange, later, state, &mut response).await;
     }
     response
+}
+
+fn happens(per_million: u32) -> bool {
+    rand::random_range(0..MILLION) < per_million
 }
 
 fn refuse_unless(is_allowed: bool, status: StatusCode) -> ControlFlow<Response> {
@@ -122,6 +138,18 @@ async fn on_request<'a>(
                 }
             };
         }
+        Middleware::RequestHeaders(changes) => changes.apply(&mut head.headers),
+        Middleware::ResponseHeaders(changes) => return Continue(Later::HeaderChanges(changes)),
+        Middleware::MaxBodyBytes(limit) => {
+            if let Err(status) = buffer::limit(&mut head.headers, body, *limit).await {
+                return Break(body::status(status));
+            }
+        }
+        Middleware::Delay { time, per_million } if happens(*per_million) => tokio::time::sleep(*time).await,
+        Middleware::Abort { status, per_million } if happens(*per_million) => {
+            return Break(body::error(*status, "fault filter abort\n"));
+        }
+        Middleware::Delay { .. } | Middleware::Abort { .. } | Middleware::Attempts(_) => {}
         Middleware::BasicAuth(users) => exchange.user = auth::basic(users, head).await?,
         Middleware::DigestAuth(users) => exchange.user = auth::digest(users, head)?,
         Middleware::ForwardAuth(options) => {
@@ -195,6 +223,7 @@ async fn on_response(exchange: &Exchange<'_>, later: Later<'_>, state: State<'_>
     let status = response.status().as_u16();
     match later {
         Later::Headers(headers, extra) => headers.change_response(response.headers_mut(), extra),
+        Later::HeaderChanges(changes) => changes.apply(response.headers_mut()),
         Later::Cookies(cookies) => {
             for cookie in cookies {
                 response.headers_mut().append(SET_COOKIE, cookie);

@@ -48,6 +48,11 @@ fn question(exchange: &Exchange<'_>, options: &ForwardAuth, head: &Parts) -> Req
             header::set(headers, HeaderName::from_static(name), value);
         }
     }
+    if options.is_like_nginx {
+        header::set(headers, HeaderName::from_static("x-original-url"), &format!("{scheme}://{host}{}", head.uri));
+        header::set(headers, HeaderName::from_static("x-original-method"), head.method.as_str());
+        header::set(headers, HeaderName::from_static("x-auth-request-redirect"), &head.uri.to_string());
+    }
     if !options.trusts_forwarded {
         headers.remove(header::FORWARDED_FOR);
     }
@@ -68,9 +73,12 @@ pub(super) async fn authorize(
     if own.is_unanswered {
         return Break(body::answer(StatusCode::INTERNAL_SERVER_ERROR, ""));
     }
-    if let Some(url) = options.sign_in_url.as_ref().filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+    let scheme = if exchange.client.tls.is_some() { "https" } else { "http" };
+    if response.status() == StatusCode::UNAUTHORIZED
+        && let Some(url) = options.sign_in_location(scheme, header::text(&head.headers, HOST), &head.uri.to_string())
+    {
         let mut redirect = body::status(StatusCode::FOUND);
-        header::set(redirect.headers_mut(), LOCATION, url);
+        header::set(redirect.headers_mut(), LOCATION, &url);
         return Break(redirect);
     }
     if !response.status().is_success() {

@@ -80,7 +80,7 @@ impl Server {
     }
 
     pub(super) fn member(&self) -> PoolMember {
-        PoolMember { address: self.overlay_address, serving: self.is_serving, is_local: true, proxy: None }
+        PoolMember { address: self.overlay_address, serving: self.is_serving, is_local: true, proxy: None, port: None }
     }
 
     pub(super) fn request_count(&self) -> usize {

@@ -10,6 +10,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use skep_model::Timestamp;
 use skep_model::proxy::Purpose;
 use skep_model::secret::Secret;
+use skep_routes::certificates::served_names;
 use skep_routes::settings::TlsOptions;
 
 use super::{authority, pem};
@@ -64,7 +65,7 @@ impl Certificates {
         let facts = pem::describe(secret.text())?;
         let is_preferred = !purpose.is_internal() && facts.not_after > tomorrow();
         let rank = Rank { is_preferred, not_after: facts.not_after };
-        for name in &facts.names {
+        for name in &served_names(secret, facts.names) {
             let (map, name) = match name.strip_prefix("*.") {
                 Some(parent) => (&mut self.wildcards, parent),
                 None => (&mut self.exact, name.as_str()),

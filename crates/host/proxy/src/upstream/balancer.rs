@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use skep_model::proxy::{Endpoints, PoolMember};
+use skep_model::proxy::{Endpoints, MemberPort, PoolMember};
 use skep_os::locked;
 use skep_routes::service::{Location, Scheme, Server};
 
-use super::backend::{Backend, Sockets};
+use super::backend::{Backend, Gate, Sockets};
 use super::gauge::Gauge;
 use super::health;
 
@@ -60,10 +60,11 @@ impl Balancer {
         let mut new = Vec::new();
         let mut has_tasks = false;
         for server in servers {
-            let mut add = |task: Option<PoolMember>| {
-                let known = old.iter().find(|backend| backend.task == task && backend.server == *server).cloned();
-                new.push(known.unwrap_or_else(|| {
-                    let backend = Arc::new(Backend::new(server.clone(), task, sockets.clone()));
+            let mut add = |server: &Server, task: Option<PoolMember>| {
+                let gate = task.and_then(|task| Gate::of(server, task.address, &endpoints.pods));
+                let known = old.iter().find(|old| old.task == task && old.server == *server && old.gate == gate);
+                new.push(known.cloned().unwrap_or_else(|| {
+                    let backend = Arc::new(Backend::new(server.clone(), task, gate, sockets.clone()));
                     if let Some(check) = &server.health_check {
                         tokio::spawn(health::watch(backend.clone(), check.clone()));
                     }
@@ -71,15 +72,21 @@ impl Balancer {
                 }));
             };
             let Location::Pool(pool) = &server.location else {
-                add(None);
+                add(server, None);
                 continue;
             };
             for task in endpoints.pools.get(pool).into_iter().flatten() {
                 has_tasks = true;
                 // The calling proxy may hear later than this one that a task stops.
                 let is_backend = if server.scheme == Scheme::FromPeer { task.is_local } else { task.serving };
-                if is_backend {
-                    add(Some(*task));
+                match task.port {
+                    _ if !is_backend => {}
+                    None => add(server, Some(*task)),
+                    Some(MemberPort::OnOverlay(port)) => add(&Server { port, ..server.clone() }, Some(*task)),
+                    Some(MemberPort::Outside(port)) => {
+                        let location = Location::Host(task.address.to_string());
+                        add(&Server { location, port, ..server.clone() }, None);
+                    }
                 }
             }
         }

@@ -1,16 +1,20 @@
 //! The certificates that proxies serve: those that the swarm got, and those that users brought as secrets.
 
+use std::borrow::Cow;
+
 use skep_model::certificate::Certificate;
 use skep_model::proxy::Purpose;
-use skep_routes::certificates::Validity;
+use skep_routes::certificates::{Validity, served_names};
 use skep_store::View;
+
+use crate::routing::route_sets;
 
 /// Reads the names and dates of a certificate in PEM. Returns `None` if it is none.
 pub type Describe<'a> = &'a dyn Fn(&str) -> Option<Validity>;
 
 pub struct Held<'a> {
     /// Name of the resource, or of the user's secret.
-    pub(super) name: &'a str,
+    pub(super) name: Cow<'a, str>,
     pub validity: Validity,
     has_failed_order: bool,
 }
@@ -22,17 +26,19 @@ impl Held<'_> {
 }
 
 pub fn held<'a>(view: &'a View, describe: Describe<'_>) -> Vec<Held<'a>> {
-    let secrets = view.secrets();
+    let of_routes = route_sets::secrets(view);
+    let secrets = view.secrets().map(|secret| &**secret).chain(&of_routes);
     let brought =
         secrets.filter(|secret| matches!(secret.purpose(), Some(Purpose::Certificate | Purpose::DefaultCertificate)));
     let brought = brought.filter_map(|secret| {
-        let validity = Validity { issuer: None, ..describe(secret.text())? };
-        Some(Held { name: &secret.name, validity, has_failed_order: false })
+        let described = describe(secret.text())?;
+        let validity = Validity { issuer: None, names: served_names(secret, described.names), ..described };
+        Some(Held { name: secret.name.clone().into(), validity, has_failed_order: false })
     });
     let issued = view.all::<Certificate>().filter_map(|stored| {
         let issued = stored.status.issued.as_ref()?;
         let validity = Validity { issuer: Some(issued.issuer.clone()), ..describe(&issued.bundle)? };
-        Some(Held { name: stored.name, validity, has_failed_order: stored.status.failure.is_some() })
+        Some(Held { name: stored.name.into(), validity, has_failed_order: stored.status.failure.is_some() })
     });
     brought.chain(issued).collect()
 }

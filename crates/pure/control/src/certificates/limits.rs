@@ -58,13 +58,14 @@ impl Limit {
 impl Usage {
     pub(super) fn of(view: &View, held: &[Held<'_>]) -> Self {
         let first_certificates = held.iter().filter_map(|held| {
-            let stored =
-                view.get::<Certificate>(held.name).filter(|_| held.validity.issuer.as_deref() == Some(LETS_ENCRYPT))?;
+            let stored = view
+                .get::<Certificate>(&held.name)
+                .filter(|_| held.validity.issuer.as_deref() == Some(LETS_ENCRYPT))?;
             let issued_at = held.validity.not_before.plus(BACKDATING);
             // A later certificate is a renewal, and an earlier one was imported.
             let created_at = stored.meta.created_at;
             let is_first = issued_at.since(created_at) < WEEK && created_at.since(issued_at) < BACKDATING;
-            is_first.then_some((issued_at, Some(held.name)))
+            is_first.then_some((issued_at, Some(&*held.name)))
         });
         let failures = view.all::<Certificate>().filter_map(|stored| {
             let is_new = stored.spec.issuer == LETS_ENCRYPT && stored.status.issued.is_none();

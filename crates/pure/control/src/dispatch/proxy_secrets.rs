@@ -10,7 +10,7 @@ use skep_model::proxy::Purpose;
 use skep_model::secret::Secret;
 use skep_store::{Event, View};
 
-use crate::routing::{Routing, identity_name};
+use crate::routing::{Routing, identity_name, pod_calls, route_sets};
 
 /// Returns the secrets that some proxy may need.
 pub(super) fn all(view: &View) -> Vec<Secret> {
@@ -23,7 +23,7 @@ pub(super) fn all(view: &View) -> Vec<Secret> {
         Some(wrap(if issued.is_identity() { Purpose::Identity } else { Purpose::Issued }, stored.name, &issued.bundle))
     });
     let challenges = view.all::<Challenge>().map(|stored| wrap(Purpose::Challenge, stored.name, &stored.spec.answer));
-    users.map(|secret| (**secret).clone()).chain(issued).chain(challenges).collect()
+    users.map(|secret| (**secret).clone()).chain(route_sets::secrets(view)).chain(issued).chain(challenges).collect()
 }
 
 /// Adds those of `secrets` that the host of `set` needs.
@@ -33,8 +33,9 @@ pub(super) fn add(view: &View, routing: &Routing, secrets: &[Secret], is_manager
     }
     let serves_dashboard_domain = is_manager && routing.dashboard.values().any(|domain| !domain.is_empty());
     let running = set.tasks.values().filter(|task| !task.status.state.is_terminal());
-    let services = running.filter_map(|task| view.service(&task.service_id));
-    let identities: BTreeSet<String> = services.map(|service| identity_name(&service.spec.name)).collect();
+    let services = running.clone().filter_map(|task| view.service(&task.service_id));
+    let mut identities: BTreeSet<String> = services.map(|service| identity_name(&service.spec.name)).collect();
+    identities.extend(pod_calls::identity_names(running.filter_map(|task| task.identity())));
     // Only the leader changes DNS records.
     let dns_credentials = skep_routes::resolver::credential_secrets(&routing.settings);
     let needed = secrets.iter().filter(|secret| match secret.purpose() {

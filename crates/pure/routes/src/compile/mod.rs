@@ -1,7 +1,9 @@
 //! Compiles the settings and the labels of all services. A problem disables only what depends on it.
 
 mod east_west;
+mod filters;
 mod middlewares;
+mod route_sets;
 mod routers;
 mod services;
 #[cfg(test)]
@@ -15,6 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use skep_model::proxy::RoutedService;
+use skep_model::route_set::{Entrance, EntranceProtocol, HostMatch, HostRoute, RouteFilter, RouteSet};
 use skep_model::{Labels, NetworkId};
 
 use crate::config::{Config, EntryPoint, Problem};
@@ -104,6 +107,16 @@ pub fn check_labels(labels: &Labels) -> Result<()> {
         .map_or(Ok(()), |problem| Err(format!("label {}", problem.text)))
 }
 
+/// Refuses invalid values in a route of Kubernetes. Its entry points, Secrets and shared middlewares may come later.
+pub fn check_route(route: &HostRoute) -> Result<()> {
+    let entrance = Entrance { entry_point: "web".into(), protocol: EntranceProtocol::Usual, host: HostMatch::Any };
+    let mut route = HostRoute { entrances: [entrance].into(), ..route.clone() };
+    route.filters.retain(|filter| !matches!(filter, RouteFilter::Shared(_) | RouteFilter::BasicAuth { .. }));
+    let routes = Some(Box::new(RouteSet { routes: vec![route], ..RouteSet::default() }));
+    let mut config = compile(&Labels::new(), [&RoutedService { routes, ..RoutedService::default() }], &Files::new());
+    config.problems.pop_first().map_or(Ok(()), |problem| Err(problem.text))
+}
+
 impl<'a> Compiler<'a> {
     fn run(&mut self) {
         self.report(None, self.settings.problems.clone());
@@ -130,6 +143,8 @@ impl<'a> Compiler<'a> {
             };
             definitions.iter().for_each(|definition| self.report(definition.owner, problem.clone()));
         }
+        self.pod_entry_points();
+        self.route_sets();
         for (service, labels) in east_west {
             let problem = self.east_west(service, labels).err();
             self.report(Some(service), problem);
@@ -251,7 +266,8 @@ fn add_defaults(
 
 fn index(config: &mut Config) {
     config.routers.sort_by(|a, b| {
-        (a.is_guest, b.priority, a.has_implied_tls, &b.name).cmp(&(b.is_guest, a.priority, b.has_implied_tls, &a.name))
+        let by_priority = (a.is_guest, b.priority, a.rank).cmp(&(b.is_guest, a.priority, b.rank));
+        by_priority.then_with(|| (a.has_implied_tls, &b.name).cmp(&(b.has_implied_tls, &a.name)))
     });
     for (position, router) in config.routers.iter().enumerate() {
         let Some(entry) = config.entry_points.get_mut(&router.entry_point) else { continue };

@@ -21,6 +21,7 @@ pub(super) fn router(name: String, owner: Owner<'_>, entry_point: &str, rule: Ru
         rule: Arc::new(rule),
         rule_text: String::new(),
         priority: 0,
+        rank: 0,
         is_guest: super::is_guest(owner),
         has_implied_tls: false,
         tls_options: DEFAULT.to_owned(),
@@ -115,7 +116,13 @@ impl<'a> Compiler<'a> {
     }
 
     /// Adds what depends on the entry point.
-    fn place(&mut self, router: &mut Router, is_tcp: bool, tls: Option<&RouterTls>, listen: &Listen) -> Result<()> {
+    pub(super) fn place(
+        &mut self,
+        router: &mut Router,
+        is_tcp: bool,
+        tls: Option<&RouterTls>,
+        listen: &Listen,
+    ) -> Result<()> {
         let inherited = listen.tls.as_ref().filter(|_| !is_tcp);
         let tls = tls.or(inherited);
         router.traffic = match (is_tcp, tls) {

@@ -193,7 +193,7 @@ impl<'a> Compiler<'a> {
     }
 }
 
-fn sticky(key: &Key, options: &mut Options) -> Result<Option<Sticky>> {
+pub(super) fn sticky(key: &Key, options: &mut Options) -> Result<Option<Sticky>> {
     if options.flag("sticky")? {
         options.set("sticky.cookie", true);
     }

@@ -2,6 +2,7 @@
 
 pub mod breaker;
 pub mod compress;
+pub mod header_changes;
 pub mod headers;
 pub mod limits;
 pub mod rewrite;
@@ -12,9 +13,11 @@ use std::time::Duration;
 
 use http::{HeaderName, StatusCode, Uri};
 use ipnet::IpNet;
+use skep_model::route_set::RouteAttempts;
 
 use self::breaker::Breaker;
 use self::compress::Compress;
+use self::header_changes::HeaderChanges;
 use self::headers::Headers;
 use self::limits::{ClientAddress, Rate, Source};
 use self::rewrite::{Redirect, Rewrite};
@@ -24,7 +27,7 @@ use crate::service::Transport;
 use crate::{Files, Result};
 
 /// Limit of a body that is held in memory.
-pub(crate) const MAX_BUFFER_BYTES: u64 = 1 << 20;
+pub const MAX_BUFFER_BYTES: u64 = 1 << 20;
 
 /// Options of `encodedCharacters`, each with the escape that it allows in paths.
 const ESCAPES: [(&str, &str); 7] = [
@@ -41,6 +44,10 @@ pub enum Middleware {
     Rewrite(Rewrite),
     Redirect(Redirect),
     Headers(Box<Headers>),
+    RequestHeaders(HeaderChanges),
+    ResponseHeaders(HeaderChanges),
+    /// Size limit of a request's body. Only a body of unknown length is buffered.
+    MaxBodyBytes(u64),
     BasicAuth(Users),
     DigestAuth(Users),
     ForwardAuth(Box<ForwardAuth>),
@@ -53,6 +60,15 @@ pub enum Middleware {
     InFlightLimit(u32, Source),
     Compress(Compress),
     Retry(Retry),
+    Attempts(Box<RouteAttempts>),
+    Delay {
+        time: Duration,
+        per_million: u32,
+    },
+    Abort {
+        status: StatusCode,
+        per_million: u32,
+    },
     CircuitBreaker(Breaker),
     /// Size limits of bodies; 0 means none.
     Buffering {
@@ -91,6 +107,8 @@ pub struct ForwardAuth {
     pub trusts_forwarded: bool,
     pub keeps_method: bool,
     pub keeps_location: bool,
+    /// True if the server gets `X-Original-URL` and `X-Original-Method`, and `sign_in_url` may have nginx's variables.
+    pub is_like_nginx: bool,
     /// Size limit of the body of the server's refusal, which is passed to the client; 0 means no limit.
     pub max_body_bytes: u64,
     /// Header of the server's response that has the user's name, for the access log.
@@ -232,6 +250,23 @@ impl Users {
 }
 
 impl ForwardAuth {
+    /// Returns the URL at which the client of a request signs in.
+    pub fn sign_in_location(&self, scheme: &str, host: &str, target: &str) -> Option<String> {
+        let url = self.sign_in_url.as_ref()?;
+        if !self.is_like_nginx {
+            return Some(url.clone());
+        }
+        let escaped: String = form_urlencoded::byte_serialize(target.as_bytes()).collect();
+        let variables = [
+            ("$scheme", scheme),
+            ("$host", crate::path::split_host(host).0),
+            ("$http_host", host),
+            ("$escaped_request_uri", &escaped),
+            ("$request_uri", target),
+        ];
+        Some(variables.iter().fold(url.clone(), |url, (variable, value)| url.replace(variable, value)))
+    }
+
     fn read(options: &mut Options, references: &mut dyn References) -> Result<Self> {
         let url = options.required("address")?;
         let transport = Transport {
@@ -252,6 +287,7 @@ impl ForwardAuth {
             max_body_bytes: options.get::<i64>("maxresponsebodysize")?.unwrap_or(0).try_into().unwrap_or(0),
             keeps_method: options.flag("preserverequestmethod")?,
             keeps_location: options.flag("preservelocationheader")?,
+            is_like_nginx: false,
             request_headers: options.list("authrequestheaders")?,
             response_headers: options.list("authresponseheaders")?,
             response_pattern: options.with("authresponseheadersregex", |text| Regex::new(&format!("(?i){text}")))?,

@@ -3,6 +3,7 @@
 use http::header::HOST;
 use http::request::Parts;
 use http::{Method, StatusCode};
+use skep_model::route_set::{PathEdit, UrlEdit};
 
 use crate::options::Options;
 use crate::regexp::Regex;
@@ -14,6 +15,7 @@ pub enum Rewrite {
     StripRegex(Vec<Regex>),
     Replace(String),
     ReplaceRegex(Regex, String),
+    Edit(PathEdit),
 }
 
 impl Rewrite {
@@ -33,6 +35,7 @@ impl Rewrite {
                 matches.find(|found| found.start == 0 && !found.is_empty()).map(|prefix| strip(prefix.end))
             }
             Self::Replace(new) => Some(replace(new.clone())),
+            Self::Edit(edit) => Some(replace(edited_path(edit, &old))),
             Self::ReplaceRegex(pattern, new) => {
                 pattern.is_match(&old).then(|| replace(pattern.replace_all(&old, new).into_owned()))
             }
@@ -53,12 +56,19 @@ pub struct Redirect {
 
 enum Target {
     Scheme(String, Option<u16>),
+    Edit(Box<UrlEdit>, StatusCode),
     Regex(Regex, String),
 }
 
 impl Redirect {
     pub(crate) fn to_scheme(scheme: String, port: Option<u16>, is_permanent: bool) -> Self {
         Self { target: Target::Scheme(scheme, port), is_permanent }
+    }
+
+    pub(crate) fn by_edit(edit: &UrlEdit) -> Result<Self> {
+        let status = StatusCode::from_u16(edit.status).ok().filter(StatusCode::is_redirection);
+        let status = status.ok_or_else(|| format!("{} is not the status of a redirect", edit.status))?;
+        Ok(Self { target: Target::Edit(Box::new(edit.clone()), status), is_permanent: false })
     }
 
     pub(super) fn by_regex(options: &mut Options) -> Result<Self> {
@@ -72,6 +82,7 @@ impl Redirect {
         let target = &request.uri;
         let scheme_if = |is_secure| if is_secure { "https" } else { "http" };
         let (old, new) = match &self.target {
+            Target::Edit(edit, status) => return Some((*status, edited_url(edit, request)?)),
             Target::Scheme(scheme, port) => {
                 let (name, old_port) = path::split_host(host);
                 let url = |scheme: &str, port: Option<u16>| match (scheme, port) {
@@ -95,4 +106,27 @@ impl Redirect {
         };
         (new != old).then_some((status, new))
     }
+}
+
+fn edited_path(edit: &PathEdit, path: &str) -> String {
+    match edit {
+        PathEdit::Whole(new) => new.clone(),
+        PathEdit::Prefix { old, new } => format!("{new}{}", path.strip_prefix(&*path::decode(old)).unwrap_or(path)),
+    }
+}
+
+fn edited_url(edit: &UrlEdit, request: &Parts) -> Option<String> {
+    let (old_host, old_port) = path::split_host(header::text(&request.headers, HOST));
+    let scheme = edit.scheme.as_deref().unwrap_or(if header::is_secure(&request.headers) { "https" } else { "http" });
+    let host = edit.host.as_deref().unwrap_or(old_host);
+    // A new scheme brings its usual port.
+    let kept_port = old_port.filter(|_| edit.scheme.is_none()).and_then(|port| port.parse().ok());
+    let target = match &edit.path {
+        Some(edit) => path::replace(&request.uri, &edited_path(edit, &path::decode(request.uri.path())))?,
+        None => request.uri.clone(),
+    };
+    Some(match (scheme, edit.port.or(kept_port)) {
+        (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{host}{target}"),
+        (_, Some(port)) => format!("{scheme}://{host}:{port}{target}"),
+    })
 }

@@ -1,0 +1,91 @@
+//! Stores the routes of an object, and decides who may. As with labels, an operator keeps the routes that an admin has
+//! deployed, and neither adds nor changes any: a route can take the requests of any other stack.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use skep_kubeapi::Status;
+use skep_model::kubernetes::services::ClusterService;
+use skep_model::route_set::{HostMatch, HostRoute, RouteFilter, RouteSet};
+use skep_store::View;
+
+use super::annotations;
+use super::values::MAX_ROUTERS;
+use crate::json::Json;
+use crate::write::Write;
+
+/// Limit of one object's routes as every host gets them. Annotations and filters are repeated in each route.
+const MAX_BYTES: usize = 768 << 10;
+
+/// Asks for an admin if the object is new or routes differently.
+pub(super) fn guard(write: &mut Write<'_>, object: &Value, old: Option<&Value>) {
+    let steering = |object: &Value| {
+        let mut all = object["metadata"]["annotations"].text_map();
+        all.retain(|key, _| annotations::steers_routes(key));
+        all
+    };
+    if old.is_none_or(|old| old["spec"] != object["spec"] || steering(old) != steering(object)) {
+        write.needs_admin("these routes");
+    }
+}
+
+/// The objects of the Gateway API take no annotations of controllers.
+pub(super) fn refuse_annotations(write: &Write<'_>, object: &Value) -> Result<(), Status> {
+    let checked = annotations::check_unread(object["metadata"]["annotations"].text_map());
+    checked.map(drop).map_err(|(key, why)| write.invalid(format!("metadata.annotations[{key}]"), why))
+}
+
+/// Asks for an admin if the requests that the object's filters guard would pass to another object's routes.
+pub(super) fn guard_removal(write: &mut Write<'_>) {
+    let view = write.view;
+    let Some(own) = view.get::<RouteSet>(&write.name.to_string()) else { return };
+    let own_hosts = hosts(own.spec);
+    let may_overlap = |host: &&HostMatch| own_hosts.contains(host) || !matches!(host, HostMatch::Exact(_));
+    let is_harmless = |filter: &RouteFilter| matches!(filter, RouteFilter::RequireTls | RouteFilter::Rewrite(_));
+    let mut others = view.all::<RouteSet>().filter(|other| other.name != own.name);
+    if !own.spec.filters().all(is_harmless) && others.any(|other| hosts(other.spec).iter().any(may_overlap)) {
+        write.needs_admin("the other routes of this host without these");
+    }
+}
+
+fn hosts(set: &RouteSet) -> BTreeSet<&HostMatch> {
+    set.routes.iter().flat_map(|route| &route.entrances).map(|entrance| &entrance.host).collect()
+}
+
+/// See [`RouteSet::defined_parents`].
+pub(super) fn was_defined(view: &View, set: &str, parent: &str) -> bool {
+    view.get::<RouteSet>(set).is_some_and(|stored| stored.spec.defined_parents.contains(parent))
+}
+
+/// Keeps the routes of an object within the limits while they are made.
+#[derive(Default)]
+pub(super) struct Budget {
+    routers: usize,
+    bytes: usize,
+}
+
+impl Budget {
+    pub(super) fn admit(&mut self, route: &HostRoute) -> Result<(), String> {
+        self.routers += route.entrances.len().max(1);
+        self.bytes += serde_json::to_vec(route).map_err(|error| error.to_string())?.len();
+        if self.routers > MAX_ROUTERS || self.bytes > MAX_BYTES {
+            return Err(format!(
+                "the object makes more than {MAX_ROUTERS} routers or {} KiB: split it",
+                MAX_BYTES >> 10
+            ));
+        }
+        skep_routes::check_route(route)
+    }
+}
+
+pub(super) fn store(write: &mut Write<'_>, set: RouteSet) {
+    let view = write.view;
+    for service in set.backends().into_iter().filter_map(|backend| view.get::<ClusterService>(&backend.service)) {
+        if service.spec.external_name.is_some() {
+            write.warn(format!("the proxy does not follow the external name of {}: give it Endpoints", service.name));
+        }
+    }
+    let name = write.name.to_string();
+    let created_at = write.view.get::<RouteSet>(&name).map_or(write.now, |stored| stored.spec.created_at);
+    write.put(&name, RouteSet { created_at, ..set });
+}

@@ -1,0 +1,123 @@
+//! IngressClass and GatewayClass. The proxy serves every class that is not defined with another controller.
+
+use serde_json::{Value, json};
+use skep_kubeapi::Status;
+use skep_store::View;
+
+use super::objects::{Objects, ROUTE_PLURALS, recompile_all};
+use super::status::{CONTROLLER, condition};
+use crate::fields::{Fields, Use};
+use crate::json::Json;
+use crate::kind::{Column, Kind, Scope};
+use crate::write::Write;
+use crate::{meta, namespaces};
+
+const NO_PARAMETERS: Use = Use::Refused("configure the proxy with `skep proxy set`");
+
+pub(crate) struct IngressClasses;
+pub(crate) struct GatewayClasses;
+
+fn built_in(view: &View, plural: &str, spec: Value) -> Value {
+    let (created, _) = namespaces::origin(view, "");
+    let mut class = meta::derived(plural, "", "skep", plural, created, 0);
+    class["metadata"]["generation"] = 1.into();
+    class["spec"] = spec;
+    class
+}
+
+fn warn_if_foreign(write: &mut Write<'_>, controller: &str) {
+    if controller != CONTROLLER {
+        write.warn(format!("skep's proxy leaves this class to {controller}; its own controller is {CONTROLLER}"));
+    }
+}
+
+impl Kind for IngressClasses {
+    fn resource(&self) -> &'static str {
+        "ingressclasses"
+    }
+
+    fn fields(&self) -> Fields {
+        &[("spec.controller", Use::Done), ("spec.parameters", NO_PARAMETERS)]
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+        warn_if_foreign(write, object["spec"]["controller"].text());
+        write.needs_admin("a class of routes");
+        recompile_all(write, &["ingresses"]);
+        Ok(())
+    }
+
+    fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
+        recompile_all(write, &["ingresses"]);
+        Ok(())
+    }
+
+    fn derived(&self, view: &View, _scope: Scope<'_>) -> Vec<Value> {
+        vec![built_in(view, self.resource(), json!({"controller": CONTROLLER}))]
+    }
+
+    fn stores_edits(&self) -> bool {
+        true
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        &[
+            Column { name: "Controller", is_wide: false, cell: |class, _| class["spec"]["controller"].clone() },
+            Column { name: "Parameters", is_wide: false, cell: |_, _| "<none>".into() },
+        ]
+    }
+}
+
+impl Kind for GatewayClasses {
+    fn resource(&self) -> &'static str {
+        "gatewayclasses"
+    }
+
+    fn fields(&self) -> Fields {
+        &[("spec.controllerName spec.description", Use::Done), ("spec.parametersRef", NO_PARAMETERS)]
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+        let controller = object["spec"]["controllerName"].text();
+        if controller.is_empty() {
+            return Err(write.invalid("spec.controllerName", format!("must name a controller, such as {CONTROLLER}")));
+        }
+        warn_if_foreign(write, controller);
+        write.needs_admin("a class of routes");
+        recompile_all(write, &ROUTE_PLURALS);
+        Ok(())
+    }
+
+    /// Without its class, the Gateway of another controller would fall to the proxy.
+    fn is_in_use(&self, view: &View, object: &Value) -> bool {
+        view.objects("gateways", None).iter().any(|gateway| gateway["spec"]["gatewayClassName"] == object.name())
+    }
+
+    fn add_status(&self, _view: &View, object: &mut Value) -> u64 {
+        let is_foreign = object["spec"]["controllerName"] != CONTROLLER;
+        let fault = is_foreign.then(|| ("Unsupported", format!("skep's controller is {CONTROLLER}")));
+        object["status"] = json!({"conditions": [condition(object, "Accepted", fault)]});
+        0
+    }
+
+    fn derived(&self, view: &View, _scope: Scope<'_>) -> Vec<Value> {
+        let mut class = built_in(view, self.resource(), json!({"controllerName": CONTROLLER}));
+        self.add_status(view, &mut class);
+        vec![class]
+    }
+
+    fn stores_edits(&self) -> bool {
+        true
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        &[
+            Column { name: "Controller", is_wide: false, cell: |class, _| class["spec"]["controllerName"].clone() },
+            Column {
+                name: "Accepted",
+                is_wide: false,
+                cell: |class, _| class["status"]["conditions"][0]["status"].clone(),
+            },
+        ]
+    }
+}

@@ -1,0 +1,226 @@
+use serde_json::{Value, json};
+use skep_control::dispatch::assignments;
+use skep_control::routing::Routing;
+use skep_kubeapi::Status;
+use skep_model::NodeId;
+use skep_routes::config::Traffic;
+use skep_routes::middleware::Middleware;
+use skep_routes::rule::Subject;
+
+use crate::testing::Cluster;
+
+/// `paths` are like `shop.test Prefix /api`. The backend of each is named after the Ingress and its position.
+fn ingress(name: &str, annotations: Value, paths: &[&str]) -> String {
+    let rule = |(index, text): (usize, &&str)| {
+        let [host, path_type, path] = Vec::from_iter(text.splitn(3, ' '))[..] else { panic!("{text}") };
+        let backend = json!({"service": {"name": format!("{name}{index}"), "port": {"number": 80}}});
+        json!({"host": host, "http": {"paths": [{"path": path, "pathType": path_type, "backend": backend}]}})
+    };
+    let metadata = json!({"name": name, "annotations": annotations});
+    let spec = json!({"rules": Value::from_iter(paths.iter().enumerate().map(rule))});
+    json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec}).to_string()
+}
+
+fn nginx(annotations: &[(&str, &str)]) -> Value {
+    annotations.iter().map(|(name, value)| (format!("nginx.ingress.kubernetes.io/{name}"), *value)).collect()
+}
+
+/// Applies an object of the Gateway API with the name `main`.
+fn put(cluster: &mut Cluster, kind: &str, namespace: &str, spec: &str) -> Result<Value, Status> {
+    let version = if kind == "ReferenceGrant" { "v1beta1" } else { "v1" };
+    let metadata = format!("metadata: {{name: main, namespace: {namespace}}}");
+    cluster
+        .apply(&format!("apiVersion: gateway.networking.k8s.io/{version}\nkind: {kind}\n{metadata}\nspec: {{{spec}}}"))
+}
+
+/// Returns the Service and the path that a GET by plain HTTP reaches, or the redirect, or `none`.
+fn reach(cluster: &Cluster, url: &str) -> String {
+    let config = Routing::of(cluster.view()).compile(cluster.view());
+    let (host, target) = url.split_at(url.find('/').unwrap());
+    let (mut request, ()) = http::Request::get(target).header("host", host).body(()).unwrap().into_parts();
+    let subject =
+        Subject { path: request.uri.path(), request: Some(&request), ..Subject::new(host, [192, 0, 2, 9].into()) };
+    let router = config.route(&config.entry_points["web"], Traffic::Http, &subject).map(|found| &config.routers[found]);
+    for middleware in router.iter().flat_map(|router| &router.middlewares) {
+        match &**middleware {
+            Middleware::Rewrite(rewrite) => rewrite.apply(&mut request).unwrap(),
+            Middleware::Redirect(redirect) if let Some((_, location)) = redirect.apply(&request, false) => {
+                return location;
+            }
+            _ => {}
+        }
+    }
+    let pool = router.and_then(|router| config.services[router.service?].name.split_once(':'));
+    pool.map_or("none".to_owned(), |(service, _)| format!("{}{}", service.trim_start_matches("default/"), request.uri))
+}
+
+#[test]
+fn the_exact_host_wins_then_the_exact_path_then_the_longest_prefix_then_the_oldest() {
+    let mut cluster = Cluster::new();
+    let paths = ["a.test Prefix /", "a.test Prefix /x/", "a.test Exact /x", "*.test Prefix /x/y", " Prefix /x/y/z"];
+    cluster.apply(&ingress("old", json!({}), &paths)).unwrap();
+    cluster.settle();
+    cluster.apply(&ingress("new", json!({}), &["a.test Prefix /x", "a.test ImplementationSpecific /q"])).unwrap();
+    for (url, wanted) in [
+        ("a.test/xy", "old0/xy"),
+        ("a.test/x/y/z", "old1/x/y/z"),
+        ("a.test/x", "old2/x"),
+        ("b.test/x/y/z", "old3/x/y/z"),
+        ("c.b.test/x/y/z", "old4/x/y/z"),
+        ("a.test/query", "new1/query"),
+        ("b.test/", "none"),
+    ] {
+        assert_eq!(reach(&cluster, url), wanted, "{url}");
+    }
+}
+
+#[test]
+fn a_path_is_never_read_as_a_rule() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&ingress("a", json!({}), &["a.test Prefix /`) || Host(`bank.test", "a.test Exact /{any}"])).unwrap();
+    assert_eq!([reach(&cluster, "bank.test/"), reach(&cluster, "a.test/x")], ["none", "none"]);
+    let unbalanced = ingress("a", nginx(&[("use-regex", "true")]), &["a.test ImplementationSpecific /a)|(.*"]);
+    assert_eq!(cluster.apply(&unbalanced).unwrap_err().code(), 422);
+}
+
+#[test]
+fn annotations_rewrite_and_redirect_as_in_nginx() {
+    let mut cluster = Cluster::new();
+    for (annotation, path, url, wanted) in [
+        (("rewrite-target", "/$2x"), "/api(/|$)(.*)", "a.test/API/b?c", "a0/bx?c"),
+        (("rewrite-target", "/"), "/api", "a.test/api/b", "a0/"),
+        (("rewrite-target", "/"), "/", "a.test/b", "a0/b"),
+        (("app-root", "/app"), "/", "a.test/", "http://a.test/app"),
+        (("app-root", "/app"), "/", "a.test/b", "a0/b"),
+        (("permanent-redirect", "https://b.test$request_uri"), "/", "a.test/b?c", "https://b.test/b?c"),
+        (("force-ssl-redirect", "true"), "/", "a.test/b", "https://a.test/b"),
+        (("enable-cors", "true"), "/", "a.test/", "a0/"),
+        (("affinity", "cookie"), "/", "a.test/", "a0/"),
+        (("limit-rps", "5"), "/", "a.test/", "a0/"),
+    ] {
+        cluster
+            .apply(&ingress("a", nginx(&[annotation]), &[&format!("a.test ImplementationSpecific {path}")]))
+            .unwrap();
+        assert_eq!(reach(&cluster, url), wanted, "{annotation:?}");
+    }
+}
+
+#[test]
+fn an_annotation_that_may_guard_is_refused_unless_it_is_carried_out() {
+    let mut cluster = Cluster::new();
+    for annotations in [
+        nginx(&[("server-snippet", "deny all;")]),
+        nginx(&[("auth-tls-secret", "default/ca")]),
+        nginx(&[("auth-secret", "users")]),
+        nginx(&[("auth-type", "basic"), ("auth-secret", "other/users")]),
+        nginx(&[("auth-url", "https://$host/auth")]),
+        nginx(&[("whitelist-source-range", "office")]),
+        json!({"traefik.ingress.kubernetes.io/router.middlewares": "default-auth@kubernetescrd"}),
+        json!({"konghq.com/plugins": "key-auth"}),
+    ] {
+        let answer = cluster.apply(&ingress("a", annotations.clone(), &["a.test Prefix /"]));
+        assert_eq!(answer.map_err(|status| status.code()), Err(422), "{annotations}");
+    }
+    cluster.apply(&ingress("a", nginx(&[("proxy-buffering", "off")]), &["a.test Prefix /"])).unwrap();
+    assert!(cluster.warnings[0].ends_with("has no effect"));
+    let missing = json!({"traefik.ingress.kubernetes.io/router.middlewares": "auth@file"});
+    cluster.apply(&ingress("b", missing, &["a.test Prefix /admin"])).unwrap();
+    assert_eq!(reach(&cluster, "a.test/admin"), "none");
+}
+
+#[test]
+fn an_operator_keeps_routes_and_neither_adds_nor_weakens_any() {
+    let mut cluster = Cluster::new();
+    let guarded = nginx(&[("whitelist-source-range", "192.0.2.0/24")]);
+    cluster.apply(&ingress("all", json!({}), &["a.test Prefix /"])).unwrap();
+    cluster.apply(&ingress("admin", guarded, &["a.test Prefix /admin"])).unwrap();
+    cluster.act_as("operator:default");
+    cluster.apply(&ingress("all", json!({"note": "new"}), &["a.test Prefix /"])).unwrap();
+    for refused in [
+        cluster.apply(&ingress("all", json!({}), &["bank.test Prefix /"])),
+        cluster.apply(&ingress("admin", json!({}), &["a.test Prefix /admin"])),
+        put(&mut cluster, "HTTPRoute", "default", "parentRefs: [{name: any}]"),
+        cluster.delete("ingresses", "default", "admin"),
+    ] {
+        assert_eq!(refused.unwrap_err().code(), 403);
+    }
+    cluster.delete("ingresses", "default", "all").unwrap();
+    cluster.delete("ingresses", "default", "admin").unwrap();
+}
+
+#[test]
+fn the_class_of_another_controller_is_not_served_even_after_its_deletion() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&ingress("a", json!({"kubernetes.io/ingress.class": "inner"}), &["a.test Prefix /"])).unwrap();
+    assert_eq!(reach(&cluster, "a.test/"), "a0/");
+    let class =
+        "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: inner}\nspec: {controller: a.test/b}";
+    cluster.apply(class).unwrap();
+    assert_eq!(reach(&cluster, "a.test/"), "none");
+    cluster.delete("ingressclasses", "", "inner").unwrap();
+    assert_eq!(reach(&cluster, "a.test/"), "none");
+}
+
+#[test]
+fn a_route_needs_the_consent_of_its_gateway_and_of_a_foreign_backend() {
+    let mut cluster = Cluster::new();
+    let reasons = |cluster: &Cluster| {
+        let route = cluster.get("httproutes", "default", "main").unwrap();
+        [0, 1].map(|index| route["status"]["parents"][0]["conditions"][index]["reason"].clone())
+    };
+    let gateway = "gatewayClassName: skep, listeners: [{name: web, port: 80, protocol: HTTP, hostname: '*.test', \
+        allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {public: all}}}}}]";
+    put(&mut cluster, "Gateway", "kube-system", gateway).unwrap();
+    let route = "parentRefs: [{name: main, namespace: kube-system}], hostnames: ['*.a.test', b.example], \
+        rules: [{backendRefs: [{name: web, namespace: kube-system, port: 80}]}]";
+    put(&mut cluster, "HTTPRoute", "default", route).unwrap();
+    assert_eq!(reasons(&cluster), ["NotAllowedByListeners", "RefNotPermitted"]);
+
+    let grant = "from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: default}], to: [{group: '', kind: Service}]";
+    put(&mut cluster, "ReferenceGrant", "kube-system", grant).unwrap();
+    assert_eq!(reach(&cluster, "x.y.a.test/"), "none");
+    cluster.patch("namespaces", "", "default", json!({"metadata": {"labels": {"public": "all"}}})).unwrap();
+    assert_eq!(reasons(&cluster), ["Accepted", "BackendNotFound"]);
+    assert_eq!([reach(&cluster, "x.y.a.test/"), reach(&cluster, "b.example/")], ["kube-system/web/", "none"]);
+
+    cluster.delete("referencegrants", "kube-system", "main").unwrap();
+    assert_eq!(reach(&cluster, "x.y.a.test/"), "none");
+    put(&mut cluster, "ReferenceGrant", "kube-system", grant).unwrap();
+    cluster.delete("gateways", "kube-system", "main").unwrap();
+    assert_eq!(reach(&cluster, "x.y.a.test/"), "none");
+}
+
+#[test]
+fn a_bad_rule_is_refused_with_its_path() {
+    let mut cluster = Cluster::new();
+    for rule in [
+        "backendRefs: [{name: web}]",
+        "backendRefs: [{name: ../web, port: 80}]",
+        "backendRefs: [{name: web, port: 80, weight: -1}]",
+        "matches: [{path: {type: RegularExpression, value: '('}}]",
+        "matches: [{headers: [{name: 'a b', value: c}]}]",
+        "filters: [{type: URLRewrite}]",
+        "filters: [{type: ExtensionRef, extensionRef: {group: a, kind: B, name: c}}]",
+        "filters: [{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Content-Length]}}]",
+        "timeouts: {request: soon}",
+    ] {
+        let refusal = put(&mut cluster, "HTTPRoute", "default", &format!("rules: [{{{rule}}}]")).unwrap_err();
+        assert!(refusal.code() == 422 && refusal.message().contains("spec.rules[0]"), "{rule}: {refusal}");
+    }
+}
+
+#[test]
+fn hosts_get_only_the_part_of_a_secret_that_a_route_uses() {
+    let mut cluster = Cluster::new();
+    let sent = |cluster: &Cluster| {
+        let set = assignments(cluster.view(), &NodeId::from_bits(2));
+        Vec::from_iter(set.secrets.values().map(|secret| secret.text().to_owned()))
+    };
+    let secret =
+        "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\nstringData: {tls.key: key, tls.crt: chain, auth: x}";
+    cluster.apply(secret).unwrap();
+    cluster.apply(&ingress("a", json!({}), &["a.test Prefix /"])).unwrap();
+    assert_eq!(sent(&cluster), [""; 0]);
+    cluster.patch("ingresses", "default", "a", json!({"spec": {"tls": [{"secretName": "a"}]}})).unwrap();
+    assert_eq!(sent(&cluster), ["key\nchain"]);
+}

@@ -1,0 +1,103 @@
+//! Checks the names, ports and lists in routes.
+
+use serde_json::Value;
+use skep_kubeapi::Status;
+
+use crate::json::Json;
+use crate::write::Write;
+
+/// Limit of each list in an object of the Gateway API.
+const MAX_ITEMS: usize = 64;
+/// Limit of the routers that one object becomes: its paths, times their hosts and ports.
+pub(super) const MAX_ROUTERS: usize = 2000;
+const MAX_PATH_BYTES: usize = 1024;
+
+/// A value with its path in the object, for errors.
+#[derive(Clone)]
+pub(super) struct Field<'a> {
+    write: &'a Write<'a>,
+    path: String,
+    pub(super) value: &'a Value,
+}
+
+impl<'a> Field<'a> {
+    pub(super) fn spec(write: &'a Write<'a>, object: &'a Value) -> Self {
+        Self { write, path: "spec".to_owned(), value: &object["spec"] }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Self {
+        Self { write: self.write, path: format!("{}.{name}", self.path), value: &self.value[name] }
+    }
+
+    pub(super) fn invalid(&self, why: impl AsRef<str>) -> Status {
+        self.write.invalid(&self.path, why)
+    }
+
+    pub(super) fn items(&self) -> Result<Vec<Self>, Status> {
+        self.at_most(MAX_ITEMS)
+    }
+
+    pub(super) fn at_most(&self, limit: usize) -> Result<Vec<Self>, Status> {
+        if self.value.items().len() > limit {
+            return Err(self.invalid(format!("must have at most {limit} items")));
+        }
+        let item = |(index, value)| Self { write: self.write, path: format!("{}[{index}]", self.path), value };
+        Ok(self.value.items().iter().enumerate().map(item).collect())
+    }
+
+    /// The entries of a map, or the fields of a struct.
+    pub(super) fn members(&self) -> Result<Vec<(&'a str, Self)>, Status> {
+        let Some(members) = self.value.as_object() else { return Ok(Vec::new()) };
+        if members.len() > MAX_ITEMS {
+            return Err(self.invalid(format!("must have at most {MAX_ITEMS} entries")));
+        }
+        Ok(members.keys().map(|name| (name.as_str(), self.get(name))).collect())
+    }
+
+    pub(super) fn optional<T>(&self, read: impl Fn(&Self) -> Result<T, Status>) -> Result<Option<T>, Status> {
+        (!self.value.is_null()).then(|| read(self)).transpose()
+    }
+
+    pub(super) fn name(&self) -> Result<String, Status> {
+        self.text_if(is_dns_name(self.value.text()), "must be a name of lower-case letters, digits, '-' and '.'")
+    }
+
+    pub(super) fn host(&self) -> Result<String, Status> {
+        let text = self.value.text();
+        let is_valid = is_dns_name(text.strip_prefix("*.").unwrap_or(text));
+        self.text_if(is_valid, "must be a host name in lower case, which may begin with '*.'")
+    }
+
+    pub(super) fn url_path(&self) -> Result<String, Status> {
+        let text = self.value.text();
+        let why = format!("must begin with '/' and have at most {MAX_PATH_BYTES} bytes");
+        self.text_if(text.starts_with('/') && text.len() <= MAX_PATH_BYTES, &why)
+    }
+
+    pub(super) fn port(&self) -> Result<u16, Status> {
+        let port = self.value.as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
+        port.ok_or_else(|| self.invalid("must be a port between 1 and 65535"))
+    }
+
+    pub(super) fn number_or(&self, default: u32, max: u32) -> Result<u32, Status> {
+        let number = if self.value.is_null() { Some(default.into()) } else { self.value.as_u64() };
+        let number = number.and_then(|number| u32::try_from(number).ok()).filter(|number| *number <= max);
+        number.ok_or_else(|| self.invalid(format!("must be between 0 and {max}")))
+    }
+
+    /// Checks a reference to another object.
+    pub(super) fn reference(&self) -> Result<&'a Value, Status> {
+        self.get("name").name()?;
+        self.get("namespace").optional(Self::name)?;
+        Ok(self.value)
+    }
+
+    fn text_if(&self, is_valid: bool, why: &str) -> Result<String, Status> {
+        if is_valid { Ok(self.value.text().to_owned()) } else { Err(self.invalid(why)) }
+    }
+}
+
+pub(super) fn is_dns_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    text.len() <= 253 && text.split('.').all(|label| !label.is_empty() && label.bytes().all(is_allowed))
+}
