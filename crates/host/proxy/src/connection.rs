@@ -30,7 +30,7 @@ use crate::tls::pem;
 use crate::tls::server::{ACME_PROTOCOL, for_challenge};
 use crate::upstream::balancer::Balancer;
 use crate::wire::{MAX_HEADERS, Outbox, Wire};
-use crate::{request, tcp};
+use crate::{pod_calls, request, tcp};
 
 /// Time limit for the handshake, and again for the head of the first request.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,9 +66,11 @@ pub(crate) async fn serve(
     let address = canonical(stream.peer_addr()?);
     let destination = canonical(stream.local_addr()?);
     let caller = match (entry.listen.side, address) {
-        (Side::Tasks, SocketAddr::V4(task)) => {
+        (side @ (Side::Tasks | Side::Pods), SocketAddr::V4(task)) => {
             let identity = |table: &Table| {
-                let domain = table.plan.endpoints.callers.get(task.ip())?;
+                let endpoints = &table.plan.endpoints;
+                let callers = if side == Side::Pods { &endpoints.pods.callers } else { &endpoints.callers };
+                let domain = callers.get(task.ip())?;
                 table.tls.callers.contains_key(domain).then(|| domain.clone())
             };
             table::soon(&live, identity).await
@@ -188,7 +190,7 @@ async fn open_tls(
         return Err(ConnectionError::ChallengeAnswered);
     }
     let router = position.map(|position| &config.routers[position]);
-    let relay = position
+    let mut relay = position
         .filter(|position| config.routers[*position].traffic == Traffic::Tls)
         .map(|position| tcp::admit(table, position, client))
         .transpose()?;
@@ -200,7 +202,12 @@ async fn open_tls(
     let (server, options) = match client.side {
         Side::Public => (table.tls.public.get(options), config.settings.tls_options.get(options).cloned()),
         Side::Peers => (check_callee(table, entry, &server_name).await.and(table.tls.peers.as_ref()), None),
-        Side::Tasks => (None, None),
+        Side::PodPeers => {
+            let pods = pod_calls::find_callee(table, &server_name).await.ok_or(ConnectionError::NoBackend)?;
+            relay = alpn.is_empty().then_some(pods);
+            (table.tls.peers.as_ref(), None)
+        }
+        Side::Tasks | Side::Pods => (None, None),
     };
     let mut server = server.ok_or(ConnectionError::NoTlsConfiguration)?.clone();
     if is_dashboard && let Some(own) = host_certificate(table, client, &server_name) {
@@ -212,7 +219,7 @@ async fn open_tls(
     }
     let stream = Box::new(StartHandshake::from_parts(accepted, stream).into_stream(server).await?);
     let client_chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    if let (Side::Peers, Some(identity)) = (client.side, client_chain.first()) {
+    if let (Side::Peers | Side::PodPeers, Some(identity)) = (client.side, client_chain.first()) {
         client.caller = pem::describe_der(identity)?.names.concat().replace("*.", "");
     }
     client.tls = Some(Session { server_name, options, client_chain });

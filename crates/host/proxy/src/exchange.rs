@@ -8,11 +8,13 @@ use std::sync::atomic::AtomicU64;
 use http::header::{FORWARDED, HOST, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rustls::pki_types::CertificateDer;
+use skep_model::kubernetes::calls::PodCall;
 use skep_routes::header::{
     self, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PORT, FORWARDED_PROTO, FORWARDED_SERVER, REAL_IP,
 };
 use skep_routes::middleware::Retry;
 use skep_routes::path::split_host;
+use skep_routes::pod_calls::principal;
 use skep_routes::settings::{Listen, Side, TlsOptions};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +25,8 @@ use crate::wire::Interim;
 
 /// Header of an east-west request that has the name of the calling service.
 const CALLER: &str = "x-skep-caller";
+/// The same for a call to a pod, as Istio names it.
+const CALLING_POD: &str = "x-forwarded-client-cert";
 
 /// Headers that only a proxy may set.
 const PROXY_HEADERS: [&str; 13] = [
@@ -84,6 +88,12 @@ impl Client {
         parse_callee(&self.tls.as_ref().filter(|_| self.side == Side::Peers)?.server_name)
     }
 
+    /// The same for a call to a pod.
+    pub(crate) fn pod_call(&self) -> Option<PodCall> {
+        let session = self.tls.as_ref().filter(|_| self.side == Side::PodPeers)?;
+        PodCall::parse(&session.server_name).map(|(call, _)| call)
+    }
+
     /// Appends the client to `X-Forwarded-For`. Call it after the middlewares: their option `depth` counts only the
     /// addresses that the request arrived with.
     pub(crate) fn append_address(&self, headers: &mut HeaderMap) {
@@ -130,7 +140,15 @@ impl<'a> Exchange<'a> {
     pub(crate) fn describe(&self, headers: &mut HeaderMap, listen: &Listen) {
         match self.client.side {
             Side::Public => self.describe_client(headers, listen),
-            Side::Tasks => {}
+            Side::Tasks | Side::Pods => {}
+            Side::PodPeers => {
+                header::remove_if(headers, |name| {
+                    header::is_alias(name, CALLING_POD) || header::is_alias(name, CALLER)
+                });
+                if let Some(name) = principal(&self.client.caller) {
+                    header::set(headers, HeaderName::from_static(CALLING_POD), &format!("URI=spiffe://{name}"));
+                }
+            }
             Side::Peers => {
                 header::remove_if(headers, |name| header::is_alias(name, CALLER));
                 header::set(headers, HeaderName::from_static(CALLER), self.client.calling_service());

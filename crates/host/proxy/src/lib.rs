@@ -23,6 +23,7 @@ mod head;
 mod listener;
 mod metrics;
 mod middleware;
+mod pod_calls;
 pub mod probe;
 mod proxy;
 mod request;

@@ -144,6 +144,9 @@ fn addresses(plan: &Plan) -> BTreeMap<(String, SocketAddr), Side> {
             Side::Public if is_dashboard && is_port_for_routers => continue,
             Side::Public if !is_dashboard && !is_port_for_routers => continue,
             Side::Public | Side::Tasks => vec![address],
+            // The Services' addresses come to the host together with the proxy's own.
+            Side::Pods => Vec::from_iter(plan.endpoints.pods.own.map(|_| address)),
+            Side::PodPeers => Vec::from_iter(plan.endpoints.pods.own.map(|own| (own, address.port()).into())),
             Side::Peers => plan.endpoints.own.iter().map(|own| (*own, address.port()).into()).collect(),
         };
         wanted.extend(addresses.into_iter().map(|address| ((name.clone(), address), side)));

@@ -27,7 +27,7 @@ use crate::metrics::{Counts, method_label};
 use crate::table::{self, Plan, RouterState};
 use crate::tls::acme::CHALLENGE_PATH;
 use crate::wire::{Interim, Outbox};
-use crate::{forward, head, middleware};
+use crate::{forward, head, middleware, pod_calls};
 
 /// nginx's status for a client that left before the response.
 const CLIENT_CLOSED: u16 = 499;
@@ -86,7 +86,7 @@ pub(crate) async fn serve(
     }
     record.answered(&mut exchange, &response);
     // The calling proxy would pass a 502 on. After a closed connection, it tries another task.
-    if client.side == Side::Peers && exchange.is_unanswered {
+    if matches!(client.side, Side::Peers | Side::PodPeers) && exchange.is_unanswered {
         return Err(io::ErrorKind::ConnectionAborted.into());
     }
     if let Some(id) = request_id {
@@ -113,7 +113,10 @@ fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head
     let host = match client.side {
         Side::Public => host(head),
         _ if client.caller.is_empty() => return None,
-        Side::Tasks => "",
+        Side::PodPeers if !pod_calls::may_arrive(table, client, Some(head)) => return None,
+        Side::Tasks | Side::Pods | Side::PodPeers => "",
+        // The identities for calls to pods count only there.
+        Side::Peers if client.caller.starts_with('_') => return None,
         Side::Peers => client.callee()?.1,
     };
     let host = if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
@@ -135,7 +138,11 @@ fn route(Exchange { table, client, .. }: &Exchange<'_>, entry: &EntryPoint, head
 fn admit(Exchange { table, client, .. }: &Exchange<'_>, router: Option<usize>) -> Result<(usize, usize), StatusCode> {
     let config = &table.plan.config;
     let found = router.and_then(|router| Some((router, config.routers[router].service?)));
-    let refusal = if client.side == Side::Public { StatusCode::NOT_FOUND } else { StatusCode::FORBIDDEN };
+    let refusal = match client.side {
+        Side::Pods if client.caller.is_empty() => StatusCode::SERVICE_UNAVAILABLE,
+        Side::Public | Side::Pods => StatusCode::NOT_FOUND,
+        Side::Tasks | Side::Peers | Side::PodPeers => StatusCode::FORBIDDEN,
+    };
     let (router, service) = found.ok_or(refusal)?;
     // A handshake for one name must not open a router that asks more of its clients.
     match client.tls.as_ref().and_then(|tls| tls.options.as_ref()) {

@@ -1,21 +1,28 @@
 //! TCP routers: the proxy copies bytes between the client and one backend.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::HeaderMap;
 use skep_model::proxy_protocol;
 use skep_routes::middleware::Middleware;
 use skep_routes::service::ServiceKind;
+use skep_routes::settings::Side;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio_util::either::Either;
 
 use crate::error::ConnectionError;
 use crate::exchange::Client;
-use crate::forward;
 use crate::table::Table;
+use crate::upstream::backend::Backend;
 use crate::upstream::balancer::Balancer;
+use crate::upstream::pool::Wanted;
+use crate::{forward, pod_calls};
 
 /// Copy buffer per direction.
 const BUFFER_BYTES: usize = 32 << 10;
+/// Time within which a changed policy ends a pod's open connection.
+const RECHECK: Duration = Duration::from_secs(1);
 
 /// Returns the balancer for a connection, unless the router refuses it.
 pub(crate) fn admit(table: &Table, router: usize, client: &Client) -> Result<Arc<Balancer>, ConnectionError> {
@@ -42,34 +49,62 @@ pub(crate) async fn relay(
 ) -> Result<(), ConnectionError> {
     let mut failing_since = None;
     let mut metered = forward::Metered::of(balancer, client.address.ip());
-    let (mut upstream, version) = loop {
+    let pod_call = client.pod_call();
+    let (mut upstream, backend) = loop {
         if let Some(metered) = &mut metered {
             if !metered.wake().await {
                 return Err(ConnectionError::NoBackend);
             }
             metered.begin();
         }
-        if let Some(backend) =
-            metered.as_mut().and_then(|metered| metered.by_share(None)).or_else(|| balancer.next(None))
-        {
-            let dial = Box::pin(backend.dial(backend.server.port));
+        let chosen = match pod_call {
+            Some(call) => pod_calls::backend_at(balancer, call.target),
+            None => metered.as_mut().and_then(|metered| metered.by_share(None)).or_else(|| balancer.next(None)),
+        };
+        if let Some(backend) = chosen {
+            let dial = Box::pin(dial(client, &backend, permission(client, &backend)?));
             let dialled = backend.while_alive(dial, || balancer.has_backend_up()).await;
             metered.iter_mut().for_each(|metered| metered.attempted(&backend, !matches!(dialled, Some(Ok(_)))));
             match dialled {
-                Some(Ok(upstream)) => break (upstream, backend.server.transport.proxy_protocol),
+                Some(Ok(upstream)) => break (upstream, backend),
                 _ => backend.mark_down(),
             }
         }
-        if !forward::wait_for_backend(balancer, &mut failing_since).await {
+        if pod_call.is_some() || !forward::wait_for_backend(balancer, &mut failing_since).await {
             return Err(ConnectionError::NoBackend);
         }
     };
-    let header = match version {
+    let header = match backend.server.transport.proxy_protocol {
         Some(1) => proxy_protocol::text_header(client.address, client.destination).into_bytes(),
         Some(_) => proxy_protocol::header(client.address, client.destination),
         None => Vec::new(),
     };
     upstream.write_all(&[&header, start].concat()).await?;
-    tokio::io::copy_bidirectional_with_sizes(&mut stream, &mut upstream, BUFFER_BYTES, BUFFER_BYTES).await?;
-    Ok(())
+    let copy = tokio::io::copy_bidirectional_with_sizes(&mut stream, &mut upstream, BUFFER_BYTES, BUFFER_BYTES);
+    let revoked = async {
+        while permission(client, &backend).is_ok() {
+            tokio::time::sleep(RECHECK).await;
+        }
+    };
+    tokio::select! {
+        copied = copy => Ok(copied.map(drop)?),
+        () = revoked, if matches!(client.side, Side::Pods | Side::PodPeers) => Err(ConnectionError::ClientRefused),
+    }
+}
+
+/// Asks the newest policies of pods.
+fn permission<'a>(client: &'a Client, backend: &Backend) -> Result<Wanted<'a>, ConnectionError> {
+    let table = client.live.load();
+    let origin = pod_calls::departure(&table, client, backend);
+    origin.filter(|_| pod_calls::may_arrive(&table, client, None)).ok_or(ConnectionError::ClientRefused)
+}
+
+async fn dial(
+    client: &Client,
+    backend: &Backend,
+    origin: Wanted<'_>,
+) -> Result<impl AsyncRead + AsyncWrite + Unpin + use<>, ConnectionError> {
+    let Some(gate) = &backend.gate else { return Ok(Either::Left(backend.dial(backend.server.port).await?)) };
+    let tls = client.live.load().tls.clone();
+    Ok(Either::Right(Box::new(backend.dial_through(gate, None, origin, &tls).await?)))
 }

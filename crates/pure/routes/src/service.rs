@@ -61,6 +61,10 @@ pub enum Scheme {
     ToPeer,
     /// East-west: plain HTTP from the proxy on the task's host to the task that the calling proxy chose.
     FromPeer,
+    /// See [`skep_model::route_set::BackendProtocol::AsClient`].
+    AsClient,
+    /// From the proxy on a pod's host to the pod, once its policies have allowed the call.
+    ToLocalPod,
 }
 
 /// Options of the proxy's connections to servers.

@@ -11,11 +11,13 @@ use http::header::{CONTENT_TYPE, HOST, UPGRADE};
 use http::{StatusCode, Version};
 use skep_routes::header;
 use skep_routes::service::Scheme;
+use skep_routes::settings::Side;
 use tokio::time::{sleep, timeout};
 
 use super::metered::Metered;
 use crate::body::{self, Body, Request, Response};
 use crate::exchange::Exchange;
+use crate::pod_calls;
 use crate::upstream::backend::Backend;
 use crate::upstream::balancer::{Balancer, HOLD};
 use crate::upstream::pool::Wanted;
@@ -29,7 +31,7 @@ pub(super) fn no_server() -> Response {
     body::error(StatusCode::SERVICE_UNAVAILABLE, "no available server\n")
 }
 
-pub(super) fn copy(request: &Request) -> Option<Request> {
+pub(crate) fn copy(request: &Request) -> Option<Request> {
     let mut copy = Request::new(request.body().try_clone()?);
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
@@ -63,7 +65,9 @@ pub(super) async fn send(
     // The calling proxy chose the task, and repeats the request itself.
     let is_for_peers = || balancer.find(|backend| backend.server.scheme != Scheme::FromPeer).is_none();
     let callee = client.callee().map(|(task, _)| task).filter(|_| is_for_peers());
-    let mut deliveries = if callee.is_some() { 1 } else { exchange.retry.map_or(DELIVERIES, |retry| retry.attempts) };
+    let pod_call = client.pod_call();
+    let is_chosen = callee.is_some() || pod_call.is_some();
+    let mut deliveries = if is_chosen { 1 } else { exchange.retry.map_or(DELIVERIES, |retry| retry.attempts) };
     exchange.is_unanswered = true;
     loop {
         if let Some(metered) = metered {
@@ -74,24 +78,30 @@ pub(super) async fn send(
             metered.begin();
         }
         let failed = exchange.backend.take().map(|backend| backend.id);
-        let chosen = match callee {
-            Some(address) => balancer.task(address),
-            None => {
+        let chosen = match (callee, pod_call) {
+            (Some(address), _) => balancer.task(address),
+            (None, Some(call)) => pod_calls::backend_at(balancer, call.target),
+            (None, None) => {
                 let remembered = sticky.and_then(|id| balancer.find(|backend| backend.id == id && backend.is_up()));
                 remembered.or_else(|| metered.as_mut()?.by_share(failed)).or_else(|| balancer.next(failed))
             }
         };
         let Some(backend) = chosen else {
-            if callee.is_none() && Box::pin(wait_for_backend(balancer, &mut failing_since)).await {
+            if !is_chosen && Box::pin(wait_for_backend(balancer, &mut failing_since)).await {
                 continue;
             }
             return no_server();
         };
         let backend: &Arc<Backend> = exchange.backend.insert(backend);
-        let wanted = Wanted { is_http2: speaks_http2(backend.server.scheme, request, version), caller: &client.caller };
+        let Some(origin) = pod_calls::departure(exchange.table, client, backend) else {
+            return body::status(StatusCode::FORBIDDEN);
+        };
+        let wanted = Wanted { is_http2: speaks_http2(backend.server.scheme, request, version, client.side), ..origin };
         let mut connection = backend.pool.take(wanted).filter(|_| failed.is_none());
         if connection.is_none() {
-            let connect = Box::pin(backend.connect(backend.server.port, wanted, &exchange.table.tls));
+            // The caller's certificate may have arrived while the request waited.
+            let tls = client.live.load().tls.clone();
+            let connect = Box::pin(backend.connect(backend.server.port, wanted, &tls));
             let connected = backend.while_alive(connect, || balancer.has_backend_up()).await;
             connection = match connected {
                 Some(Err(error)) => {
@@ -105,7 +115,7 @@ pub(super) async fn send(
             backend.mark_down();
             exchange.failures += 1;
 
-            if (callee.is_none() && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
+            if (!is_chosen && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
                 || Box::pin(back_off(exchange)).await
             {
                 continue;
@@ -162,11 +172,13 @@ async fn back_off(exchange: &Exchange<'_>) -> bool {
     true
 }
 
-fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version) -> bool {
+fn speaks_http2(scheme: Scheme, request: &Request, client_version: Version, side: Side) -> bool {
+    let is_grpc = || header::text(request.headers(), CONTENT_TYPE).split('+').next() == Some("application/grpc");
     match scheme {
         Scheme::Http => false,
         Scheme::H2c => !request.headers().contains_key(UPGRADE),
-        Scheme::Https => header::text(request.headers(), CONTENT_TYPE).split('+').next() == Some("application/grpc"),
-        Scheme::ToPeer | Scheme::FromPeer => client_version == Version::HTTP_2,
+        Scheme::Https => is_grpc(),
+        Scheme::AsClient if side == Side::Public => is_grpc(),
+        Scheme::ToPeer | Scheme::FromPeer | Scheme::AsClient | Scheme::ToLocalPod => client_version == Version::HTTP_2,
     }
 }

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use skep_routes::service::{ServiceKind, Sticky};
 use tokio::sync::Semaphore;
 
-pub(crate) use self::attempts::wait_for_backend;
+pub(crate) use self::attempts::{copy, wait_for_backend};
 pub(crate) use self::metered::Metered;
 use crate::body::{self, Request, Response};
 use crate::exchange::Exchange;

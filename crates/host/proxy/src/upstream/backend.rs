@@ -2,7 +2,7 @@
 //! dead host sooner than the leader does.
 
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,10 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use rustix::net::sockopt;
+use skep_model::kubernetes::calls::{POD_PEER_PORT, PodCall, PodEndpoints};
 use skep_model::proxy::{PoolMember, identity_domain};
 use skep_routes::service::{Location, Scheme, Server};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
+use tokio_rustls::client::TlsStream;
 
 use super::pool::{Connection, Pool, Wanted};
 use crate::error::ConnectionError;
@@ -49,10 +52,29 @@ pub(crate) fn tune(socket: &impl std::os::fd::AsFd) -> io::Result<()> {
     Ok(sockopt::set_socket_keepalive(socket, true)?)
 }
 
+/// The way to a pod that is behind its host's proxy.
+#[derive(PartialEq)]
+pub(crate) struct Gate {
+    pod: Ipv4Addr,
+    proxy: Option<Ipv4Addr>,
+    /// The identity that the other proxy must prove.
+    domain: String,
+}
+
+impl Gate {
+    /// Every route to such a pod takes this way, since its firewall trusts whatever its host's proxy sends.
+    pub(super) fn of(server: &Server, pod: Ipv4Addr, pods: &PodEndpoints) -> Option<Self> {
+        let proxied =
+            pods.proxied.get(&pod).filter(|_| !matches!(server.scheme, Scheme::ToPeer | Scheme::ToLocalPod))?;
+        Some(Self { pod, proxy: proxied.proxy, domain: proxied.domain.clone() })
+    }
+}
+
 pub(crate) struct Backend {
     pub(crate) server: Server,
     /// The task behind this backend; `None` for a server outside the swarm.
     pub(crate) task: Option<PoolMember>,
+    pub(crate) gate: Option<Gate>,
     /// Host and port.
     pub(crate) authority: String,
     /// Value that names this backend in sticky cookies. It is the same on all hosts.
@@ -75,7 +97,7 @@ pub(crate) fn sticky_id(name: &str) -> u64 {
 }
 
 impl Backend {
-    pub(super) fn new(server: Server, task: Option<PoolMember>, sockets: Arc<dyn Sockets>) -> Self {
+    pub(super) fn new(server: Server, task: Option<PoolMember>, gate: Option<Gate>, sockets: Arc<dyn Sockets>) -> Self {
         let (Location::Host(name) | Location::Pool(name)) = &server.location;
         let host = task.map_or_else(|| name.clone(), |task| task.address.to_string());
         let authority = format!("{host}:{}", server.port);
@@ -83,6 +105,7 @@ impl Backend {
             id: sticky_id(&authority),
             server,
             task,
+            gate,
             authority,
             pool: Pool::new(),
             is_healthy: AtomicBool::new(true),
@@ -115,18 +138,38 @@ impl Backend {
     pub(crate) async fn dial(&self, port: u16) -> io::Result<TcpStream> {
         let connect = async {
             let Some(task) = self.task else { return TcpStream::connect((self.host(), port)).await };
-            let address = if self.server.scheme == Scheme::ToPeer {
-                task.proxy.ok_or(ErrorKind::HostUnreachable)?
-            } else {
-                task.address
+            let (address, port) = match &self.gate {
+                Some(gate) => (gate.proxy, POD_PEER_PORT),
+                None if self.server.scheme == Scheme::ToPeer => (task.proxy, port),
+                None => (Some(task.address), port),
             };
+            let address = address.ok_or(ErrorKind::HostUnreachable)?;
             let (socket, address) = self.sockets.to_overlay(SocketAddrV4::new(address, port))?;
             TcpSocket::from_std_stream(socket.into()).connect(address.into()).await
         };
         let stream = timeout(self.server.transport.dial_timeout.unwrap_or(CONNECT_TIMEOUT), connect).await??;
         // A peer proxy shows only by its handshake that the task listens.
-        self.was_reached.fetch_or(self.server.scheme != Scheme::ToPeer, Relaxed);
+        self.was_reached.fetch_or(self.server.scheme != Scheme::ToPeer && self.gate.is_none(), Relaxed);
         tune(&stream).map(|()| stream)
+    }
+
+    /// Connects to a pod through its host's proxy. Without a `protocol` that proxy passes the bytes on unread.
+    pub(crate) async fn dial_through(
+        &self,
+        gate: &Gate,
+        protocol: Option<&str>,
+        wanted: Wanted<'_>,
+        tls: &Tls,
+    ) -> Result<TlsStream<TcpStream>, ConnectionError> {
+        let identity = tls.callers.get(wanted.caller).cloned().zip(wanted.source);
+        let (mut config, source) = identity.ok_or(ConnectionError::NoIdentity)?;
+        config.alpn_protocols = Vec::from_iter(protocol.map(Vec::from));
+        let name = PodCall { source, target: SocketAddrV4::new(gate.pod, self.server.port) }.server_name(&gate.domain);
+        let stream = self.dial(self.server.port).await?;
+        let handshake = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into()?, stream);
+        let stream = timeout(CONNECT_TIMEOUT, handshake).await??;
+        self.was_reached.store(true, Relaxed);
+        Ok(stream)
     }
 
     pub(crate) async fn connect(
@@ -135,7 +178,19 @@ impl Backend {
         wanted: Wanted<'_>,
         tls: &Tls,
     ) -> Result<Connection, ConnectionError> {
-        let stream = self.dial(port).await?;
+        let Some(gate) = &self.gate else { return self.speak_http(self.dial(port).await?, port, wanted, tls).await };
+        let protocol = (self.server.scheme != Scheme::Https).then(|| wanted.protocol());
+        let stream = Box::new(Box::pin(self.dial_through(gate, protocol, wanted, tls)).await?);
+        Box::pin(self.speak_http(stream, port, wanted, tls)).await
+    }
+
+    async fn speak_http(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        port: u16,
+        wanted: Wanted<'_>,
+        tls: &Tls,
+    ) -> Result<Connection, ConnectionError> {
         let transport = &self.server.transport;
         let secured = match (self.server.scheme, &self.server.location) {
             // The server name tells the other proxy which task is meant.
@@ -152,7 +207,7 @@ impl Backend {
         let connection = match secured {
             None => Connection::open(stream, wanted).await?,
             Some((mut config, name)) => {
-                config.alpn_protocols = vec![if wanted.is_http2 { "h2" } else { "http/1.1" }.into()];
+                config.alpn_protocols = vec![wanted.protocol().into()];
                 let handshake = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into()?, stream);
                 Connection::open(timeout(CONNECT_TIMEOUT, handshake).await??, wanted).await?
             }

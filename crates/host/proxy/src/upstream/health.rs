@@ -29,7 +29,7 @@ pub(super) async fn watch(backend: Arc<Backend>, check: Box<HealthCheck>) {
 }
 
 async fn ask(backend: &Backend, check: &HealthCheck) -> Result<bool, ConnectionError> {
-    let wanted = Wanted { is_http2: backend.server.scheme == Scheme::H2c, caller: "" };
+    let wanted = Wanted { is_http2: backend.server.scheme == Scheme::H2c, ..Wanted::default() };
     let mut request = Request::default();
     *request.method_mut() = check.method.clone();
     *request.uri_mut() = check.path.clone();

@@ -1,5 +1,6 @@
 //! Open HTTP connections to one backend.
 
+use std::net::Ipv4Addr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,6 +20,15 @@ pub(crate) struct Wanted<'a> {
     pub(crate) is_http2: bool,
     /// Identity of the calling service, whose client certificate an east-west connection must have; otherwise empty.
     pub(crate) caller: &'a str,
+    /// The address that the policies of a pod behind a proxy judge.
+    pub(crate) source: Option<Ipv4Addr>,
+}
+
+impl Wanted<'_> {
+    /// The protocol's name in a TLS handshake.
+    pub(super) fn protocol(self) -> &'static str {
+        if self.is_http2 { "h2" } else { "http/1.1" }
+    }
 }
 
 enum Sender {
@@ -29,6 +39,7 @@ enum Sender {
 pub(crate) struct Connection {
     sender: Sender,
     caller: String,
+    source: Option<Ipv4Addr>,
     /// True if no request has used the connection since the last sweep.
     is_idle: bool,
 }
@@ -52,7 +63,7 @@ impl Connection {
             tokio::spawn(driver.with_upgrades());
             Sender::Http1(sender)
         };
-        Ok(Self { sender, caller: wanted.caller.to_owned(), is_idle: false })
+        Ok(Self { sender, caller: wanted.caller.to_owned(), source: wanted.source, is_idle: false })
     }
 
     /// Sends a request. If it fails before any of it was sent, the error gives the request back for another attempt.
@@ -69,7 +80,12 @@ impl Connection {
     /// Returns another handle of an HTTP/2 connection, or `None` for HTTP/1.
     fn share(&self) -> Option<Self> {
         let Sender::Http2(sender) = &self.sender else { return None };
-        Some(Self { sender: Sender::Http2(sender.clone()), caller: self.caller.clone(), is_idle: false })
+        Some(Self {
+            sender: Sender::Http2(sender.clone()),
+            caller: self.caller.clone(),
+            source: self.source,
+            is_idle: false,
+        })
     }
 }
 
@@ -96,7 +112,7 @@ impl Pool {
             };
             if is_closed {
                 open.remove(position);
-            } else if fits && connection.caller == wanted.caller {
+            } else if fits && connection.caller == wanted.caller && connection.source == wanted.source {
                 connection.is_idle = false;
                 return connection.share().or_else(|| Some(open.remove(position)));
             }

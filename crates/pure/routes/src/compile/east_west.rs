@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_model::kubernetes::calls::{LOCAL_PODS, POD_PEER_PORT};
 use skep_model::proxy::{EAST_WEST_LABEL, PEER_PORT, RoutedService, identity_domain};
 use skep_model::traffic;
 
@@ -77,6 +78,21 @@ impl<'a> Compiler<'a> {
             self.config.routers.push(Router { middlewares, service: Some(target), ..outgoing });
         }
         Ok(())
+    }
+
+    /// Opens both halves of the calls between pods. The routers of the first half come from route sets.
+    pub(super) fn pod_entry_points(&mut self) {
+        let routed = self.routed;
+        let Some(&pods) = routed.iter().find(|service| service.name == LOCAL_PODS) else { return };
+        for address in routed.iter().flat_map(|service| &service.routes).flat_map(|set| &set.listeners) {
+            self.listen(&address.to_string(), listen((*address).into(), Side::Pods));
+        }
+        self.listen(LOCAL_PODS, listen((Ipv4Addr::UNSPECIFIED, POD_PEER_PORT).into(), Side::PodPeers));
+        let name = "pods@east-west-in".to_owned();
+        // Each member of the pool brings its port.
+        let service = self.pool(name.clone(), pods, 0, Scheme::ToLocalPod, Arc::default()).ok();
+        let incoming = router(name, Some(pods), LOCAL_PODS, Rule::all([]));
+        self.config.routers.push(Router { traffic: Traffic::Https, service, ..incoming });
     }
 
     /// Reads `split=api:9,canary:1` and `timeout`.
