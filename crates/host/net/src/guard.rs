@@ -102,7 +102,7 @@ impl<A: Address> Policy<A> {
     }
 }
 
-fn addresses<A: Address>(of: &BTreeSet<A>) -> Set {
+pub(crate) fn addresses<A: Address>(of: &BTreeSet<A>) -> Set {
     let mut set = Set::plain(A::TYPE);
     set.elements = of.iter().map(|address| (address.bytes(), Element::Present)).collect();
     set

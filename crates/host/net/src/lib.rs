@@ -22,6 +22,7 @@ mod host;
 mod listeners;
 mod local_address;
 mod net;
+mod pod_firewall;
 mod preflight;
 mod sys;
 

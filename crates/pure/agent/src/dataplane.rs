@@ -11,17 +11,20 @@ use ipnet::Ipv4Net;
 use skep_model::anywhere::hosts_network_id;
 use skep_model::assignment::{AssignmentSet, EndpointRecord, ServiceRecord};
 use skep_model::dns::Zone;
+use skep_model::kubernetes::POD_NETWORK;
 use skep_model::network::{BRIDGE, Network, mac_of};
-use skep_model::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayPlan, Ring};
+use skep_model::plan::{Backend, Guard, HostPlan, IngressPlan, MeshPort, OverlayPlan, PodNetworkPlan, Ring};
 use skep_model::service::PublishMode;
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
 mod anywhere;
+mod cluster_zone;
+mod pod_network;
 mod ring;
 
 use ring::{Candidate, fnv};
 
-use crate::proxy;
+use crate::{pod_calls, proxy};
 
 /// Returns the wanted data plane of this host.
 pub fn plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16) -> HostPlan {
@@ -102,6 +105,16 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
             proxy.push(*vip);
         }
     }
+    let mut pods = PodNetworkPlan::default();
+    if network.spec.name == POD_NETWORK && !set.cluster_services.is_empty() {
+        pods = pod_network::plan(set, self_node, id);
+        balancers.extend(pods.ports.keys().map(|port| (port.address, Ring::default())));
+        for address in pod_calls::divert(set, self_node, &mut pods) {
+            balancers.remove(&address);
+            proxy.push(address);
+        }
+        zone.cluster = Some(Box::new(cluster_zone::of(set)));
+    }
     let encrypted = network.spec.is_encrypted();
     let narrowest_link = set.nodes.values().filter_map(|node| node.link_mtu).min();
     OverlayPlan {
@@ -118,6 +131,7 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
         guards: guards(set, network),
         proxy,
         zone,
+        pods,
         // Without keys, as after a restart without a manager, the network is still encrypted.
         keys: encrypted.then(|| network.keys.clone().unwrap_or_default()).or_else(|| anywhere::keys(set)),
     }
@@ -276,7 +290,7 @@ fn ingress(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Option
     let address = own.ingress_address.and_then(|a| Ipv4Net::new(a, subnet.prefix_len()).ok());
     let node_macs = set.nodes.values().filter_map(|n| Some((n.mesh_index?, mac_of(n.ingress_address?)))).collect();
     let serving = serving(set, &network.id);
-    let mut ports = BTreeMap::new();
+    let mut ports = pod_network::mesh_ports(set, self_node, &network.id);
     let ceded = proxy::ceded(set);
     for (id, record) in &set.services {
         let backends = serving.get(id).map(Vec::as_slice).unwrap_or_default();

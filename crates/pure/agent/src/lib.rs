@@ -33,4 +33,5 @@ pub mod dataplane;
 pub mod dns;
 pub mod fence;
 pub mod load;
+mod pod_calls;
 pub mod proxy;

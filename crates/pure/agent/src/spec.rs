@@ -359,7 +359,8 @@ fn endpoints(
 ) -> Result<Vec<EndpointRequest>, String> {
     let named = |name: &str| task.spec.networks.iter().any(|n| n.target == name);
     // The data plane connects a workload's pod to the ingress network, because that may happen at any time.
-    let own = task.networks.iter().filter(|attachment| task.identity().is_none() || named(attachment.network_id.as_str()));
+    let own =
+        task.networks.iter().filter(|attachment| task.identity().is_none() || named(attachment.network_id.as_str()));
     let mut out: Vec<EndpointRequest> = own.map(|attachment| overlay(task, attachment)).collect();
     let mut leads_out = false;
     for asked in &task.spec.networks {

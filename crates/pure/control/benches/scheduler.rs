@@ -95,6 +95,7 @@ impl World {
                 replaces: None,
                 restart: false,
                 generic: Vec::new(),
+                job_iteration: None,
             }))
         });
         let tasks = tasks.collect();

@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 
 use skep_model::ServiceId;
 use skep_model::automation::AutomationRecord;
+use skep_model::kubernetes::calls::CallRule;
 use skep_model::proxy::ProxySettings;
 use skep_model::resource::Resource;
+use skep_model::route_set::RouteSet;
 use skep_model::settings::Settings;
 use skep_model::stack::{Phase, Stack};
 use skep_model::volume::Volume;
+use skep_model::workload::WorkloadProgress;
 use skep_store::{Event, Object};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,6 +74,7 @@ impl Dirty {
                 }
             }
             Object::Resource(..) if event.is_about::<AutomationRecord>() => self.services.extend(event.name().parse()),
+            Object::Resource(..) if event.is_about::<WorkloadProgress>() => self.services.extend(event.name().parse()),
             Object::Resource(old, new) => {
                 self.resources = true;
                 // A migration may begin only in one phase of a deploy.
@@ -80,7 +84,8 @@ impl Dirty {
                 // The settings have the failover delay, and decide whether the labels of other tools count.
                 self.everything |= event.is_about::<Settings>();
                 // Routes decide which networks hosts join.
-                self.world |= event.is_about::<ProxySettings>();
+                self.world |= event.is_about::<ProxySettings>() || event.is_about::<RouteSet>();
+                self.world |= event.is_about::<CallRule>();
             }
             Object::Secret(..) | Object::Config(..) => {}
         }

@@ -38,6 +38,7 @@ pub mod doctor;
 mod explain;
 pub mod following;
 pub mod membership;
+pub mod pod_network;
 pub mod preview;
 pub mod routing;
 pub mod sharing;

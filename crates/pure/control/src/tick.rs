@@ -18,6 +18,7 @@ pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
     resources::reconcile(&mut plan, dirty);
     allocate::networks_and_nodes(&mut plan, dirty);
     allocate::services(&mut plan, dirty);
+    allocate::published_pods(&mut plan);
     let planned = plan.len();
     volumes::reconcile(&mut plan, dirty, ctx.ids);
     // A task that is stopped for its volume gets its successor in the same decision, so its slot is never empty.

@@ -12,6 +12,7 @@
 //! A packet that still has a VIP as its destination after translation has no backend and is refused. (`reject` does
 //! nothing in a nat chain, and before translation it would cut the connections of draining backends.)
 
+pub(crate) mod ports;
 pub(crate) mod rings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,10 +121,15 @@ impl<A: Address> Balancers<A> {
             added: ring_changes.added.into_iter().map(|Vip(vip)| vip).collect(),
             dropped: ring_changes.dropped.into_iter().map(|(Vip(vip), backend)| (vip, backend)).collect(),
         };
-        for (vip, backend) in &changed.dropped {
+        self.remember(&changed.dropped);
+        changed
+    }
+
+    /// Notes VIPs, each with a backend that has left it and may still have connections.
+    pub(crate) fn remember(&mut self, dropped: &BTreeSet<(A, A)>) {
+        for (vip, backend) in dropped {
             self.past.entry(*backend).or_default().insert(*vip);
         }
-        changed
     }
 
     /// Reads which VIPs the container has used, from a table in its namespace.

@@ -48,6 +48,8 @@ pub(crate) trait Destination: Copy + Ord {
     type Backend: Copy + Ord + 'static;
     /// Type of a backend in a map.
     const BACKEND: DataType;
+    /// Begins the names of its maps. Two kinds of destination in one table need different ones.
+    const PLACES: &'static str = "places";
 
     /// Name of the map from destinations to chains. A base chain looks in it twice.
     fn chains(self) -> String;
@@ -87,8 +89,8 @@ struct FreePlaces {
 impl Places {
     const NONE: Self = Self { count: 0, index: 0 };
 
-    fn map(self) -> Option<String> {
-        (self.count > 0).then(|| format!("places-{}-{}", self.count, self.index / RINGS_PER_MAP))
+    fn map<D: Destination>(self) -> Option<String> {
+        (self.count > 0).then(|| format!("{}-{}-{}", D::PLACES, self.count, self.index / RINGS_PER_MAP))
     }
 
     fn numbers(self) -> Range<u32> {
@@ -157,7 +159,7 @@ impl<D: Destination> Rings<D> {
         let mut ring_changes =
             RingChanges { added: Vec::new(), removed: Vec::new(), joined: BTreeSet::new(), dropped: BTreeSet::new() };
         for places in std::mem::take(&mut self.former) {
-            empty(table, places);
+            empty::<D>(table, places);
             self.free.entry(places.count).or_default().released.push(places.index);
         }
         let rings = self.entries.iter().map(|(destination, entry)| (*destination, &entry.ring));
@@ -216,8 +218,8 @@ pub(crate) fn elements<'t>(table: &'t mut Table, map: &str) -> &'t mut OrdMap<By
 }
 
 /// Removes the places from their map, and the map with its last ones.
-fn empty(table: &mut Table, places: Places) {
-    let Some(map) = places.map() else { return };
+fn empty<D: Destination>(table: &mut Table, places: Places) {
+    let Some(map) = places.map::<D>() else { return };
     if let Some(set) = table.sets.get_mut(&map) {
         set.numbered.remove(&places.numbers().start);
         if set.numbered.is_empty() {
@@ -229,12 +231,12 @@ fn empty(table: &mut Table, places: Places) {
 /// Writes the places and the chain of `now`. If a backend has left, the places of `before` get the present ones, too.
 fn write<D: Destination>(table: &mut Table, destination: D, before: &Entry<D::Backend>, now: &Entry<D::Backend>) {
     let name = destination.chain();
-    let map = now.places.map();
+    let map = now.places.map::<D>();
     let rule = match (now.ring.backends.as_slice(), &map) {
         ([], _) => {
             elements(table, &destination.chains()).remove(destination.key().as_slice());
             table.chains.remove(&name);
-            empty(table, before.places);
+            empty::<D>(table, before.places);
             return;
         }
         (_, Some(map)) => destination.to_numbered(now.by(), now.places.numbers(), map),
@@ -249,7 +251,7 @@ fn write<D: Destination>(table: &mut Table, destination: D, before: &Entry<D::Ba
     let present: BTreeSet<_> = now.ring.backends.iter().collect();
     let is_stale = before.ring.backends.iter().any(|backend| !present.contains(backend));
     for places in is_stale.then_some(before.places).into_iter().chain([now.places]) {
-        if let Some(map) = places.map() {
+        if let Some(map) = places.map::<D>() {
             let set = table.sets.entry(map).or_insert_with(|| Set::map(DataType::INTEGER, D::BACKEND));
             set.numbered.insert(places.numbers().start, Numbered { count: places.count, values: values.clone() });
         }

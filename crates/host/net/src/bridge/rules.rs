@@ -143,7 +143,7 @@ fn maps(published: impl Iterator<Item = Published>) -> (Set, Set) {
     let mut by_address = Set::map(PROTO_IPV4_PORT, DataType::IPV4_PORT);
     for port in published {
         let (IpAddr::V4(host_ip), Some(address)) = (port.host_ip, port.address) else { continue };
-        let mut key = vec![protocol_number(port.protocol), 0, 0, 0];
+        let mut key = vec![port.protocol.number(), 0, 0, 0];
         let set = if host_ip.is_unspecified() {
             &mut any
         } else {
@@ -158,14 +158,6 @@ fn maps(published: impl Iterator<Item = Published>) -> (Set, Set) {
         set.elements.insert(key.into(), Element::Value(value.into()));
     }
     (any, by_address)
-}
-
-pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
-    match protocol {
-        Protocol::Tcp => 6,
-        Protocol::Udp => 17,
-        Protocol::Sctp => 132,
-    }
 }
 
 /// `dnat to meta l4proto . th dport map @published`

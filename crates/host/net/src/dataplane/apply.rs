@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skep_model::error::sentence;
 use skep_model::kernel::KernelFeature;
-use skep_model::plan::HostPlan;
+use skep_model::plan::{HostPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use super::{ApplyReport, State, tracked};
@@ -30,6 +30,11 @@ impl State {
     pub(super) fn finish(&mut self, before: &HostPlan, mut report: ApplyReport) -> ApplyReport {
         let gone = self.removed_endpoints(before);
         self.probe();
+        if self.plan.overlays.values().any(|overlay| !overlay.pods.mesh_addresses.is_empty()) {
+            for id in Vec::from_iter(self.containers.keys().cloned()) {
+                report.note(self.join_mesh(&id), || format!("connect container {} to the mesh", id.short()));
+            }
+        }
         let changed = self.update_containers(&mut report);
         let datagrams = self.update_mesh(&mut report);
         self.prune_overlays(&mut report);
@@ -76,6 +81,12 @@ impl State {
             let changed =
                 differences(entries(&old.balancers), entries(rings)).into_iter().filter_map(|(_, ring, _)| ring);
             dead.extend(changed.flat_map(|ring| ring.backends.iter().copied()));
+            let behind_services = |overlay: &OverlayPlan| {
+                BTreeSet::from_iter(
+                    overlay.pods.ports.values().flat_map(|ring| &ring.backends).map(|backend| backend.address),
+                )
+            };
+            dead.extend(&behind_services(old) - &new.map(behind_services).unwrap_or_default());
             let local = self.containers.values().filter_map(|c| c.connections.get(id)).map(|c| c.address);
             dead.retain(|address| !remote.contains_key(address));
             local.for_each(|address| _ = dead.remove(&address));

@@ -34,11 +34,29 @@ impl State {
     }
 
     fn update_rules(&mut self, container_id: &ContainerId, action: String) -> Result<(), DataplaneError> {
+        self.join_mesh(container_id)?;
         let Some(container) = self.containers.get_mut(container_id) else { return Ok(()) };
         match container.update(&self.plan, self.config.source_mode).failures.into_iter().next() {
             None => Ok(()),
             Some(failure) => Err(DataplaneError::Kernel { action, source: io::Error::other(failure) }),
         }
+    }
+
+    /// Connects a pod to the ingress network once a published Service selects it. Returns the number of changes.
+    pub(super) fn join_mesh(&mut self, container_id: &ContainerId) -> Result<usize, DataplaneError> {
+        let missing = || {
+            let container = self.containers.get(container_id)?;
+            let (overlay, own) = container.pod_network(&self.plan)?;
+            let ingress = self.plan.ingress.as_ref()?.network_id.as_ref();
+            Some(Attachment {
+                address: *overlay.pods.mesh_addresses.get(&own)?,
+                network_id: ingress.filter(|id| !container.connections.contains_key(*id))?.clone(),
+                container_id: container_id.clone(),
+                namespace: container.namespace.clone(),
+                ifname: "mesh0".to_owned(),
+            })
+        };
+        missing().map_or(Ok(0), |attachment| self.attach(&attachment).map(|_| 1))
     }
 
     /// Gives the container its interface, and leaves its rules as they are.

@@ -6,10 +6,11 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use skep_model::network::mac_of;
-use skep_model::plan::{HostPlan, IngressPlan};
+use skep_model::plan::{HostPlan, IngressPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use super::ipv6::Ipv6Rules;
+use super::pod_rules::PodRules;
 use super::tracked::forget_connections;
 use super::{Connection, TABLE_PREFIX};
 use crate::balance::{Balancers, Changed};
@@ -29,6 +30,7 @@ pub(super) struct Container {
     nft: NftSocket,
     balancers: Balancers<Ipv4Addr>,
     policy: Policy<Ipv4Addr>,
+    pod_rules: PodRules,
     /// `Some` once the container has been on a network with IPv6.
     ipv6: Option<Ipv6Rules>,
     seed: usize,
@@ -83,6 +85,7 @@ impl Container {
             nft,
             balancers,
             policy: Policy::default(),
+            pod_rules: PodRules::default(),
             ipv6: None,
             seed,
             wanted,
@@ -104,6 +107,11 @@ impl Container {
             .map(|(vip, backends)| (*vip, backends))
             .collect();
         outcome.balancers = self.balancers.update(&mut self.wanted, &wanted);
+        if let Some((overlay, own)) = self.pod_network(plan) {
+            let dropped = self.pod_rules.update(&mut self.wanted, overlay, own, self.seed);
+            self.balancers.remember(&dropped);
+            outcome.balancers.dropped.extend(dropped);
+        }
         let policy = self.policy_of(plan);
         if policy != self.policy {
             policy.write_to(&mut self.wanted);
@@ -172,6 +180,13 @@ impl Container {
             Err(error) => return Some(skep_model::error::sentence(&error)),
         };
         forget_connections(&self.namespace, &forget)
+    }
+
+    /// Returns the network of Kubernetes' pods with the container's address, if it is on that.
+    pub(super) fn pod_network<'p>(&self, plan: &'p HostPlan) -> Option<(&'p OverlayPlan, Ipv4Addr)> {
+        let mut joined =
+            self.connections.iter().filter_map(|(id, connection)| Some((plan.overlays.get(id)?, connection.address)));
+        joined.find(|(overlay, _)| overlay.zone.cluster.is_some())
     }
 
     fn policy_of(&self, plan: &HostPlan) -> Policy<Ipv4Addr> {

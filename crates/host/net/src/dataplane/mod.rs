@@ -18,6 +18,7 @@ mod connect;
 mod container;
 mod ipv6;
 mod overlays;
+mod pod_rules;
 mod repair;
 mod tracked;
 

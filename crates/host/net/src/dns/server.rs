@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use skep_model::ContainerId;
+use skep_model::dns::Answer;
 use skep_os::companion::Keeper;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -250,13 +251,29 @@ impl Service {
 
     /// Returns `None` if the resolver is stopped meanwhile.
     async fn forward(&self, query: &[u8], asked: &wire::ParsedQuery, over_tcp: bool) -> Option<Vec<u8>> {
-        let servers = self.names.upstreams();
         tokio::select! {
             () = self.cancel.cancelled() => None,
-            reply = self.forwarder.ask(query, asked.id(), &servers, over_tcp) => {
+            reply = self.ask_further(query, asked, over_tcp) => {
                 Some(reply.unwrap_or_else(|| asked.failure()))
             }
         }
+    }
+
+    /// Follows an alias, or else asks the upstream servers.
+    async fn ask_further(&self, query: &[u8], asked: &wire::ParsedQuery, over_tcp: bool) -> Option<Vec<u8>> {
+        let servers = self.names.upstreams();
+        let target = match self.names.answer(&asked.question()) {
+            Answer::Alias(target) => target,
+            Answer::Forward => return self.forwarder.ask(query, asked.id(), &servers, over_tcp).await,
+            meanwhile_known => return asked.reply(&meanwhile_known, 0, over_tcp),
+        };
+        let query = asked.redirected(&target)?;
+        let found = match self.step(&query, over_tcp) {
+            Step::Reply(found) => found,
+            Step::Forward(_) => self.forwarder.ask(&query, asked.id(), &servers, over_tcp).await?,
+            Step::Ignore => return None,
+        };
+        asked.reply_with_alias(&target, &found, over_tcp)
     }
 
     async fn send(&self, reply: &[u8], client: SocketAddr) {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, PTR, SRV};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use skep_model::dns::{Answer, Question};
 
@@ -69,7 +69,7 @@ impl ParsedQuery {
             reply.add_answer(Record::from_rdata(self.query.name().clone(), TTL_SECONDS, data));
         };
         match answer {
-            Answer::Forward => return None,
+            Answer::Forward | Answer::Alias(_) => return None,
             Answer::NoData => {}
             Answer::NxDomain => reply.metadata.response_code = ResponseCode::NXDomain,
             Answer::A(list) => rotated(list, turn).for_each(|address| add(RData::A(A(*address)))),
@@ -87,6 +87,27 @@ impl ParsedQuery {
                 reply.add_additionals(additional);
             }
         }
+        Some(self.encode(reply, over_tcp))
+    }
+
+    /// The same query for the name that an alias leads to.
+    pub(super) fn redirected(&self, target: &str) -> Option<Vec<u8>> {
+        let mut message = self.message.clone();
+        message.queries.first_mut()?.set_name(full_name(target)?);
+        message.to_vec().ok()
+    }
+
+    /// Makes our reply of the one to [`Self::redirected`].
+    pub(super) fn reply_with_alias(&self, target: &str, found: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
+        let found = Message::from_vec(found).ok()?;
+        let mut reply = reply_to(&self.message, found.metadata.response_code);
+        reply.metadata.truncation = found.metadata.truncation;
+        reply.add_answer(Record::from_rdata(
+            self.query.name().clone(),
+            TTL_SECONDS,
+            RData::CNAME(CNAME(full_name(target)?)),
+        ));
+        reply.add_answers(found.answers);
         Some(self.encode(reply, over_tcp))
     }
 

@@ -12,7 +12,6 @@ use skep_model::service::Protocol;
 use skep_model::{EndpointId, NetworkId};
 use skep_os::blocking;
 
-use crate::bridge::rules::protocol_number;
 use crate::bridge::{INTERFACE_PREFIX, Stored, driver, macvlan, plugin};
 use crate::conntrack::Conntrack;
 use crate::dataplane::Attachment;
@@ -411,7 +410,7 @@ impl Host {
     /// Forgets tracked UDP connections to this host. The kernel remembers a client that kept sending while the port was
     /// not published as one of the host itself, and would never send it to the container.
     fn forget_refused(&self) {
-        let udp = protocol_number(Protocol::Udp);
+        let udp = Protocol::Udp.number();
         let forgotten = self.namespace.links().addresses().and_then(|addresses| {
             let own = addresses.into_iter().map(|(_, address)| address.addr()).collect();
             Conntrack::open(self.namespace.fd())?.forget(&own, |c| c.protocol == udp)

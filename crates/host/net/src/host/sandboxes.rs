@@ -222,7 +222,7 @@ impl Host {
         if gone.is_empty() {
             return;
         }
-        let udp = rules::protocol_number(Protocol::Udp);
+        let udp = Protocol::Udp.number();
         let forgotten =
             Conntrack::open(self.namespace.fd()).and_then(|conntrack| conntrack.forget(&gone, |c| c.protocol == udp));
         if let Err(error) = forgotten {

@@ -51,15 +51,6 @@ pub enum SourceMode {
     Masquerade,
 }
 
-/// Number of the protocol in IP headers.
-pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
-    match protocol {
-        Protocol::Tcp => 6,
-        Protocol::Udp => 17,
-        Protocol::Sctp => 132,
-    }
-}
-
 /// Rules for published ports.
 #[derive(Clone, Debug, Default)]
 pub struct MeshRules {
@@ -99,11 +90,11 @@ impl Destination for Published {
 
     // The protocol is known at this point, but `nft` cannot read a rule with a port and no protocol.
     fn to_only(self, backend: Backend) -> Rule {
-        Rule::new().l4proto(protocol_number(self.0)).dnat_port(alias::of(backend.address), backend.port)
+        Rule::new().l4proto(self.0.number()).dnat_port(alias::of(backend.address), backend.port)
     }
 
     fn to_numbered(self, by: Choice, numbers: Range<u32>, map: &str) -> Rule {
-        Rule::new().l4proto(protocol_number(self.0)).dnat_port_numbered(by, numbers, map)
+        Rule::new().l4proto(self.0.number()).dnat_port_numbered(by, numbers, map)
     }
 }
 
@@ -123,24 +114,23 @@ impl MeshRules {
         }
         let refuse = PROTOCOLS.iter().map(|protocol| {
             Rule::new()
-                .l4proto(protocol_number(*protocol))
+                .l4proto(protocol.number())
                 .destination_port_in(&published(*protocol))
                 // Connections that the proxy accepted before the port was published may finish.
                 .state_new_or_invalid()
                 .verdict(Verdict::Goto(REJECTED.to_owned()))
         });
         // A loopback port does not exist at other addresses, where a process of the host may have the same number.
-        let on_loopback = PROTOCOLS
-            .map(|protocol| Rule::new().l4proto(protocol_number(protocol)).destination_port_in(&loopback(protocol)));
+        let on_loopback =
+            PROTOCOLS.map(|protocol| Rule::new().l4proto(protocol.number()).destination_port_in(&loopback(protocol)));
         let pass = |rule: Rule| rule.verdict(Verdict::Accept);
         let elsewhere = on_loopback.clone().map(|rule| pass(rule.destination_subnet(Compare::NotEqual, LOOPBACK)));
         // A packet that was not sent to a task, and would reach a process of this host, has no backend.
         let hook = Hook::new(ChainType::Filter, HookPoint::Input, 0);
         table.chain("refuse", Chain::base(hook, elsewhere.iter().cloned().chain(refuse).collect()));
         table.chain(REJECTED, rejected());
-        let of_protocol = |protocol: &Protocol| {
-            Rule::new().l4proto(protocol_number(*protocol)).destination_port_vmap(&map_name(*protocol))
-        };
+        let of_protocol =
+            |protocol: &Protocol| Rule::new().l4proto(protocol.number()).destination_port_vmap(&map_name(*protocol));
         table.chain(PORTS, Chain::regular([PROTOCOLS, PROTOCOLS].as_flattened().iter().map(of_protocol).collect()));
         let dispatch = Rule::new().local(FibOf::Destination).verdict(Verdict::Jump(PORTS.to_owned()));
         let from_outside = on_loopback.map(pass).into_iter().chain([dispatch.clone()]).collect();
@@ -240,7 +230,7 @@ fn source_rules(leg: &str, address: Ipv4Addr, mode: SourceMode) -> Vec<Rule> {
             rules.push(translated().source_in::<Ipv4Addr>(ENDPOINTS).masquerade());
             rules.push(translated().source(address).masquerade());
             for protocol in PROTOCOLS {
-                let asked = translated().l4proto(protocol_number(protocol));
+                let asked = translated().l4proto(protocol.number());
                 rules.push(asked.original_port_in(&masqueraded(protocol)).masquerade());
             }
             rules

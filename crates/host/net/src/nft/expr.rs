@@ -395,6 +395,32 @@ impl Rule {
         ])
     }
 
+    /// `ip daddr . th dport vmap @<map>`
+    pub fn destination_and_port_vmap(self, map: &str) -> Self {
+        let port = Expr::Payload { base: PayloadBase::Transport, offset: 2, length: 2, to: Reg(1) };
+        self.with([daddr(), port, Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: None, vmap: true }])
+    }
+
+    fn between(self, load: Expr, first: &[u8], last: &[u8]) -> Self {
+        let bound = |compare, value: &[u8]| Expr::Cmp { from: R, compare, value: value.to_vec() };
+        self.with([load, bound(Compare::GreaterOrEqual, first), bound(Compare::LessOrEqual, last)])
+    }
+
+    /// `ip saddr <first>-<last>`
+    pub fn source_between(self, first: Ipv4Addr, last: Ipv4Addr) -> Self {
+        self.between(saddr(), &first.octets(), &last.octets())
+    }
+
+    /// `ip daddr <first>-<last>`
+    pub fn destination_between(self, first: Ipv4Addr, last: Ipv4Addr) -> Self {
+        self.between(daddr(), &first.octets(), &last.octets())
+    }
+
+    /// `th dport <first>-<last>`
+    pub fn destination_port_between(self, first: u16, last: u16) -> Self {
+        self.between(dport(), &first.to_be_bytes(), &last.to_be_bytes())
+    }
+
     /// `th dport vmap @<map>`
     pub fn destination_port_vmap(self, map: &str) -> Self {
         self.with([dport(), Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: None, vmap: true }])

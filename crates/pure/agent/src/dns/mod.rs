@@ -10,11 +10,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use skep_model::dns::{Answer, Question, Zone};
 
+mod cluster;
 #[cfg(test)]
 mod tests;
 
 /// Answers from the zones, in the order of the container's networks. The first network that knows the name wins.
 pub fn answer(zones: &[&Zone], question: &Question) -> Answer {
+    if let Some(answer) = zones.iter().find_map(|zone| cluster::answer(zone.cluster.as_ref()?, question)) {
+        return answer;
+    }
     match question {
         Question::A(name) => match find(zones, name) {
             Some((_, _, addresses)) if !addresses.is_empty() => Answer::A(addresses.to_vec()),

@@ -6,12 +6,14 @@
 mod address;
 mod container;
 mod fixed;
+mod mesh;
 mod network;
 mod port;
 mod service;
 mod task;
 
 pub use container::{AttachmentRequest, Unattachable, attach, detach};
+pub(crate) use mesh::published_pods;
 pub(crate) use network::networks_and_nodes;
 pub(crate) use service::services;
 pub(crate) use task::tasks;

@@ -41,5 +41,5 @@ fn in_use(view: &View, service: &Service) -> BTreeSet<(Protocol, u16)> {
     });
     let own = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     let published = others.chain(own).filter(|p| p.published_port != 0).map(|p| (p.protocol, p.published_port));
-    published.chain(swarm_ports(view)).collect()
+    published.chain(swarm_ports(view)).chain(view.ports_of_cluster_services().into_keys()).collect()
 }

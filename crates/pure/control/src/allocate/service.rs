@@ -62,7 +62,8 @@ fn ready(view: &View, network: &Arc<Network>) -> Result<Arc<Network>, String> {
 
 /// Networks on which the service has a VIP.
 fn vip_networks(view: &View, spec: &ServiceSpec) -> Result<Vec<Arc<Network>>, String> {
-    if spec.resolution_mode() == ResolutionMode::DnsRoundRobin {
+    // The pods of a workload are reached through Kubernetes' Services.
+    if spec.resolution_mode() == ResolutionMode::DnsRoundRobin || spec.workload.is_some() {
         return Ok(Vec::new());
     }
     let mut out = networks(view, spec)?;

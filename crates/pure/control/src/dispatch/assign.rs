@@ -19,9 +19,11 @@ use skep_routes::selection;
 use skep_store::{AddressOwner, Event, Object, View};
 
 use super::guards::{add_guards, may_change_guards};
+use super::pod_inputs::{self, PodInputs};
 use super::proxy_secrets;
 use crate::anywhere;
 use crate::automation::Meters;
+use crate::pod_network;
 use crate::routing::Routing;
 use crate::stacks::ImageOrders;
 use crate::volumes::{self, Orders};
@@ -44,6 +46,7 @@ pub struct Assigner<'a> {
     routing: Arc<Routing>,
     proxy_secrets: Vec<Secret>,
     orders: Orders<'a>,
+    pod_inputs: PodInputs,
 }
 
 impl<'a> Assigner<'a> {
@@ -79,6 +82,7 @@ impl<'a> Assigner<'a> {
             routing: Routing::of(view),
             proxy_secrets: proxy_secrets::all(view),
             orders: Orders::new(view),
+            pod_inputs: PodInputs::default(),
         }
     }
 
@@ -97,7 +101,9 @@ impl<'a> Assigner<'a> {
         add_guards(self.view, &mut set);
         self.add_networks(node_id, &mut set);
         self.add_services(&mut set);
+        pod_network::assign(self.view, node_id, &mut set);
         self.add_files(&mut set);
+        self.pod_inputs.add(self.view, node_id, &mut set);
         self.add_routes(node_id, &mut set);
         set
     }
@@ -135,6 +141,10 @@ impl<'a> Assigner<'a> {
         if self.routing.is_on() {
             set.routed = self.routing.services.clone();
             set.routed.extend(self.routing.containers.get(node_id).cloned().unwrap_or_default());
+            set.proxied_pods = self.routing.pods.clone();
+            for (id, pod) in &mut set.proxied_pods {
+                pod.guard.take_if(|_| !set.tasks.contains_key(id));
+            }
             set.proxy_settings = self.routing.settings.clone();
             // These can hold the credentials of ACME accounts, and only the leader orders certificates.
             set.proxy_settings.retain(|key, _| !key.starts_with("certificatesresolvers."));
@@ -244,7 +254,7 @@ fn endpoint(view: &View, task: &Task, network: &NetworkId, address: Ipv4Addr) ->
 /// Whether the task's hostname is a DNS name. It is one before the task is healthy, because the members of a cluster
 /// must find each other to become healthy. It passes to the replacement when the task is asked to stop.
 fn has_hostname(task: &Task) -> bool {
-    task.is_live() && !task.spec.container.hostname.is_empty()
+    task.is_live() && !task.spec.container.hostname.is_empty() && task.identity().is_none()
 }
 
 fn hostname(view: &View, task: &Task) -> Option<String> {
@@ -324,6 +334,9 @@ impl Affected {
     /// they see. If the task takes no more connections, all nodes are told at once, because it stops only when all have
     /// stopped sending it any.
     pub fn note(&mut self, event: &Event) {
+        if pod_inputs::depend_on(event) || pod_network::depends_on(event) {
+            *self = Self::Everybody;
+        }
         if may_change_guards(event) {
             self.add_others_soon();
         }

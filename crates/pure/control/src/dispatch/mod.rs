@@ -8,6 +8,7 @@ mod guards;
 mod keys;
 mod liveness;
 mod pace;
+mod pod_inputs;
 mod proxy_secrets;
 mod sessions;
 #[cfg(test)]

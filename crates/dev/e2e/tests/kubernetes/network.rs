@@ -1,0 +1,141 @@
+//! Services, their names and published ports, and network policies, across hosts.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+
+/// Starts a pod on a host. It answers with its name on the port `http`, and on 9000, which its probe asks.
+fn start(cluster: &Cluster, name: &str, app: &str, host: usize, port: u16) {
+    let container = json!({
+        "name": "main",
+        "image": "busybox",
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["sh", "-c", format!("mkdir /www; cd /www; echo {name} >index.html; httpd -p {port}; exec httpd -f -p 9000")],
+        "ports": [{"name": "http", "containerPort": port}],
+        "readinessProbe": {"httpGet": {"port": 9000}, "periodSeconds": 1, "timeoutSeconds": 5},
+    });
+    let spec =
+        json!({"nodeName": format!("node{host}"), "hostname": name, "subdomain": "each", "containers": [container]});
+    cluster.apply(
+        &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}}, "spec": spec})
+            .to_string(),
+    );
+    cluster.sh(&format!("kubectl wait pod/{name} --for condition=Ready --timeout 90s")).ok();
+}
+
+fn service(cluster: &Cluster, name: &str, spec: &str) {
+    cluster.apply(&format!("apiVersion: v1\nkind: Service\nmetadata: {{name: {name}}}\nspec: {{{spec}}}"));
+}
+
+/// Waits until four requests of a pod get exactly these answers.
+#[track_caller]
+fn await_answers(cluster: &Cluster, client: &str, host: &str, answers: &str) {
+    let requests = format!("for i in 1 2 3 4; do timeout 2 wget -qO- http://{host} || echo none & done; wait");
+    cluster
+        .soon(&format!("echo \\<$(kubectl exec {client} -- sh -c '{requests}' | sort -u)\\>"), &format!("<{answers}>"));
+}
+
+const TO_WEB: &str = "selector: {app: web}, ports: [{name: http, port: 80, targetPort: http}]";
+
+#[test]
+fn a_service_follows_its_pods_by_name_and_on_published_ports() {
+    let cluster = Cluster::new(1, 2);
+    start(&cluster, "one", "web", 1, 81);
+    start(&cluster, "two", "web", 2, 82);
+    service(&cluster, "web", TO_WEB);
+    service(&cluster, "each", &format!("clusterIP: None, {TO_WEB}"));
+    service(&cluster, "alias", "type: ExternalName, externalName: web.default.svc.cluster.local");
+    for name in ["web", "web.default", "web.default.svc.cluster.local", "alias"] {
+        await_answers(&cluster, "one", name, "one two");
+    }
+    await_answers(&cluster, "one", "two.each:82", "two");
+    cluster.says("kubectl exec one -- wget -qO- http://web:9000", "refused");
+    cluster.says(
+        "kubectl exec one -- nslookup -type=srv _http._tcp.each.default.svc.cluster.local",
+        "82 two.each.default",
+    );
+    cluster.says("kubectl exec one -- nslookup absent.default.svc.cluster.local", "NXDOMAIN");
+    cluster.says("kubectl describe service web", ":82");
+
+    // The third host has no pod.
+    service(&cluster, "front", &format!("type: LoadBalancer, {TO_WEB}"));
+    let node_port = cluster.get("service front", "{.spec.ports[0].nodePort}");
+    let answers_everywhere = || {
+        for (host, port) in [(1, "80"), (2, "80"), (3, "80"), (3, &node_port)] {
+            cluster.soon(
+                &format!("echo $(for i in 1 2; do TO=$NODE{host} get http://front.test:{port}; done | sort)"),
+                "one two",
+            );
+        }
+    };
+    answers_everywhere();
+    service(&cluster, "late", &format!("type: LoadBalancer, {TO_WEB}"));
+    cluster.says("kubectl get service late", "<pending>");
+    cluster.says("kubectl describe service late", "default/front uses port 80");
+    cluster.says("docker service create -d --no-resolve-image -p 80:80 busybox", "Kubernetes Service");
+    cluster.lab.lab(&["restart", "node2"]).ok();
+    answers_everywhere();
+
+    let joins = "--name shop_api --label com.docker.stack.namespace=shop --network kubernetes";
+    let script = "mkdir /www; cd /www; echo stack >index.html; exec httpd -f";
+    cluster.sh(&format!("docker service create -d --no-resolve-image {joins} busybox sh -c '{script}'")).ok();
+    await_answers(&cluster, "two", "api.shop", "stack");
+    await_answers(&cluster, "deploy/api -n shop", "web.default.svc.cluster.local", "one two");
+
+    cluster.sh("kubectl label pod one app=idle --overwrite").ok();
+    await_answers(&cluster, "one", "web", "two");
+    assert_eq!(cluster.get("pods", "{.items[*].status.containerStatuses[0].restartCount}"), "0 0");
+}
+
+#[test]
+fn a_policy_holds_in_both_directions_and_probes_pass() {
+    let cluster = Cluster::new(1, 1);
+    let policy = |name: &str, spec: &str| {
+        cluster.apply(&format!(
+            "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {{name: {name}}}\nspec: {{{spec}}}"
+        ));
+    };
+    policy("closed", "podSelector: {matchLabels: {app: web}}, policyTypes: [Ingress, Egress]");
+    service(&cluster, "web", &format!("type: LoadBalancer, {TO_WEB}"));
+    start(&cluster, "server", "web", 2, 81);
+    start(&cluster, "friend", "friend", 1, 80);
+    start(&cluster, "stranger", "stranger", 2, 80);
+    let [server, friend, stranger] =
+        ["server", "friend", "stranger"].map(|pod| cluster.get(&format!("pod {pod}"), "{.status.podIP}"));
+    let is_closed = |client: &str, host: &str| {
+        let output = cluster.exec(client, &format!("timeout 1 wget -qO- http://{host} || echo closed")).ok();
+        assert_eq!(output, "closed", "from {client} to {host}");
+    };
+    await_answers(&cluster, "stranger", &friend, "friend");
+    is_closed("friend", &format!("{server}:81"));
+    is_closed("server", &friend);
+
+    let peer = "[{podSelector: {matchLabels: {app: friend}}}], ports: [{port: http}]";
+    policy(
+        "open",
+        &format!("podSelector: {{matchLabels: {{app: web}}}}, ingress: [{{from: {peer}}}], egress: [{{to: {peer}}}]"),
+    );
+    await_answers(&cluster, "friend", "web", "server");
+    await_answers(&cluster, "server", &friend, "friend");
+    cluster.lab.lab(&["restart", "node2"]).ok();
+    await_answers(&cluster, "server", &friend, "friend");
+    is_closed("friend", &format!("{server}:9000"));
+    is_closed("stranger", "web");
+    is_closed("server", &format!("{friend}:9000"));
+    is_closed("server", &stranger);
+    // No rule allows DNS, so it does not even find itself.
+    is_closed("server", "web");
+    assert_ne!(cluster.sh("get -m 1 http://web.test").code, 0);
+
+    let outside = format!("ipBlock: {{cidr: {}/32}}", cluster.lab.machine_address());
+    policy(
+        "open",
+        &format!(
+            "podSelector: {{}}, ingress: [{{from: [{{{outside}}}]}}], egress: [{{ports: [{{port: 53, protocol: UDP}}]}}]"
+        ),
+    );
+    cluster.soon("get -m 2 http://web.test", "server");
+    await_answers(&cluster, "server", "web", "server");
+    cluster.sh("kubectl delete networkpolicy --all").ok();
+    await_answers(&cluster, "stranger", "web", "server");
+}

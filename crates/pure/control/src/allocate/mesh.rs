@@ -1,0 +1,26 @@
+//! Gives the pods behind a NodePort or a LoadBalancer an address on the ingress network. That network is small, so
+//! other pods get none. A pod keeps its address until it ends.
+
+use skep_model::kubernetes::services::ClusterService;
+use skep_model::task::NetworkAttachment;
+use skep_store::Change;
+
+use super::service;
+use crate::plan::Plan;
+
+pub(crate) fn published_pods(plan: &mut Plan) {
+    let view = plan.view().clone();
+    let published = view.all::<ClusterService>().filter(|stored| stored.spec.is_published());
+    let published = Vec::from_iter(published.filter_map(|stored| Some((stored.name.split_once('/')?.0, stored.spec))));
+    let Some(ingress) = view.ingress_network().filter(|_| !published.is_empty()) else { return };
+    for task in view.tasks().filter(|task| task.is_live() && !task.networks.is_empty() && !task.joins(&ingress.id)) {
+        let Some(identity) = task.identity() else { continue };
+        let mut candidates = published.iter().filter(|(namespace, _)| *namespace == identity.namespace);
+        if candidates.any(|(_, service)| service.selects(&view.pod_labels(task))) {
+            // An event of the Service tells of a pod that gets none.
+            let Ok(address) = service::fresh(plan.view(), ingress) else { return };
+            let attachment = NetworkAttachment { network_id: ingress.id.clone(), address, aliases: Vec::new() };
+            plan.push(Change::AttachTask { task_id: task.id.clone(), attachment });
+        }
+    }
+}

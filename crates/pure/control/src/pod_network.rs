@@ -1,0 +1,45 @@
+//! Resolves the selectors of Kubernetes' Services and network policies to addresses, for hosts and for the API.
+
+mod firewalls;
+mod pods;
+mod services;
+mod variables;
+
+use skep_model::NodeId;
+use skep_model::assignment::AssignmentSet;
+use skep_model::kubernetes::Document;
+use skep_model::kubernetes::policies::NetworkPolicy;
+use skep_model::kubernetes::services::{ClusterService, FixedBackends};
+use skep_model::settings::Settings;
+use skep_model::task::Task;
+use skep_store::{Event, Object, View};
+
+pub use self::services::{Services, holders_of_ports, namespace_of_stack};
+pub(crate) use self::variables::service_variables;
+
+/// Completes a node's assignments, which have its networks.
+pub(crate) fn assign(view: &View, node_id: &NodeId, set: &mut AssignmentSet) {
+    let Some(network) = view.pod_network() else { return };
+    let has_network = set.networks.contains_key(&network.id);
+    let services = Services::of(view);
+    let needed = services.0.iter().filter(|(_, service)| has_network || service.spec.is_published());
+    set.cluster_services = needed.map(|(name, service)| (name.clone(), service.clone())).collect();
+    set.firewalls = firewalls::of_node(view, node_id);
+}
+
+/// Whether the event concerns all hosts, beyond what it does to a task's endpoint.
+pub(crate) fn depends_on(event: &Event) -> bool {
+    match &event.object {
+        Object::Task(Some(old), Some(new)) if new.identity().is_some() => {
+            // A pod on the host's network has no endpoint.
+            let shown =
+                |task: &Task| (task.networks.len(), task.desired_state, task.networks.is_empty() && task.can_serve());
+            shown(old) != shown(new)
+        }
+        _ if event.is_about::<Document>() => event.name().starts_with("namespaces/"),
+        _ => {
+            let is_of_services = event.is_about::<ClusterService>() || event.is_about::<FixedBackends>();
+            is_of_services || event.is_about::<NetworkPolicy>() || event.is_about::<Settings>()
+        }
+    }
+}

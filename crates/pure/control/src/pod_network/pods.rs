@@ -1,0 +1,55 @@
+//! The pods that have an address, by namespace.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use skep_model::Labels;
+use skep_model::pod_identity::NamedPort;
+use skep_model::task::Task;
+use skep_store::View;
+
+pub(super) struct Pod {
+    pub(super) task: Arc<Task>,
+    /// On the host's network it is the node's.
+    pub(super) address: Ipv4Addr,
+    pub(super) labels: Labels,
+}
+
+pub(super) struct Pods(pub(super) BTreeMap<String, Vec<Pod>>);
+
+impl Pod {
+    pub(super) fn ports(&self) -> &[NamedPort] {
+        self.task.identity().map_or(&[], |identity| &identity.ports)
+    }
+
+    pub(super) fn is_on_overlay(&self) -> bool {
+        !self.task.networks.is_empty()
+    }
+}
+
+impl Pods {
+    pub(super) fn of(view: &View) -> Arc<Self> {
+        view.derived(Self::find)
+    }
+
+    pub(super) fn in_namespace(&self, namespace: &str) -> &[Pod] {
+        self.0.get(namespace).map_or(&[], Vec::as_slice)
+    }
+
+    fn find(view: &View) -> Self {
+        let mut found: BTreeMap<String, Vec<Pod>> = BTreeMap::new();
+        for task in view.tasks().filter(|task| !task.status.state.is_terminal()) {
+            let Some((identity, address)) = task.identity().zip(address_of(view, task)) else { continue };
+            let pod = Pod { task: task.clone(), address, labels: view.pod_labels(task) };
+            found.entry(identity.namespace.clone()).or_default().push(pod);
+        }
+        Self(found)
+    }
+}
+
+fn address_of(view: &View, task: &Task) -> Option<Ipv4Addr> {
+    let node = view.node(task.node_id.as_ref()?)?;
+    let of_host = || node.status.vtep().filter(|_| task.ran_since.is_some());
+    task.networks.first().map(|attachment| attachment.address.addr()).or_else(of_host)
+}

@@ -1,0 +1,192 @@
+//! Finds the backends of every Service, and which load balancers get their ports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use skep_access::swarm_ports;
+use skep_model::STACK_LABEL;
+use skep_model::kubernetes::calls::CallRule;
+use skep_model::kubernetes::services::{
+    API_SERVICE, ClusterPort, ClusterService, FixedBackends, PortTarget, ResolvedService, ServiceBackend,
+};
+use skep_model::node::NodeState;
+use skep_model::pod_identity::PodNaming;
+use skep_model::service::{Protocol, Service};
+use skep_model::settings::KUBERNETES_PORT;
+use skep_model::task::{Task, TaskState};
+use skep_store::View;
+
+use super::pods::{Pod, Pods};
+use crate::routing::Routing;
+
+/// A load balancer on this port would lock the admins out of every host.
+const SSH: (Protocol, u16) = (Protocol::Tcp, 22);
+
+/// By `NAMESPACE/NAME`: the stored Services, that of the API, and one for each Docker service on the pods' network.
+pub struct Services(pub BTreeMap<String, Arc<ResolvedService>>);
+
+/// The namespace in which the services of a stack are shown.
+pub fn namespace_of_stack(stack: Option<&str>) -> String {
+    stack.filter(|stack| !stack.is_empty()).map_or_else(|| "default".to_owned(), dns_label)
+}
+
+fn dns_label(name: &str) -> String {
+    name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-")
+}
+
+/// The ports that no load balancer can get, each with its holder in words.
+pub fn holders_of_ports(view: &View) -> BTreeMap<(Protocol, u16), String> {
+    let mut holders = BTreeMap::from_iter(swarm_ports(view).into_iter().map(|port| (port, "the swarm".to_owned())));
+    holders.insert(SSH, "the SSH server".to_owned());
+    let routing = Routing::of(view);
+    for port in routing.ports.keys().chain(routing.dashboard.keys()) {
+        holders.insert((Protocol::Tcp, *port), "skep's proxy".to_owned());
+    }
+    for service in view.services() {
+        let given = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        for port in given.chain(service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports)) {
+            holders.insert((port.protocol, port.published_port), format!("the service {}", service.spec.name));
+        }
+    }
+    for stored in view.all::<ClusterService>() {
+        holders.extend(stored.spec.node_ports().map(|(port, _)| (port, format!("the Service {}", stored.name))));
+    }
+    holders
+}
+
+impl Services {
+    pub fn of(view: &View) -> Arc<Self> {
+        view.derived(Self::resolve)
+    }
+
+    fn resolve(view: &View) -> Self {
+        let mut found = BTreeMap::from_iter(view.services().filter_map(|service| of_docker(view, service)));
+        let pods = Pods::of(view);
+        let mut holders = holders_of_ports(view);
+        let mut stored = Vec::from_iter(view.all::<ClusterService>());
+        // Of two load balancers on one port, the older one has it.
+        stored.sort_by_key(|stored| stored.meta.created_at);
+        for (key, spec) in stored.iter().map(|stored| (stored.name, stored.spec)) {
+            let Some((namespace, name)) = key.split_once('/') else { continue };
+            let selected = pods.in_namespace(namespace).iter().filter(|pod| spec.selects(&pod.labels));
+            let mut backends = Vec::from_iter(selected.filter_map(|pod| backend(view, name, spec, pod)));
+            if let Some(fixed) = view.get::<FixedBackends>(key).filter(|_| spec.selector.is_empty()) {
+                backends.clone_from(&fixed.spec.0);
+            }
+            backends.sort_by_key(|backend| backend.address);
+            let obstacle = take_ports(&mut holders, key, spec).err();
+            let subsets = subsets(view, key, spec, pods.in_namespace(namespace));
+            found.insert(key.to_owned(), ResolvedService { spec: spec.clone(), backends, obstacle, subsets });
+        }
+        found.insert(API_SERVICE.to_owned(), of_api(view));
+        Self(found.into_iter().map(|(key, service)| (key, Arc::new(service))).collect())
+    }
+}
+
+/// Of two subsets with one name, the older rule's counts.
+fn subsets(view: &View, key: &str, spec: &ClusterService, pods: &[Pod]) -> BTreeMap<String, BTreeSet<Ipv4Addr>> {
+    let mut rules = Vec::from_iter(view.all::<CallRule>().filter_map(|stored| match stored.spec {
+        CallRule::Destination { service, subsets, .. } if service == key => Some((stored.meta.created_at, subsets)),
+        _ => None,
+    }));
+    rules.sort_by_key(|(created_at, _)| *created_at);
+    let mut found = BTreeMap::new();
+    for (name, selector) in rules.into_iter().flat_map(|(_, subsets)| subsets) {
+        let members = pods.iter().filter(|pod| spec.selects(&pod.labels) && selector.matches(&pod.labels));
+        found.entry(name.clone()).or_insert_with(|| members.map(|pod| pod.address).collect());
+    }
+    found
+}
+
+/// A load balancer gets all its ports or none.
+fn take_ports(holders: &mut BTreeMap<(Protocol, u16), String>, key: &str, spec: &ClusterService) -> Result<(), String> {
+    let own = format!("the Service {key}");
+    for (port @ (protocol, number), _) in spec.balancer_ports() {
+        if let Some(holder) = holders.get(&port).filter(|holder| **holder != own) {
+            return Err(format!(
+                "{holder} uses port {number}/{protocol} on every host: choose another port, or use an Ingress"
+            ));
+        }
+    }
+    holders.extend(spec.balancer_ports().map(|(port, _)| (port, own.clone())));
+    Ok(())
+}
+
+fn is_reachable(view: &View, task: &Task) -> bool {
+    task.node_id.as_ref().and_then(|id| view.node(id)).is_some_and(|node| node.status.state != NodeState::Down)
+}
+
+fn backend(view: &View, service_name: &str, spec: &ClusterService, pod: &Pod) -> Option<ServiceBackend> {
+    let task = &pod.task;
+    // A successor that is only prepared is no pod yet. The members of a database need their names while they stop.
+    let is_stopping = task.status.state == TaskState::Running && spec.includes_unready && spec.address.is_none();
+    let identity =
+        task.identity().filter(|_| task.desired_state != TaskState::Ready && (task.is_wanted() || is_stopping))?;
+    let hostname = match identity.naming {
+        _ if identity.subdomain != service_name => String::new(),
+        PodNaming::Ordinal { .. } => task.pod_name()?,
+        PodNaming::Fixed(_) | PodNaming::Random { .. } => identity.hostname.clone(),
+    };
+    let number = |port: &ClusterPort| Some((port.name.clone(), port.target.number_in(pod.ports(), port.protocol)?));
+    Some(ServiceBackend {
+        address: pod.address,
+        task: Some(task.id.clone()),
+        node: task.node_id.clone(),
+        hostname,
+        is_ready: is_reachable(view, task) && (spec.includes_unready || task.can_serve()),
+        ports: spec.ports.iter().filter_map(number).collect(),
+    })
+}
+
+fn of_api(view: &View) -> ResolvedService {
+    let number = view.settings().number(KUBERNETES_PORT);
+    let port = ClusterPort {
+        name: "https".to_owned(),
+        protocol: Protocol::Tcp,
+        port: 443,
+        target: PortTarget::Number(number),
+        node_port: None,
+        app_protocol: None,
+    };
+    let managers = view.nodes().filter(|node| node.manager.is_some()).filter_map(|node| {
+        Some(ServiceBackend {
+            address: node.status.vtep()?,
+            task: None,
+            node: Some(node.id.clone()),
+            hostname: String::new(),
+            is_ready: node.status.state != NodeState::Down,
+            ports: [(port.name.clone(), number)].into(),
+        })
+    });
+    let backends = managers.collect();
+    let spec = ClusterService { address: view.api_address(), ports: vec![port], ..ClusterService::default() };
+    ResolvedService { spec, backends, ..ResolvedService::default() }
+}
+
+/// It has no ports, because its VIP passes all of them on.
+fn of_docker(view: &View, service: &Service) -> Option<(String, ResolvedService)> {
+    let (spec, network) = (&service.spec, &view.pod_network()?.id);
+    if spec.workload.is_some() || !spec.networks().iter().any(|attachment| attachment.target == network.as_str()) {
+        return None;
+    }
+    let backends = view.tasks_of_service(&service.id).filter(|task| task.is_live()).filter_map(|task| {
+        Some(ServiceBackend {
+            address: task.networks.iter().find(|attachment| attachment.network_id == *network)?.address.addr(),
+            task: Some(task.id.clone()),
+            node: task.node_id.clone(),
+            hostname: String::new(),
+            is_ready: task.can_serve() && is_reachable(view, task),
+            ports: BTreeMap::new(),
+        })
+    });
+    let address =
+        service.endpoint.as_ref()?.virtual_ips.iter().find(|vip| vip.network_id == *network).map(|vip| vip.ip());
+    let namespace = namespace_of_stack(spec.labels.get(STACK_LABEL).map(String::as_str));
+    let resolved = ResolvedService {
+        spec: ClusterService { address, ..ClusterService::default() },
+        backends: backends.collect(),
+        ..ResolvedService::default()
+    };
+    Some((format!("{namespace}/{}", dns_label(spec.short_name())), resolved))
+}

@@ -1,0 +1,15 @@
+//! Services, their endpoints, and network policies. `skep_control::pod_network` resolves them for the hosts.
+
+mod allocation;
+mod endpoints;
+mod policies;
+mod ports;
+mod service_status;
+mod services;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::endpoints::{EndpointSlices, Endpoints};
+pub(crate) use self::policies::Policies;
+pub(crate) use self::service_status::problems;
+pub(crate) use self::services::Services;

@@ -1,0 +1,240 @@
+//! Endpoints and EndpointSlices. Both show the backends of a Service, and an admin's Endpoints also set them.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde_json::{Value, json};
+use skep_control::pod_network::Services;
+use skep_kubeapi::Status;
+use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::services::{ClusterService, FixedBackends, ResolvedService, ServiceBackend};
+use skep_store::View;
+
+use super::ports::{key_of, number};
+use super::service_status::or_none;
+use crate::fields::{Fields, Use};
+use crate::json::Json;
+use crate::kind::{Column, Kind, Scope};
+use crate::write::Write;
+use crate::{meta, names, namespaces};
+
+const MAX_FIXED_BACKENDS: usize = 1000;
+const MAX_IN_CELL: usize = 3;
+
+pub(crate) struct Endpoints;
+pub(crate) struct EndpointSlices;
+
+/// The backends that have the same port numbers, with those ports.
+fn subsets(service: &ResolvedService) -> Vec<(Value, Vec<&ServiceBackend>)> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    service.backends.iter().for_each(|backend| groups.entry(&backend.ports).or_default().push(backend));
+    let show = |numbers: &BTreeMap<String, u16>| {
+        Value::from_iter(service.spec.ports.iter().filter_map(|port| {
+            Some(json!({"name": port.name, "port": numbers.get(&port.name)?, "protocol": port.protocol.as_str().to_uppercase()}))
+        }))
+    };
+    groups.into_iter().map(|(numbers, backends)| (show(numbers), backends)).collect()
+}
+
+/// Adds the members that both kinds have for a backend.
+fn with_origin(view: &View, backend: &ServiceBackend, mut shown: Value) -> Value {
+    if !backend.hostname.is_empty() {
+        shown["hostname"] = backend.hostname.as_str().into();
+    }
+    if let Some(node) = backend.node.as_ref().and_then(|id| view.node(id)) {
+        shown["nodeName"] = node.kubernetes_name().into();
+    }
+    if let Some(task) = backend.task.as_ref().and_then(|id| view.task(id))
+        && let Some((namespace, name)) = names::pod_of(view, task)
+    {
+        shown["targetRef"] =
+            json!({"kind": "Pod", "namespace": namespace, "name": name, "uid": names::pod_uid(view, task)});
+    }
+    shown
+}
+
+/// Begins an object with the labels of its Service, and a name that adds `suffix` to that one's.
+fn begin(view: &View, plural: &str, owner: &ObjectName, suffix: &str, service: &ResolvedService) -> Value {
+    let stored = view.document(owner);
+    let (created, index) = stored.as_ref().map_or_else(
+        || namespaces::origin(view, &owner.namespace),
+        |stored| (stored.meta.created_at, stored.meta.version),
+    );
+    let tasks = service.backends.iter().filter_map(|backend| view.task(backend.task.as_ref()?));
+    let index = tasks.map(|task| task.meta.version).fold(index, u64::max);
+    let name = format!("{}{suffix}", owner.name);
+    let mut object =
+        meta::derived(plural, &owner.namespace, &name, &format!("{plural} {owner} {suffix}"), created, index);
+    object["metadata"]["labels"] = stored.map_or_else(|| json!({}), |stored| json!(stored.spec.labels));
+    object
+}
+
+fn in_scope<'a>(services: &'a Services, scope: Scope<'_>) -> Vec<(ObjectName, &'a ResolvedService)> {
+    let named = services
+        .0
+        .iter()
+        .filter_map(|(key, service)| Some((ObjectName::parse(&format!("services/{key}"))?, &**service)));
+    named
+        .filter(|(name, service)| scope.has_namespace(&name.namespace) && service.spec.external_name.is_none())
+        .collect()
+}
+
+fn cell(texts: impl Iterator<Item = String>) -> Value {
+    let mut shown = Vec::from_iter(texts);
+    let more = shown.split_off(shown.len().min(MAX_IN_CELL)).len();
+    or_none(if more == 0 { shown.join(",") } else { format!("{} + {more} more...", shown.join(",")) })
+}
+
+fn ready_addresses(subset: &Value) -> Vec<String> {
+    let addresses = || subset["addresses"].items().iter().map(|entry| entry["ip"].text());
+    match subset["ports"].items() {
+        [] => addresses().map(str::to_owned).collect(),
+        ports => ports
+            .iter()
+            .flat_map(|port| addresses().map(move |address| format!("{address}:{}", port["port"])))
+            .collect(),
+    }
+}
+
+impl Kind for Endpoints {
+    fn resource(&self) -> &'static str {
+        "endpoints"
+    }
+
+    fn fields(&self) -> Fields {
+        &[
+            ("subsets", Use::Done),
+            (
+                "subsets.addresses.nodeName subsets.addresses.targetRef subsets.notReadyAddresses subsets.ports.appProtocol",
+                Use::NoEffect("only the ready addresses and their ports count"),
+            ),
+        ]
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        // They could lead a route to the pods of another namespace.
+        if object["subsets"] != old.unwrap_or(&Value::Null)["subsets"] {
+            write.needs_admin("the addresses of Endpoints");
+        }
+        let is_usable = |address: &Ipv4Addr| {
+            !(address.is_loopback() || address.is_link_local() || address.is_unspecified() || address.is_multicast())
+        };
+        let mut backends = Vec::new();
+        for (index, subset) in object["subsets"].items().iter().enumerate() {
+            let invalid = |member: &str, why: &str| write.invalid(format!("subsets[{index}].{member}"), why);
+            let ports = subset["ports"]
+                .items()
+                .iter()
+                .map(|port| Some((port["name"].text().to_owned(), number(&port["port"])?)));
+            let ports: BTreeMap<_, _> =
+                ports.collect::<Option<_>>().ok_or_else(|| invalid("ports", "must be between 1 and 65535"))?;
+            for entry in subset["addresses"].items() {
+                if backends.len() == MAX_FIXED_BACKENDS {
+                    return Err(invalid(
+                        "addresses",
+                        &format!("Endpoints have at most {MAX_FIXED_BACKENDS} addresses"),
+                    ));
+                }
+                let address = entry["ip"].text().parse().ok().filter(is_usable);
+                let address = address.ok_or_else(|| {
+                    invalid("addresses", "must be IPv4 addresses of machines, and not loopback or link-local")
+                })?;
+                let hostname = entry["hostname"].text().to_lowercase();
+                backends.push(ServiceBackend {
+                    address,
+                    task: None,
+                    node: None,
+                    hostname,
+                    is_ready: true,
+                    ports: ports.clone(),
+                });
+            }
+        }
+        write.put(&key_of(object), FixedBackends(backends));
+        Ok(())
+    }
+
+    fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
+        let is_left_to_user = |owner: &ObjectName| {
+            view.get::<ClusterService>(&format!("{}/{}", owner.namespace, owner.name))
+                .is_some_and(|stored| stored.spec.selector.is_empty())
+        };
+        let show_subset = |(ports, backends): (Value, Vec<&ServiceBackend>)| {
+            let [ready, unready] = [true, false].map(|is_ready| {
+                let backends = backends.iter().filter(|backend| backend.is_ready == is_ready);
+                Value::from_iter(backends.map(|backend| with_origin(view, backend, json!({"ip": backend.address}))))
+            });
+            let members = [("addresses", ready), ("notReadyAddresses", unready), ("ports", ports)];
+            Value::from_iter(members.into_iter().filter(|(_, list)| !list.items().is_empty()))
+        };
+        let mut objects = Vec::new();
+        for (owner, service) in
+            in_scope(&Services::of(view), scope).into_iter().filter(|(owner, _)| !is_left_to_user(owner))
+        {
+            let mut object = begin(view, self.resource(), &owner, "", service);
+            object["subsets"] = subsets(service).into_iter().map(show_subset).collect();
+            objects.push(object);
+        }
+        objects
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        &[Column {
+            name: "Endpoints",
+            is_wide: false,
+            cell: |object, _| cell(object["subsets"].items().iter().flat_map(ready_addresses)),
+        }]
+    }
+}
+
+impl Kind for EndpointSlices {
+    fn resource(&self) -> &'static str {
+        "endpointslices"
+    }
+
+    fn fields(&self) -> Fields {
+        &[("addressType endpoints ports", Use::Refused("list a Service's backends in Endpoints of the same name"))]
+    }
+
+    fn write(&self, write: &mut Write<'_>, _object: &mut Value, _old: Option<&Value>) -> Result<(), Status> {
+        Err(write.forbidden("skep computes all EndpointSlices: write Endpoints"))
+    }
+
+    fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
+        let show = |backend: &ServiceBackend| {
+            let conditions = json!({"ready": backend.is_ready, "serving": backend.is_ready, "terminating": false});
+            with_origin(view, backend, json!({"addresses": [backend.address], "conditions": conditions}))
+        };
+        let mut objects = Vec::new();
+        for (owner, service) in in_scope(&Services::of(view), scope) {
+            for (ports, backends) in subsets(service) {
+                let suffix = format!("-{:.5}", names::short_hash(&ports.to_string()));
+                let mut object = begin(view, self.resource(), &owner, &suffix, service);
+                object["metadata"]["labels"]["kubernetes.io/service-name"] = owner.name.as_str().into();
+                object["addressType"] = "IPv4".into();
+                object["endpoints"] = backends.into_iter().map(show).collect();
+                object["ports"] = ports;
+                objects.push(object);
+            }
+        }
+        objects
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        &[
+            Column { name: "AddressType", is_wide: false, cell: |object, _| object["addressType"].clone() },
+            Column {
+                name: "Ports",
+                is_wide: false,
+                cell: |object, _| cell(object["ports"].items().iter().map(|port| port["port"].to_string())),
+            },
+            Column {
+                name: "Endpoints",
+                is_wide: false,
+                cell: |object, _| {
+                    cell(object["endpoints"].items().iter().flat_map(|endpoint| endpoint["addresses"].texts()))
+                },
+            },
+        ]
+    }
+}

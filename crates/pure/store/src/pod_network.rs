@@ -1,0 +1,34 @@
+//! Finds the network of Kubernetes' pods, and the ports of its Services.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use skep_model::kubernetes::rbac::AccountKey;
+use skep_model::kubernetes::services::{ClusterService, POD_NETWORK, service_addresses};
+use skep_model::network::Network;
+use skep_model::resource::ONLY;
+use skep_model::service::Protocol;
+
+use crate::view::View;
+
+impl View {
+    /// Returns `None` if the API was never switched on: a network of that name is then a user's own.
+    pub fn pod_network(&self) -> Option<&Arc<Network>> {
+        self.get::<AccountKey>(ONLY)?;
+        self.find_network(POD_NETWORK).ok()
+    }
+
+    /// The address at which pods reach the API.
+    pub fn api_address(&self) -> Option<Ipv4Addr> {
+        service_addresses(&self.pod_network()?.spec).next()
+    }
+
+    /// The ports that Services ask for on every host, each with the name of one that does.
+    pub fn ports_of_cluster_services(&self) -> BTreeMap<(Protocol, u16), &str> {
+        let ports = self.all::<ClusterService>().flat_map(|stored| {
+            stored.spec.node_ports().chain(stored.spec.balancer_ports()).map(move |(port, _)| (port, stored.name))
+        });
+        ports.collect()
+    }
+}
