@@ -10,8 +10,9 @@ use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
 use crate::kinds::{
-    accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, proxy, quotas,
-    resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, volumes,
+    accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, objects, proxy,
+    quotas, resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, volumes,
+    workload_owner,
 };
 use crate::request::Request;
 
@@ -22,7 +23,11 @@ use crate::request::Request;
 /// [`Denied::Lacks`] asks for one more fact, and comes only after the caller is authorized to cause that work. Every
 /// other variant is final for this View.
 pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Result<Admitted, Denied> {
-    let request = &Request { view, caller, facts };
+    let role = match intent {
+        Intent::WriteObjects(write) => objects::authorize(view, caller, write)?,
+        _ => caller.role.clone(),
+    };
+    let request = &Request { view, caller: &Caller { role, session: caller.session.clone() }, facts };
     check_role(request, intent)?;
     let admitted = by_kind(request, intent)?;
     quotas::enforce(request, automation::needing_its_format(view, admitted))
@@ -30,6 +35,9 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
 
 fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
     let view = request.view;
+    if let Some(admitted) = workload_owner::intercept(request, intent)? {
+        return Ok(admitted);
+    }
     let as_edit = |admitted| stacks::edits::note(view, templates::update_users(request, admitted)?);
     match intent {
         Intent::CreateService { spec, pin_image } => services::create(request, spec, *pin_image).and_then(as_edit),
@@ -54,6 +62,10 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         }
         Intent::RemoveBlob { kind, reference } => blobs::remove(request, *kind, reference),
         Intent::SetBlob { kind, name, data, author } => stacks::rotation::set(request, *kind, name, data, author),
+        Intent::WriteObjects(write) => {
+            objects::write(request, write, &|part| check_role(request, part).and_then(|()| by_kind(request, part)))
+        }
+
         Intent::Deploy(deployment) => stacks::deploy::deploy(request, deployment),
         Intent::RollBackStack(wish) => stacks::rollback::roll_back(request, wish),
         Intent::RemoveStack { name } => stacks::removal::remove(request, name),
@@ -111,6 +123,7 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::RemoveBlob { .. }
         | Intent::SetBlob { .. }
         | Intent::Deploy(_)
+        | Intent::WriteObjects(_)
         | Intent::RollBackStack(_)
         | Intent::RemoveStack { .. }
         | Intent::Follow { .. }

@@ -4,6 +4,7 @@ use skep_model::Timestamp;
 use skep_model::access::Role;
 
 use crate::denied::Denied;
+use crate::kubernetes::User;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
@@ -37,5 +38,12 @@ impl Caller {
         } else {
             Err(Denied::BadRequest("the session has no account".into()))
         }
+    }
+}
+
+impl User {
+    /// The caller to give to the door, which adds the rights from bindings itself.
+    pub fn caller(&self) -> Caller {
+        Caller { role: self.role(), session: None }
     }
 }

@@ -18,6 +18,8 @@ pub struct Facts {
     pub id: u128,
     /// Random bytes for new keys.
     pub keys: [[u8; 32]; 2],
+    /// Random bytes for a key that only managers know. The same write may send `keys` to workers.
+    pub manager_key: [u8; 32],
     /// Raft ids of the managers that consensus can lose and keep its quorum.
     pub dispensable_managers: BTreeSet<u64>,
     /// The batch will only be tried on a scratch store, so a stack's images need not be built yet.

@@ -14,7 +14,9 @@ use skep_model::stack::Origin;
 use skep_model::stack::git::GitSource;
 use skep_model::stack::wish::StackWish;
 use skep_model::{Labels, ServiceId};
+use skep_store::Change;
 
+use crate::kubernetes::{Action, User};
 use crate::selection::Selection;
 use crate::target_address::TargetAddress;
 
@@ -51,6 +53,8 @@ pub enum Intent {
     RemoveBlob { kind: BlobKind, reference: String },
     /// Makes a new version under the name, and moves the services that use the name to it.
     SetBlob { kind: BlobKind, name: String, data: SecretBytes, author: String },
+
+    WriteObjects(Box<ObjectWrite>),
 
     Deploy(Box<Deployment>),
     RollBackStack(StackRollback),
@@ -124,8 +128,25 @@ impl Intent {
 
     /// Whether a batch without changes means that all is as wished, so that the log gets no entry.
     pub fn may_change_nothing(&self) -> bool {
-        matches!(self, Self::Deploy(_) | Self::RollBackStack(_) | Self::SetBlob { .. })
+        matches!(self, Self::Deploy(_) | Self::WriteObjects(_) | Self::RollBackStack(_) | Self::SetBlob { .. })
     }
+}
+
+/// A write through the Kubernetes API, compiled to services and resources (ADR 0041).
+#[derive(Clone)]
+pub struct ObjectWrite {
+    pub user: User,
+    pub action: Action,
+    /// The index of the View that it was compiled on.
+    pub seen_index: u64,
+    /// Created or updated by name. Networks may be given by name.
+    pub services: Vec<ServiceSpec>,
+    /// Applied after the services. None may write a service's spec.
+    pub changes: Vec<Change>,
+    /// For Docker's objects, such as the scaling of a stack's service.
+    pub intents: Vec<Intent>,
+    /// What it asks for that only an admin may do, apart from the privileges of services.
+    pub privileges: Vec<String>,
 }
 
 /// A request to make a stack as its files say.

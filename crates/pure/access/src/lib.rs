@@ -23,6 +23,7 @@ mod host_access;
 mod images;
 mod intent;
 mod kinds;
+pub mod kubernetes;
 mod operator;
 mod ports;
 mod privilege;
@@ -50,7 +51,8 @@ pub use facts::{
 };
 pub use images::ImageRights;
 pub use intent::{
-    BlobKind, Deployment, Intent, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, StackRollback, TargetWish,
+    BlobKind, Deployment, Intent, ObjectWrite, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, StackRollback,
+    TargetWish,
 };
 pub use kinds::backup_target::NO_BACKUP_TARGET;
 pub use kinds::git;
@@ -61,7 +63,7 @@ pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
 pub use kinds::volumes::check_has_homes;
 pub use operator::Operator;
-pub use ports::{reserved_port, swarm_ports};
+pub use ports::{kubernetes_port, reserved_port, swarm_ports};
 pub use routes::Need;
 pub use selection::Selection;
 pub use snapshots::{SnapshotQuery, VisibleSnapshots};

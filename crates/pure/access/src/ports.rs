@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use skep_model::kubernetes::services::ClusterService;
 use skep_model::cluster::{DEFAULT_DATA_PATH_PORT, GOSSIP_PORT};
+use skep_model::kubernetes::services::ClusterService;
 use skep_model::service::{Protocol, ServiceSpec};
 use skep_model::settings::{KUBERNETES_ENABLED, KUBERNETES_PORT, Settings};
 use skep_store::View;

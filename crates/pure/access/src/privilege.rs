@@ -12,11 +12,14 @@ use std::rc::Rc;
 use skep_model::automation::placement::{APART_LABEL, OUTSIDE, PlacementRules, WITH_LABEL};
 use skep_model::container::Ulimit;
 use skep_model::generic::GenericResource;
+use skep_model::kubernetes::POD_NETWORK;
 use skep_model::lifecycle::Hook;
 use skep_model::network::HOST_NETWORKS;
+use skep_model::pod_setup::{ContainerSetup, PodSetup};
 use skep_model::proxy::ProxySettings;
 use skep_model::reference::Reference;
 use skep_model::resource::ONLY;
+use skep_model::scheduling::{PodAffinity, Scheduling};
 use skep_model::service::{Mode, Protocol, PublishMode, ServiceSpec};
 use skep_model::task::{AppArmor, ContainerSpec, LogDriver, Mount, MountKind, Privileges, Seccomp};
 use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
@@ -42,6 +45,7 @@ pub(crate) enum Privilege<'a> {
     Container {
         setting: ContainerPrivilege<'a>,
         constraints: Rc<BTreeSet<&'a String>>,
+        scheduling: Option<&'a Scheduling>,
     },
     /// On a shared network, a name can take the clients of another service.
     Network {
@@ -69,6 +73,9 @@ pub(crate) enum Privilege<'a> {
     Routes(BTreeSet<(&'a str, &'a str)>),
     Replicas(u64),
     Priority(i32),
+    PriorityClass(&'a str),
+    /// An anti-affinity keeps the pods that it names off the node.
+    ForeignPeers(&'a PodAffinity),
     /// The label and a name in it. `apart` moves the other service's tasks, and `with` steers them.
     Affinity(&'static str, String),
     /// The name, without tag and digest, of an image that another stack has built.
@@ -104,6 +111,13 @@ pub(crate) enum ContainerPrivilege<'a> {
     Host(HostAccess<'a>),
     /// A hook with all capabilities.
     Hook(&'a Hook),
+    /// The part of a privileged mount that a pod sees. Without it, the pod would see all.
+    Subpath {
+        mount: &'a Mount,
+        part: Option<&'a String>,
+    },
+    /// A pod gets the Secrets and the accounts of its namespace.
+    Namespace(&'a str),
     OwnerLabel {
         key: &'a str,
         value: &'a str,
@@ -121,6 +135,8 @@ impl fmt::Display for Privilege<'_> {
             Self::Routes(_) => f.write_str("these routes"),
             Self::Replicas(count) => write!(f, "{count} replicas"),
             Self::Priority(number) => write!(f, "the priority {number}"),
+            Self::PriorityClass(name) => write!(f, "the priority class {name}"),
+            Self::ForeignPeers(_) => f.write_str("an affinity to pods of other namespaces"),
             Self::Affinity(label, name) => write!(f, "{label}={name}"),
             Self::Image(name) => write!(f, "the image {name}"),
             Self::OwnProxy => f.write_str("a proxy of its own"),
@@ -142,6 +158,8 @@ impl fmt::Display for ContainerPrivilege<'_> {
             Self::Ulimit(limit) => write!(f, "the ulimit {}", limit.name),
             Self::SecurityOptions(_) => f.write_str("these security options"),
             Self::Host(access) => access.fmt(f),
+            Self::Subpath { mount, .. } => write!(f, "this part of {}", mount.source),
+            Self::Namespace(name) => write!(f, "the namespace {name}"),
             Self::Hook(_) => f.write_str("this privileged hook"),
             Self::OwnerLabel { key, value } => write!(f, "the container label {key}={value}"),
         }
@@ -173,12 +191,15 @@ pub(crate) struct Boundary<'a> {
 impl<'a> Boundary<'a> {
     pub(crate) fn privileges(self, spec: &'a ServiceSpec) -> Vec<Privilege<'a>> {
         let constraints = Rc::new(constraints(spec));
-        let placed = |setting| Privilege::Container { setting, constraints: constraints.clone() };
+        let scheduling = spec.task.scheduling();
+        let placed = |setting| Privilege::Container { setting, constraints: constraints.clone(), scheduling };
         let settings = spec.task.containers().flat_map(|container| self.container_privileges(spec, container));
         let hooks = spec.task.lifecycles().flat_map(|lifecycle| lifecycle.hooks()).filter(|hook| hook.is_privileged);
         let mut found = Vec::from_iter(settings.chain(hooks.map(ContainerPrivilege::Hook)).map(placed));
+        found.extend(self.setup_privileges(spec).into_iter().map(placed));
         found.extend(self.network_privileges(spec));
         found.extend(port_privileges(spec));
+        found.extend(scheduling.into_iter().flat_map(|rules| self.scheduling_privileges(rules)));
         let routes = BTreeSet::from_iter(selection::route_definitions(spec));
         found.extend((!routes.is_empty()).then_some(Privilege::Routes(routes)));
         if let Mode::Replicated { replicas: count } | Mode::ReplicatedJob { max_concurrent: count, .. } = spec.mode {
@@ -243,6 +264,35 @@ impl<'a> Boundary<'a> {
         found
     }
 
+    fn setup_privileges(self, spec: &'a ServiceSpec) -> Vec<ContainerPrivilege<'a>> {
+        let identities = spec.task.pod.iter().flat_map(|pod| &pod.identity);
+        let foreign = identities.filter(|identity| !self.stacks.contains(&identity.namespace));
+        let mut found = Vec::from_iter(foreign.map(|identity| ContainerPrivilege::Namespace(&identity.namespace)));
+        // Every field is named, so that a new one needs a decision. References stay inside the namespace.
+        #[rustfmt::skip]
+        let Some(PodSetup {
+            containers, folders: _, fs_group: _, pull_secrets: _, has_service_links: _, uid: _, annotations: _,
+        }) = spec.task.setup() else { return found };
+        for (container, setup) in spec.task.containers().zip(containers) {
+            #[rustfmt::skip]
+            let ContainerSetup {
+                subpaths, imports: _, variables: _, folder_mounts: _, host_paths: _, pull: _, group: _,
+                refuses_root: _, stdin_once: _, disk_limit: _,
+            } = setup;
+            let outside = container.mounts.iter().filter(|mount| !self.contains_mount(mount));
+            found.extend(outside.map(|mount| ContainerPrivilege::Subpath { mount, part: subpaths.get(&mount.target) }));
+        }
+        found
+    }
+
+    fn scheduling_privileges(self, rules: &'a Scheduling) -> Vec<Privilege<'a>> {
+        let reaches_out = |PodAffinity { peers, .. }: &&PodAffinity| {
+            peers.namespace_selector.is_some() || peers.namespaces.iter().any(|name| !self.stacks.contains(name))
+        };
+        let class = (!rules.priority_class.is_empty()).then_some(Privilege::PriorityClass(&rules.priority_class));
+        rules.affinities.iter().filter(reaches_out).map(Privilege::ForeignPeers).chain(class).collect()
+    }
+
     fn network_privileges(self, spec: &'a ServiceSpec) -> Vec<Privilege<'a>> {
         let called = self.hosts_called_by_others();
         let hostname = &spec.task.container.hostname;
@@ -252,7 +302,9 @@ impl<'a> Boundary<'a> {
             let is_of_host = HOST_NETWORKS.contains(&attachment.target.as_str());
             let network = self.view.find_network(&attachment.target).ok().filter(|_| !is_of_host);
             let name = network.map_or(&attachment.target, |network| &network.spec.name);
-            if !network.is_some_and(|network| self.contains(&network.spec.labels)) {
+            // Pods have no names of their own choice there, and network policies keep namespaces apart.
+            let is_of_pods = spec.workload.is_some() && name == POD_NETWORK;
+            if !is_of_pods && !network.is_some_and(|network| self.contains(&network.spec.labels)) {
                 let (aliases, address) = (&attachment.aliases, attachment.address);
                 found.push(Privilege::Network { name, aliases, address, hostname, template_input });
             }

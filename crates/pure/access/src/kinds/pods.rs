@@ -15,7 +15,7 @@ use crate::privilege::depends_on_labels;
 /// Whether `user` means `template` by this name. A template never crosses the border of a stack.
 pub(super) fn is_template(template: &ServiceSpec, user: &ServiceSpec, name: &str) -> bool {
     let is_in_same_stack = template.labels.get(STACK_LABEL) == user.labels.get(STACK_LABEL);
-    is_in_same_stack && template.short_name() == name && template.name != user.name
+    is_in_same_stack && template.workload.is_none() && template.short_name() == name && template.name != user.name
 }
 
 fn find_template<'a>(view: &'a View, user: &ServiceSpec, name: &str) -> Option<&'a ServiceSpec> {

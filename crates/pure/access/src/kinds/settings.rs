@@ -1,6 +1,7 @@
 //! Updates the settings of the dashboard, single sign-on, metrics, alerts and failover.
 
 mod anywhere;
+mod kubernetes;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,9 @@ pub(crate) fn update(request: &Request<'_>, changes: &BTreeMap<String, Option<St
     for (key, value) in changes {
         settings.set(key, value.clone()).map_err(|invalid| Denied::BadRequest(invalid.0))?;
     }
+    crate::ports::check_kubernetes_port(request.view, &settings).map_err(Denied::BadRequest)?;
     let keys = Vec::from_iter(changes.keys().map(String::as_str)).join(" ");
     let stored = request.view.put(Resource::new(ONLY, settings.clone()));
-    anywhere::follow(request, &settings, request.admit_as("settings.update", keys, vec![stored]))
+    let admitted = anywhere::follow(request, &settings, request.admit_as("settings.update", keys, vec![stored]))?;
+    kubernetes::follow(request, &settings, admitted)
 }

@@ -102,6 +102,7 @@ impl Swarm {
             replaces: None,
             restart: false,
             generic: Vec::new(),
+            job_iteration: None,
         };
         let status = TaskStatus { state, ..TaskStatus::default() };
         let changes = vec![

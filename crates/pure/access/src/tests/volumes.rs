@@ -103,6 +103,7 @@ impl Swarm {
             replaces: None,
             restart: false,
             generic: Vec::new(),
+            job_iteration: None,
         })));
         let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
         self.change(Change::SetTaskStatus(vec![TaskReport { task_id, status }]));

@@ -1,0 +1,80 @@
+//! Decides what a client of the Kubernetes API may do: by its role in skep, and by the roles that are bound to it.
+//!
+//! This is the first of two checks. The door then judges what a write was compiled to, as it does for an operator.
+
+mod rules;
+mod tokens;
+mod user;
+
+use skep_model::STACK_LABEL;
+use skep_model::access::Role;
+use skep_model::kubernetes::rbac::{AccessRule, RoleBinding};
+use skep_model::task::Task;
+use skep_store::View;
+
+pub use self::rules::{Action, BUILT_IN_ROLES, rules_of_role};
+pub use self::tokens::{account_of_token, pod_token, requested_token};
+pub use self::user::User;
+
+/// Limit of the combinations of verb, group, resource and name that somebody who is no admin grants at once.
+const MAX_GRANTED_ACTIONS: usize = 10_000;
+
+/// Returns the user's rules in a namespace, or with an empty one those for the whole cluster.
+pub fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<AccessRule> {
+    let mut found = rules::of_everybody();
+    if let User::Person { role, .. } = user {
+        found.extend(rules::of_skep_role(role, namespace));
+    }
+    let (name, groups) = (user.name(), user.groups());
+    for binding in view.all::<RoleBinding>().map(|stored| stored.spec) {
+        let is_subject = binding.users.contains(&name) || binding.groups.iter().any(|group| groups.contains(group));
+        if is_subject && (binding.namespace.is_empty() || binding.namespace == namespace) {
+            found.extend(rules_of_role(view, &binding.role).into_iter().flatten());
+        }
+    }
+    found
+}
+
+/// The error has the wording of Kubernetes.
+pub fn authorize(view: &View, user: &User, action: &Action) -> Result<(), String> {
+    if rules_of(view, user, &action.namespace).iter().any(|rule| action.is_allowed_by(rule)) {
+        return Ok(());
+    }
+    Err(format!("User {:?} cannot {action}", user.name()))
+}
+
+/// The role with which the door judges a write that [`authorize`] has allowed.
+pub fn role_in(view: &View, user: &User, namespace: &str) -> Role {
+    if rules_of(view, user, "").iter().any(rules::allows_everything) {
+        return Role::Admin;
+    }
+    let stacks = (!namespace.is_empty()).then(|| namespace.to_owned());
+    user.role().union(Role::Operator(stacks.into_iter().collect()))
+}
+
+/// Checks the access to a task's containers. A namespace also shows tasks that are not of the stack with its name, such
+/// as those without a stack in `default`, and rights in the namespace do not reach these.
+pub fn may_enter(view: &View, user: &User, namespace: &str, task: &Task) -> Result<(), String> {
+    let labels = view.service(&task.service_id).map_or(&task.service_labels, |service| &service.spec.labels);
+    match (role_in(view, user, namespace), labels.get(STACK_LABEL)) {
+        (Role::Admin, _) => Ok(()),
+        (Role::Operator(stacks), Some(stack)) if stacks.contains(stack) => Ok(()),
+        _ => Err(format!("the service {} does not belong to the stack {namespace}", task.service_name)),
+    }
+}
+
+/// Checks that the user grants only what they have.
+pub(crate) fn may_grant(view: &View, user: &User, namespace: &str, granted: &[AccessRule]) -> Result<(), String> {
+    let held = rules_of(view, user, namespace);
+    let mut actions = granted.iter().flat_map(|rule| rules::actions_of(rule, namespace));
+    let is_missing = |action: &Action| !held.iter().any(|rule| action.is_allowed_by(rule));
+    if let Some(action) = actions.by_ref().take(MAX_GRANTED_ACTIONS).find(is_missing) {
+        return Err(format!(
+            "user {:?} is attempting to grant RBAC permissions not currently held: {action}",
+            user.name()
+        ));
+    }
+    actions
+        .next()
+        .map_or(Ok(()), |_| Err(format!("only an admin may grant more than {MAX_GRANTED_ACTIONS} permissions")))
+}

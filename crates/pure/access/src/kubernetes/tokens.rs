@@ -1,0 +1,66 @@
+//! The tokens of service accounts. They are signed and not stored.
+//!
+//! A pod's token is `skep-pod.SIGNATURE.TASK`, and ends with the task. One from `kubectl create token` is
+//! `skep-account.SIGNATURE.EXPIRY.UID.NAMESPACE.NAME`, and ends at its time or with the account.
+
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+use skep_model::Timestamp;
+use skep_model::kubernetes::ObjectName;
+use skep_model::kubernetes::rbac::AccountKey;
+use skep_model::resource::ONLY;
+use skep_model::task::Task;
+use skep_store::View;
+
+use super::user::User;
+
+const OF_POD: &str = "skep-pod";
+const OF_ACCOUNT: &str = "skep-account";
+
+fn signer(view: &View, prefix: &str, claims: &str) -> Option<Hmac<Sha256>> {
+    let AccountKey(key) = view.get::<AccountKey>(ONLY)?.spec;
+    Some(Hmac::<Sha256>::new_from_slice(&key.0).ok()?.chain_update(format!("{prefix}.{claims}")))
+}
+
+fn sign(view: &View, prefix: &str, claims: &str) -> Option<String> {
+    let signature = hex::encode(signer(view, prefix, claims)?.finalize().into_bytes());
+    Some(format!("{prefix}.{signature}.{claims}"))
+}
+
+/// Returns `None` if there is no such account. The account `default` lives as long as its namespace.
+fn uid_of<'a>(view: &'a View, namespace: &str, name: &str) -> Option<&'a str> {
+    if name == "default" {
+        let stored = view.document(&ObjectName::new("namespaces", "", namespace));
+        return Some(stored.map_or("", |stored| &stored.spec.uid));
+    }
+    Some(&view.document(&ObjectName::new("serviceaccounts", namespace, name))?.spec.uid)
+}
+
+/// Returns `None` if the API was never switched on.
+pub fn pod_token(view: &View, task: &Task) -> Option<String> {
+    sign(view, OF_POD, task.id.as_str())
+}
+
+/// Returns `None` if there is no such account.
+pub fn requested_token(view: &View, namespace: &str, name: &str, expires_at: Timestamp) -> Option<String> {
+    let uid = uid_of(view, namespace, name)?;
+    sign(view, OF_ACCOUNT, &format!("{}.{uid}.{namespace}.{name}", expires_at.0))
+}
+
+/// Returns `None` unless the token is valid now.
+pub fn account_of_token(view: &View, token: &str, now: Timestamp) -> Option<User> {
+    let (prefix, rest) = token.split_once('.')?;
+    let (signature, claims) = rest.split_once('.')?;
+    signer(view, prefix, claims)?.verify_slice(&hex::decode(signature).ok()?).ok()?;
+    let account =
+        |namespace: &str, name: &str| User::Account { namespace: namespace.to_owned(), name: name.to_owned() };
+    if prefix == OF_POD {
+        let task = view.task(&claims.parse().ok()?).filter(|task| !task.status.state.is_terminal())?;
+        let identity = task.spec.pod.as_ref()?.identity.as_ref()?;
+        return uid_of(view, &identity.namespace, &identity.account)
+            .map(|_| account(&identity.namespace, &identity.account));
+    }
+    let [expiry, uid, namespace, name] = Vec::from_iter(claims.splitn(4, '.'))[..] else { return None };
+    let is_valid = now < Timestamp(expiry.parse().ok()?) && uid_of(view, namespace, name) == Some(uid);
+    is_valid.then(|| account(namespace, name))
+}
