@@ -34,6 +34,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-agent", &["skep-model"]),
     ("skep-access", &["skep-agent", "skep-routes", "skep-store", "skep-model"]),
     ("skep-monitor", &["skep-control", "skep-routes", "skep-store", "skep-model"]),
+    ("skep-kubeapi", &[]),
+    ("skep-kube", &["skep-kubeapi", "skep-access", "skep-control", "skep-routes", "skep-store", "skep-model"]),
     ("skep-telemetry", &["skep-os", "skep-model"]),
     ("skep-dashboard", &[]),
     (
@@ -119,6 +121,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "skep-installer",
             "skep-access",
+            "skep-kube",
+            "skep-kubeapi",
             "skep-monitor",
             "skep-observer",
             "skep-deployer",

@@ -11,7 +11,7 @@ use crate::write::Write;
 /// An object is *stored* if a client made it, and *derived* if it is computed from the View, like a Deployment's pods.
 /// A kind can have both.
 pub(crate) trait Kind: Sync {
-    /// The plural in its URL.
+    /// The plural in its URL, as `Resource::stored_as` returns it.
     fn resource(&self) -> &'static str;
 
     /// What skep does with each field outside `metadata` and `status`.
@@ -32,6 +32,11 @@ pub(crate) trait Kind: Sync {
         false
     }
 
+    /// Called once when a deleted object stays as terminating.
+    fn terminate(&self, _write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
+        Ok(())
+    }
+
     /// Removes what a stored object was compiled to. The resources of [`Write::put`] go by themselves.
     fn remove(&self, _write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
         Ok(())
@@ -45,6 +50,11 @@ pub(crate) trait Kind: Sync {
     /// Lists the derived objects. It may return more than the scope asks for. A stored object hides one of its name.
     fn derived(&self, _view: &View, _scope: Scope<'_>) -> Vec<Value> {
         Vec::new()
+    }
+
+    /// Whether a derived object only stands in until a client writes it, like the namespace `default`.
+    fn stores_edits(&self) -> bool {
+        false
     }
 
     fn edit_derived(&self, write: &mut Write<'_>, _object: &Value, _old: &Value) -> Result<(), Status> {

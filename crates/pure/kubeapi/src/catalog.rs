@@ -30,6 +30,11 @@ const BATCH: GroupVersion = ("batch", "v1");
 const GATEWAY: GroupVersion = ("gateway.networking.k8s.io", "v1");
 const GATEWAY_BETA: GroupVersion = (GATEWAY.0, "v1beta1");
 const GATEWAY_ALPHA: GroupVersion = (GATEWAY.0, "v1alpha2");
+const ISTIO: GroupVersion = ("networking.istio.io", "v1");
+const ISTIO_BETA: GroupVersion = (ISTIO.0, "v1beta1");
+const ISTIO_ALPHA: GroupVersion = (ISTIO.0, "v1alpha3");
+const ISTIO_SECURITY: GroupVersion = ("security.istio.io", "v1");
+const ISTIO_SECURITY_BETA: GroupVersion = (ISTIO_SECURITY.0, "v1beta1");
 const METRICS: GroupVersion = ("metrics.k8s.io", "v1beta1");
 const NETWORKING: GroupVersion = ("networking.k8s.io", "v1");
 const POLICY: GroupVersion = ("policy", "v1");
@@ -46,6 +51,12 @@ const NO_ADMISSION: &str = "skep has no admission webhooks or policies: its role
 const NO_EXTENSIONS: &str = "skep has no extension servers: it serves metrics.k8s.io itself";
 const NO_DRIVERS: &str = "skep runs no CSI drivers: a claim gets one of its own volumes, or a PersistentVolume on NFS";
 const NO_QUOTAS: &str = "skep has no limits per namespace: set resources.limits on each container";
+const NO_ENTRIES: &str = "pods call other servers directly: limit that with a NetworkPolicy";
+const NO_SIDECARS: &str = "skep runs no Envoy: route with a VirtualService, and limit calls with a NetworkPolicy";
+const NO_TOKENS: &str = "skep checks no JWTs: use the application, or the annotation auth-url of an Ingress";
+
+/// See [`Resource::stored_as`].
+pub const ISTIO_GATEWAYS: &str = "istiogateways";
 
 /// The bodies of subresources.
 pub const SCALE: Resource = namespaced(AUTOSCALING_V1, "scales", "Scale");
@@ -98,6 +109,28 @@ pub static ALL: &[Resource] = &[
     namespaced(GATEWAY_BETA, "httproutes", "HTTPRoute").with(STATUS),
     namespaced(GATEWAY_BETA, "referencegrants", "ReferenceGrant").short("refgrant"),
     namespaced(GATEWAY_ALPHA, "tcproutes", "TCPRoute").with(STATUS),
+    namespaced(ISTIO, "destinationrules", "DestinationRule").short("dr"),
+    namespaced(ISTIO, "gateways", "Gateway").short("gw"),
+    namespaced(ISTIO, "virtualservices", "VirtualService").short("vs"),
+    namespaced(ISTIO, "serviceentries", "ServiceEntry").refused(NO_ENTRIES),
+    namespaced(ISTIO, "sidecars", "Sidecar").refused(NO_SIDECARS),
+    namespaced(ISTIO_BETA, "destinationrules", "DestinationRule").short("dr"),
+    namespaced(ISTIO_BETA, "gateways", "Gateway").short("gw"),
+    namespaced(ISTIO_BETA, "virtualservices", "VirtualService").short("vs"),
+    namespaced(ISTIO_BETA, "serviceentries", "ServiceEntry").refused(NO_ENTRIES),
+    namespaced(ISTIO_BETA, "sidecars", "Sidecar").refused(NO_SIDECARS),
+    namespaced(ISTIO_ALPHA, "destinationrules", "DestinationRule").short("dr"),
+    namespaced(ISTIO_ALPHA, "gateways", "Gateway").short("gw"),
+    namespaced(ISTIO_ALPHA, "virtualservices", "VirtualService").short("vs"),
+    namespaced(ISTIO_ALPHA, "serviceentries", "ServiceEntry").refused(NO_ENTRIES),
+    namespaced(ISTIO_ALPHA, "sidecars", "Sidecar").refused(NO_SIDECARS),
+    namespaced(ISTIO_ALPHA, "envoyfilters", "EnvoyFilter").refused(NO_SIDECARS),
+    namespaced(ISTIO_SECURITY, "authorizationpolicies", "AuthorizationPolicy").short("ap"),
+    namespaced(ISTIO_SECURITY, "peerauthentications", "PeerAuthentication").short("pa"),
+    namespaced(ISTIO_SECURITY, "requestauthentications", "RequestAuthentication").refused(NO_TOKENS),
+    namespaced(ISTIO_SECURITY_BETA, "authorizationpolicies", "AuthorizationPolicy").short("ap"),
+    namespaced(ISTIO_SECURITY_BETA, "peerauthentications", "PeerAuthentication").short("pa"),
+    namespaced(ISTIO_SECURITY_BETA, "requestauthentications", "RequestAuthentication").refused(NO_TOKENS),
     global(METRICS, "nodes", "NodeMetrics"),
     namespaced(METRICS, "pods", "PodMetrics"),
     namespaced(CORE, "limitranges", "LimitRange").short("limits").refused(NO_QUOTAS),
@@ -117,9 +150,9 @@ pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Resourc
     ALL.iter().find(|resource| (resource.plural, resource.group, resource.version) == (plural, group, version))
 }
 
-/// The stored version.
+/// Finds the stored version by [`Resource::stored_as`].
 pub fn by_plural(plural: &str) -> Option<&'static Resource> {
-    ALL.iter().find(|resource| resource.plural == plural)
+    ALL.iter().find(|resource| resource.stored_as() == plural)
 }
 
 pub fn by_kind(api_version: &str, kind: &str) -> Option<&'static Resource> {
@@ -152,13 +185,18 @@ impl Resource {
         }
     }
 
+    /// The plural under which its objects are stored. Two groups have `gateways`.
+    pub fn stored_as(&self) -> &'static str {
+        if (self.group, self.plural) == (ISTIO.0, "gateways") { ISTIO_GATEWAYS } else { self.plural }
+    }
+
     pub fn has_subresource(&self, name: &str) -> bool {
         self.subresources.contains(&name)
     }
 
     /// Whether it is a custom resource in Kubernetes, which takes no strategic patches.
     pub fn is_custom(&self) -> bool {
-        self.group == GATEWAY.0
+        [GATEWAY.0, ISTIO.0, ISTIO_SECURITY.0].contains(&self.group)
     }
 
     pub fn verbs(&self) -> &'static [&'static str] {

@@ -19,7 +19,7 @@ fn take(object: &mut Value, part: &str, key: &str) -> Option<Value> {
 }
 
 pub fn to_stored(resource: &Resource, object: &mut Value) {
-    object["apiVersion"] = catalog::by_plural(resource.plural).unwrap_or(resource).api_version().into();
+    object["apiVersion"] = catalog::by_plural(resource.stored_as()).unwrap_or(resource).api_version().into();
     if is_old_autoscaler(resource)
         && let Some(percent) = take(object, "spec", TARGET)
     {

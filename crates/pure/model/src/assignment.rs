@@ -13,9 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::anywhere::TunnelHost;
 use crate::backup::RunOrder;
+use crate::data_set::DataSet;
 use crate::images::ImageOrder;
+use crate::kubernetes::calls::ProxiedPod;
+use crate::kubernetes::policies::PodFirewall;
+use crate::kubernetes::services::ResolvedService;
 use crate::load::Meter;
 use crate::network::{Network, NetworkKeys};
+use crate::pod_setup::PodInput;
 use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
 use crate::service::PortConfig;
@@ -46,6 +51,15 @@ pub struct AssignmentSet {
     pub tunnel_keys: BTreeMap<u32, NetworkKeys>,
     pub secrets: BTreeMap<SecretId, Secret>,
     pub configs: BTreeMap<ConfigId, Config>,
+    /// One entry for each Kubernetes pod that has not ended.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pod_inputs: BTreeMap<TaskId, PodInput>,
+    /// The ConfigMaps and Secrets that those pods name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub data_sets: BTreeMap<String, DataSet>,
+    /// Their variables such as `WEB_SERVICE_HOST=10.96.0.7`, by namespace.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_variables: BTreeMap<String, Arc<Vec<String>>>,
     /// Tasks to stop that get no new connections any more, as every host has confirmed: they may have their stop
     /// signal.
     pub left: BTreeSet<TaskId>,
@@ -62,6 +76,15 @@ pub struct AssignmentSet {
     /// Orders about the images of stacks, by the image's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, ImageOrder>,
+    /// Kubernetes' Services, by `NAMESPACE/NAME`. A node without the pods' network gets only the published ones.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_services: BTreeMap<String, Arc<ResolvedService>>,
+    /// For the node's pods that a network policy selects.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub firewalls: BTreeMap<TaskId, PodFirewall>,
+    /// The pods of all nodes that are behind their host's proxy.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub proxied_pods: BTreeMap<TaskId, ProxiedPod>,
     /// Services whose load the node measures.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meters: BTreeMap<ServiceId, Meter>,
@@ -175,6 +198,12 @@ pub struct AssignmentKeys {
     pub tunnel_keys: Vec<u32>,
     pub secrets: Vec<SecretId>,
     pub configs: Vec<ConfigId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pod_inputs: Vec<TaskId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub data_sets: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub service_variables: Vec<String>,
     pub left: Vec<TaskId>,
     pub start_first: Vec<TaskId>,
     pub guards: Vec<TaskId>,
@@ -185,6 +214,12 @@ pub struct AssignmentKeys {
     pub images: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub meters: Vec<ServiceId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cluster_services: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub firewalls: Vec<TaskId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxied_pods: Vec<TaskId>,
     pub routed: Vec<ServiceId>,
     pub proxy_settings: Vec<String>,
     pub proxy_ports: Vec<u16>,
@@ -242,12 +277,18 @@ macro_rules! each_table {
         $do!(tunnel_keys);
         $do!(secrets);
         $do!(configs);
+        $do!(pod_inputs);
+        $do!(data_sets);
+        $do!(service_variables);
         $do!(guards);
         $do!(volumes);
         $do!(homed);
         $do!(runs);
         $do!(images);
         $do!(meters);
+        $do!(cluster_services);
+        $do!(firewalls);
+        $do!(proxied_pods);
         $do!(routed);
         $do!(proxy_settings);
         $do!(proxy_ports);

@@ -21,6 +21,8 @@ pub enum Answer {
     Aaaa(Vec<Ipv6Addr>),
     Ptr(Vec<String>),
     Srv(Vec<SrvRecord>),
+    /// A CNAME. The reply also has the records of that name.
+    Alias(String),
     /// The name is known but has no record of that type.
     NoData,
     /// The name is unknown, and the container may not ask outside: it is on internal networks only.
@@ -52,6 +54,17 @@ pub struct Zone {
     pub ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
     /// Names of the endpoints without IPv4, by address. `names` has them, too, with no address.
     pub ipv6_only: BTreeMap<Ipv6Addr, Vec<String>>,
+    /// Present on the network of Kubernetes' pods.
+    pub cluster: Option<Box<ClusterZone>>,
+}
+
+/// The names below `cluster.local`, each in full.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterZone {
+    pub names: BTreeMap<String, Vec<Ipv4Addr>>,
+    pub addresses: BTreeMap<Ipv4Addr, Vec<String>>,
+    pub ports: BTreeMap<String, Vec<SrvRecord>>,
+    pub aliases: BTreeMap<String, String>,
 }
 
 impl Zone {

@@ -10,6 +10,7 @@ use ipnet::Ipv4Net;
 use crate::NetworkId;
 use crate::anywhere::PathPlan;
 use crate::dns::Zone;
+use crate::kubernetes::policies::PodFirewall;
 use crate::network::{DualStack, NetworkKeys};
 use crate::service::Protocol;
 use crate::take_over::CededPorts;
@@ -54,8 +55,27 @@ pub struct OverlayPlan {
     /// Addresses of this host's proxy, if it is on the network: its own, then the VIPs that it answers for.
     pub proxy: Vec<Ipv4Addr>,
     pub zone: Zone,
+    /// Empty unless this is the network of Kubernetes' pods.
+    pub pods: PodNetworkPlan,
     /// Keys of an encrypted network. Frames leave the host encrypted or not at all; without a key, not at all.
     pub keys: Option<NetworkKeys>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodNetworkPlan {
+    /// The ports of Services. Their addresses are also balancers without a backend, which refuse all other ports.
+    pub ports: BTreeMap<ServicePort, Ring<Backend>>,
+    /// By the address of a local pod.
+    pub firewalls: BTreeMap<Ipv4Addr, PodFirewall>,
+    /// The address on the ingress network of each local pod that is behind a published port.
+    pub mesh_addresses: BTreeMap<Ipv4Addr, Ipv4Addr>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServicePort {
+    pub address: Ipv4Addr,
+    pub protocol: Protocol,
+    pub port: u16,
 }
 
 /// Clients that may connect to the tasks of one service, on one overlay.

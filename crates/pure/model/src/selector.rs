@@ -28,7 +28,9 @@ pub enum LabelTest {
 impl Selector {
     /// Selects what has all these labels.
     pub fn of_labels(labels: Labels) -> Self {
-        Self(labels.into_iter().map(|(key, value)| LabelRequirement { key, test: LabelTest::In(vec![value]) }).collect())
+        Self(
+            labels.into_iter().map(|(key, value)| LabelRequirement { key, test: LabelTest::In(vec![value]) }).collect(),
+        )
     }
 
     pub fn matches(&self, labels: &Labels) -> bool {

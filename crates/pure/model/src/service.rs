@@ -87,6 +87,9 @@ pub struct ServiceSpec {
     /// so one that has read this version may still update the service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version_before_templates: Option<u64>,
+    /// `None` unless a Kubernetes object owns the service. Docker's API neither shows nor takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workload: Option<Box<crate::workload::Workload>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

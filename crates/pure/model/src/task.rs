@@ -233,6 +233,10 @@ pub struct Pod {
     /// `None` unless the pod comes from a Kubernetes object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity: Option<crate::pod_identity::PodIdentity>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub setup: Option<Box<crate::pod_setup::PodSetup>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheduling: Option<Box<crate::scheduling::Scheduling>>,
 }
 
 /// A container of a pod other than the main one.

@@ -203,6 +203,7 @@ impl Entry {
 
             Change::CreateTask(task) => self.create_task(task),
             Change::AllocateTask { task_id, networks } => self.allocate_task(task_id, networks),
+            Change::AttachTask { task_id, attachment } => self.attach_task(task_id, attachment),
             Change::AssignTask { task_id, node_id, generic } => self.assign_task(task_id, node_id, generic),
             Change::SetTaskRemark { task_id, message, error } => self.with_task(task_id, |t| {
                 if t.status.state < TaskState::Assigned {
@@ -394,19 +395,20 @@ impl Entry {
         }
         let (index, at) = (self.index, self.at);
         // The old tasks still serve, so their spec stays the one to return to.
-        let is_on_trial = self.view.holding_trial(&old).is_some();
+        let keeps_previous = self.view.holding_trial(&old).is_some() || self.view.before_rollout(&old).is_some();
+        let runs_again = old.job_status.is_some() && spec.workload.is_none();
         self.with_service(id, |s| {
-            if let Some(job) = &mut s.job_status {
+            if let Some(job) = s.job_status.as_mut().filter(|_| runs_again) {
                 *job = JobStatus { iteration: job.iteration + 1, last_execution: at };
             }
             let replaced = std::mem::replace(&mut s.spec, spec.clone());
-            if !is_on_trial {
+            if !keeps_previous {
                 s.previous_spec = Some(Box::new(replaced));
                 s.previous_spec_version = Some(s.spec_version);
             }
             s.update_status = None;
-            // Every update of a job runs it again, and `spec_version` tells the runs apart.
-            if s.job_status.is_some() || !same_template(&old.spec, spec) {
+            // Every update of a Docker job runs it again, and `spec_version` tells the runs apart.
+            if runs_again || !same_template(&old.spec, spec) {
                 s.spec_version = index;
             }
         })

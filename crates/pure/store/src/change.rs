@@ -118,7 +118,7 @@ pub struct NewTask {
     pub id: TaskId,
     pub service_id: ServiceId,
     /// Must be the service's `spec_version` when applied, so that no task is made from a template that its maker did
-    /// not see. While a canary runs, it may be the previous one.
+    /// not see. During a canary or the rollout of a workload, it may be the previous one.
     pub spec_version: u64,
     pub slot: Option<u64>,
     /// Node of a global service's task, from the start; also of a task that is moved. For others only with
@@ -136,6 +136,9 @@ pub struct NewTask {
     /// Its share of the node's generic resources; only with `state` Assigned.
     #[serde(default)]
     pub generic: Vec<GenericResource>,
+    /// The run that it belongs to, where runs can overlap. `None` means the latest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_iteration: Option<u64>,
 }
 
 /// A change to the state. Applying one twice is refused or changes nothing.
@@ -227,6 +230,11 @@ pub enum Change {
     AllocateTask {
         task_id: TaskId,
         networks: Vec<NetworkAttachment>,
+    },
+    /// Gives a pod that may be running an address on the ingress network. Does nothing if it has ended, or has one.
+    AttachTask {
+        task_id: TaskId,
+        attachment: NetworkAttachment,
     },
     /// Sets a task's node: Pending becomes Assigned.
     AssignTask {

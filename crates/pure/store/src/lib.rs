@@ -15,14 +15,17 @@ pub mod apply;
 mod automation;
 mod blobs;
 mod derived;
+mod documents;
 mod hidden_secrets;
 mod old_forms;
+mod pod_network;
 mod resources;
 mod restart;
 mod stacks;
 mod tables;
 mod usage;
 mod versions;
+mod workloads;
 
 pub mod codec;
 pub mod event;

@@ -70,6 +70,7 @@ fn new_task(id: &str, service: &str, spec_version: u64) -> NewTask {
         replaces: None,
         restart: false,
         generic: Vec::new(),
+        job_iteration: None,
     }
 }
 

@@ -112,6 +112,9 @@ impl StateFiles {
         let mut set = set.clone();
         set.secrets.clear();
         set.configs.clear();
+        set.pod_inputs.clear();
+        set.data_sets.clear();
+        set.service_variables.clear();
         set.tunnel_keys.clear();
         set.runs.clear();
         set.images.clear();

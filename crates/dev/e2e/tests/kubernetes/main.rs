@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod cluster;
 mod helm;
+mod istio;
 mod network;
 mod peer;
 mod placement;

@@ -31,6 +31,7 @@ impl TryFrom<ServiceSpec> for model::ServiceSpec {
             networks: spec.networks.into_iter().map(network).collect(),
             rollback_chosen_by: None,
             version_before_templates: None,
+            workload: None,
             followed_images: skep_model::Labels::new(),
         })
     }

@@ -95,7 +95,7 @@ fn only_metadata(mut object: Value) -> Value {
 }
 
 fn columns(resource: &Resource) -> Vec<&'static Column> {
-    let own = registry::kind(resource.plural).map_or(&[][..], |kind| kind.columns());
+    let own = registry::kind(resource.stored_as()).map_or(&[][..], |kind| kind.columns());
     let lacks = |name: &str| own.iter().all(|column| column.name != name);
     let mut columns = Vec::from_iter(own);
     // Events show when they were last seen instead.

@@ -27,7 +27,7 @@ pub(super) const TEMPLATE_FIELDS: Fields = &[
 ];
 
 /// The beginnings of `skep.` labels that a workload cannot have, and what it has instead.
-const REPLACED_LABELS: [(&str, &str); 7] = [
+const REPLACED_LABELS: [(&str, &str); 8] = [
     ("sidecars init share pid probe hook devices", "the fields of the pod"),
     ("place priority rebalance", "affinity, topologySpreadConstraints or a PriorityClass"),
     ("cron", "a CronJob"),
@@ -35,6 +35,7 @@ const REPLACED_LABELS: [(&str, &str); 7] = [
     ("image", "`kubectl set image`"),
     ("update-deadline", "progressDeadlineSeconds"),
     ("network.allow-from", "a NetworkPolicy"),
+    ("east-west", "a VirtualService and an AuthorizationPolicy"),
 ];
 
 /// What a kind chooses about its service.

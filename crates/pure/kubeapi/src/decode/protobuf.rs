@@ -47,7 +47,12 @@ impl Reader {
                 Some(field) if *field.numbers == *numbers => self.field(field, wire, object)?,
                 Some(_) => self.message(schema, &numbers, wire, object)?,
                 // A newer client sends its new fields even when they are empty.
-                None => {}
+                None if wire.number() == Ok(0) || wire.bytes().is_ok_and(<[u8]>::is_empty) => {}
+                // The check against the schema then names it as unknown.
+                None => {
+                    self.values_left = self.values_left.checked_sub(1).ok_or("it has too many values")?;
+                    object.insert(format!("#{number}"), true.into());
+                }
             }
         }
         Ok(())

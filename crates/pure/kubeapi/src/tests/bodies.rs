@@ -32,6 +32,14 @@ fn protobuf_keeps_only_the_empty_values_that_mean_something() {
 }
 
 #[test]
+fn a_newer_protobuf_field_with_a_value_is_named() {
+    let mut body = deployment();
+    *body.last_mut().unwrap() = 1;
+    let mut object = decode::body(PROTOBUF, &body).unwrap();
+    assert_eq!(decode::conform(catalog::by_plural("deployments").unwrap(), &mut object).unwrap(), ["spec.#15"]);
+}
+
+#[test]
 fn damaged_protobuf_causes_no_panic() {
     let whole = deployment();
     assert_eq!(decode::body(PROTOBUF, &whole[..whole.len() - 1]).unwrap_err().code(), 400);

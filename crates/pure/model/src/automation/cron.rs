@@ -170,12 +170,14 @@ impl Timetable {
         self.runs.last().map_or(1, |last| last.number + 1)
     }
 
-    /// Adds a run. The last one that started is never dropped, however many are skipped after it.
+    /// Adds a run. Those that run and the last one that started are never dropped, however many follow.
     pub fn add(&mut self, run: Run) {
         self.runs.push(run);
         if self.runs.len() > KEPT_RUNS {
-            let must_keep_oldest = self.last_started() == self.runs.first();
-            self.runs.remove(usize::from(must_keep_oldest));
+            let last_started = self.last_started();
+            let may_go = |run: &Run| run.state != RunState::Running && Some(run) != last_started;
+            let oldest = self.runs.iter().position(may_go).unwrap_or(0);
+            self.runs.remove(oldest);
         }
     }
 }

@@ -2,20 +2,30 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::kubernetes::Document;
 use crate::access::{Account, EndedSession, SessionKey, Token};
 use crate::alerts::SentAlerts;
 use crate::anywhere::TunnelKeys;
 use crate::automation::AutomationRecord;
 use crate::backup::{BackupHistory, BackupRun, BackupTarget, RunStatus};
 use crate::certificate::{Certificate, Challenge, Issuance, Signer};
+use crate::data_set::DataSet;
 use crate::images::HostImages;
+use crate::kubernetes::Document;
+use crate::kubernetes::WriteCount;
+use crate::kubernetes::calls::CallRule;
+use crate::kubernetes::policies::NetworkPolicy;
+use crate::kubernetes::rbac::{AccountKey, RoleBinding, RuleSet};
+use crate::kubernetes::services::{ClusterService, FixedBackends};
 use crate::proxy::ProxySettings;
 use crate::quota::{Quota, QuotaStatus};
+use crate::route_set::RouteSet;
+use crate::scheduling::PriorityClass;
 use crate::settings::Settings;
 use crate::stack::git::{GitSource, GitStatus};
 use crate::stack::{Revision, Stack, StackStatus};
+use crate::volume::claims::VolumeClaim;
 use crate::volume::{HostVolumes, Volume, VolumeStatus};
+use crate::workload::{PodEdit, TemplateHistory, WorkloadProgress};
 
 /// The type of a kind's spec. A line in this file's table implements it.
 pub trait Kind: Clone + 'static {
@@ -92,4 +102,19 @@ kinds! {
     "automation": spec AutomationRecord, status (), format 2;
     "quota": spec Quota, status QuotaStatus, format 2;
     "document": spec Document, status (), format 2;
+    "data-set": spec DataSet, status (), format 2;
+    "volume-claim": spec VolumeClaim, status (), format 2;
+    "priority-class": spec PriorityClass, status (), format 2;
+    "workload-progress": spec WorkloadProgress, status (), format 2;
+    "pod-edit": spec PodEdit, status (), format 2;
+    "template-history": spec TemplateHistory, status (), format 2;
+    "write-count": spec WriteCount, status (), format 2;
+    "account-key": spec AccountKey, status (), format 2;
+    "rule-set": spec RuleSet, status (), format 2;
+    "role-binding": spec RoleBinding, status (), format 2;
+    "cluster-service": spec ClusterService, status (), format 2;
+    "fixed-backends": spec FixedBackends, status (), format 2;
+    "network-policy": spec NetworkPolicy, status (), format 2;
+    "route-set": spec RouteSet, status (), format 2;
+    "call-rule": spec CallRule, status (), format 2;
 }

@@ -20,7 +20,7 @@ impl Entry {
             return Err(Refused::Stale(format!("service {} is gone", new.service_id)));
         };
         if service.spec_version != new.spec_version
-            && let Some(previous) = self.view.before_canary(&service)
+            && let Some(previous) = self.view.before_canary(&service).or_else(|| self.view.before_rollout(&service))
         {
             service = Arc::new(previous);
         }
@@ -40,7 +40,7 @@ impl Entry {
         let template = self.template(&service);
         let mut task = task_of(&service, template, new, self.created());
         if let Some(run) = self.view.timetable(&service.id).and_then(|timetable| timetable.last_started()) {
-            task.job_iteration = run.iteration;
+            task.job_iteration = new.job_iteration.or(run.iteration);
             // Each run has all attempts of the restart policy.
             if let Some(slot) = SlotKey::of(&task).filter(|_| !new.restart) {
                 self.view.restarts.remove(&(service.id.clone(), slot));
@@ -105,6 +105,14 @@ impl Entry {
             t.networks = networks.to_vec();
             t.status = manager_status(TaskState::Pending, "pending task scheduling", at);
         })
+    }
+
+    pub(super) fn attach_task(&mut self, id: &TaskId, attachment: &NetworkAttachment) -> Done {
+        let Some(task) = self.live_task(id).ok().filter(|task| !task.joins(&attachment.network_id)) else {
+            return Ok(());
+        };
+        self.claim_all(id, std::slice::from_ref(attachment))?;
+        self.edit_task(task, |task| task.networks.push(attachment.clone()))
     }
 
     pub(super) fn assign_task(&mut self, id: &TaskId, node: &NodeId, generic: &[GenericResource]) -> Done {

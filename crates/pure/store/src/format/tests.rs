@@ -64,6 +64,18 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     // A swarm with an older host has no automation.
     ("AssignmentKeys.meters", Format(2)),
     ("AssignmentSet.meters", Format(2)),
+    ("AssignmentKeys.cluster_services", Format(2)),
+    ("AssignmentSet.cluster_services", Format(2)),
+    ("AssignmentKeys.firewalls", Format(2)),
+    ("AssignmentSet.firewalls", Format(2)),
+    ("AssignmentKeys.proxied_pods", Format(2)),
+    ("AssignmentSet.proxied_pods", Format(2)),
+    ("AssignmentKeys.data_sets", Format(2)),
+    ("AssignmentSet.data_sets", Format(2)),
+    ("AssignmentKeys.pod_inputs", Format(2)),
+    ("AssignmentSet.pod_inputs", Format(2)),
+    ("AssignmentKeys.service_variables", Format(2)),
+    ("AssignmentSet.service_variables", Format(2)),
     // The setting `network.anywhere` is refused in a swarm with an older host.
     ("AssignmentKeys.tunnel_hosts", Format(2)),
     ("AssignmentKeys.tunnel_keys", Format(2)),
@@ -71,6 +83,7 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     ("AssignmentSet.tunnel_keys", Format(2)),
     // A container is sent only to the host that has reported it.
     ("RoutedService.container", Format(2)),
+    ("RoutedService.routes", Format(2)),
 ];
 
 /// Returns the names and shapes of everything that a program of this format writes.

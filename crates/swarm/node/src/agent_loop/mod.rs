@@ -15,6 +15,7 @@ mod load;
 mod log_feed;
 mod peers;
 mod plane;
+mod pod_supply;
 mod pods;
 mod reached;
 mod records;

@@ -97,6 +97,7 @@ impl Node {
             now: now(),
             id: rand::random(),
             keys: rand::random(),
+            manager_key: rand::random(),
             dispensable_managers: raft_ids.filter(|raft_id| manager.roster().can_remove(*raft_id)).collect(),
             is_plan: facts.is_plan,
             images: std::mem::take(&mut facts.images),

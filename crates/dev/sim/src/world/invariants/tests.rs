@@ -98,6 +98,7 @@ impl Small {
             replaces: None,
             restart,
             generic: Vec::new(),
+            job_iteration: None,
         };
         let events = self.apply(vec![Change::CreateTask(Box::new(new))]);
         (self.store.read().task(&task_id(bits)).unwrap().clone(), events)

@@ -1,0 +1,66 @@
+//! Service accounts. Every namespace has one named `default`.
+
+use serde_json::Value;
+use skep_kubeapi::Status;
+use skep_store::View;
+
+use crate::fields::{Fields, Use};
+use crate::json::Json;
+use crate::kind::{Column, Kind, Scope};
+use crate::write::Write;
+use crate::{meta, namespaces};
+
+const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
+/// The fields that are compiled into the account's pods.
+const FOR_PODS: [&str; 2] = ["automountServiceAccountToken", "imagePullSecrets"];
+
+pub(crate) struct ServiceAccounts;
+
+impl Kind for ServiceAccounts {
+    fn resource(&self) -> &'static str {
+        "serviceaccounts"
+    }
+
+    fn fields(&self) -> Fields {
+        &[
+            ("automountServiceAccountToken imagePullSecrets", Use::Done),
+            ("secrets", Use::NoEffect("tokens are not kept in Secrets")),
+        ]
+    }
+
+    fn write(&self, write: &mut Write<'_>, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+        if object["metadata"]["annotations"][MOUNTABLE_SECRETS] == "true" {
+            let why = "a pod can mount every Secret of its namespace: move the others to another one";
+            return Err(write.invalid(format!("metadata.annotations[{MOUNTABLE_SECRETS}]"), why));
+        }
+        if FOR_PODS.iter().all(|key| object[key] == old.unwrap_or(&Value::Null)[key]) {
+            return Ok(());
+        }
+        let view = write.view;
+        for spec in view.services_of(object.namespace()).map(|service| &service.spec) {
+            let identity = spec.task.pod.as_ref().and_then(|pod| pod.identity.as_ref());
+            if let Some(workload) =
+                spec.workload.as_ref().filter(|_| identity.is_some_and(|pod| pod.account == object.name()))
+            {
+                write.recompile(workload.object.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
+        let shown = |namespace: String| {
+            let (created, index) = namespaces::origin(view, &namespace);
+            meta::derived(self.resource(), &namespace, "default", &format!("account in {namespace}"), created, index)
+        };
+        namespaces::names(view).into_iter().filter(|namespace| scope.has(namespace, "default")).map(shown).collect()
+    }
+
+    fn stores_edits(&self) -> bool {
+        true
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        &[Column { name: "Secrets", is_wide: false, cell: |object, _| object["secrets"].items().len().into() }]
+    }
+}

@@ -1,0 +1,49 @@
+//! Translates between Kubernetes' objects and the swarm's state (ADR 0041). Must not know HTTP types, or how tasks are
+//! made and placed.
+//!
+//! ```text
+//!   View, Request --verbs::decide--> Intent { documents, services, typed resources } --> the door
+//!   View ---------------get, list--> stored objects with their status, and derived ones
+//! ```
+//!
+//! Read first: `kind`, which every kind of object implements, `registry`, which lists them, and [`verbs`].
+
+#![forbid(unsafe_code)]
+
+mod documents;
+mod fields;
+pub mod json;
+mod kind;
+pub mod meta;
+pub mod names;
+pub mod selectors;
+mod write;
+
+mod accounts;
+mod budgets;
+mod data;
+mod events;
+mod namespaces;
+mod network;
+mod nodes;
+mod placement;
+mod pod;
+mod rbac;
+mod routes;
+mod storage;
+mod workloads;
+
+mod read;
+mod registry;
+mod scale;
+pub mod serving;
+pub mod verbs;
+
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use kind::Scope;
+pub use read::{get, list};
+pub use scale::scale_of;

@@ -1,0 +1,209 @@
+//! skep's roles, Kubernetes' roles, and the tokens of service accounts.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use skep_access::kubernetes::{Action, User, account_of_token, authorize, may_enter, pod_token};
+use skep_access::{Caller, Intent};
+use skep_model::service::ServiceSpec;
+
+use super::{deployment, plain};
+use crate::json::Json;
+use crate::testing::Cluster;
+use crate::verbs::Verb;
+
+const RBAC: &str = "rbac.authorization.k8s.io";
+
+fn as_operator_of_shop() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.act_as("operator:shop");
+    cluster.apply(&plain("Namespace", "", "shop")).unwrap();
+    cluster
+}
+
+fn robot() -> User {
+    User::Account { namespace: "shop".into(), name: "robot".into() }
+}
+
+fn role(rule: &Value) -> String {
+    json!({"apiVersion": format!("{RBAC}/v1"), "kind": "Role", "metadata": {"namespace": "shop", "name": "own"}, "rules": [rule]}).to_string()
+}
+
+fn binding(kind: &str, role: &str) -> String {
+    let binding = json!({
+        "apiVersion": format!("{RBAC}/v1"),
+        "kind": "RoleBinding",
+        "metadata": {"namespace": "shop", "name": role},
+        "roleRef": {"apiGroup": RBAC, "kind": kind, "name": role},
+        "subjects": [{"kind": "ServiceAccount", "name": "robot"}],
+    });
+    binding.to_string()
+}
+
+/// `wish` is `VERB RESOURCE[/SUBRESOURCE] [NAMESPACE [NAME]]`.
+fn may(cluster: &Cluster, wish: &str) -> bool {
+    let [verb, path, namespace, name] = [0, 1, 2, 3].map(|index| wish.split(' ').nth(index).unwrap_or("").to_owned());
+    let (resource, subresource) = path.split_once('/').unwrap_or((&path, ""));
+    let action = Action {
+        verb,
+        group: String::new(),
+        resource: resource.into(),
+        subresource: subresource.into(),
+        namespace,
+        name,
+    };
+    authorize(cluster.view(), &cluster.user, &action).is_ok()
+}
+
+#[test]
+fn a_viewer_reads_no_secret_and_opens_no_shell() {
+    let mut cluster = Cluster::new();
+    cluster.act_as("read-only");
+    for wish in ["list pods", "get pods/log shop web", "watch nodes"] {
+        assert!(may(&cluster, wish), "{wish}");
+    }
+    for wish in [
+        "get secrets shop key",
+        "watch secrets",
+        "get pods/exec shop web",
+        "create pods shop",
+        "get secrets/status shop key",
+    ] {
+        assert!(!may(&cluster, wish), "{wish}");
+    }
+}
+
+#[test]
+fn an_operator_stays_in_its_namespace() {
+    let mut cluster = as_operator_of_shop();
+    cluster.apply(&deployment("shop", "web", json!({})).to_string()).unwrap();
+    assert!(may(&cluster, "get secrets shop key") && !may(&cluster, "list secrets"));
+    let refused = [
+        cluster.apply(&deployment("default", "web", json!({})).to_string()),
+        cluster.send("namespaces", "", "", Verb::Create(json!({"metadata": {"name": "bank"}}))),
+        cluster.patch("namespaces", "", "shop", json!({"metadata": {"labels": {"trusted": "yes"}}})),
+        cluster.patch("nodes", "", "node1", json!({"spec": {"unschedulable": true}})),
+    ];
+    assert_eq!(refused.map(|result| result.unwrap_err().code()), [403; 4]);
+}
+
+#[test]
+fn neither_an_operator_nor_its_account_adds_a_privilege() {
+    let of_containers = [
+        json!({"securityContext": {"privileged": true}}),
+        json!({"securityContext": {"capabilities": {"add": ["SYS_ADMIN"]}}}),
+        json!({"securityContext": {"seccompProfile": {"type": "Unconfined"}}}),
+        json!({"ports": [{"containerPort": 80, "hostPort": 8080}]}),
+    ];
+    let mut wishes = Vec::from(of_containers.map(|container| deployment("shop", "web", container)));
+    let privileged_step = json!([{"name": "first", "image": "busybox", "securityContext": {"privileged": true}}]);
+    for (key, value) in [
+        ("hostNetwork", json!(true)),
+        ("hostPID", json!(true)),
+        ("hostIPC", json!(true)),
+        ("initContainers", privileged_step),
+        ("volumes", json!([{"name": "data", "hostPath": {"path": "/"}}])),
+        ("volumes", json!([{"name": "data", "nfs": {"server": "192.0.2.9", "path": "/"}}])),
+    ] {
+        let mut wish = deployment("shop", "web", json!({"volumeMounts": [{"name": "data", "mountPath": "/data"}]}));
+        wish["spec"]["template"]["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
+        wish["spec"]["template"]["spec"][key] = value;
+        wishes.push(wish);
+    }
+    for wish in wishes.iter().map(Value::to_string) {
+        let mut cluster = as_operator_of_shop();
+        cluster.apply(&binding("ClusterRole", "admin")).unwrap();
+        for user in [cluster.user.clone(), robot()] {
+            cluster.user = user;
+            let refusal = cluster.apply(&wish).expect_err(&wish);
+            assert!(refusal.code() == 403 && refusal.message().contains("admin"), "{refusal}");
+        }
+        cluster.act_as("admin");
+        cluster.apply(&wish).unwrap();
+        cluster.act_as("operator:shop");
+        cluster.patch("deployments/scale", "shop", "web", json!({"spec": {"replicas": 2}})).expect(&wish);
+    }
+}
+
+#[test]
+fn an_account_may_do_only_what_its_role_says() {
+    let mut cluster = as_operator_of_shop();
+    cluster
+        .apply(&role(
+            &json!({"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["key"], "verbs": ["get", "list"]}),
+        ))
+        .unwrap();
+    cluster.apply(&binding("Role", "own")).unwrap();
+    cluster.user = robot();
+    assert!(may(&cluster, "get secrets shop key"));
+    for wish in [
+        "get secrets shop other",
+        "get secrets default key",
+        "list secrets shop",
+        "delete secrets shop key",
+        "list pods shop",
+    ] {
+        assert!(!may(&cluster, wish), "{wish}");
+    }
+}
+
+#[test]
+fn nobody_grants_more_than_they_have() {
+    let mut cluster = as_operator_of_shop();
+    for wish in [binding("ClusterRole", "cluster-admin"), binding("ClusterRole", "not-yet")] {
+        assert_eq!(cluster.apply(&wish).unwrap_err().code(), 403);
+    }
+    cluster
+        .apply(&role(
+            &json!({"apiGroups": [RBAC], "resources": ["roles", "rolebindings"], "verbs": ["create", "patch"]}),
+        ))
+        .unwrap();
+    cluster.apply(&binding("Role", "own")).unwrap();
+    cluster.user = robot();
+    for wish in
+        [role(&json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]})), binding("ClusterRole", "view")]
+    {
+        assert!(cluster.apply(&wish).unwrap_err().message().contains("not currently held"));
+    }
+}
+
+#[test]
+fn rights_in_the_default_namespace_do_not_reach_services_without_a_stack() {
+    let mut cluster = Cluster::new();
+    let mut spec = ServiceSpec { name: "agent".into(), ..ServiceSpec::default() };
+    spec.task.container.image = "busybox".into();
+    cluster.ask(&Caller::OWNER, &Intent::CreateService { spec: Box::new(spec), pin_image: false }).unwrap();
+    cluster.settle();
+    cluster.act_as("operator:default");
+    may_enter(cluster.view(), &cluster.user, "default", cluster.view().tasks().next().unwrap()).unwrap_err();
+    let pod = cluster.list("pods", "default").remove(0);
+    assert_eq!(cluster.delete("pods", "default", pod.name()).unwrap_err().code(), 403);
+    assert_eq!(
+        cluster.patch("deployments/scale", "default", "agent", json!({"spec": {"replicas": 0}})).unwrap_err().code(),
+        403
+    );
+}
+
+#[test]
+fn a_token_ends_with_its_pod_its_time_or_its_account() {
+    let mut cluster = as_operator_of_shop();
+    let mut web = deployment("shop", "web", json!({}));
+    web["spec"]["template"]["spec"]["serviceAccountName"] = "robot".into();
+    cluster.apply(&plain("ServiceAccount", "shop", "robot")).unwrap();
+    cluster.apply(&web.to_string()).unwrap();
+    cluster.settle();
+    let of_pod = pod_token(cluster.view(), cluster.view().tasks().next().unwrap()).unwrap();
+    let answer = cluster.send("serviceaccounts/token", "shop", "robot", Verb::Create(json!({}))).unwrap();
+    let requested = answer["status"]["token"].text();
+    let holder = |cluster: &Cluster, token: &str| account_of_token(cluster.view(), token, cluster.now);
+    assert_eq!([holder(&cluster, &of_pod), holder(&cluster, requested)], [Some(robot()), Some(robot())]);
+
+    let prolonged = requested.replacen(requested.split('.').nth(2).unwrap(), &i64::MAX.to_string(), 1);
+    assert_eq!(holder(&cluster, &prolonged), None);
+    assert_eq!(account_of_token(cluster.view(), requested, cluster.now.plus(Duration::from_hours(1))), None);
+    cluster.delete("deployments", "shop", "web").unwrap();
+    cluster.delete("serviceaccounts", "shop", "robot").unwrap();
+    cluster.apply(&plain("ServiceAccount", "shop", "robot")).unwrap();
+    cluster.settle();
+    assert_eq!([holder(&cluster, &of_pod), holder(&cluster, requested)], [None, None]);
+}

@@ -1,0 +1,56 @@
+//! Decides a request that writes: the object that results, and the intent that stores it.
+
+mod body;
+mod compile;
+mod delete;
+mod request;
+mod reviews;
+mod sweep;
+mod update;
+
+use skep_access::kubernetes::authorize;
+use skep_kubeapi::Status;
+use skep_model::access::Role;
+use skep_model::kubernetes::ObjectName;
+use skep_store::View;
+
+pub use self::request::{Outcome, Request, Validation, Verb};
+pub use self::sweep::{next_sweep, sweep};
+use crate::registry;
+use crate::write::Write;
+
+/// The door refuses the intent if another write has come after `view`. The request must then be decided again.
+pub fn decide(view: &View, request: &Request) -> Result<Outcome, Status> {
+    let resource = request.resource;
+    let forbidden = |why: &str| Status::forbidden(resource, &request.name, why);
+    let mut action = request.action();
+    authorize(view, &request.user, &action).map_err(|why| forbidden(&why))?;
+    if let Some(object) = reviews::answer(view, request)? {
+        return Ok(Outcome::new(201, object));
+    }
+    let kind = registry::kind(resource.stored_as())
+        .ok_or_else(|| forbidden(resource.refusal.unwrap_or("skep does not carry out this kind")))?;
+
+    let name = ObjectName::new(resource.stored_as(), &action.namespace, &request.name);
+    let mut write = Write::new(view, request.now, request.random, name);
+    write.is_by_admin = skep_access::kubernetes::role_in(view, &request.user, "") == Role::Admin;
+    let mut outcome = match (&request.verb, request.subresource.as_str()) {
+        (Verb::Delete(options), "") => delete::delete(&mut write, kind, resource, options)?,
+        (Verb::Create(eviction), "eviction") => delete::evict(&mut write, kind, resource, eviction)?,
+        (_, "") => update::object(&mut write, kind, request)?,
+        (Verb::Replace(_) | Verb::Patch(..), "scale") => update::scale(&mut write, kind, request)?,
+        (_, "status") => return Err(forbidden("skep computes every status itself")),
+        (_, other) => {
+            return Err(Status::new(
+                405,
+                "MethodNotAllowed",
+                format!("skep does not carry out writes to the subresource {other}"),
+            ));
+        }
+    };
+    action.name.clone_from(&write.name.name);
+    compile::follow_up(&mut write)?;
+    outcome.warnings = std::mem::take(&mut write.warnings);
+    outcome.intent = write.into_intent(request.user.clone(), action)?;
+    Ok(outcome)
+}

@@ -1,0 +1,61 @@
+//! The leader's chores: empties terminating namespaces, removes objects that have waited or expired, and makes the
+//! claims of a StatefulSet that was scaled from elsewhere.
+
+use std::collections::BTreeSet;
+
+use skep_access::Intent;
+use skep_access::kubernetes::{Action, User};
+use skep_model::Timestamp;
+use skep_model::access::Role;
+use skep_model::kubernetes::{Document, ObjectName};
+use skep_store::View;
+
+use super::compile;
+use crate::write::{FollowUp, Write};
+use crate::{events, storage, workloads};
+
+/// Returns the next write that changes something. One that fails does not hold up the others.
+pub fn sweep(view: &View, now: Timestamp) -> Option<Intent> {
+    let terminating = view.all::<Document>().filter(|stored| stored.spec.is_terminating);
+    let mut due = Vec::from_iter(terminating.filter_map(|stored| ObjectName::parse(stored.name)));
+    let closing =
+        BTreeSet::from_iter(due.iter().filter(|name| name.resource == "namespaces").map(|name| name.name.clone()));
+    if !closing.is_empty() {
+        let all = view.all::<Document>().filter_map(|stored| ObjectName::parse(stored.name));
+        let mut contents = Vec::from_iter(all.filter(|name| closing.contains(&name.namespace)));
+        // The workloads go first, while the policies that guard them still hold.
+        let running =
+            BTreeSet::from_iter(view.services().filter_map(|service| Some(&service.spec.workload.as_ref()?.object)));
+        contents.sort_by_key(|name| !running.contains(name));
+        due.extend(contents);
+    }
+    due.extend(expiries(view).filter(|(at, _)| *at <= now).map(|(_, name)| name));
+    let deletions = due.into_iter().filter_map(|name| as_leader(view, now, "delete", name, FollowUp::Delete));
+    let sets = storage::sets_without_claims(view).into_iter().filter(|name| !closing.contains(&name.namespace));
+    deletions.chain(sets.filter_map(|name| as_leader(view, now, "update", name, FollowUp::Recompile))).next()
+}
+
+/// The time at which [`sweep`] has work without a change of the View.
+pub fn next_sweep(view: &View) -> Option<Timestamp> {
+    let is_undeleted = |name: &ObjectName| view.document(name).is_some_and(|stored| !stored.spec.is_terminating);
+    expiries(view).filter(|(_, name)| is_undeleted(name)).map(|(at, _)| at).min()
+}
+
+fn expiries(view: &View) -> impl Iterator<Item = (Timestamp, ObjectName)> {
+    workloads::expiries(view).into_iter().chain(events::expiries(view))
+}
+
+fn as_leader(
+    view: &View,
+    now: Timestamp,
+    verb: &str,
+    name: ObjectName,
+    work: fn(ObjectName) -> FollowUp,
+) -> Option<Intent> {
+    let mut write = Write::new(view, now, now.0.unsigned_abs().into(), name.clone());
+    write.follow_ups.push_back(work(name.clone()));
+    compile::follow_up(&mut write).ok()?;
+    let ObjectName { resource, namespace, name } = name;
+    let action = Action { verb: verb.to_owned(), resource, namespace, name, ..Action::default() };
+    write.into_intent(User::Person { name: "leader".to_owned(), role: Role::Admin }, action).ok()?
+}

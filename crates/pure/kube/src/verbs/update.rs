@@ -1,0 +1,200 @@
+//! Create, replace, patch and apply.
+
+use serde_json::Value;
+use skep_access::kubernetes::{Action, authorize};
+use skep_kubeapi::managed::{self, Manager};
+use skep_kubeapi::patch::{self, PatchType};
+use skep_kubeapi::{Resource, Status, catalog, convert, decode, defaults, validate};
+use skep_model::kubernetes::ObjectName;
+
+use super::request::{Outcome, Request, Verb};
+use super::{body, compile};
+use crate::json::Json;
+use crate::kind::Kind;
+use crate::scale::scale_of;
+use crate::write::Write;
+use crate::{meta, namespaces, read};
+
+const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
+
+pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) -> Result<Outcome, Status> {
+    let resource = request.resource;
+    let time = meta::time(write.now);
+    let manager = Manager { name: &request.manager, subresource: "", time: &time };
+    let find = |write: &Write<'_>| read::get(write.view, resource, &write.name.namespace, &write.name.name);
+
+    let (mut wanted, live) = match &request.verb {
+        Verb::Create(sent) => {
+            let wanted = body::conform(write, request, resource, sent.clone())?;
+            if find(write).is_ok() {
+                return Err(Status::already_exists(resource, wanted.name()));
+            }
+            (wanted, None)
+        }
+        Verb::Replace(sent) => (body::conform(write, request, resource, sent.clone())?, Some(find(write)?)),
+        Verb::Patch(PatchType::Apply, config) => {
+            // The client owns what it has written, also an empty value, so the apply gets the body as it was sent.
+            body::conform(write, request, resource, config.clone())?;
+            let (mut config, live) = (config.clone(), find(write).ok());
+            config.remove_member("status");
+            let merged = managed::apply(resource, live.as_ref(), &config, &manager, request.force)?;
+            (body::conform(write, request, resource, merged)?, live)
+        }
+        Verb::Patch(patch_type, changes) => {
+            let live = find(write)?;
+            (body::conform(write, request, resource, patch::apply(resource, *patch_type, &live, changes)?)?, Some(live))
+        }
+        Verb::Delete(_) => return Err(Status::internal("a deletion was taken for an update")),
+    };
+    defaults::apply(resource, &mut wanted);
+    if !matches!(request.verb, Verb::Patch(PatchType::Apply, _)) {
+        record_owner(resource, live.as_ref(), &mut wanted, &manager);
+    }
+    if live.is_none() {
+        check_creation(write, request)?;
+    }
+    put(write, kind, resource, wanted, live)
+}
+
+pub(super) fn scale(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) -> Result<Outcome, Status> {
+    let resource = request.resource;
+    let live = read::get(write.view, resource, &request.namespace, &request.name)?;
+    if !live["spec"]["replicas"].is_number() {
+        return Err(Status::not_found(resource, &request.name));
+    }
+    let sent = match &request.verb {
+        Verb::Patch(PatchType::Apply, config) => {
+            patch::apply(&catalog::SCALE, PatchType::Merge, &scale_of(&live), config)?
+        }
+        Verb::Patch(patch_type, changes) => patch::apply(&catalog::SCALE, *patch_type, &scale_of(&live), changes)?,
+        Verb::Create(sent) | Verb::Replace(sent) | Verb::Delete(sent) => sent.clone(),
+    };
+    let scale = body::conform(write, request, &catalog::SCALE, sent)?;
+
+    let mut wanted = live.clone();
+    wanted["spec"]["replicas"] = scale["spec"]["replicas"].as_i64().unwrap_or(0).into();
+    wanted["metadata"]["resourceVersion"] = scale["metadata"]["resourceVersion"].clone();
+    let manager = Manager { name: &request.manager, subresource: "scale", time: &meta::time(write.now) };
+    record_owner(resource, Some(&live), &mut wanted, &manager);
+    let outcome = put(write, kind, resource, wanted, Some(live))?;
+    Ok(Outcome { object: scale_of(&outcome.object), ..outcome })
+}
+
+/// No client owns a field of the status.
+fn record_owner(resource: &Resource, live: Option<&Value>, wanted: &mut Value, manager: &Manager<'_>) {
+    match live.and_then(|live| live.get("status")) {
+        Some(status) => wanted["status"] = status.clone(),
+        None => _ = wanted.remove_member("status"),
+    }
+    managed::record_update(resource, live, wanted, manager);
+}
+
+fn check_creation(write: &mut Write<'_>, request: &Request) -> Result<(), Status> {
+    // An apply that creates needs both rights.
+    let action = Action { verb: "create".to_owned(), ..request.action() };
+    authorize(write.view, &request.user, &action).map_err(|why| write.forbidden(why))?;
+    if !request.resource.is_namespaced || namespaces::PERMANENT.contains(&request.namespace.as_str()) {
+        return Ok(());
+    }
+    let name = &request.namespace;
+    match write.view.document(&ObjectName::new("namespaces", "", name)) {
+        Some(stored) if stored.spec.is_terminating => {
+            Err(write
+                .forbidden(format!("unable to create new content in namespace {name} because it is being terminated")))
+        }
+        Some(_) => Ok(()),
+        None => {
+            // The namespace of a stack is stored now, so that the object still has it when the stack is gone.
+            let of_stack = read::get(write.view, compile::resource_of("namespaces")?, "", name)?;
+            write.create(of_stack);
+            Ok(())
+        }
+    }
+}
+
+/// Refuses a write that was made from an older object. A newer status alone is no conflict.
+pub(super) fn check_preconditions(
+    write: &Write<'_>,
+    resource: &Resource,
+    seen: &Value,
+    live: &Value,
+) -> Result<(), Status> {
+    let conflict = |why: &str| Status::conflict(resource, live.name(), why);
+    let (seen_uid, uid) = (seen["uid"].text(), live["metadata"]["uid"].text());
+    if !seen_uid.is_empty() && seen_uid != uid {
+        return Err(conflict(&format!(
+            "Precondition failed: UID in precondition: {seen_uid}, UID in object meta: {uid}"
+        )));
+    }
+    let written = match write.view.document(&write.name) {
+        Some(stored) => meta::version(stored.meta.version),
+        None => live["metadata"]["resourceVersion"].text().to_owned(),
+    };
+    match seen["resourceVersion"].text() {
+        "" | "0" => Ok(()),
+        version if version.parse::<u64>().ok() >= written.parse().ok() => Ok(()),
+        _ => Err(conflict(MODIFIED)),
+    }
+}
+
+fn put(
+    write: &mut Write<'_>,
+    kind: &dyn Kind,
+    resource: &'static Resource,
+    mut wanted: Value,
+    mut live: Option<Value>,
+) -> Result<Outcome, Status> {
+    convert::to_stored(resource, &mut wanted);
+    if let Some(live) = &mut live {
+        convert::to_stored(resource, live);
+        let stored_as = compile::resource_of(kind.resource())?;
+        if stored_as.version != resource.version
+            && read::get(write.view, stored_as, live.namespace(), live.name())?["spec"] != live["spec"]
+        {
+            return Err(write.forbidden(format!(
+                "it has fields that {} lacks: change it as {}",
+                resource.api_version(),
+                stored_as.api_version()
+            )));
+        }
+        check_preconditions(write, resource, &wanted["metadata"], live)?;
+    }
+    let is_stored = kind.stores_edits() || write.view.document(&write.name).is_some();
+    let mut object = match &live {
+        Some(live) if !is_stored => edit_derived(write, kind, wanted, live.clone())?,
+        _ => compile::store(write, kind, wanted, live.clone())?,
+    };
+    match &live {
+        Some(live) => {
+            object["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"].clone();
+            if let Some(status) = live.get("status") {
+                object["status"] = status.clone();
+            }
+        }
+        None => _ = kind.add_status(write.view, &mut object),
+    }
+    convert::from_stored(resource, &mut object);
+    let code = if live.is_some() { 200 } else { 201 };
+    Ok(Outcome { resource: Some(resource), ..Outcome::new(code, object) })
+}
+
+fn edit_derived(write: &mut Write<'_>, kind: &dyn Kind, mut wanted: Value, mut live: Value) -> Result<Value, Status> {
+    let resource = compile::resource_of(kind.resource())?;
+    for object in [&mut wanted, &mut live] {
+        decode::conform(resource, object)?;
+        defaults::apply(resource, object);
+        compile::remove_computed(object);
+        object["metadata"].remove_member("managedFields");
+    }
+    // What Docker allows may be invalid in Kubernetes. Only the faults that the client adds count.
+    let known = validate::object(resource, &live, Some(&live));
+    let mut causes = validate::object(resource, &wanted, Some(&live));
+    causes.retain(|cause| !known.iter().any(|old| old.field == cause.field && old.message == cause.message));
+    if !causes.is_empty() {
+        return Err(Status::invalid(resource, live.name(), causes));
+    }
+    if wanted != live {
+        kind.edit_derived(write, &wanted, &live)?;
+    }
+    Ok(wanted)
+}

@@ -1,0 +1,212 @@
+//! Collects all that one request changes, so that it becomes one batch.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde_json::Value;
+use skep_access::kubernetes::{Action, User};
+use skep_access::{Intent, ObjectWrite};
+use skep_control::{IdSource, SeededIds};
+use skep_kubeapi::{Cause, Status, catalog};
+use skep_model::Timestamp;
+use skep_model::kubernetes::{Document, ObjectName};
+use skep_model::resource::{Kind, Owner, Resource, ResourceKey};
+use skep_model::service::ServiceSpec;
+use skep_store::{Change, View};
+
+use crate::documents;
+use crate::json::Json;
+
+/// Limit of a stored object's JSON. The data of a ConfigMap or Secret has a limit of its own.
+const MAX_DOCUMENT_BYTES: usize = 512 << 10;
+
+pub(crate) struct Write<'a> {
+    pub(crate) view: &'a View,
+    pub(crate) now: Timestamp,
+    /// The object that is being compiled or removed.
+    pub(crate) name: ObjectName,
+    /// The grace period that a deletion asks for.
+    pub(crate) grace_seconds: Option<u64>,
+    /// True if an admin asks. False in the leader's chores, which may complete an operator's request.
+    pub(crate) is_by_admin: bool,
+    pub(crate) warnings: Vec<String>,
+    /// The objects that this write stores, packed. `None` removes one.
+    pub(crate) objects: BTreeMap<ObjectName, Option<Value>>,
+    pub(crate) follow_ups: VecDeque<FollowUp>,
+    ids: SeededIds,
+    resources: BTreeMap<ResourceKey, Resource>,
+    /// By name. `None` removes one.
+    services: BTreeMap<String, Option<ServiceSpec>>,
+    changes: Vec<Change>,
+    intents: Vec<Intent>,
+    privileges: Vec<String>,
+}
+
+/// Work on another object, which is done after the present one.
+#[derive(PartialEq)]
+pub(crate) enum FollowUp {
+    Recompile(ObjectName),
+    Create(Value),
+    Delete(ObjectName),
+}
+
+impl<'a> Write<'a> {
+    pub(crate) fn new(view: &'a View, now: Timestamp, random: u128, name: ObjectName) -> Self {
+        Self {
+            view,
+            now,
+            name,
+            grace_seconds: None,
+            is_by_admin: false,
+            warnings: Vec::new(),
+            objects: BTreeMap::new(),
+            follow_ups: VecDeque::new(),
+            ids: SeededIds(random as u64),
+            resources: BTreeMap::new(),
+            services: BTreeMap::new(),
+            changes: Vec::new(),
+            intents: Vec::new(),
+            privileges: Vec::new(),
+        }
+    }
+
+    pub(crate) fn invalid(&self, field: impl AsRef<str>, why: impl AsRef<str>) -> Status {
+        let (field, why) = (field.as_ref().to_owned(), why.as_ref());
+        let cause = Cause { reason: "FieldValueInvalid", field, message: format!("Invalid value: {why}") };
+        match catalog::by_plural(&self.name.resource) {
+            Some(resource) => Status::invalid(resource, &self.name.name, vec![cause]),
+            None => Status::bad_request(why),
+        }
+    }
+
+    pub(crate) fn forbidden(&self, why: impl AsRef<str>) -> Status {
+        match catalog::by_plural(&self.name.resource) {
+            Some(resource) => Status::forbidden(resource, &self.name.name, why.as_ref()),
+            None => Status::bad_request(why.as_ref()),
+        }
+    }
+
+    pub(crate) fn warn(&mut self, text: impl Into<String>) {
+        let text = text.into();
+        if !self.warnings.contains(&text) {
+            self.warnings.push(text);
+        }
+    }
+
+    /// Has the door refuse the write unless an admin makes it. `what` is like `the node port 30080`.
+    pub(crate) fn needs_admin(&mut self, what: impl Into<String>) {
+        self.privileges.push(what.into());
+    }
+
+    /// For names and addresses. It is no secret.
+    pub(crate) fn random(&mut self) -> u128 {
+        self.ids.next_id()
+    }
+
+    /// Stores a resource that the present object owns. One that exists keeps its status.
+    pub(crate) fn put<K: Kind>(&mut self, name: &str, spec: K) {
+        let status = self.view.get::<K>(name).map_or_else(K::Status::default, |stored| stored.status.clone());
+        let owner = Owner::Resource(ResourceKey::of::<Document>(&self.name.to_string()));
+        let resource = Resource::with_status(name, spec, status).owned_by(Some(owner));
+        self.resources.insert(resource.key(), resource);
+    }
+
+    pub(crate) fn change(&mut self, change: Change) {
+        match change {
+            Change::Put(resource) => _ = self.resources.insert(resource.key(), *resource),
+            repeated if self.changes.contains(&repeated) => {}
+            other => self.changes.push(other),
+        }
+    }
+
+    pub(crate) fn put_service(&mut self, spec: ServiceSpec) {
+        self.services.insert(spec.name.clone(), Some(spec));
+    }
+
+    pub(crate) fn remove_service(&mut self, name: impl Into<String>) {
+        self.services.insert(name.into(), None);
+    }
+
+    pub(crate) fn intent(&mut self, intent: Intent) {
+        self.intents.push(intent);
+    }
+
+    /// Returns a stored object as this write leaves it. The present object counts only once it is compiled.
+    pub(crate) fn document(&self, plural: &str, namespace: &str, name: &str) -> Option<Value> {
+        let pending = self.objects.get(&ObjectName::new(plural, namespace, name));
+        pending.cloned().unwrap_or_else(|| documents::get(self.view, plural, namespace, name))
+    }
+
+    pub(crate) fn documents(&self, plural: &str, namespace: Option<&str>) -> Vec<Value> {
+        let mut found = documents::list(self.view, plural, namespace);
+        found.retain(|object| !self.objects.contains_key(&ObjectName::new(plural, object.namespace(), object.name())));
+        let is_wanted =
+            |name: &ObjectName| name.resource == plural && namespace.is_none_or(|wanted| wanted == name.namespace);
+        found.extend(self.objects.iter().filter(|(name, _)| is_wanted(name)).filter_map(|(_, object)| object.clone()));
+        found
+    }
+
+    /// Compiles another stored object again, because it names the present one. Does nothing if there is none.
+    pub(crate) fn recompile(&mut self, name: ObjectName) {
+        self.follow_up(FollowUp::Recompile(name));
+    }
+
+    /// Creates another stored object, unless it exists.
+    pub(crate) fn create(&mut self, object: Value) {
+        self.follow_up(FollowUp::Create(object));
+    }
+
+    pub(crate) fn delete(&mut self, name: ObjectName) {
+        self.follow_up(FollowUp::Delete(name));
+    }
+
+    fn follow_up(&mut self, work: FollowUp) {
+        if !self.follow_ups.contains(&work) {
+            self.follow_ups.push_back(work);
+        }
+    }
+
+    /// Returns `None` if all is as asked for.
+    pub(crate) fn into_intent(self, user: User, action: Action) -> Result<Option<Intent>, Status> {
+        let view = self.view;
+        // An owner is stored before what it owns, and removed after it.
+        let (mut changes, mut removals) = (Vec::new(), Vec::new());
+        for (name, object) in &self.objects {
+            let stored = view.document(name).and_then(|stored| documents::parse(stored.spec));
+            match object {
+                _ if *object == stored => {}
+                Some(object) => changes.push(view.put(Resource::new(&name.to_string(), within_limits(name, object)?))),
+                None => removals.extend(view.delete::<Document>(&name.to_string())),
+            }
+        }
+        for (key, resource) in self.resources {
+            if view.resource(&key).is_none_or(|stored| stored.body != resource.body || stored.owner != resource.owner) {
+                changes.push(view.put(resource));
+            }
+        }
+        changes.extend(self.changes);
+        let mut services = Vec::new();
+        for (name, spec) in self.services {
+            match (spec, view.find_service(&name)) {
+                (Some(spec), _) => services.push(spec),
+                (None, Ok(service)) => changes.push(Change::RemoveService { service_id: service.id.clone() }),
+                (None, Err(_)) => {}
+            }
+        }
+        changes.extend(removals);
+
+        let (intents, privileges) = (self.intents, self.privileges);
+        let has_work = !(changes.is_empty() && services.is_empty() && intents.is_empty());
+        let write = ObjectWrite { user, action, seen_index: view.index(), services, changes, intents, privileges };
+        Ok(has_work.then(|| Intent::WriteObjects(Box::new(write))))
+    }
+}
+
+fn within_limits(name: &ObjectName, object: &Value) -> Result<Document, Status> {
+    let document = documents::of(object);
+    if document.json.0.len() > MAX_DOCUMENT_BYTES {
+        let text = format!("{name} is larger than {} KiB: move its data to a ConfigMap", MAX_DOCUMENT_BYTES >> 10);
+        return Err(Status::new(413, "RequestEntityTooLarge", text));
+    }
+    documents::parse(&document).ok_or_else(|| Status::bad_request(format!("{name} is nested too deeply")))?;
+    Ok(document)
+}

@@ -1,0 +1,29 @@
+//! Finds the stored objects of the Kubernetes API.
+
+use skep_model::Labels;
+use skep_model::kubernetes::{Document, ObjectName};
+use skep_model::resource::{ResourceKey, Stored};
+
+use crate::view::View;
+
+impl View {
+    pub fn document(&self, name: &ObjectName) -> Option<Stored<'_, Document>> {
+        self.get(&name.to_string())
+    }
+
+    /// Returns the documents of one kind, in one namespace or in all.
+    pub fn documents(&self, resource: &str, namespace: Option<&str>) -> Vec<Stored<'_, Document>> {
+        let prefix = namespace.map_or_else(|| format!("{resource}/"), |namespace| format!("{resource}/{namespace}/"));
+        let following = self.resources.range(ResourceKey::of::<Document>(&prefix)..);
+        let documents = following.map_while(|(_, resource)| resource.of_kind::<Document>());
+        documents.take_while(|stored| stored.name.starts_with(&prefix)).collect()
+    }
+
+    /// Every namespace has a label with its name, also one that is not stored.
+    pub fn namespace_labels(&self, namespace: &str) -> Labels {
+        let stored = self.document(&ObjectName::new("namespaces", "", namespace));
+        let mut labels = stored.map_or_else(Labels::new, |stored| stored.spec.labels.clone());
+        labels.insert("kubernetes.io/metadata.name".to_owned(), namespace.to_owned());
+        labels
+    }
+}
