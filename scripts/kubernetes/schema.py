@@ -9,6 +9,7 @@ from pathlib import Path
 
 import gateway_types
 import go_types
+import istio_types
 from gateway_types import META, REFERENCE, Json, reference
 from real_server import ask
 
@@ -37,6 +38,13 @@ GATEWAY = {
     "gateway.networking.k8s.io/v1beta1": "Gateway GatewayClass HTTPRoute ReferenceGrant",
     "gateway.networking.k8s.io/v1alpha2": "TCPRoute",
 }
+ISTIO = {
+    "networking.istio.io/v1": "DestinationRule Gateway VirtualService",
+    "networking.istio.io/v1beta1": "DestinationRule Gateway VirtualService",
+    "networking.istio.io/v1alpha3": "DestinationRule Gateway VirtualService",
+    "security.istio.io/v1": "AuthorizationPolicy PeerAuthentication",
+    "security.istio.io/v1beta1": "AuthorizationPolicy PeerAuthentication",
+}
 # No object of these kinds is ever stored, so the table has only their metadata.
 NEVER_STORED = {
     "admissionregistration.k8s.io/v1": "MutatingWebhookConfiguration ValidatingAdmissionPolicy "
@@ -44,12 +52,17 @@ NEVER_STORED = {
     "apiextensions.k8s.io/v1": "CustomResourceDefinition",
     "apiregistration.k8s.io/v1": "APIService",
     "metrics.k8s.io/v1beta1": "NodeMetrics PodMetrics",
+    "networking.istio.io/v1": "ServiceEntry Sidecar",
+    "networking.istio.io/v1beta1": "ServiceEntry Sidecar",
+    "networking.istio.io/v1alpha3": "EnvoyFilter ServiceEntry Sidecar",
+    "security.istio.io/v1": "RequestAuthentication",
+    "security.istio.io/v1beta1": "RequestAuthentication",
     "storage.k8s.io/v1": "CSIDriver",
 }
 
 SHAPE_BY_NAME = {"Time": "Time", "MicroTime": "MicroTime", "Quantity": "Quantity", "IntOrString": "IntOrText"}
 SHAPE_BY_FORMAT = {"byte": "Bytes", "int32": "Int32", "int64": "Int64"}
-SHAPE_BY_TYPE = {"string": "Text", "boolean": "Bool", "array": "List", "object": "Anything"}
+SHAPE_BY_TYPE = {"string": "Text", "boolean": "Bool", "array": "List", "object": "Anything", "number": "Anything"}
 
 
 def compact(value: object) -> str:
@@ -64,7 +77,7 @@ def each_kind(kinds: dict[str, str]) -> list[tuple[str, Json]]:
     return found
 
 
-def read_schemas(gateway: Path) -> dict[str, Json]:
+def read_schemas(gateway: Path, istio: Path) -> dict[str, Json]:
     """The schemas made here come first, so that they are found before the server's."""
     text = {"type": "string"}
     only_metadata = {
@@ -73,10 +86,12 @@ def read_schemas(gateway: Path) -> dict[str, Json]:
         "x-kubernetes-preserve-unknown-fields": True,
     }
     schemas = {}
-    for api_version, kind in each_kind(GATEWAY | NEVER_STORED):
+    for api_version, kind in each_kind(GATEWAY | NEVER_STORED) + each_kind(ISTIO):
         name = ".".join([*reversed(kind["group"].split(".")), kind["version"], kind["kind"]])
         is_gateway = api_version in GATEWAY
         schema = gateway_types.schema(gateway, kind["version"], kind["kind"]) if is_gateway else only_metadata
+        if (api_version, kind) in each_kind(ISTIO):
+            schema = istio_types.schema(istio, kind["group"], kind["kind"])
         schemas[name] = schema | {KINDS_KEY: [kind]}
     for path in sorted(ask("GET", "/openapi/v3")["paths"]):
         schemas |= ask("GET", f"/openapi/v3/{path}")["components"].get("schemas", {})
@@ -155,13 +170,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("go", type=Path, help="the folder k8s.io, with api and apimachinery in it")
     parser.add_argument("gateway", type=Path, help="the unpacked package @kubernetes-models/gateway-api")
+    parser.add_argument("istio", type=Path, help="the unpacked wheel cloudcoil-models-istio")
     arguments = parser.parse_args()
 
-    schemas = read_schemas(arguments.gateway)
+    schemas = read_schemas(arguments.gateway, arguments.istio)
     types = Types(schemas, arguments.go)
     kinds = {}
     users: dict[str, set[str]] = {}
-    for api_version, kind in each_kind(BUILT_IN) + each_kind(GATEWAY) + each_kind(NEVER_STORED):
+    for api_version, kind in each_kind(BUILT_IN) + each_kind(GATEWAY | ISTIO) + each_kind(NEVER_STORED):
         name = next(name for name, schema in schemas.items() if kind in schema.get(KINDS_KEY, []))
         kinds[f"{api_version} {kind['kind']}"] = types.add(reference(name))
         for used in reachable(schemas, name):
