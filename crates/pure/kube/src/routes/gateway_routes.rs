@@ -25,6 +25,8 @@ const PARENT_FIELDS: Fields = &[
     ("kind", Use::Only(&["Gateway"], "name a Gateway")),
 ];
 
+const DEFAULT_GATEWAYS: (&str, Use) = ("spec.useDefaultGateways", Use::Refused("name a Gateway in parentRefs"));
+
 pub(crate) enum GatewayRoutes {
     Http,
     Tcp,
@@ -42,10 +44,15 @@ impl Kind for GatewayRoutes {
         match self {
             Self::Http => &[
                 ("spec.parentRefs", Use::Like(PARENT_FIELDS)),
+                DEFAULT_GATEWAYS,
                 ("spec.hostnames", Use::Done),
                 ("spec.rules", Use::Like(rules::HTTP_FIELDS)),
             ],
-            Self::Tcp => &[("spec.parentRefs", Use::Like(PARENT_FIELDS)), ("spec.rules", Use::Like(rules::TCP_FIELDS))],
+            Self::Tcp => &[
+                ("spec.parentRefs", Use::Like(PARENT_FIELDS)),
+                DEFAULT_GATEWAYS,
+                ("spec.rules", Use::Like(rules::TCP_FIELDS)),
+            ],
         }
     }
 

@@ -40,7 +40,9 @@ pub(super) const HTTP_FIELDS: Fields = &[
     ("filters.urlRewrite filters.requestMirror.percent", Use::Done),
     ("filters.requestRedirect.scheme", Use::Only(&["http", "https"], "use http or https")),
     ("filters.requestMirror.fraction", Use::Refused("use percent")),
-    ("filters.extensionRef", Use::Refused(OTHER_FILTERS)),
+    ("filters.extensionRef filters.cors filters.externalAuth", Use::Refused(OTHER_FILTERS)),
+    ("retry", Use::Refused("use the retries of a VirtualService")),
+    ("sessionPersistence", Use::Refused("use an Ingress with the annotation for affinity")),
 ];
 
 pub(super) struct Rules<'a> {
