@@ -13,6 +13,7 @@ const NOT_LABELS: &[&str] = &[
     "skep.dashboard",
     "skep.internal",
     "skep.invalid",
+    "skep.service",
     "skep.stack",
 ];
 /// The tables of a page follow this line.

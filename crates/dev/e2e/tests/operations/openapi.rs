@@ -51,6 +51,7 @@ fn answers_match_the_openapi_description() {
     let compose = "services: {app: {image: busybox, init: true, command: sleep $DAYS}}";
     shell.sh(&format!("mkdir data; echo '{compose}' >data/compose.yaml")).ok();
     shell.sh("cd data; DAYS=1d skep deploy --monitor 0s && DAYS=2d skep deploy --monitor 0s").ok();
+    shell.sh("skep settings set kubernetes.enabled=true").ok();
     let token = shell.sh("skep token create all --role admin").ok();
     let ask = |options: &str, path: &str| {
         shell.sh(&format!("get --fail-with-body --oauth2-bearer {token} {options} 'https://'$NODE1'{path}'")).ok()
