@@ -21,6 +21,8 @@ use super::face::Face;
 
 /// Time to wait for new samples, after which the last ones are shown.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The objects of a list take many times the memory of its text, and the allocator would keep that for each thread.
+const LARGE_ANSWER_BYTES: usize = 512 << 10;
 
 /// A body whose request counts for the client until it is sent, so that unread answers cannot pile up without limit.
 struct Counted {
@@ -52,7 +54,12 @@ pub(super) async fn objects(
             Operation::Get => listing::get(&view, &target, shape, now())?,
             _ => listing::list(&view, &target, &page, shape, now()),
         };
-        let body = Body::from(Bytes::from_owner(Counted { text: answer.to_string(), _client: client }));
+        let text = answer.to_string();
+        drop(answer);
+        if text.len() > LARGE_ANSWER_BYTES {
+            skep_os::memory::release_unused();
+        }
+        let body = Body::from(Bytes::from_owner(Counted { text, _client: client }));
         Ok(([("content-type", JSON)], body).into_response())
     };
     face.compute(read).await
