@@ -145,7 +145,7 @@ pub struct ObjectWrite {
     pub changes: Vec<Change>,
     /// For Docker's objects, such as the scaling of a stack's service.
     pub intents: Vec<Intent>,
-    /// What it asks for that only an admin may do, apart from the privileges of services.
+    /// The parts of the write that need an admin, apart from the privileges of services.
     pub privileges: Vec<String>,
 }
 

@@ -14,7 +14,7 @@ pub(crate) trait Kind: Sync {
     /// The plural in its URL, as `Resource::stored_as` returns it.
     fn resource(&self) -> &'static str;
 
-    /// What skep does with each field outside `metadata` and `status`.
+    /// The table that says what skep does with each field outside `metadata` and `status`.
     fn fields(&self) -> Fields;
 
     /// Compiles a stored object that is valid and has its defaults. It may fill in what the server chooses, such as a
@@ -89,7 +89,7 @@ impl Scope<'_> {
 }
 
 pub(crate) struct Column {
-    /// As Kubernetes spells it, such as `Up-to-date`. A kind that lists `Name` or `Age` chooses their place.
+    /// The heading, such as `Up-to-date`. A kind that lists `Name` or `Age` chooses their place.
     pub(crate) name: &'static str,
     pub(crate) is_wide: bool,
     /// Computes a cell from the object with its status, and the present time.

@@ -1,4 +1,4 @@
-//! From a PodSpec to running containers: order, restarts, probes, variables, volumes and images.
+//! Tests the containers of a PodSpec: order, restarts, probes, variables, volumes and images.
 
 use skep_e2e::{Lab, Registry, busybox_tar};
 

@@ -30,7 +30,7 @@ pub(super) struct Client {
     pub(super) user: User,
     /// The request counts for its user until this is dropped.
     pub(super) ticket: Arc<Ticket>,
-    /// As in the Docker API, so that both share a token's limits.
+    /// The client's name for limits. The Docker API uses the same, so both share a token's limits.
     label: String,
     peer: IpAddr,
     token: String,

@@ -16,7 +16,7 @@ use crate::container::ContainerRecord;
 use crate::spec::mounts::SpecMount;
 use crate::{projected, rootfs};
 
-/// One tmpfs has all projected folders, because each mount on the host slows every start.
+/// Name of the tmpfs that all projected folders share, because each mount on the host slows every start.
 const PROJECTED: &str = "projected";
 
 impl Engine {

@@ -26,7 +26,7 @@ const RIGHTS: &str = "roles rolebindings";
 const CLUSTER: &str = "clusterrolebindings clusterroles customresourcedefinitions gatewayclasses ingressclasses nodes \
     persistentvolumes priorityclasses storageclasses";
 
-/// What a request asks for. An empty `namespace` or `name` means all.
+/// The verb and the target of a request. An empty `namespace` or `name` means all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Action {
     pub verb: String,

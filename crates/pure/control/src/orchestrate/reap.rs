@@ -30,7 +30,7 @@ pub(super) fn removed_service(plan: &mut Plan, id: &ServiceId) {
     }
 }
 
-/// Of these tasks, deletes those that have stopped and are being removed, and gives up those of lost nodes.
+/// Deletes the given tasks that have stopped and are being removed, and gives up those of lost nodes.
 pub(super) fn stopped(plan: &mut Plan, service: &Service, tasks: &[Arc<Task>]) {
     for task in tasks {
         let unwanted = !task.is_wanted();

@@ -13,7 +13,7 @@ use super::pods::{Pod, Pods};
 /// The namespace in which policies see skep's proxy, as a pod without labels.
 const PROXY_NAMESPACE: &str = "kube-system";
 
-/// One end of a connection on the pods' network.
+/// A client or server on the pods' network.
 struct Peer {
     address: Ipv4Addr,
     labels: Labels,

@@ -65,7 +65,7 @@ impl Services {
         let pods = Pods::of(view);
         let mut holders = holders_of_ports(view);
         let mut stored = Vec::from_iter(view.all::<ClusterService>());
-        // Of two load balancers on one port, the older one has it.
+        // The older load balancer gets a port that two ask for.
         stored.sort_by_key(|stored| stored.meta.created_at);
         for (key, spec) in stored.iter().map(|stored| (stored.name, stored.spec)) {
             let Some((namespace, name)) = key.split_once('/') else { continue };
@@ -84,7 +84,7 @@ impl Services {
     }
 }
 
-/// Of two subsets with one name, the older rule's counts.
+/// The older rule's subset counts if two have the same name.
 fn subsets(view: &View, key: &str, spec: &ClusterService, pods: &[Pod]) -> BTreeMap<String, BTreeSet<Ipv4Addr>> {
     let mut rules = Vec::from_iter(view.all::<CallRule>().filter_map(|stored| match stored.spec {
         CallRule::Destination { service, subsets, .. } if service == key => Some((stored.meta.created_at, subsets)),

@@ -26,7 +26,7 @@ pub(super) fn all(view: &View, scope: Scope<'_>) -> Vec<Value> {
         Some(Subject::stored(view, &name, written.version)?.warning(reason, written.updated_at, &message))
     });
     let events = of_workloads.chain(of_claims).flatten().chain(of_services);
-    // Of two events with the same text, the later one stays.
+    // The later event stays if two have the same text.
     BTreeMap::from_iter(events.map(|event| (event.name().to_owned(), event))).into_values().collect()
 }
 

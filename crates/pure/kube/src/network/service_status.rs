@@ -1,4 +1,4 @@
-//! What clients see of Services: their status, their problems, and those that nobody has stored.
+//! Shows Services to clients: their status, their problems, and those that nobody has stored.
 
 use serde_json::{Value, json};
 use skep_control::pod_network::Services;
