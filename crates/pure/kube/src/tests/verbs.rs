@@ -145,3 +145,15 @@ fn an_old_version_of_the_api_drops_no_field() {
     cluster.apply(&autoscaler("v2", "maxReplicas: 3, behavior: {scaleDown: {stabilizationWindowSeconds: 9}}")).unwrap();
     assert!(cluster.apply(&autoscaler("v1", "maxReplicas: 4")).unwrap_err().message().contains("autoscaling/v2"));
 }
+
+#[test]
+fn a_grace_period_in_a_deletion_gets_a_warning() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&deployment("default", "web", json!({})).to_string()).unwrap();
+    for (options, warnings) in [(json!({}), 0), (json!({"gracePeriodSeconds": 300}), 1)] {
+        cluster.settle();
+        let pod = cluster.list("pods", "default").remove(0);
+        cluster.send("pods", "default", pod.name(), Verb::Delete(options)).unwrap();
+        assert_eq!(cluster.warnings.len(), warnings);
+    }
+}

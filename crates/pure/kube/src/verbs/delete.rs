@@ -22,6 +22,9 @@ pub(super) fn delete(
         return Err(write.forbidden("this namespace may not be deleted"));
     }
     write.grace_seconds = options["gracePeriodSeconds"].as_u64();
+    if resource.plural == "pods" && write.grace_seconds.is_some() {
+        write.warn("the containers get the grace period of their spec: set terminationGracePeriodSeconds there");
+    }
     if options["propagationPolicy"] == "Orphan" || options["orphanDependents"].is_true() {
         if live["spec"]["template"].is_object() || live["spec"]["jobTemplate"].is_object() {
             return Err(write.forbidden("pods cannot outlive their workload in skep: leave out --cascade=orphan"));
