@@ -3,8 +3,10 @@ import { render } from "preact";
 import { useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { messageOf, user } from "./lib/api.js";
 import { html, redraw, screen } from "./lib/html.js";
+import { useLoad } from "./lib/load.js";
 import { swarm, watch } from "./lib/swarm.js";
 import { focusMain, Menu, pages } from "./menu.js";
+import { Overview } from "./pages/overview.js";
 import { applyTheme, resume, SignIn } from "./pages/session.js";
 import { failure, loading, missing } from "./parts/basics.js";
 import { ask, overlays } from "./parts/dialog.js";
@@ -14,7 +16,12 @@ import { Search } from "./search.js";
 function Page({ name, path }) {
   const page = pages().find(({ title }) => title.toLowerCase() === name);
   document.title = `${page?.title ?? "Not found"} · skep`;
-  return page ? html`<${page.View} path=${path.map(decodeURIComponent)} />` : missing("page");
+  // All pages are loaded together, so that they are of one version and open while the manager does not answer.
+  const views = useLoad(() => import("./pages/all.js"));
+  if (!page) return missing("page");
+  const View = page.title === "Overview" ? Overview : views.data?.[page.title];
+  if (!View) return loading(views.error && "This page could not be loaded. Reload the dashboard.");
+  return html`<${View} path=${path.map(decodeURIComponent)} />`;
 }
 
 /**

@@ -3,82 +3,67 @@ import { useState } from "preact/hooks";
 import { isAdmin } from "./lib/api.js";
 import { html } from "./lib/html.js";
 import { swarm } from "./lib/swarm.js";
-import { Alerts, AllLogs, Audit, Events } from "./pages/activity.js";
-import { Accounts, Settings, Tokens } from "./pages/admin.js";
-import { Automation } from "./pages/automation.js";
-import { Backups } from "./pages/backups.js";
-import { Containers, Disks, Images } from "./pages/hosts.js";
-import { Domains, Networks } from "./pages/networks.js";
-import { Nodes } from "./pages/nodes.js";
-import { Overview } from "./pages/overview.js";
-import { Configs, Secrets } from "./pages/secrets.js";
-import { Services } from "./pages/services.js";
-import { Profile } from "./pages/session.js";
-import { Stacks } from "./pages/stacks.js";
-import { Tasks } from "./pages/tasks.js";
-import { Volumes } from "./pages/volumes.js";
 import { tonedBadge } from "./parts/basics.js";
 import { icon } from "./parts/icons.js";
 
 /**
  * The title in lower case is the page's name in the URL.
  * @typedef {object} Page
- * @property {string} title
+ * @property {keyof typeof import("./pages/all.js")} title
  * @property {import("./parts/icons.js").IconName} icon
- * @property {(props: PageProps) => Content} View
  * @property {boolean} [needsAdmin]
  */
 
 /** @type {[string, Page[]][]} */
 const GROUPS = [
-  ["", [{ title: "Overview", icon: "LayoutDashboard", View: Overview }]],
+  ["", [{ title: "Overview", icon: "LayoutDashboard" }]],
   [
     "Applications",
     [
-      { title: "Stacks", icon: "Layers", View: Stacks },
-      { title: "Services", icon: "Boxes", View: Services },
-      { title: "Tasks", icon: "Box", View: Tasks },
-      { title: "Automation", icon: "CalendarClock", View: Automation },
-      { title: "Domains", icon: "Globe", View: Domains },
+      { title: "Stacks", icon: "Layers" },
+      { title: "Services", icon: "Boxes" },
+      { title: "Tasks", icon: "Box" },
+      { title: "Automation", icon: "CalendarClock" },
+      { title: "Domains", icon: "Globe" },
     ],
   ],
   [
     "Data",
     [
-      { title: "Volumes", icon: "Database", View: Volumes },
-      { title: "Backups", icon: "Archive", View: Backups },
-      { title: "Secrets", icon: "Lock", View: Secrets },
-      { title: "Configs", icon: "FileCog", View: Configs },
+      { title: "Volumes", icon: "Database" },
+      { title: "Backups", icon: "Archive" },
+      { title: "Secrets", icon: "Lock" },
+      { title: "Configs", icon: "FileCog" },
     ],
   ],
   [
     "Activity",
     [
-      { title: "Logs", icon: "ScrollText", View: AllLogs },
-      { title: "Events", icon: "Activity", View: Events },
-      { title: "Alerts", icon: "Bell", View: Alerts },
-      { title: "Audit", icon: "ListChecks", View: Audit, needsAdmin: true },
+      { title: "Logs", icon: "ScrollText" },
+      { title: "Events", icon: "Activity" },
+      { title: "Alerts", icon: "Bell" },
+      { title: "Audit", icon: "ListChecks", needsAdmin: true },
     ],
   ],
   [
     "Hosts",
     [
-      { title: "Nodes", icon: "Server", View: Nodes },
-      { title: "Networks", icon: "Network", View: Networks },
-      { title: "Containers", icon: "Container", View: Containers },
-      { title: "Images", icon: "Disc3", View: Images },
-      { title: "Disks", icon: "HardDrive", View: Disks },
+      { title: "Nodes", icon: "Server" },
+      { title: "Networks", icon: "Network" },
+      { title: "Containers", icon: "Container" },
+      { title: "Images", icon: "Disc3" },
+      { title: "Disks", icon: "HardDrive" },
     ],
   ],
   [
     "Administration",
     [
-      { title: "Accounts", icon: "Users", View: Accounts, needsAdmin: true },
-      { title: "Tokens", icon: "KeyRound", View: Tokens, needsAdmin: true },
-      { title: "Settings", icon: "Settings", View: Settings, needsAdmin: true },
+      { title: "Accounts", icon: "Users", needsAdmin: true },
+      { title: "Tokens", icon: "KeyRound", needsAdmin: true },
+      { title: "Settings", icon: "Settings", needsAdmin: true },
     ],
   ],
-  ["", [{ title: "Profile", icon: "CircleUser", View: Profile }]],
+  ["", [{ title: "Profile", icon: "CircleUser" }]],
 ];
 
 /** @param {Page} page */

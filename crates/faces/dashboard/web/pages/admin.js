@@ -6,8 +6,7 @@ import { stacks, swarm } from "../lib/swarm.js";
 import { copyable, empty, heading, loading } from "../parts/basics.js";
 import { action, ask, field } from "../parts/dialog.js";
 import { dateColumn, presetText, table } from "../parts/table.js";
-
-export const NEW_PASSWORD = { type: "password", minLength: 10, autocomplete: "new-password" };
+import { NEW_PASSWORD } from "./session.js";
 
 /** @type {Column<Json>[]} */
 const COLUMNS = [

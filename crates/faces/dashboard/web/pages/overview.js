@@ -5,7 +5,7 @@ import { html, toValue, url } from "../lib/html.js";
 import { nodes, services, stacks, swarm, tasksBy, used } from "../lib/swarm.js";
 import { ago, badge, heading, healthBadge, link, meter, nodeLink } from "../parts/basics.js";
 import { icon } from "../parts/icons.js";
-import { newStackLink, noStacks } from "./stacks.js";
+import { newStackLink, noStacks } from "../stacks/new.js";
 
 /** A service can have thousands of tasks that find no node. */
 const MAX_TILES = 200;

@@ -5,8 +5,8 @@ import { html, toValue } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { button, failure, heading } from "../parts/basics.js";
 import { action, Form, field } from "../parts/dialog.js";
-import { NEW_PASSWORD } from "./admin.js";
 
+export const NEW_PASSWORD = { type: "password", minLength: 10, autocomplete: "new-password" };
 const PASSWORD = { type: "password", autocomplete: "current-password" };
 
 /** @type {(path: string, body: Json) => Promise<void>} */

@@ -4,20 +4,7 @@ import { count } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
 import { services, stacks, swarm } from "../lib/swarm.js";
-import {
-  ago,
-  empty,
-  heading,
-  healthBadge,
-  healthCell,
-  link,
-  loading,
-  meta,
-  missing,
-  primaryLink,
-  tabs,
-  trail,
-} from "../parts/basics.js";
+import { ago, heading, healthBadge, healthCell, link, loading, meta, missing, tabs, trail } from "../parts/basics.js";
 import { action, reviewButton } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
 import { Logs } from "../parts/logs.js";
@@ -25,24 +12,12 @@ import { table } from "../parts/table.js";
 import { EditFiles, NewFiles } from "../stacks/editor.js";
 import { followedBranch, GitForm } from "../stacks/git.js";
 import { History } from "../stacks/history.js";
+import { NEW, newStackLink, noStacks } from "../stacks/new.js";
 import { Picture } from "../stacks/picture.js";
 import { reviewRollback } from "../stacks/plan.js";
 import { Quota } from "../stacks/quota.js";
 import { isAwaited, rollout } from "../stacks/rollout.js";
 import { ServiceTable } from "./services.js";
-
-/** No stack has this name, because names begin with a letter or digit. */
-const NEW = "_new";
-
-export const newStackLink = () => isOperator() && primaryLink(`#/stacks/${NEW}`, "Plus", "New stack");
-
-export const noStacks = () =>
-  empty(
-    "Layers",
-    "There are no stacks.",
-    "Paste a Compose file, upload its folder, or name a git repository. In a terminal, run skep deploy beside the file.",
-    newStackLink(),
-  );
 
 /** @param {PageProps} props */
 export function Stacks({ path: [name, view] }) {

@@ -1,0 +1,15 @@
+// Every page under its title in the menu. It is loaded after the first picture, which needs only the overview.
+export { Alerts, AllLogs as Logs, Audit, Events } from "./activity.js";
+export { Accounts, Settings, Tokens } from "./admin.js";
+export { Automation } from "./automation.js";
+export { Backups } from "./backups.js";
+export { Containers, Disks, Images } from "./hosts.js";
+export { Domains, Networks } from "./networks.js";
+export { Nodes } from "./nodes.js";
+export { Overview } from "./overview.js";
+export { Configs, Secrets } from "./secrets.js";
+export { Services } from "./services.js";
+export { Profile } from "./session.js";
+export { Stacks } from "./stacks.js";
+export { Tasks } from "./tasks.js";
+export { Volumes } from "./volumes.js";
