@@ -158,8 +158,11 @@ impl Layers {
         let (compression, tar) = decompress(Watched { inner: file, read: 0, consumed })
             .map_err(|error| ImageError::Layer(error.to_string()))?;
         let keep = incoming.digest.is_none() && compression == Compression::None;
-        let mut layer =
-            if keep { unpack_and_keep(tar, &scratch)? } else { unpack_beside(tar, incoming.file, &scratch)? };
+        let mut layer = if keep {
+            unpack_and_keep(tar, &scratch)?
+        } else {
+            while_syncing(incoming.file, || unpack_into(tar, &scratch))?
+        };
         if let Some(expected) = &incoming.diff_id
             && *expected != layer.diff_id
         {
@@ -200,12 +203,22 @@ impl Layers {
         Ok((self.place(&scratch, layer)?.diff_id.clone(), lease))
     }
 
-    /// Unpacks `tar`, which is read from the scratch file `compressed`, and keeps that file as the layer's own copy.
-    pub(super) fn register_compressed(&self, tar: impl Read, compressed: &Path) -> Result<DiffId, ImageError> {
+    /// Unpacks `tar`, which is read from the scratch file `blob`, and keeps that file as the layer's own copy. The caller
+    /// has hashed and measured the tar, so it is not hashed again.
+    pub(super) fn register_checked(
+        &self,
+        mut tar: impl Read,
+        blob: &Path,
+        diff_id: DiffId,
+        tar_bytes: u64,
+        source: Source,
+    ) -> Result<(), ImageError> {
         let scratch = self.scratch()?;
-        let layer = Layer { source: Source::Kept, ..unpack_beside(tar, compressed, &scratch)? };
-        fs::rename(compressed, scratch.join("blob")).map_err(ImageError::io("keep", compressed))?;
-        Ok(self.place(&scratch, layer)?.diff_id.clone())
+        let diff = scratch.join("diff");
+        make_root(&diff)?;
+        let size_bytes = while_syncing(blob, || unpack::unpack(&mut tar, &diff))?;
+        fs::rename(blob, scratch.join("blob")).map_err(ImageError::io("keep", blob))?;
+        self.place(&scratch, Layer { diff_id, size_bytes, tar_bytes, source, boot: None }).map(drop)
     }
 
     /// Makes an overlay's upper directory a layer by renaming it. `lease` runs before garbage collection can see it.
@@ -341,13 +354,13 @@ fn unpack_into(tar: impl Read, scratch: &Scratch) -> Result<Layer, ImageError> {
     Ok(Layer { diff_id, size_bytes, tar_bytes, source: Source::Kept, boot: None })
 }
 
-/// Unpacks a tar while its blob, which is complete, is synced.
-fn unpack_beside(tar: impl Read, blob: &Path, scratch: &Scratch) -> Result<Layer, ImageError> {
+/// Runs `unpack` while the layer's blob, which is complete, is synced.
+fn while_syncing<T>(blob: &Path, unpack: impl FnOnce() -> Result<T, ImageError>) -> Result<T, ImageError> {
     std::thread::scope(|scope| {
         // Without the thread, the sync before the image is added does all the work.
         let syncing = std::thread::Builder::new().spawn_scoped(scope, || sync_blob(blob));
-        let layer = unpack_into(tar, scratch)?;
-        syncing.ok().and_then(|thread| thread.join().ok()).transpose().map(|_| layer)
+        let unpacked = unpack()?;
+        syncing.ok().and_then(|thread| thread.join().ok()).transpose().map(|_| unpacked)
     })
 }
 

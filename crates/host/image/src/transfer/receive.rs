@@ -5,11 +5,12 @@
 //! again, once room has been made for its size.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::path::PathBuf;
 
 use skep_model::disk::Mark;
 use skep_model::size::format_bytes;
+use skep_os::sync::EarlyWriteback;
 use skep_os::try_blocking;
 
 use crate::archive::BodyReader;
@@ -17,12 +18,13 @@ use crate::compress::{Compression, HashReader, decompress};
 use crate::disk::Scratch;
 use crate::error::ImageError;
 use crate::id::{DiffId, Digest};
-use crate::layer::{Incoming, digest_of};
+use crate::layer::{Source, digest_of};
 use crate::peers::LayerSource;
 use crate::store::{ImageStore, Lease};
 use crate::{Result, boxed};
 
 const BLOB: &str = "blob";
+const BYTES_PER_SPACE_CHECK: usize = 128 * 1024;
 
 /// Limit of unchecked data on disk.
 #[derive(Clone, Copy)]
@@ -58,12 +60,9 @@ impl ImageStore {
             self.ensure_room(id.short(), stored_bytes.saturating_add(checked.sent_bytes)).await?;
             checked = self.transfer(id, from, Allowance { bytes: checked.sent_bytes, floor: Mark::Reserve }).await?;
         }
-        // zstd adds less than this to data that it cannot compress. More is padding, which must not stay on the disk.
-        let is_compact = checked.sent_bytes.saturating_sub(checked.tar_bytes) <= checked.tar_bytes / 100;
-        let spool = checked.spool.ok_or_else(|| self.no_room(id.short(), checked.sent_bytes))?;
         self.ensure_room(id.short(), stored_bytes).await?;
         let (store, id) = (self.clone(), id.clone());
-        try_blocking(move || store.unpack_checked(id, blob, &spool, is_compact)).await?;
+        try_blocking(move || store.unpack_checked(id, blob, checked)).await?;
         Ok(lease)
     }
 
@@ -79,8 +78,8 @@ impl ImageStore {
         let limit = if space.size == 0 { u64::MAX } else { space.size };
         // On a full disk these fail, and the layer is only hashed.
         let scratch = self.inner.layers.scratch().ok();
-        let file =
-            scratch.as_ref().and_then(|scratch| Some((File::create(scratch.join(BLOB)).ok()?, scratch.join(BLOB))));
+        let path = scratch.as_ref().map(|scratch| scratch.join(BLOB));
+        let file = path.and_then(|path| Some((EarlyWriteback::new(File::create(&path).ok()?), path)));
         let mut spool = Spool { store: self, input: data.take(limit), file, allowance, sent_bytes: 0, broken: None };
         let hashed = decompress(&mut spool).and_then(|(_, tar)| HashReader::new(tar.take(limit)).finish());
         if let Some(error) = spool.broken {
@@ -99,28 +98,29 @@ impl ImageStore {
         }
     }
 
-    fn unpack_checked(&self, id: DiffId, blob: Option<Digest>, spool: &Scratch, is_compact: bool) -> Result<()> {
+    fn unpack_checked(&self, id: DiffId, blob: Option<Digest>, checked: Checked) -> Result<()> {
+        let Checked { spool, sent_bytes, tar_bytes } = checked;
+        let spool = spool.ok_or_else(|| self.no_room(id.short(), sent_bytes))?;
         let layers = &self.inner.layers;
         let file = &spool.join(BLOB);
-        // A registry's blob is kept as it is, so that a push of the image has the same digest.
-        if let Some(blob) = blob {
-            let received = digest_of(file)?;
-            if received.0 == blob {
-                return layers.register(&Incoming { file, digest: Some(received), diff_id: Some(id) }, drop).map(drop);
-            }
-        }
         let sent = File::open(file).map_err(ImageError::io("open", file))?;
         let (compression, tar) = decompress(sent).map_err(ImageError::io("read", file))?;
-        let tar = AboveReserve { store: self, tar };
-        let unpacked = if compression == Compression::Zstd && is_compact {
-            layers.register_compressed(tar, file)?
-        } else {
-            layers.register_new(tar, |_| ())?.0
+        let tar = BufReader::with_capacity(BYTES_PER_SPACE_CHECK, AboveReserve { store: self, tar });
+        // zstd adds less than this to data that it cannot compress. More is padding, which must not stay on the disk.
+        let is_compact = sent_bytes.saturating_sub(tar_bytes) <= tar_bytes / 100;
+        let source = match blob {
+            // A registry's blob is kept as it is, so that a push of the image has the same digest.
+            Some(digest) if digest_of(file)?.0 == digest => {
+                Source::Blob { compression, digest, size_bytes: sent_bytes }
+            }
+            _ if compression == Compression::Zstd && is_compact => Source::Kept,
+            _ => {
+                let (actual, ()) = layers.register_new(tar, |_| ())?;
+                let mismatch = ImageError::DiffIdMismatch { expected: id.to_string(), actual: actual.to_string() };
+                return if actual == id { Ok(()) } else { Err(mismatch) };
+            }
         };
-        match unpacked {
-            actual if actual == id => Ok(()),
-            actual => Err(ImageError::DiffIdMismatch { expected: id.to_string(), actual: actual.to_string() }),
-        }
+        layers.register_checked(tar, file, id, tar_bytes, source)
     }
 }
 
@@ -128,7 +128,7 @@ impl ImageStore {
 struct Spool<'a> {
     store: &'a ImageStore,
     input: io::Take<BodyReader>,
-    file: Option<(File, PathBuf)>,
+    file: Option<(EarlyWriteback, PathBuf)>,
     allowance: Allowance,
     sent_bytes: u64,
     /// Failure of the connection, which says nothing about the sender's honesty.
