@@ -212,6 +212,7 @@ mod tests {
             replaces: None,
             job_iteration: None,
             ran_since: None,
+            deletion_grace: None,
             generic: Vec::new(),
         };
         let got = serde_json::to_value(Task::from_model(&task, |id| (*id == net).then_some(&network))).unwrap();

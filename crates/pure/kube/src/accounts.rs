@@ -60,6 +60,10 @@ impl Kind for ServiceAccounts {
         true
     }
 
+    fn comes_back(&self, _object: &Value) -> bool {
+        true
+    }
+
     fn columns(&self) -> &'static [Column] {
         &[Column { name: "Secrets", is_wide: false, cell: |object, _| object["secrets"].items().len().into() }]
     }

@@ -77,6 +77,10 @@ impl Kind for Events {
         events
     }
 
+    fn comes_back(&self, _object: &Value) -> bool {
+        true
+    }
+
     fn columns(&self) -> &'static [Column] {
         &[
             Column { name: "Last Seen", is_wide: false, cell: |event, now| seen_cell(event, "lastTimestamp", now) },

@@ -61,6 +61,12 @@ pub(crate) trait Kind: Sync {
         Err(write.forbidden("the swarm computes this object: change what it comes from"))
     }
 
+    /// Whether Kubernetes would make the object again right after its deletion, like `kube-root-ca.crt`. Deleting such
+    /// a derived object succeeds and changes nothing, so that `kubectl delete --all` works.
+    fn comes_back(&self, _object: &Value) -> bool {
+        false
+    }
+
     fn remove_derived(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
         Err(write.forbidden("the swarm computes this object: remove what it comes from"))
     }

@@ -7,13 +7,11 @@ use sha2::{Digest, Sha256};
 use skep_model::STACK_LABEL;
 use skep_model::automation::cron;
 use skep_model::kubernetes::ObjectName;
-use skep_model::node::NodeState;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Mode, Service};
 use skep_model::task::{Task, TaskState};
-use skep_store::{Change, View};
+use skep_store::View;
 
-use crate::write::Write;
 use crate::{meta, namespaces};
 
 const MAX_SERVICE_NAME: usize = 63;
@@ -136,23 +134,4 @@ pub fn container_names(task: &Task) -> Vec<String> {
     let stack = task.service_labels.get(STACK_LABEL);
     let short = stack.and_then(|stack| task.service_name.strip_prefix(stack)?.strip_prefix('_'));
     vec![dns_name(short.unwrap_or(&task.service_name))]
-}
-
-/// Deletes a pod. Its workload replaces it. With a grace period of 0, the user vouches that a pod on a node that is
-/// down does not run.
-pub(crate) fn stop_pod(write: &mut Write<'_>, task: &Task) {
-    let task_id = task.id.clone();
-    let is_forced = write.grace_seconds == Some(0) && task.identity().is_some();
-    let node = task.node_id.as_ref().and_then(|id| write.view.node(id));
-    let is_lost = node.is_some_and(|node| node.status.state == NodeState::Down);
-    match write.view.service(&task.service_id).map(|service| workload_of(service)) {
-        Some(object) if object.resource == "pods" => write.delete(object),
-        None if is_forced && is_lost => write.change(Change::RemoveTask { task_id }),
-        None => {}
-        Some(_) => {
-            let is_gone = is_forced || (task.identity().is_some() && !task.may_be_running());
-            let desired_state = if is_gone { TaskState::Remove } else { TaskState::Shutdown };
-            write.change(Change::SetTaskDesired { task_id, desired_state });
-        }
-    }
 }

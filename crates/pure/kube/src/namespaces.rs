@@ -43,6 +43,12 @@ pub(crate) fn origin(view: &View, namespace: &str) -> (Timestamp, u64) {
     }
 }
 
+pub(crate) fn has_running_pods(view: &View, namespace: &str) -> bool {
+    let is_started = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+    let mut pods = view.tasks().filter(|task| is_started(task)).filter_map(|task| task.identity());
+    pods.any(|pod| pod.namespace == namespace)
+}
+
 impl Kind for Namespaces {
     fn resource(&self) -> &'static str {
         "namespaces"
@@ -83,9 +89,7 @@ impl Kind for Namespaces {
 
     fn is_in_use(&self, view: &View, object: &Value) -> bool {
         let has_document = view.all::<Document>().any(|stored| stored.name.split('/').nth(1) == Some(object.name()));
-        let is_started = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-        let mut pods = view.tasks().filter(|task| is_started(task)).filter_map(|task| task.identity());
-        has_document || pods.any(|pod| pod.namespace == object.name())
+        has_document || has_running_pods(view, object.name())
     }
 
     fn add_status(&self, _view: &View, object: &mut Value) -> u64 {

@@ -10,6 +10,7 @@ mod grants;
 mod ingress;
 pub(crate) mod istio;
 mod objects;
+mod public;
 mod rules;
 mod status;
 #[cfg(test)]

@@ -182,7 +182,7 @@ impl Cluster {
         if !changes.is_empty() {
             self.commit(changes);
         }
-        if let Some(deletion) = verbs::sweep(self.view(), self.now) {
+        if let Some((_, deletion)) = verbs::sweep(self.view(), self.now, &Default::default()) {
             self.ask(&Caller::OWNER, &deletion).unwrap();
         }
         self.view().index() > before.index()

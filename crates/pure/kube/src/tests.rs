@@ -1,7 +1,9 @@
 //! Tests of what all kinds share.
 
 mod corpus;
+mod deletions;
 mod fields;
+mod guards;
 mod placement;
 mod pods;
 mod roles;

@@ -38,7 +38,8 @@ pub(crate) struct Write<'a> {
     services: BTreeMap<String, Option<ServiceSpec>>,
     changes: Vec<Change>,
     intents: Vec<Intent>,
-    privileges: Vec<String>,
+    /// The parts that need an admin.
+    pub(crate) privileges: Vec<String>,
 }
 
 /// Work on another object, which is done after the present one.

@@ -35,6 +35,7 @@ const ISTIO_BETA: GroupVersion = (ISTIO.0, "v1beta1");
 const ISTIO_ALPHA: GroupVersion = (ISTIO.0, "v1alpha3");
 const ISTIO_SECURITY: GroupVersion = ("security.istio.io", "v1");
 const ISTIO_SECURITY_BETA: GroupVersion = (ISTIO_SECURITY.0, "v1beta1");
+const ISTIO_TELEMETRY: GroupVersion = ("telemetry.istio.io", "v1");
 const METRICS: GroupVersion = ("metrics.k8s.io", "v1beta1");
 const NETWORKING: GroupVersion = ("networking.k8s.io", "v1");
 const POLICY: GroupVersion = ("policy", "v1");
@@ -53,6 +54,8 @@ const NO_DRIVERS: &str = "skep runs no CSI drivers: a claim gets one of its own 
 const NO_QUOTAS: &str = "skep has no limits per namespace: set resources.limits on each container";
 const NO_ENTRIES: &str = "pods call other servers directly: limit that with a NetworkPolicy";
 const NO_SIDECARS: &str = "skep runs no Envoy: route with a VirtualService, and limit calls with a NetworkPolicy";
+const NO_MACHINES: &str = "skep's proxies serve only pods: reach another machine through a Service with Endpoints";
+const NO_TELEMETRY: &str = "skep runs no Envoy: configure the access log of its proxy with `skep proxy set`";
 const NO_TOKENS: &str = "skep checks no JWTs: use the application, or the annotation auth-url of an Ingress";
 
 /// See [`Resource::stored_as`].
@@ -114,16 +117,23 @@ pub static ALL: &[Resource] = &[
     namespaced(ISTIO, "virtualservices", "VirtualService").short("vs"),
     namespaced(ISTIO, "serviceentries", "ServiceEntry").refused(NO_ENTRIES),
     namespaced(ISTIO, "sidecars", "Sidecar").refused(NO_SIDECARS),
+    namespaced(ISTIO, "workloadentries", "WorkloadEntry").refused(NO_MACHINES),
+    namespaced(ISTIO, "workloadgroups", "WorkloadGroup").refused(NO_MACHINES),
     namespaced(ISTIO_BETA, "destinationrules", "DestinationRule").short("dr"),
     namespaced(ISTIO_BETA, "gateways", "Gateway").short("gw"),
     namespaced(ISTIO_BETA, "virtualservices", "VirtualService").short("vs"),
     namespaced(ISTIO_BETA, "serviceentries", "ServiceEntry").refused(NO_ENTRIES),
     namespaced(ISTIO_BETA, "sidecars", "Sidecar").refused(NO_SIDECARS),
+    namespaced(ISTIO_BETA, "workloadentries", "WorkloadEntry").refused(NO_MACHINES),
+    namespaced(ISTIO_BETA, "workloadgroups", "WorkloadGroup").refused(NO_MACHINES),
+    namespaced(ISTIO_BETA, "proxyconfigs", "ProxyConfig").refused(NO_SIDECARS),
     namespaced(ISTIO_ALPHA, "destinationrules", "DestinationRule").short("dr"),
     namespaced(ISTIO_ALPHA, "gateways", "Gateway").short("gw"),
     namespaced(ISTIO_ALPHA, "virtualservices", "VirtualService").short("vs"),
     namespaced(ISTIO_ALPHA, "serviceentries", "ServiceEntry").refused(NO_ENTRIES),
     namespaced(ISTIO_ALPHA, "sidecars", "Sidecar").refused(NO_SIDECARS),
+    namespaced(ISTIO_ALPHA, "workloadentries", "WorkloadEntry").refused(NO_MACHINES),
+    namespaced(ISTIO_ALPHA, "workloadgroups", "WorkloadGroup").refused(NO_MACHINES),
     namespaced(ISTIO_ALPHA, "envoyfilters", "EnvoyFilter").refused(NO_SIDECARS),
     namespaced(ISTIO_SECURITY, "authorizationpolicies", "AuthorizationPolicy").short("ap"),
     namespaced(ISTIO_SECURITY, "peerauthentications", "PeerAuthentication").short("pa"),
@@ -131,6 +141,9 @@ pub static ALL: &[Resource] = &[
     namespaced(ISTIO_SECURITY_BETA, "authorizationpolicies", "AuthorizationPolicy").short("ap"),
     namespaced(ISTIO_SECURITY_BETA, "peerauthentications", "PeerAuthentication").short("pa"),
     namespaced(ISTIO_SECURITY_BETA, "requestauthentications", "RequestAuthentication").refused(NO_TOKENS),
+    namespaced(ISTIO_TELEMETRY, "telemetries", "Telemetry").refused(NO_TELEMETRY),
+    namespaced((ISTIO_TELEMETRY.0, "v1alpha1"), "telemetries", "Telemetry").refused(NO_TELEMETRY),
+    namespaced(("extensions.istio.io", "v1alpha1"), "wasmplugins", "WasmPlugin").refused(NO_SIDECARS),
     global(METRICS, "nodes", "NodeMetrics"),
     namespaced(METRICS, "pods", "PodMetrics"),
     namespaced(CORE, "limitranges", "LimitRange").short("limits").refused(NO_QUOTAS),

@@ -21,8 +21,8 @@ pub struct RouteSet {
     pub certificates: BTreeMap<String, BTreeSet<String>>,
     /// Hosts for which the swarm orders a certificate, each with its resolver.
     pub orders: BTreeMap<String, String>,
-    /// Those of the classes and Gateways that the object names which exist or have existed. The proxy stands in for
-    /// one that was never defined, but not for one that was deleted.
+    /// Those of the classes and Gateways that the object names which exist or have existed. The proxy may stand in
+    /// for one that was never defined, but not for one that was deleted.
     pub defined_parents: BTreeSet<String>,
     /// The first route that matches wins, and not the most exact one.
     pub is_ordered: bool,

@@ -106,6 +106,9 @@ pub struct Task {
     /// Time at which it first ran. Its health check, if it has one, had passed by then.
     #[serde(default)]
     pub ran_since: Option<Timestamp>,
+    /// The grace period that its deletion asked for. It replaces that of the spec, and can only be shortened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_grace: Option<Duration>,
     /// Iteration of the job that it belongs to.
     pub job_iteration: Option<u64>,
     /// Its share of the node's generic resources.
@@ -147,7 +150,7 @@ impl Task {
 
     /// Time between its stop signal and its kill.
     pub fn stop_grace_period(&self) -> Duration {
-        self.spec.stop_grace_period()
+        self.deletion_grace.unwrap_or_else(|| self.spec.stop_grace_period())
     }
 
     /// Whether the task is on this network: by an address it has or, on a node-local network, by its template.

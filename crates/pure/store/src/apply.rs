@@ -214,6 +214,12 @@ impl Entry {
             Change::SetTaskDesired { task_id, desired_state } => {
                 self.with_task(task_id, |t| t.desired_state = t.desired_state.max(*desired_state))
             }
+            Change::SetTaskGrace { task_id, grace } => self.with_task(task_id, |task| {
+                let is_first = task.is_wanted() && task.deletion_grace.is_none();
+                if is_first || *grace < task.stop_grace_period() {
+                    task.deletion_grace = Some(*grace);
+                }
+            }),
             Change::SetTaskStatus(reports) => reports.iter().try_for_each(|report| self.report(report)),
             Change::SetTaskState { task_id, status } => {
                 self.report(&TaskReport { task_id: task_id.clone(), status: status.clone() })

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use skep_model::assignment::TaskReport;
@@ -254,6 +255,12 @@ pub enum Change {
     SetTaskDesired {
         task_id: TaskId,
         desired_state: TaskState,
+    },
+    /// Sets the grace period of a task that the batch then stops. If the task is stopping already, only a shorter
+    /// period counts.
+    SetTaskGrace {
+        task_id: TaskId,
+        grace: Duration,
     },
     /// Reports from agents. Each can only raise its task's state. Unknown tasks are skipped.
     SetTaskStatus(Vec<TaskReport>),

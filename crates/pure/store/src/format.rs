@@ -90,6 +90,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Change::Delete", Needs::of_managers(Format(2))),
         ("Change::Migrate", Needs::of_managers(Format(2))),
         ("Change::Put", Needs::of_managers(Format(2))),
+        ("Change::SetTaskGrace", Needs::of_all(Format(2))),
         ("ContainerSpec.extras", Needs::of_all(Format(2))),
         ("ContainerSpec.shipped", Needs::of_all(Format(2))),
         ("ContainerStatus.exposed_port", Needs::of_managers(Format(2))),
@@ -110,6 +111,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("ServiceSpec.rollback_chosen_by", Needs::of_managers(Format(2))),
         ("ServiceSpec.version_before_templates", Needs::of_managers(Format(2))),
         ("ServiceSpec.workload", Needs::of_managers(Format(2))),
+        ("Task.deletion_grace", Needs::of_all(Format(2))),
         ("TaskSpec.pod", Needs::of_all(Format(2))),
         ("TaskStatus.pod", Needs::of_all(Format(2))),
     ];

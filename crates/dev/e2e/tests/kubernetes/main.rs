@@ -1,15 +1,17 @@
 //! The Kubernetes API, driven by the stock kubectl, Helm and k9s. `./test` installs them.
 
 mod access;
+mod acme;
 mod api;
 mod cluster;
-mod helm;
+mod deletions;
 mod istio;
+mod many_services;
 mod network;
 mod peer;
 mod placement;
 mod pods;
+mod portable;
 mod routes;
 mod storage;
-mod streams;
 mod workloads;

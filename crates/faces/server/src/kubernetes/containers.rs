@@ -6,12 +6,10 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::{FutureExt, StreamExt};
 use http::{HeaderMap, StatusCode};
-use skep_access::kubernetes::may_enter;
 use skep_api::ErrorResponse;
-use skep_kube::serving::containers::errand;
+use skep_kube::serving::containers::{check_access, errand};
 use skep_kube::serving::query::Query;
 use skep_kube::serving::target::{Operation, Target};
-use skep_kubeapi::Status;
 use skep_os::clock::now;
 
 use super::answer::{Result, status_of};
@@ -33,9 +31,8 @@ pub(super) async fn reach(
     let (head, _) = request.into_parts();
     let view = face.view()?;
     let errand = errand(&view, &target, query, now())?;
+    check_access(&view, &client.user, &target, &errand.task)?;
     if target.operation == Operation::Connect {
-        may_enter(&view, &client.user, &target.namespace, &errand.task)
-            .map_err(|why| Status::forbidden(target.resource, &target.name, &why))?;
         client.audit(face, &format!("{} {}", head.method, head.uri.path())).await?;
     }
     let mut onward = on_host::request(&errand.container_id, &errand.order).map_err(status_of)?;

@@ -1,11 +1,13 @@
-//! On the leader, writes what [`verbs::sweep`] decides, such as the removal of objects whose owner is gone.
+//! On the leader, writes what [`verbs::sweep`] decides, such as the removal of a deleted namespace's objects.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_access::Caller;
 use skep_kube::verbs;
 use skep_model::Timestamp;
+use skep_model::kubernetes::ObjectName;
 use skep_os::clock::now;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,10 +23,11 @@ const PAUSE_FACTOR: u32 = 4;
 pub(super) async fn run(face: Arc<Face>) {
     let mut changes = face.node().changes();
     let mut last_failure = String::new();
+    let mut refused = BTreeSet::new();
     loop {
         changes.mark_unchanged();
         let began = Instant::now();
-        let due = round(&face).await.unwrap_or_else(|status| {
+        let due = round(&face, &mut refused).await.unwrap_or_else(|status| {
             if status.message() != last_failure {
                 status.message().clone_into(&mut last_failure);
                 tracing::warn!(error = last_failure, "cannot clean up Kubernetes objects");
@@ -38,20 +41,28 @@ pub(super) async fn run(face: Arc<Face>) {
     }
 }
 
-/// Returns the time of the next round if nothing changes.
-async fn round(face: &Face) -> Result<Option<Timestamp>> {
+/// Returns the time of the next round if nothing changes. The `refused` objects wait until all other work is done.
+async fn round(face: &Face, refused: &mut BTreeSet<ObjectName>) -> Result<Option<Timestamp>> {
     let Some(view) = face.node().view_as_leader() else { return Ok(None) };
-    let (has_work, due) =
-        off_thread(move || Ok((verbs::sweep(&view, now()).is_some(), verbs::next_sweep(&view)))).await?;
+    let skipped = refused.clone();
+    let look = move || Ok((verbs::sweep(&view, now(), &skipped).is_some(), verbs::next_sweep(&view)));
+    let (has_work, due) = off_thread(look).await?;
     if !has_work {
-        return Ok(due);
+        let must_retry = !std::mem::take(refused).is_empty();
+        return Ok(if must_retry { Some(now().plus(MAX_PAUSE)) } else { due });
     }
     // Most rounds find nothing, and must not hold up clients. The others decide again in their turn.
     let _turn = face.turn_to_write.lock().await;
     let view = face.view()?;
-    let Some(intent) = off_thread(move || Ok(verbs::sweep(&view, now()))).await? else { return Ok(due) };
+    let skipped = refused.clone();
+    let Some((object, intent)) = off_thread(move || Ok(verbs::sweep(&view, now(), &skipped))).await? else {
+        return Ok(due);
+    };
     match face.node().write(&Caller::OWNER, intent).await {
-        Err(error) if !is_overtaken(&error) => Err(status_of(error)),
+        Err(error) if !is_overtaken(&error) => {
+            refused.insert(object);
+            Err(status_of(error))
+        }
         _ => Ok(due),
     }
 }

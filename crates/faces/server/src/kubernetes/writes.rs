@@ -93,7 +93,7 @@ impl Writer {
         .await
     }
 
-    /// Deletes one object after the other. One that is forbidden, such as `kube-root-ca.crt`, does not keep the rest.
+    /// Deletes one object after the other. One that is forbidden, such as a config of Docker, does not keep the rest.
     async fn delete_all(&self, target: Target, request: verbs::Request) -> Result<Response> {
         let view = self.face.view()?;
         let select =

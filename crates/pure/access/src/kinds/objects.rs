@@ -100,6 +100,7 @@ fn judge(operator: &Operator<'_>, write: &ObjectWrite) -> Verdict {
             view.service(service_id).map_or(Ok(()), |service| operator.owns(&service.spec.labels))
         }
         Change::SetTaskDesired { task_id, .. }
+        | Change::SetTaskGrace { task_id, .. }
         | Change::SetTaskState { task_id, .. }
         | Change::RemoveTask { task_id } => {
             view.task(task_id).map_or(Ok(()), |task| may_enter(view, &write.user, &action.namespace, task))

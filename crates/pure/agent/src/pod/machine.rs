@@ -71,7 +71,7 @@ impl PodMachine {
         Some(Box::new(Self {
             members: members.collect(),
             has_facts: false,
-            shared_grace: task.spec.setup().map(|_| task.stop_grace_period()),
+            shared_grace: task.spec.setup().map(|_| task.stop_grace_period()).or(task.deletion_grace),
             awaits_peers: task.spec.restart.is_some_and(|policy| policy.condition != RestartCondition::Any),
             awaits_ports: !has_readiness_probe && !ports_awaited(task).is_empty(),
             listening: if task.can_serve() { Progress::Done } else { Progress::NotOrdered },
@@ -138,6 +138,11 @@ impl PodMachine {
         if self.failures.as_ref().is_none_or(|own| own.count < failures.count) {
             self.failures = Some(failures.clone());
         }
+    }
+
+    /// Gives all containers together this time to stop.
+    pub(crate) fn share_grace(&mut self, grace: Duration) {
+        self.shared_grace = Some(grace);
     }
 
     pub(crate) fn stop(&mut self, drain: Duration) {

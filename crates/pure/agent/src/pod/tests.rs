@@ -24,7 +24,7 @@ struct Host {
     time: Duration,
     /// Probes that wait for their time.
     probes: Vec<(Duration, Order)>,
-    /// `pull`, `hook`, `leader`, and kinds of probes.
+    /// `pull`, `hook`, `leader`, `stop`, and kinds of probes.
     failing: BTreeSet<&'static str>,
     story: Vec<String>,
     reports: usize,
@@ -138,6 +138,10 @@ impl Host {
                 ("start", running(false))
             }
             Action::RunHooks => ("hook", running(!self.failing.contains("hook"))),
+            Action::Stop { grace, .. } if self.failing.contains("stop") => {
+                self.story.push(format!("{} ignores {grace:?}", order.container_id));
+                return None;
+            }
             Action::Stop { .. } => ("stop", exited(143)),
             Action::Kill => ("kill", exited(137)),
             Action::Probe { after, .. } => {
@@ -364,4 +368,16 @@ fn a_kubernetes_pod_that_never_restarts_still_waits_for_its_image() {
     let mut host = Host::new(kubernetes_pod(RestartCondition::None), &["pull"]);
     host.failing.clear();
     host.does(2, "start web, start peer");
+}
+
+#[test]
+fn a_deletion_sets_the_grace_period_and_a_second_one_shortens_it() {
+    let mut host = Host::new(kubernetes_pod(RestartCondition::Any), &["stop"]);
+    host.task.desired_state = TaskState::Shutdown;
+    host.task.deletion_grace = Some(Duration::from_secs(300));
+    host.does(100, "start web, start peer, web ignores 300s, peer ignores 300s");
+    host.task.deletion_grace = Some(Duration::from_secs(3));
+    host.does(2, "");
+    host.does(2, "kill web, kill peer");
+    assert_eq!(host.task.status.state, TaskState::Shutdown);
 }

@@ -39,6 +39,7 @@ pub(crate) fn task() -> Task {
         replaces: None,
         job_iteration: None,
         ran_since: None,
+        deletion_grace: None,
         generic: Vec::new(),
     }
 }

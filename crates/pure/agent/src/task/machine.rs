@@ -199,10 +199,13 @@ impl TaskMachine {
         }
     }
 
-    /// Only the desired state may change, because the rest of a task never does.
+    /// Takes the desired state, the grace period and a newer status. The rest of a task never changes.
     fn reassigned(&mut self, task: Task, now: Timestamp, out: &mut Vec<Effect>) {
         self.withdrawn = false;
         self.task.desired_state = self.task.desired_state.max(task.desired_state);
+        if let Some(grace) = self.new_grace(&task) {
+            self.set_grace(grace, now);
+        }
         if let Some((pod, failures)) = self.pod.as_mut().zip(task.failures_in_place()) {
             pod.recall(failures);
         }
@@ -212,9 +215,31 @@ impl TaskMachine {
         self.settle(now, out);
     }
 
-    /// Whether an assignment of the task has a higher desired state or status than the machine.
+    fn new_grace(&self, task: &Task) -> Option<Duration> {
+        task.deletion_grace.filter(|asked| self.task.deletion_grace.is_none_or(|known| *asked < known))
+    }
+
+    fn set_grace(&mut self, grace: Duration, now: Timestamp) {
+        self.task.deletion_grace = Some(grace);
+        if let Some(pod) = &mut self.pod {
+            pod.share_grace(grace);
+        }
+        self.hasten_kill(grace, now);
+    }
+
+    /// A task that is stopping has its signal already, so a shorter grace period only brings its kill forward.
+    fn hasten_kill(&mut self, grace: Duration, now: Timestamp) {
+        if self.phase == Phase::Stopping {
+            self.wake_at = earlier(self.wake_at, Some(now.plus(grace)));
+        }
+    }
+
+    /// Whether an assignment of the task has something that the machine does not know yet.
     pub fn needs(&self, task: &Task) -> bool {
-        self.withdrawn || task.desired_state > self.task.desired_state || self.is_behind(&task.status)
+        self.withdrawn
+            || task.desired_state > self.task.desired_state
+            || self.new_grace(task).is_some()
+            || self.is_behind(&task.status)
     }
 
     /// Whether the leader has a status that this machine has not reported. For a pod it may be an earlier daemon's.
@@ -288,10 +313,7 @@ impl TaskMachine {
 
     fn evict(&mut self, eviction: Eviction, now: Timestamp, out: &mut Vec<Effect>) {
         self.eviction = Some(eviction);
-        if self.phase == Phase::Stopping {
-            // It has its stop signal already, so only the kill comes sooner.
-            self.wake_at = earlier(self.wake_at, Some(now.plus(eviction.grace)));
-        }
+        self.hasten_kill(eviction.grace, now);
         self.settle(now, out);
     }
 

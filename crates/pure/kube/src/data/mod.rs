@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::data_set::DataSet;
+use skep_model::data_set::{DataSet, ROOT_CA_NAME};
 use skep_model::kubernetes::ObjectName;
 use skep_model::resource::Stored;
 use skep_store::View;
@@ -113,6 +113,10 @@ impl Kind for Data {
             Self::ConfigMaps => derived::config_maps(view, scope),
             Self::Secrets => derived::secrets(view, scope),
         }
+    }
+
+    fn comes_back(&self, object: &Value) -> bool {
+        *self == Self::ConfigMaps && object.name() == ROOT_CA_NAME
     }
 
     fn columns(&self) -> &'static [Column] {

@@ -178,6 +178,10 @@ impl Kind for Endpoints {
         objects
     }
 
+    fn comes_back(&self, _object: &Value) -> bool {
+        true
+    }
+
     fn columns(&self) -> &'static [Column] {
         &[Column {
             name: "Endpoints",
@@ -218,6 +222,10 @@ impl Kind for EndpointSlices {
             }
         }
         objects
+    }
+
+    fn comes_back(&self, _object: &Value) -> bool {
+        true
     }
 
     fn columns(&self) -> &'static [Column] {

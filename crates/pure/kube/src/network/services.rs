@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skep_kubeapi::Status;
-use skep_model::kubernetes::services::{ClusterPort, ClusterService};
+use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ClusterService};
 use skep_model::service::Protocol;
 use skep_store::View;
 
@@ -97,6 +97,10 @@ impl Kind for Services {
         service_status::derived(view, scope)
     }
 
+    fn comes_back(&self, object: &Value) -> bool {
+        key_of(object) == API_SERVICE
+    }
+
     fn columns(&self) -> &'static [Column] {
         service_status::COLUMNS
     }
@@ -106,7 +110,9 @@ impl Kind for Services {
 fn check_annotations(write: &Write<'_>, object: &Value) -> Result<(), Status> {
     let guards = |(key, value): &(String, String)| {
         let text = format!("{key}={value}").to_lowercase();
-        let is_of_balancer = text.contains("load-balancer") || text.contains("loadbalancer");
+        // Only the key tells, because kubectl keeps the whole manifest in the value of an annotation.
+        let is_of_balancer =
+            ["load-balancer", "loadbalancer", "address-pool"].iter().any(|word| key.to_lowercase().contains(word));
         is_of_balancer
             && value != "false"
             && ["internal", "private", "source-ranges", "allow", "firewall", "disable-public"]

@@ -7,6 +7,7 @@ use skep_store::View;
 
 use super::claim;
 use super::objects::{Objects, target};
+use super::public::is_public;
 use super::status::{CONTROLLER, Fault};
 use crate::json::Json;
 use crate::selectors;
@@ -14,9 +15,9 @@ use crate::selectors;
 /// The Gateway that an entry of a route's `parentRefs` names.
 pub(super) struct Parent {
     pub(super) name: ObjectName,
-    /// Null if it was deleted.
+    /// Null if it is missing, and the proxy does not stand in for it.
     pub(super) gateway: Value,
-    /// False if the proxy stands in for a Gateway that has never existed.
+    /// False if the Gateway has never existed.
     pub(super) is_defined: bool,
 }
 
@@ -29,7 +30,9 @@ impl Parent {
         let stored = objects.object("gateways", &name.namespace, &name.name);
         let set = format!("{}s/{}/{}", route["kind"].text().to_lowercase(), route.namespace(), route.name());
         let is_defined = stored.is_some() || claim::was_defined(view, &set, &name.to_string());
-        Self { name, gateway: if is_defined { stored.unwrap_or_default() } else { stand_in(reference) }, is_defined }
+        let has_stand_in = !is_defined && is_public(&name.name) && is_public(reference["sectionName"].text());
+        let gateway = if has_stand_in { stand_in(reference) } else { stored.unwrap_or_default() };
+        Self { name, gateway, is_defined }
     }
 }
 
@@ -45,8 +48,14 @@ fn stand_in(reference: &Value) -> Value {
     json!({"spec": {"listeners": listeners}})
 }
 
+/// The reason why the proxy does not serve the Gateway's class.
 pub(super) fn foreign_class(objects: &dyn Objects, gateway: &Value) -> Option<Fault> {
-    let class = objects.object("gatewayclasses", "", gateway["spec"]["gatewayClassName"].text())?;
+    let name = gateway["spec"]["gatewayClassName"].text();
+    let Some(class) = objects.object("gatewayclasses", "", name) else {
+        let advice = format!("to serve it on every host, create it with the controller {CONTROLLER}");
+        let why = format!("the GatewayClass {name} does not exist and may be private: {advice}");
+        return (!is_public(name)).then_some(("Pending", why));
+    };
     let controller = class["spec"]["controllerName"].text();
     (controller != CONTROLLER).then(|| ("Pending", format!("the class {} belongs to {controller}", class.name())))
 }
@@ -71,7 +80,7 @@ pub(super) fn attach<'a>(
     };
     let mut listeners: Vec<_> = gateway["spec"]["listeners"].items().iter().filter(is_named).collect();
     if listeners.is_empty() {
-        return Err(("NoMatchingParent", "the Gateway is gone, or has no such listener".to_owned()));
+        return Err(("NoMatchingParent", "the Gateway does not exist, or has no such listener".to_owned()));
     }
     listeners.retain(|listener| allows(objects, gateway, listener, route));
     if listeners.is_empty() {

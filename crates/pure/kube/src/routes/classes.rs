@@ -1,4 +1,4 @@
-//! IngressClass and GatewayClass. The proxy serves every class that is not defined with another controller.
+//! IngressClass and GatewayClass. The proxy serves those with its controller, and undefined ones with a public name.
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;

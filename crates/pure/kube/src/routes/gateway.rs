@@ -52,6 +52,9 @@ impl Kind for Gateways {
         check(&Field::spec(write, object))?;
         claim::refuse_annotations(write, object)?;
         claim::guard(write, object, old);
+        if let Some((_, why)) = foreign_class(&*write, object) {
+            write.warn(why);
+        }
         let settings = proxy_settings(write.view);
         for (_, advice) in
             object["spec"]["listeners"].items().iter().filter_map(|listener| port_fault(&settings, listener))

@@ -13,6 +13,7 @@ use skep_store::View;
 
 use super::annotations::{self, Annotated, middleware};
 use super::claim::{self, Budget};
+use super::public::is_public;
 use super::status::{self, CONTROLLER};
 use super::values::{Field, MAX_ROUTERS};
 use crate::fields::{Fields, Use};
@@ -60,8 +61,14 @@ impl Kind for Ingresses {
         }
         if is_defined {
             set.defined_parents.insert(name.to_owned());
-        } else if !["", "skep", "nginx", "traefik"].contains(&name) {
-            write.warn(format!("there is no IngressClass {name}, so the proxy serves this Ingress on every host"));
+        } else if !is_public(name) {
+            // It was still compiled, so that a fault in it cannot make the creation of its class fail.
+            set = RouteSet::default();
+            write.warn(format!(
+                "the Ingress {} is not served, because its class {name} does not exist and may be private: to serve \
+                 it on every host, create that IngressClass with the controller {CONTROLLER}",
+                object.name()
+            ));
         }
         claim::store(write, set);
         Ok(())

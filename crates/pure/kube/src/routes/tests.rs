@@ -151,13 +151,13 @@ fn an_operator_keeps_routes_and_neither_adds_nor_weakens_any() {
 #[test]
 fn the_class_of_another_controller_is_not_served_even_after_its_deletion() {
     let mut cluster = Cluster::new();
-    cluster.apply(&ingress("a", json!({"kubernetes.io/ingress.class": "inner"}), &["a.test Prefix /"])).unwrap();
+    cluster.apply(&ingress("a", json!({"kubernetes.io/ingress.class": "nginx"}), &["a.test Prefix /"])).unwrap();
     assert_eq!(reach(&cluster, "a.test/"), "a0/");
     let class =
-        "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: inner}\nspec: {controller: a.test/b}";
+        "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: nginx}\nspec: {controller: a.test/b}";
     cluster.apply(class).unwrap();
     assert_eq!(reach(&cluster, "a.test/"), "none");
-    cluster.delete("ingressclasses", "", "inner").unwrap();
+    cluster.delete("ingressclasses", "", "nginx").unwrap();
     assert_eq!(reach(&cluster, "a.test/"), "none");
 }
 
@@ -223,4 +223,45 @@ fn hosts_get_only_the_part_of_a_secret_that_a_route_uses() {
     assert_eq!(sent(&cluster), [""; 0]);
     cluster.patch("ingresses", "default", "a", json!({"spec": {"tls": [{"secretName": "a"}]}})).unwrap();
     assert_eq!(sent(&cluster), ["key\nchain"]);
+}
+
+#[test]
+fn an_undefined_class_is_served_only_if_its_name_is_public() {
+    let mut cluster = Cluster::new();
+    for (class, wanted) in [("traefik", "a0/"), ("nginx-external", "a0/"), ("nginx-lan", "none"), ("internal", "none")]
+    {
+        cluster.apply(&ingress("a", json!({"kubernetes.io/ingress.class": class}), &["a.test Prefix /"])).unwrap();
+        assert_eq!(reach(&cluster, "a.test/"), wanted, "{class}");
+        assert_eq!(cluster.warnings.concat().contains("is not served"), wanted == "none");
+    }
+    let class = "kind: IngressClass, metadata: {name: internal}, spec: {controller: skep/proxy}";
+    cluster.apply(&format!("{{apiVersion: networking.k8s.io/v1, {class}}}")).unwrap();
+    assert_eq!(reach(&cluster, "a.test/"), "a0/");
+}
+
+#[test]
+fn an_undefined_gateway_or_gateway_class_is_served_only_if_its_name_is_public() {
+    let mut cluster = Cluster::new();
+    let gateway = "gatewayClassName: main, listeners: [{name: web, port: 80, protocol: HTTP}]";
+    put(&mut cluster, "Gateway", "default", gateway).unwrap();
+    for (parent, wanted) in [("envoy-external", "web/"), ("envoy-internal", "none"), ("main", "none")] {
+        let route = format!("parentRefs: [{{name: {parent}}}], rules: [{{backendRefs: [{{name: web, port: 80}}]}}]");
+        put(&mut cluster, "HTTPRoute", "default", &route).unwrap();
+        assert_eq!(reach(&cluster, "a.test/"), wanted, "{parent}");
+    }
+    put(&mut cluster, "GatewayClass", "default", "controllerName: skep/proxy").unwrap();
+    assert_eq!(reach(&cluster, "a.test/"), "web/");
+}
+
+#[test]
+fn an_operator_cannot_have_the_leader_remove_a_guard_with_an_owner_that_expires() {
+    let mut cluster = Cluster::new();
+    let guarded = nginx(&[("whitelist-source-range", "192.0.2.0/24")]);
+    cluster.apply(&ingress("all", json!({}), &["a.test Prefix /"])).unwrap();
+    cluster.apply(&ingress("admin", guarded, &["a.test Prefix /admin"])).unwrap();
+    cluster.act_as("operator:default");
+    let event = cluster.apply("{apiVersion: v1, kind: Event, metadata: {name: brief}}").unwrap();
+    let owned = json!({"metadata": {"ownerReferences": [crate::meta::owner_reference(&event)]}});
+    assert_eq!(cluster.patch("ingresses", "default", "admin", owned.clone()).unwrap_err().code(), 403);
+    cluster.patch("ingresses", "default", "all", owned).unwrap();
 }

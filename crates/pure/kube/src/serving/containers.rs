@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use skep_access::kubernetes::{Action, User, authorize, may_enter};
 use skep_kubeapi::Status;
 use skep_model::pod_status::{ContainerPhase, ContainerReport};
 use skep_model::task::Task;
@@ -82,6 +83,15 @@ pub fn errand(view: &View, target: &Target, query: &Query, now: Timestamp) -> Re
         _ => Order::Forward,
     };
     Ok(Errand { task: task.clone(), node_id, container_id: container_id.to_owned(), order })
+}
+
+/// A namespace also shows tasks that are not of its stack. Their logs need the right in all namespaces.
+pub fn check_access(view: &View, user: &User, target: &Target, task: &Task) -> Result<(), Status> {
+    let everywhere = Action { namespace: String::new(), ..target.action() };
+    if target.subresource == "log" && authorize(view, user, &everywhere).is_ok() {
+        return Ok(());
+    }
+    may_enter(view, user, &target.namespace, task).map_err(|why| Status::forbidden(target.resource, &target.name, &why))
 }
 
 pub(super) fn main_name(task: &Task) -> String {

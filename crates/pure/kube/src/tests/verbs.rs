@@ -147,13 +147,11 @@ fn an_old_version_of_the_api_drops_no_field() {
 }
 
 #[test]
-fn a_grace_period_in_a_deletion_gets_a_warning() {
+fn an_older_version_of_a_config_map_conflicts_although_only_a_value_is_newer() {
     let mut cluster = Cluster::new();
-    cluster.apply(&deployment("default", "web", json!({})).to_string()).unwrap();
-    for (options, warnings) in [(json!({}), 0), (json!({"gracePeriodSeconds": 300}), 1)] {
-        cluster.settle();
-        let pod = cluster.list("pods", "default").remove(0);
-        cluster.send("pods", "default", pod.name(), Verb::Delete(options)).unwrap();
-        assert_eq!(cluster.warnings.len(), warnings);
-    }
+    let counter = json!({"metadata": {"name": "counter"}, "data": {"count": "0"}});
+    let mut read = cluster.send("configmaps", "default", "", Verb::Create(counter)).unwrap();
+    read["data"]["count"] = "1".into();
+    cluster.send("configmaps", "default", "counter", Verb::Replace(read.clone())).unwrap();
+    assert_eq!(cluster.send("configmaps", "default", "counter", Verb::Replace(read)).unwrap_err().code(), 409);
 }

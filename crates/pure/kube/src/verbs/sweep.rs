@@ -12,10 +12,14 @@ use skep_store::View;
 
 use super::compile;
 use crate::write::{FollowUp, Write};
-use crate::{events, storage, workloads};
+use crate::{events, namespaces, storage, workloads};
 
-/// Returns the next write that changes something. One that fails does not hold up the others.
-pub fn sweep(view: &View, now: Timestamp) -> Option<Intent> {
+/// The kinds that guard pods. They stay in a terminating namespace until its last pod has ended.
+const POLICIES: [&str; 3] = ["authorizationpolicies", "networkpolicies", "peerauthentications"];
+
+/// Returns the next write that changes something, with its object. One that fails must not hold up the others, so the
+/// caller names in `refused` the objects whose writes the door or the store has refused.
+pub fn sweep(view: &View, now: Timestamp, refused: &BTreeSet<ObjectName>) -> Option<(ObjectName, Intent)> {
     let terminating = view.all::<Document>().filter(|stored| stored.spec.is_terminating);
     let mut due = Vec::from_iter(terminating.filter_map(|stored| ObjectName::parse(stored.name)));
     let closing =
@@ -23,15 +27,24 @@ pub fn sweep(view: &View, now: Timestamp) -> Option<Intent> {
     if !closing.is_empty() {
         let all = view.all::<Document>().filter_map(|stored| ObjectName::parse(stored.name));
         let mut contents = Vec::from_iter(all.filter(|name| closing.contains(&name.namespace)));
-        // The workloads go first, while the policies that guard them still hold.
+        // The workloads go first, so that their pods stop while the rest is removed.
         let running =
             BTreeSet::from_iter(view.services().filter_map(|service| Some(&service.spec.workload.as_ref()?.object)));
         contents.sort_by_key(|name| !running.contains(name));
+        let has_pods = |namespace: &&String| {
+            running.iter().any(|workload| workload.namespace == **namespace)
+                || namespaces::has_running_pods(view, namespace)
+        };
+        let guarded = BTreeSet::from_iter(closing.iter().filter(has_pods));
+        contents.retain(|name| !POLICIES.contains(&name.resource.as_str()) || !guarded.contains(&name.namespace));
         due.extend(contents);
     }
     due.extend(expiries(view).filter(|(at, _)| *at <= now).map(|(_, name)| name));
+    due.retain(|name| !refused.contains(name));
     let deletions = due.into_iter().filter_map(|name| as_leader(view, now, "delete", name, FollowUp::Delete));
-    let sets = storage::sets_without_claims(view).into_iter().filter(|name| !closing.contains(&name.namespace));
+    let sets = storage::sets_without_claims(view)
+        .into_iter()
+        .filter(|name| !closing.contains(&name.namespace) && !refused.contains(name));
     deletions.chain(sets.filter_map(|name| as_leader(view, now, "update", name, FollowUp::Recompile))).next()
 }
 
@@ -51,11 +64,13 @@ fn as_leader(
     verb: &str,
     name: ObjectName,
     work: fn(ObjectName) -> FollowUp,
-) -> Option<Intent> {
+) -> Option<(ObjectName, Intent)> {
     let mut write = Write::new(view, now, now.0.unsigned_abs().into(), name.clone());
     write.follow_ups.push_back(work(name.clone()));
     compile::follow_up(&mut write).ok()?;
+    let object = name.clone();
     let ObjectName { resource, namespace, name } = name;
     let action = Action { verb: verb.to_owned(), resource, namespace, name, ..Action::default() };
-    write.into_intent(User::Person { name: "leader".to_owned(), role: Role::Admin }, action).ok()?
+    let intent = write.into_intent(User::Person { name: "leader".to_owned(), role: Role::Admin }, action).ok()??;
+    Some((object, intent))
 }

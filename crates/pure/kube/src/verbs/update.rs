@@ -5,6 +5,7 @@ use skep_access::kubernetes::{Action, authorize};
 use skep_kubeapi::managed::{self, Manager};
 use skep_kubeapi::patch::{self, PatchType};
 use skep_kubeapi::{Resource, Status, catalog, convert, decode, defaults, validate};
+use skep_model::data_set::DataSet;
 use skep_model::kubernetes::ObjectName;
 
 use super::request::{Outcome, Request, Verb};
@@ -50,8 +51,9 @@ pub(super) fn object(write: &mut Write<'_>, kind: &dyn Kind, request: &Request) 
     if !matches!(request.verb, Verb::Patch(PatchType::Apply, _)) {
         record_owner(resource, live.as_ref(), &mut wanted, &manager);
     }
-    if live.is_none() {
-        check_creation(write, request)?;
+    match &live {
+        Some(live) => check_owners(write, kind, request, &wanted, live)?,
+        None => check_creation(write, request)?,
     }
     put(write, kind, resource, wanted, live)
 }
@@ -112,6 +114,28 @@ fn check_creation(write: &mut Write<'_>, request: &Request) -> Result<(), Status
     }
 }
 
+/// An object goes with its last owner, which the leader may delete with an admin's rights. So whoever chooses the
+/// owners must be allowed to delete the object.
+fn check_owners(
+    write: &mut Write<'_>,
+    kind: &dyn Kind,
+    request: &Request,
+    wanted: &Value,
+    live: &Value,
+) -> Result<(), Status> {
+    let [owners, earlier] = [wanted, live].map(|object| object["metadata"]["ownerReferences"].items());
+    if owners.is_empty() || owners == earlier {
+        return Ok(());
+    }
+    let action = Action { verb: "delete".to_owned(), ..request.action() };
+    authorize(write.view, &request.user, &action)
+        .map_err(|why| write.forbidden(format!("a change of ownerReferences needs the right to delete: {why}")))?;
+    let mut trial = Write::new(write.view, write.now, 0, write.name.clone());
+    kind.remove(&mut trial, live)?;
+    write.privileges.append(&mut trial.privileges);
+    Ok(())
+}
+
 /// Refuses a write that was made from an older object. A newer status alone is no conflict.
 pub(super) fn check_preconditions(
     write: &Write<'_>,
@@ -126,8 +150,10 @@ pub(super) fn check_preconditions(
             "Precondition failed: UID in precondition: {seen_uid}, UID in object meta: {uid}"
         )));
     }
+    // New values of a ConfigMap or a Secret may leave its document as it is.
+    let data_index = write.view.get::<DataSet>(&write.name.to_string()).map_or(0, |data| data.meta.version);
     let written = match write.view.document(&write.name) {
-        Some(stored) => meta::version(stored.meta.version),
+        Some(stored) => meta::version(stored.meta.version.max(data_index)),
         None => live["metadata"]["resourceVersion"].text().to_owned(),
     };
     match seen["resourceVersion"].text() {

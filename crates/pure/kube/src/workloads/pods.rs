@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
+use skep_model::node::NodeState;
 use skep_model::pod_identity::PodNaming;
 use skep_model::resource::{Owner, Resource};
-use skep_model::task::Task;
+use skep_model::task::{Task, TaskState};
 use skep_model::workload::PodEdit;
-use skep_store::View;
+use skep_store::{Change, View};
 
 use super::census::Census;
 use super::{census, docker, own_pods, runs, service};
@@ -25,6 +27,9 @@ pub(crate) struct Pods;
 
 /// Limit of the labels and annotations of a workload's pod that a user has changed.
 const MAX_EDIT_BYTES: usize = 256 << 10;
+/// A longer grace period in a deletion is cut to a year, like that of a spec.
+const MAX_GRACE_SECONDS: u64 = 365 * 86_400;
+
 const FIELDS: Fields = &[("spec", Like(pod::FIELDS))];
 
 impl Kind for Pods {
@@ -42,7 +47,10 @@ impl Kind for Pods {
         Ok(())
     }
 
-    fn remove(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
+    fn remove(&self, write: &mut Write<'_>, object: &Value) -> Result<(), Status> {
+        if let Some(task) = names::find_task(write.view, object.namespace(), object.name()) {
+            stop(write, task);
+        }
         service::remove(write);
         Ok(())
     }
@@ -111,7 +119,7 @@ impl Kind for Pods {
             Some(task) if task.identity().is_none() && task.job_iteration.is_some() && !task.is_live() => {
                 return Err(docker::belongs_to(write, &task.service_name));
             }
-            Some(task) => names::stop_pod(write, task),
+            Some(task) => stop(write, task),
             None => {}
         }
         Ok(())
@@ -119,6 +127,35 @@ impl Kind for Pods {
 
     fn columns(&self) -> &'static [Column] {
         pod::COLUMNS
+    }
+}
+
+/// Gives a pod the grace period that its deletion asks for. As in Kubernetes, even 0 leaves it a moment.
+pub(crate) fn set_grace(write: &mut Write<'_>, task: &Task, seconds: Option<u64>) {
+    if let Some(seconds) = seconds.filter(|_| task.may_be_running()) {
+        let grace = Duration::from_secs(seconds.clamp(1, MAX_GRACE_SECONDS));
+        write.change(Change::SetTaskGrace { task_id: task.id.clone(), grace });
+    }
+}
+
+/// Stops a deleted pod. With a grace period of 0, the user vouches that a pod on a node that is down does not run.
+fn stop(write: &mut Write<'_>, task: &Task) {
+    let view = write.view;
+    let task_id = task.id.clone();
+    let seconds = write.grace_seconds;
+    set_grace(write, task, seconds);
+    let is_forced = seconds == Some(0) && task.identity().is_some();
+    let node = task.node_id.as_ref().and_then(|id| view.node(id));
+    let is_lost = node.is_some_and(|node| node.status.state == NodeState::Down);
+    // The service of a user's own pod is removed with it, and the leader stops the tasks of a removed service.
+    let keeps_service =
+        view.service(&task.service_id).is_some_and(|service| names::workload_of(service).resource != "pods");
+    if keeps_service {
+        let is_gone = is_forced || (task.identity().is_some() && !task.may_be_running());
+        let desired_state = if is_gone { TaskState::Remove } else { TaskState::Shutdown };
+        write.change(Change::SetTaskDesired { task_id, desired_state });
+    } else if is_forced && is_lost {
+        write.change(Change::RemoveTask { task_id });
     }
 }
 
@@ -153,8 +190,7 @@ fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Val
         metadata["annotations"] = json!(edit.spec.annotations);
     }
     if !task.is_wanted() && task.may_be_running() {
-        let grace = service::seconds(&template["spec"]["terminationGracePeriodSeconds"])
-            .unwrap_or_else(|| task.stop_grace_period());
+        let grace = task.stop_grace_period();
         metadata["deletionTimestamp"] = meta::time(task.meta.updated_at.plus(grace)).into();
         metadata["deletionGracePeriodSeconds"] = grace.as_secs().into();
     }

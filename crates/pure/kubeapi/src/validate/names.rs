@@ -127,7 +127,8 @@ pub(super) fn endpoint(text: &str) -> Result<(), String> {
 pub(super) fn subnet(text: &str) -> Result<(), String> {
     let (first, bits) = text.split_once('/').unwrap_or((text, ""));
     let most_bits = if first.contains(':') { 128 } else { 32 };
-    let fits = address(first).is_ok() && bits.parse::<u8>().is_ok_and(|bits| bits <= most_bits);
+    let fits =
+        address(first).is_ok() && bits.parse::<u8>().is_ok_and(|count| count <= most_bits && count.to_string() == bits);
     check(text, usize::MAX, fits, "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)")
 }
 

@@ -189,6 +189,7 @@ fn task_of(service: &Service, spec: Arc<TaskSpec>, new: &NewTask, meta: Meta) ->
         start_after: new.start_after,
         replaces: new.replaces.clone(),
         ran_since: None,
+        deletion_grace: None,
         job_iteration: service.job_iteration(),
         generic: new.generic.clone(),
     }

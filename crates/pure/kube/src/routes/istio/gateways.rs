@@ -15,6 +15,7 @@ use crate::kind::Kind;
 use crate::routes::attachment::common_host;
 use crate::routes::claim;
 use crate::routes::gateway::proxy_settings;
+use crate::routes::public::is_public;
 use crate::routes::values::{Field, is_dns_name};
 use crate::write::Write;
 
@@ -50,8 +51,7 @@ impl Kind for Gateways {
 
     fn fields(&self) -> Fields {
         &[
-            ("spec.servers.hosts spec.servers.port.number", Use::Done),
-            ("spec.selector", Use::NoEffect("the proxy of every host serves all Gateways")),
+            ("spec.selector spec.servers.hosts spec.servers.port.number", Use::Done),
             ("spec.servers.name spec.servers.port.name", Use::NoEffect("routers are named after their VirtualService")),
             (
                 "spec.servers.port.protocol",
@@ -74,8 +74,9 @@ impl Kind for Gateways {
         for advice in ports.iter().filter_map(|port| settings.entry_point_at(&port.to_string()).err()) {
             write.warn(advice);
         }
-        if object["spec"]["selector"]["istio"] != "ingressgateway" {
-            write.warn("skep has one gateway: the proxy serves these hosts on all addresses of every host");
+        if !object["spec"]["selector"].text_map().values().all(|value| is_public(value)) {
+            let why = "this gateway may be private, and skep's only one is on every host: select istio=ingressgateway";
+            return Err(write.invalid("spec.selector", why));
         }
         users(write).into_iter().for_each(|user| write.recompile(user));
         Ok(())

@@ -234,9 +234,26 @@ fn what_is_not_carried_out_is_refused_by_name() {
         ("VirtualService", "hosts: [example.com]", "hosts[0]"),
         ("VirtualService", "hosts: [api], http: [{}]", "http[0]"),
         ("Gateway", "servers: [{port: {number: 443, protocol: HTTPS}, tls: {mode: MUTUAL}}]", "tls.mode"),
+        ("Gateway", "selector: {istio: internal-gateway}", "may be private"),
         ("Sidecar", "", "no Envoy"),
     ] {
         let refusal = put(&mut cluster, kind, "one", spec).unwrap_err().to_string();
         assert!(refusal.contains(named), "{refusal}");
+    }
+}
+
+#[test]
+fn the_kinds_for_envoy_and_for_machines_are_refused_by_name() {
+    let mut cluster = Cluster::new();
+    for (version, kind) in [
+        ("telemetry.istio.io/v1", "Telemetry"),
+        ("extensions.istio.io/v1alpha1", "WasmPlugin"),
+        ("networking.istio.io/v1", "WorkloadEntry"),
+        ("networking.istio.io/v1alpha3", "WorkloadGroup"),
+        ("networking.istio.io/v1beta1", "ProxyConfig"),
+    ] {
+        let object = format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: one}}}}");
+        let refusal = cluster.apply(&object).unwrap_err();
+        assert!(refusal.message().contains("is forbidden: skep"), "{refusal}");
     }
 }
