@@ -171,6 +171,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         "skep-sim",
         &[
             "skep-access",
+            "skep-kube",
+            "skep-kubeapi",
             "skep-monitor",
             "skep-routes",
             "skep-store",

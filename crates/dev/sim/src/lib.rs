@@ -20,7 +20,8 @@
 //! - in every third world also routes, an ACME server, a channel for alerts, and the migration from state format 1;
 //! - in runs of their own (`stack_run`), users who deploy good and bad releases of a stack, roll back, set its secret
 //!   and edit its services;
-//! - in others (`automation_run`), clients' load with the hosts' readings of it, and a registry.
+//! - in others (`automation_run`), clients' load with the hosts' readings of it, and a registry;
+//! - in others (`workload_run`), users of kubectl, whose requests pass the real `skep-kube`.
 //!
 //! The I/O layer between them is a short version of `skep-node`'s: `leader` follows `manager/leader.rs`, `dispatch`
 //! follows `manager/dispatcher.rs`, `roles` follows `manager/roles.rs` and `member.rs`, `client` follows
@@ -50,6 +51,7 @@ mod run;
 mod script;
 mod stack_run;
 mod trace;
+mod workload_run;
 mod world;
 
 use std::fmt;
@@ -58,6 +60,7 @@ pub use automation_run::run_automation;
 pub use run::{Options, Outcome, run};
 pub use script::play;
 pub use stack_run::run_stacks;
+pub use workload_run::run_workloads;
 pub use world::volumes::Tally;
 pub use world::{LogKind, invariants};
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep_sim::{LogKind, Options, Outcome, Tally, run, run_automation, run_stacks};
+use skep_sim::{LogKind, Options, Outcome, Tally, run, run_automation, run_stacks, run_workloads};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", about = "Run the control plane through simulated bad days")]
@@ -37,6 +37,9 @@ struct Arguments {
     /// Switch every kind of automation on and change load, images and labels, instead of the usual requests
     #[arg(long, conflicts_with_all = ["play", "stacks"])]
     automation: bool,
+    /// Roll out, scale and delete Kubernetes workloads, instead of the usual requests
+    #[arg(long, conflicts_with_all = ["play", "stacks", "automation"])]
+    workloads: bool,
 }
 
 impl Arguments {
@@ -47,6 +50,8 @@ impl Arguments {
             run_stacks(options)
         } else if self.automation {
             run_automation(options)
+        } else if self.workloads {
+            run_workloads(options)
         } else {
             run(options)
         }
@@ -55,8 +60,9 @@ impl Arguments {
     fn replay(&self, seed: u64) -> String {
         let stacks = if self.stacks { " --stacks" } else { "" };
         let automation = if self.automation { " --automation" } else { "" };
+        let workloads = if self.workloads { " --workloads" } else { "" };
         let model = if self.model { " --model" } else { "" };
-        format!("cargo xtask sim{stacks}{automation} --seed {seed} --trace{model}")
+        format!("cargo xtask sim{stacks}{automation}{workloads} --seed {seed} --trace{model}")
     }
 }
 

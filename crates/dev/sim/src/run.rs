@@ -152,7 +152,11 @@ fn toggle(world: &mut World, view: &View) {
 
 /// Runs until the world has reached the desired state and stays there.
 pub(crate) fn settle(world: &mut World) {
-    let deadline = world.now + BOUND;
+    settle_within(world, BOUND);
+}
+
+pub(crate) fn settle_within(world: &mut World, bound: Duration) {
+    let deadline = world.now + bound;
     let mut since = None;
     while world.violation.is_none() {
         world.run_for(LOOK);
@@ -162,7 +166,7 @@ pub(crate) fn settle(world: &mut World) {
                 since.get_or_insert(world.now);
             }
             Err(why) if world.now > deadline => {
-                let why = format!("{why}, {} s after the faults ended", BOUND.as_secs());
+                let why = format!("{why}, {} s after the faults ended", bound.as_secs());
                 return world.violated(why);
             }
             Err(_) => since = None,

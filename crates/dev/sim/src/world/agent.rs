@@ -116,7 +116,7 @@ impl World {
                     self.volumes.note(known, &self.names, host, there.saved.as_ref());
                     let (name, image) = (known.name(), known.spec.container.image.clone());
                     if known.spec.pod.is_some() {
-                        there.engine.pods.entry(task.clone()).or_insert_with(|| Pod::new(&task));
+                        there.engine.pods.entry(task.clone()).or_insert_with(|| Pod::new(&task, known.pod_name()));
                     }
                     self.hosts[host.0].engine.names.insert(task.clone(), name);
                     match effect {

@@ -29,6 +29,7 @@ use crate::trace::Detail;
 use crate::world::automation::admitted;
 use crate::world::backup_requests::BackupAction;
 use crate::world::invariants::{Evidence, TAG};
+use crate::world::kubectl::Kubectl;
 use crate::world::places::{Answer, Asked, CALL_DEADLINE};
 use crate::world::stack_requests::StackAction;
 use crate::world::storage::{MOST_SLOTS, give_storage, most_replicas};
@@ -107,6 +108,7 @@ pub(crate) enum Wish {
     },
     Backups(BackupAction),
     Stack(StackAction),
+    Kubectl(Kubectl),
     Rotate,
     /// Sets a label that gives a service a route.
     Route {
@@ -414,7 +416,7 @@ fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &mut Dice) ->
             batch.changes.push(Change::Migrate);
             Some((batch, evidence))
         }
-        Wish::Leave { .. } | Wish::Place | Wish::Backups(_) | Wish::Stack(_) => None,
+        Wish::Leave { .. } | Wish::Place | Wish::Backups(_) | Wish::Stack(_) | Wish::Kubectl(_) => None,
     }
 }
 
@@ -493,6 +495,11 @@ impl World {
             let made = if let Wish::Backups(action) = &request.wish {
                 let batch = action.admit(&view, &self.volumes.targets, self.dice.client.next_id(), at);
                 batch.map(|batch| (batch, None))
+            } else if let Wish::Kubectl(command) = &request.wish {
+                match command.admit(&view, self.dice.client.next_id(), at) {
+                    Ok(batch) => Some((batch, None)),
+                    Err(refusal) => return self.gave_up(number, &refusal),
+                }
             } else if let Wish::Stack(action) = &request.wish {
                 match action.admit(&view, number, self.dice.client.next_id(), at) {
                     Ok((batch, promise)) => {
@@ -580,6 +587,7 @@ pub(crate) fn words(wish: &Wish) -> String {
         Wish::Zone { host, zone } => format!("{host} is in zone {zone}"),
         Wish::Volume { name, action } => action.words(name),
         Wish::Backups(action) => action.words(),
+        Wish::Kubectl(command) => command.words(),
         Wish::Stack(action) => action.words(),
         Wish::Rollback { name } => format!("roll back {name}"),
         Wish::Remove { name } => format!("remove {name}"),

@@ -123,6 +123,8 @@ impl World {
                     return self.lead(host);
                 }
                 self.volumes.note_decision(&view, &batch);
+                let holds = self.watch.decided(&view, &batch);
+                self.check(holds);
                 let ticket = self.log.propose(host, Some(term), batch);
                 self.asked.insert(ticket, Asker::Leader { host, term });
                 if let Some(leader) = self.leader(host) {

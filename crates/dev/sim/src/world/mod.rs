@@ -14,6 +14,7 @@ pub(crate) mod faults;
 pub(crate) mod host;
 pub mod invariants;
 mod joining;
+pub(crate) mod kubectl;
 mod leader;
 pub(crate) mod places;
 mod pods;

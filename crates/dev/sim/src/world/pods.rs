@@ -41,15 +41,17 @@ pub(crate) fn make_pod(spec: &mut ServiceSpec) {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Pod {
+    /// Its name in Kubernetes.
+    name: Option<String>,
     facts: PodFacts,
     /// Number of the daemon's run that gets the facts.
     watched_in: Option<u64>,
 }
 
 impl Pod {
-    pub(crate) fn new(task: &TaskId) -> Self {
+    pub(crate) fn new(task: &TaskId, name: Option<String>) -> Self {
         let facts = RunFacts { container_id: task.to_string(), process: Process::NeverRun, ..RunFacts::default() };
-        Self { facts: PodFacts { is_open: false, containers: vec![facts; SIDECAR + 1] }, watched_in: None }
+        Self { name, facts: PodFacts { is_open: false, containers: vec![facts; SIDECAR + 1] }, watched_in: None }
     }
 
     pub(crate) fn power_off(&mut self) {
@@ -153,6 +155,9 @@ impl World {
         {
             return Some(Outcome::Failed(error));
         }
+        if order.action == Action::Start {
+            self.check_name(host, task);
+        }
         let pod = self.pod(host, task)?;
         match order.action {
             Action::Start => {
@@ -167,6 +172,17 @@ impl World {
             Action::Probe { .. } | Action::RunHooks | Action::AwaitPorts => {}
         }
         Some(Outcome::Passed)
+    }
+
+    /// No container starts while another pod of the same name has one that runs, on any host.
+    fn check_name(&mut self, host: HostId, task: &TaskId) {
+        let Some(name) = self.pod(host, task).and_then(|pod| pod.name.clone()) else { return };
+        let is_twin = |(id, pod): (&TaskId, &Pod)| {
+            id != task && pod.name.as_ref() == Some(&name) && (pod.runs(MAIN) || pod.runs(SIDECAR))
+        };
+        if let Some(other) = self.hosts.iter().find(|other| other.engine.pods.iter().any(is_twin)) {
+            self.violated(format!("the pod {name} starts on {host} while it runs on {}", other.id));
+        }
     }
 
     /// Records the end of a pod's main container.

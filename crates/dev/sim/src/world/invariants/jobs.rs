@@ -40,7 +40,8 @@ impl Invariant for Jobs {
     fn settled(&mut self, world: &Settled) -> Holds {
         let Some((_, view)) = world.managers.first() else { return Ok(()) };
         let works = |n: &Node| n.spec.availability == Availability::Active && n.status.state == NodeState::Ready;
-        for service in view.services() {
+        // `workloads` judges the end of a Kubernetes Job.
+        for service in view.services().filter(|service| service.spec.workload.is_none()) {
             let Mode::ReplicatedJob { total_completions, .. } = service.spec.mode else { continue };
             let policy = service.spec.task.restart.unwrap_or_default();
             let gives_up = policy.max_attempts > 0 || policy.condition == RestartCondition::None;

@@ -28,6 +28,7 @@ mod stacks;
 mod standbys;
 mod status_up;
 mod twice;
+mod workloads;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,7 +45,7 @@ use skep_model::service::Service;
 use skep_model::task::Task;
 use skep_model::volume::Volume;
 use skep_model::{NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
-use skep_store::{Event, Object, View};
+use skep_store::{Batch, Event, Object, View};
 
 pub(crate) use self::stacks::{Promise, STACK};
 use crate::HostId;
@@ -67,6 +68,11 @@ pub(crate) trait Invariant {
 
     /// An entry was applied for the first time on any manager: the next prefix of the log.
     fn entry(&mut self, _entry: &Entry<'_>) -> Holds {
+        Ok(())
+    }
+
+    /// A leader that saw `view` has decided to write `batch`.
+    fn decided(&mut self, _view: &View, _batch: &Batch) -> Holds {
         Ok(())
     }
 
@@ -281,6 +287,7 @@ impl Watch {
                 ("a standby is safe to promote", Box::new(standbys::Standbys::default())),
                 ("a deploy keeps its promises", Box::new(stacks::Stacks::default())),
                 ("automation keeps its limits", Box::new(automation::Limits::default())),
+                ("a workload keeps its rules", Box::new(workloads::Workloads)),
                 ("every reconcile of a settled world is empty", Box::new(quiet::Quiet)),
             ],
             entries: 0,
@@ -325,6 +332,10 @@ impl Watch {
             self.state = State::of(view);
         }
         self.all.iter_mut().for_each(|(_, invariant)| invariant.resynced(host, index));
+    }
+
+    pub(crate) fn decided(&mut self, view: &View, batch: &Batch) -> Holds {
+        self.each(|invariant| invariant.decided(view, batch))
     }
 
     pub(crate) fn leads(&mut self, host: HostId, term: u64) -> Holds {
