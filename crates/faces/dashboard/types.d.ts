@@ -33,6 +33,7 @@ interface ServiceRow {
   id: string;
   Name: string;
   Stack: string;
+  Owner: string;
   Image: string;
   Mode: string;
   Running: number;
@@ -67,6 +68,7 @@ interface AutomationDetail {
 interface TaskRow {
   id: string;
   Name: string;
+  Pod?: string;
   Service: string;
   Image: string;
   Node: string;

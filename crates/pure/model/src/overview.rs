@@ -85,6 +85,8 @@ pub struct NodeRow {
 pub struct ServiceRow {
     pub name: String,
     pub stack: String,
+    /// The Kubernetes object that owns it, such as `deployments/web`, or empty. The stack is its namespace.
+    pub owner: String,
     pub image: String,
     pub mode: String,
     pub running: u64,
@@ -104,6 +106,8 @@ pub struct ServiceRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskRow {
     pub name: String,
+    /// Its name in kubectl if it belongs to a Kubernetes object, or empty.
+    pub pod: String,
     pub service: String,
     pub image: String,
     /// Empty until the task is assigned.

@@ -9,6 +9,7 @@ use skep_model::resource::Stored;
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::stack::{Failure, Outcome, Phase, Stack};
 use skep_model::task::Task;
+use skep_model::workload::WorkloadRules;
 use skep_store::View;
 
 const SUPERSEDED: (&str, Tone, &str) = ("superseded", Tone::Idle, "was superseded by a newer one before its end");
@@ -124,6 +125,15 @@ pub(crate) fn is_outdated(service: &Service, task: &Task) -> bool {
     !is_over && *task.spec != service.spec.task
 }
 
+/// Whether it is a paused Deployment or a suspended Job. Neither is a fault.
+pub(crate) fn is_held_by_user(service: &Service) -> bool {
+    service.spec.workload.as_ref().is_some_and(|workload| match workload.rules {
+        WorkloadRules::Lasting(rules) => rules.is_paused,
+        WorkloadRules::Job(rules) => rules.is_suspended,
+        WorkloadRules::Once => false,
+    })
+}
+
 /// `row` has everything but the state. `completed` counts the tasks of a job.
 pub(crate) fn of_service(
     view: &View,
@@ -146,6 +156,9 @@ pub(crate) fn of_service(
     let is_taken_back = deploy.is_some_and(|deploy| deploy.failed.is_some() && !deploy.steps.is_empty());
     let failure = deploy.and_then(|deploy| deploy.failed.as_ref()).filter(|(name, _)| *name == row.name);
     let at_work = match update.map(|update| update.state) {
+        _ if is_held_by_user(service) && !row.failing => {
+            Some(health("paused", Tone::Idle, "Its Kubernetes object is paused or suspended."))
+        }
         Some(UpdateState::Paused) => Some(health("paused", Tone::Bad, format!("Its update is paused: {}", message()))),
         Some(UpdateState::RollbackPaused) => {
             Some(health("paused", Tone::Bad, format!("Its rollback is paused: {}", message())))

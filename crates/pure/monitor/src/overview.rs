@@ -71,6 +71,7 @@ fn task_row(view: &View, task: &Task) -> TaskRow {
     let status = shown_status(view, task);
     TaskRow {
         name: task_name(view, task),
+        pod: task.pod_name().unwrap_or_default(),
         service: task.service_id.to_string(),
         image: image(&task.spec),
         node: task.node_id.as_ref().map(NodeId::to_string).unwrap_or_default(),

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
 use skep_model::overview::{Health, ServiceRow};
@@ -53,11 +54,36 @@ pub(crate) fn stack_of(service: &Service) -> &str {
 }
 
 /// Returns the published ports as `docker service ls` has them, but with the address of a port that has one.
-pub(crate) fn ports(service: &Service) -> Vec<String> {
+pub(crate) fn ports(view: &View, service: &Service) -> Vec<String> {
     let describe = |port: &PortConfig| {
         format!("{}:{}->{}/{}", port.host_text(), port.published_port, port.target_port, word(port.protocol))
     };
-    service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(describe).collect()
+    service
+        .endpoint
+        .iter()
+        .flat_map(|endpoint| &endpoint.ports)
+        .map(describe)
+        .chain(ports_of_pods(view, service))
+        .collect()
+}
+
+/// Returns the ports that NodePorts and LoadBalancers publish for a workload's pods.
+fn ports_of_pods(view: &View, service: &Service) -> Vec<String> {
+    let Some(pod) = service.spec.task.pod.as_ref().and_then(|pod| pod.identity.as_ref()) else { return Vec::new() };
+    let prefix = format!("{}/", pod.namespace);
+    let mut found = Vec::new();
+    for (name, resolved) in &Services::of(view).0 {
+        let spec = &resolved.spec;
+        if !spec.is_published() || !name.starts_with(&prefix) || !spec.selects(&pod.labels) {
+            continue;
+        }
+        let open = spec.balancer_ports().filter(|_| resolved.obstacle.is_none()).chain(spec.node_ports());
+        found.extend(open.filter_map(|((protocol, published), port)| {
+            let target = port.target.number_in(&pod.ports, protocol)?;
+            Some(format!("*:{published}->{target}/{protocol}"))
+        }));
+    }
+    found
 }
 
 pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy>, now: Timestamp) -> ServiceRow {
@@ -68,14 +94,16 @@ pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy
     let failing = !is_absorbed && !is_scheduled && is_failing(view, service, &counts, &BTreeSet::new(), now);
     let lacks_data = failing && !is_failing(view, service, &counts, &slots_without_data(view, service), now);
     let is_incomplete = failing || (!spec.mode.is_job() && counts.running < counts.desired);
+    let owner = spec.workload.as_ref().map(|workload| &workload.object);
     let row = ServiceRow {
         name: spec.name.clone(),
         stack: stack_of(service).to_owned(),
+        owner: owner.map_or_else(String::new, |object| format!("{}/{}", object.resource, object.name)),
         image: image(&spec.task),
         mode: if is_scheduled { "scheduled" } else { mode_word(spec.mode) }.to_owned(),
         running: counts.running,
         desired: counts.desired,
-        ports: ports(service).join(", "),
+        ports: ports(view, service).join(", "),
         health: Health::default(),
         finding: is_incomplete.then(|| first_finding(view, service, now)).flatten(),
         failing,
@@ -143,6 +171,7 @@ fn is_failing(view: &View, service: &Service, counts: &TaskCounts, excused: &BTr
         || service
             .update_status
             .as_ref()
+            .filter(|_| !health::is_held_by_user(service))
             .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
 }
 

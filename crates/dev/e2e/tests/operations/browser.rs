@@ -48,6 +48,6 @@ fn the_dashboard_steers_automation() {
 }
 
 #[test]
-fn the_dashboard_shows_the_containers_of_a_pod() {
+fn the_dashboard_shows_pods_and_kubernetes_workloads() {
     run("pods");
 }

@@ -54,6 +54,12 @@ function expiry({ Expires }) {
 const site = ({ Name }) =>
   /^[a-z\d.-]+$/i.test(Name) ? html`<a href="https://${Name}" target="_blank" rel="noreferrer">${Name} ↗</a>` : Name;
 
+/**
+ * A Kubernetes object, such as `ingresses/shop/web`, has no page.
+ * @param {Json} router
+ */
+const routeOwner = ({ Service }) => (!Service || /[/@]/.test(Service) ? Service : serviceLink(Service));
+
 export function Domains() {
   const { data, error } = useGet("/skep/proxy", swarm.Index);
   if (data && data.Certificates.length + data.Routers.length + data.Warnings.length === 0) {
@@ -73,7 +79,7 @@ export function Domains() {
     html`<h2>Routes</h2>`,
     table("routes", { data: data?.Routers, error }, [
       ["Rule", (it) => it.Rule],
-      ["Service", (it) => it.Service, (it) => it.Service && serviceLink(it.Service)],
+      ["Service", (it) => it.Service, routeOwner],
       ["Entry point", (it) => it.EntryPoint],
       ["Protocol", (it) => it.Protocol],
       [

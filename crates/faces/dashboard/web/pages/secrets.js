@@ -3,7 +3,7 @@ import { get, isAdmin, mayChange, post, postBytes, remove } from "../lib/api.js"
 import { base64, editableText } from "../lib/format.js";
 import { html, url } from "../lib/html.js";
 import { useGet } from "../lib/load.js";
-import { swarm } from "../lib/swarm.js";
+import { services, swarm } from "../lib/swarm.js";
 import { commas, empty, heading, serviceLink, stackLink } from "../parts/basics.js";
 import { action, ask, field, reviewButton } from "../parts/dialog.js";
 import { ageColumn, table } from "../parts/table.js";
@@ -96,5 +96,7 @@ function List({ kind }) {
   return [
     heading(kind === "secret" ? "Secrets" : "Configs", isAdmin() && creation),
     table(`${kind}s`, { ...useGet(`/skep/${kind}s`, swarm.Index), none }, COLUMNS, actions),
+    services().some((service) => service.Owner) &&
+      html`<p class="dim">Kubernetes' objects are not listed here: see <code>kubectl get secrets,configmaps -A</code>.</p>`,
   ];
 }

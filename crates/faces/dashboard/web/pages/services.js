@@ -32,6 +32,7 @@ import { ServiceAutomation } from "./automation.js";
 import { TaskHistory, taskTable } from "./tasks.js";
 
 const ACTIONS = [runNow, promote, scale, changeImage, restart, rollBack, removal];
+const WORKLOAD_ACTIONS = [runNow, scale, restart];
 
 /** @param {PageProps} props */
 export function Services({ path: [id, view] }) {
@@ -55,7 +56,7 @@ export function ServiceTable({ rows }) {
     tell(`Found ${count(found.data.filter((it) => it.Newer).length, "newer image")}.`);
   }
   /** @param {ServiceRow} service */
-  function offer({ id, Name, Stack, Image }) {
+  function offer({ id, Name, Stack, Image, Owner }) {
     const found = newest.data.find(
       (it) => it.id === id && it.Image.split("@")[0].replace(/:latest$/, "") === Image.replace(/:latest$/, ""),
     );
@@ -65,7 +66,7 @@ export function ServiceTable({ rows }) {
       found.Newer = false;
       return `${Name} is being updated.`;
     };
-    return mayChange(Stack)
+    return mayChange(Stack) && !Owner
       ? button("Take newer image", () => take().catch(messageOf).then(tell), Name)
       : badge("newer image");
   }
@@ -102,7 +103,8 @@ const allChecks = ({ Checked, NotChecked }) => html`
 
 /** @param {{ service: ServiceRow, view?: string }} props */
 function Service({ service, view }) {
-  const { id, Name, Stack } = service;
+  const { id, Name, Stack, Owner } = service;
+  const actions = Owner ? WORKLOAD_ACTIONS : ACTIONS;
   /** @type {Explanation | undefined} */
   const explanation = useGet(`/skep/services/${id}/explain`, swarm.Index).data;
   const explained = explanation?.Findings ?? [];
@@ -114,21 +116,22 @@ function Service({ service, view }) {
   // The explanation has also asked the hosts, which the health of the lists has not.
   const tone = Tone === "good" && findings.length > 0 ? "warning" : Tone;
   if (Summary && !findings.some(({ Says }) => Summary.includes(Says))) sentences.unshift(Summary);
-  // A service without such labels has decisions, too, if its tasks were evicted.
-  const hasAutomation = service.Automation.length > 0 || explanation?.Automation;
+  // A service without such labels has decisions, too, if its tasks were evicted. An owner has one line there.
+  const hasAutomation = service.Automation.length > 0 || (explanation?.Automation?.length ?? 0) > (Owner ? 1 : 0);
   const views = {
     Tasks: taskTable(tasksBy("Service")(id)),
     Automation: hasAutomation && html`<${ServiceAutomation} service=${service} />`,
     Logs: html`<${Logs} of="service=${id}" />`,
     Usage: html`<${Charts} of="service" id=${id} />`,
     History: html`<${TaskHistory} service=${service} />`,
-    Edit: mayChange(Stack) && html`<${SpecEditor} service=${service} />`,
+    Edit: mayChange(Stack) && !Owner && html`<${SpecEditor} service=${service} />`,
     Inspect: data ? inspection(data) : loading(error),
   };
   return html`
     ${trail(Stack ? [link("#/stacks", "Stacks"), " / ", stackLink(Stack)] : link("#/services", "Services"))}
-    ${heading(Name, tonedBadge(State, tone), mayChange(Stack) && ACTIONS.map((draw) => draw(service)))}
+    ${heading(Name, tonedBadge(State, tone), mayChange(Stack) && actions.map((draw) => draw(service)))}
     ${meta(replicas(service), service.Image, service.Ports, link(url`#/overview/${id}`, "Show on the nodes"))}
+    ${Owner && html`<p class="dim">A Kubernetes object owns it: <code>kubectl edit ${Owner} -n ${Stack}</code></p>`}
     ${sentences.length > 0 && html`<div class="note ${tone}">${sentences.map((text) => html`<p>${prose(text)}</p>`)}</div>`}
     ${explanation?.Volumes && html`<p class="dim">${explanation.Volumes.join(" ")}</p>`}
     ${risks.map((risk) => html`<p class="note">${risk}</p>`)}

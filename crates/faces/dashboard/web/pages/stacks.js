@@ -29,6 +29,14 @@ export function Stacks({ path: [name, view] }) {
   return isAwaited(name) ? [heading(name), loading()] : missing("stack");
 }
 
+/** @param {string} name */
+const isNamespace = (name) => services().some(({ Stack, Owner }) => Stack === name && Owner);
+/**
+ * A stack with Kubernetes workloads is neither deployed nor removed here.
+ * @param {string} name
+ */
+const mayDeploy = (name) => mayChange(name) && !isNamespace(name);
+
 /** @type {Column<StackRow>[]} */
 const COLUMNS = [
   ["Name", (stack) => stack.Name, ({ Name }) => link(url`#/stacks/${Name}`, Name)],
@@ -50,7 +58,7 @@ const list = () => [
     "stacks",
     { data: stacks(), none: noStacks() },
     COLUMNS,
-    ({ Name }) => mayChange(Name) && html`<a class="button" href=${url`#/stacks/${Name}/edit`}>Edit</a>`,
+    ({ Name }) => mayDeploy(Name) && html`<a class="button" href=${url`#/stacks/${Name}/edit`}>Edit</a>`,
   ),
 ];
 
@@ -83,17 +91,18 @@ function Stack({ stack, view }) {
     Overview: [Git && followedBranch(Name, Git), data ? html`<${Picture} detail=${data} />` : loading(error)],
     Services: html`<${ServiceTable} rows=${services().filter((service) => service.Stack === Name)} />`,
     Logs: html`<${Logs} of=${url`stack=${Name}`} />`,
-    History: html`<${History} stack=${Name} />`,
-    Edit: mayChange(Name) && html`<${EditFiles} stack=${stack} />`,
-    Git: mayChange(Name) && html`<${GitForm} stack=${stack} />`,
+    History: !isNamespace(Name) && html`<${History} stack=${Name} />`,
+    Edit: mayDeploy(Name) && html`<${EditFiles} stack=${stack} />`,
+    Git: mayDeploy(Name) && html`<${GitForm} stack=${stack} />`,
   };
+  const origin = isNamespace(Name) ? "A Kubernetes namespace: change it with kubectl" : "Made by docker stack deploy";
   const progress = (!view || view === "overview") && rollout(stack);
   const isToldByRollout = progress && (stack.Deploying || stack.DeployFailure);
   return html`
     ${trail(link("#/stacks", "Stacks"))}
-    ${heading(Name, healthBadge(Health), mayChange(Name) && [rollBack, removal(Name)])}
+    ${heading(Name, healthBadge(Health), mayDeploy(Name) && [rollBack, removal(Name)])}
     ${meta(
-      Revision ? `Revision ${Revision}${stack.Edited ? ", edited since" : ""}` : "Made by docker stack deploy",
+      Revision ? `Revision ${Revision}${stack.Edited ? ", edited since" : ""}` : origin,
       stack.DeployedAt && [ago(stack.DeployedAt), stack.Author && ` by ${stack.Author}`],
       count(stack.Services, "service"),
       `${stack.Running} of ${count(stack.Desired, "task")} running`,

@@ -30,7 +30,11 @@ import { Terminal } from "../parts/terminal.js";
 
 /** @type {Column<TaskRow>[]} */
 const COLUMNS = [
-  ["Name", (it) => it.Name, (it) => link(url`#/tasks/${it.id}`, it.Name)],
+  [
+    "Name",
+    (it) => `${it.Name} ${it.Pod ?? ""}`.trim(),
+    (it) => [link(url`#/tasks/${it.id}`, it.Name), it.Pod && html`<small>pod ${it.Pod}</small>`],
+  ],
   ["Node", (it) => swarm.Nodes.get(it.Node)?.Name ?? "", (it) => nodeLink(it.Node)],
   [
     "State",
@@ -62,7 +66,7 @@ function toRow({ ID, ServiceID, NodeID, Slot, Status, Spec }) {
   const Name = `${swarm.Services.get(ServiceID)?.Name ?? ServiceID}.${Slot || swarm.Nodes.get(NodeID)?.Name}`;
   const [Image] = Spec.ContainerSpec.Image.split("@");
   const status = { State: Status.State, Error: Status.Err ?? "", Since: Status.Timestamp, Outdated: false };
-  return { id: ID, Name, Image, Service: ServiceID, Node: NodeID, ...status };
+  return { id: ID, Name, Pod: swarm.Tasks.get(ID)?.Pod, Image, Service: ServiceID, Node: NodeID, ...status };
 }
 
 /** @param {TaskRow[]} rows */
@@ -148,6 +152,6 @@ function Task({ id, view }) {
   return html`
     ${trail(stackLink(service?.Stack), service && link(url`#/services/${service.id}`, service.Name))}
     ${heading(task.Name, tonedBadge(task.State, toneOfTask(task.State)), mayEnter(task) && button("Forward a port", () => showForwarding(task.id)))}
-    ${meta(nodeLink(task.Node), task.Image, ago(task.Since))}
+    ${meta(task.Pod && `pod ${task.Pod}`, nodeLink(task.Node), task.Image, ago(task.Since))}
     ${failure(task.Error)} ${tabs(url`#/tasks/${id}`, view, views)}`;
 }

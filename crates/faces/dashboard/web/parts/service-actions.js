@@ -1,4 +1,4 @@
-// The buttons that change a service.
+// The buttons that change a service. That of a Kubernetes object can only be scaled and restarted.
 import { get, post, remove } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { pinned, specText, update } from "../lib/specs.js";
@@ -43,9 +43,10 @@ export const promote = ({ id, Name, Health }) =>
   });
 
 /** @param {ServiceRow} service */
-export function scale({ id, Name, Mode, Desired, Automation }) {
+export function scale({ id, Name, Mode, Desired, Automation, Owner }) {
+  if (Owner.startsWith("pods/")) return null;
   if (Automation.some((row) => row.Feature === "scale"))
-    return reviewButton("Scale", () => askForBounds(id, Name), Name);
+    return !Owner && reviewButton("Scale", () => askForBounds(id, Name), Name);
   const input = field("Replicas", { type: "number", min: 0, defaultValue: Desired });
   return (
     Mode === "replicated" &&
@@ -58,8 +59,8 @@ export function scale({ id, Name, Mode, Desired, Automation }) {
 }
 
 /** @param {ServiceRow} service */
-export function restart({ id, Name, Mode }) {
-  if (Mode === "scheduled") return null;
+export function restart({ id, Name, Mode, Owner }) {
+  if (Mode === "scheduled" || /^(jobs|pods)\//.test(Owner)) return null;
   const text = "Replaces all tasks by the service's update policy. This also rebalances them over the nodes.";
   return action("Restart", Name, text, () =>
     update(`/services/${id}`, ({ TaskTemplate }) => {

@@ -64,7 +64,7 @@ impl Parts<'_> {
         StackMember {
             id: service.id.to_string(),
             routes: self.routes(&service.spec.name),
-            ports: ports(service),
+            ports: ports(self.view, service),
             nodes: Vec::from_iter(nodes),
             ..self.declared(&service.spec, row)
         }
