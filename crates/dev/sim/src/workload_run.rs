@@ -39,6 +39,7 @@ pub fn run_workloads(options: Options) -> Outcome {
     storm(&mut world, &mut workloads, &mut dice);
     world.make_calm();
     world.run_for(LAST_REQUESTS);
+    remove_lost_nodes(&mut world);
     for host in world.all_hosts() {
         world.ask_leader(Wish::Availability { host, availability: Availability::Active });
     }
@@ -75,6 +76,21 @@ fn apply_all(world: &mut World, objects: &[Value]) {
         world.ask_leader(Wish::Kubectl(Kubectl::Apply(object.clone())));
         world.run_for(SECOND / 5);
     }
+}
+
+/// A host that has left unheard stays as a node that is down, which keeps the names of its pods until it is removed.
+fn remove_lost_nodes(world: &mut World) {
+    for node in list(world, "nodes") {
+        if !world.hosts.iter().any(|host| node["status"]["nodeInfo"]["machineID"] == host.node_id.as_str()) {
+            world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: node, grace_seconds: None }));
+            world.run_for(SECOND);
+        }
+    }
+}
+
+fn list(world: &World, plural: &str) -> Vec<Value> {
+    let all = Scope { namespace: None, name: None };
+    catalog::by_plural(plural).map_or_else(Vec::new, |resource| skep_kube::list(&leaders_view(world), resource, all))
 }
 
 fn storm(world: &mut World, workloads: &mut [Value], dice: &mut Dice) {
@@ -116,6 +132,7 @@ fn any_wish(world: &World, workloads: &mut [Value], dice: &mut Dice) -> Option<W
             return Some(Wish::Availability { host: HostId(dice.below(world.hosts.len())), availability });
         }
         3..7 => any_end_of_a_pod(world, dice)?,
+        8 if dice.percent(50) => return Some(Wish::Leave { host: HostId(dice.below(world.hosts.len())) }),
         7 => Kubectl::Delete { object: workload.clone(), grace_seconds: None },
         _ => {
             manifests::edit(workload, dice);
@@ -126,8 +143,7 @@ fn any_wish(world: &World, workloads: &mut [Value], dice: &mut Dice) -> Option<W
 
 /// A careful user forces a deletion only if the pod ran on a host that is off.
 fn any_end_of_a_pod(world: &World, dice: &mut Dice) -> Option<Kubectl> {
-    let pods =
-        skep_kube::list(&leaders_view(world), catalog::by_plural("pods")?, Scope { namespace: None, name: None });
+    let pods = list(world, "pods");
     let pod = dice.pick(&pods)?.clone();
     let is_off = world.hosts.iter().any(|host| !host.has_power && pod["spec"]["nodeName"] == host.id.to_string());
     Some(match dice.below(3) {

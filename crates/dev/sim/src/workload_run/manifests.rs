@@ -86,6 +86,7 @@ pub(super) fn edit(workload: &mut Value, dice: &mut Dice) {
         ("Job", _) | (_, 0) => choose_strategy(workload, dice),
         ("Deployment", 1) => workload["spec"]["paused"] = dice.percent(50).into(),
         (_, 2..5) if is_scalable => workload["spec"]["replicas"] = dice.below(5).into(),
+        (_, 6) if dice.percent(50) => workload["spec"]["minReadySeconds"] = dice.below(3).into(),
         // Back to the first template, as `kubectl rollout undo` goes.
         (_, 5) => pod_of(workload)["containers"][0]["image"] = "ok:1".into(),
         _ => pod_of(workload)["containers"][0]["image"] = client::image(dice).into(),

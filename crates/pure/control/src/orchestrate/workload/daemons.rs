@@ -28,17 +28,22 @@ impl ServiceReconciler<'_> {
             }
             RolloutStrategy::Recreate | RolloutStrategy::OnDelete => (0, 1),
         };
-        let is_busy = |pair: &&Pair| pair.new.as_ref().or(pair.old.as_ref()).is_some_and(|pod| !pod.is_available);
+        // An old pod that is ready serves, even if it is younger than `minReadySeconds`.
+        let is_busy = |pair: &&Pair| match &pair.new {
+            Some(new) => !new.is_available,
+            None => pair.old.as_ref().is_some_and(|old| !old.task.is_ready()),
+        };
         let mut room = surge.max(unavailable).max(1).saturating_sub(pairs.values().filter(is_busy).count());
         for (node, Pair { old, new }) in pairs {
             let Some(old) = old else { continue };
+            let is_serving = old.task.is_ready();
             if let Some(new) = new {
                 if new.is_available {
                     self.stop(&old.task);
                 }
-            } else if self.plan.view().node(&node).is_some_and(takes_new) && (room > 0 || !old.is_available) {
-                room -= usize::from(old.is_available);
-                let start = if surge > 0 && old.is_available {
+            } else if self.plan.view().node(&node).is_some_and(takes_new) && (room > 0 || !is_serving) {
+                room -= usize::from(is_serving);
+                let start = if surge > 0 && is_serving {
                     TaskStart::at_once()
                 } else {
                     self.stop(&old.task);
@@ -54,7 +59,7 @@ impl ServiceReconciler<'_> {
     fn pairs(&mut self, service: &Service, rules: &RolloutRules) -> BTreeMap<NodeId, Pair> {
         let mut pods = self.pods(service, rules);
         pods.retain(|pod| !on_lost_node(self.plan.view(), &pod.task));
-        pods.sort_by_key(|pod| pod.is_available);
+        pods.sort_by_key(|pod| (pod.is_available, pod.task.is_ready()));
         let mut pairs: BTreeMap<NodeId, Pair> = BTreeMap::new();
         for pod in pods {
             let Some(node) = pod.task.node_id.clone() else { continue };

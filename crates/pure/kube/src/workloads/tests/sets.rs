@@ -88,3 +88,10 @@ fn a_daemon_set_updates_one_node_at_a_time() {
         assert_eq!(web.object()["status"]["updatedNumberScheduled"], 4);
     }
 }
+
+#[test]
+fn a_daemon_set_keeps_its_bounds_while_its_pods_are_younger_than_min_ready_seconds() {
+    let mut web = Web::new("DaemonSet", json!({"minReadySeconds": 600}));
+    web.roll_out("bad");
+    assert_eq!(web.images(), "bad one one");
+}
