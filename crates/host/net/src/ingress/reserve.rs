@@ -46,8 +46,11 @@ impl ReservedPorts {
     /// words.
     pub(super) fn update(&mut self, host: &Namespace, leg: &str, wanted: &Ports) -> (usize, Vec<String>) {
         let (changes, mut failures) = self.reserve(host, leg, wanted);
+        // Both are sorted, and every reserved port is wanted.
+        let mut plans = wanted.iter();
         for (port, reserved) in &mut self.reserved {
-            let changed = wanted.get(port).filter(|plan| reserved.plan.as_ref() != Some(plan));
+            let plan = plans.find_map(|(wanted, plan)| (wanted == port).then_some(plan));
+            let changed = plan.filter(|plan| reserved.plan.as_ref() != Some(plan));
             if let (Some(plan), Some(socket)) = (changed, &reserved.relayed) {
                 self.relay.put(name_of(*port), socket.clone(), route_of(port.0, plan, leg));
                 reserved.plan = Some(plan.clone());

@@ -26,8 +26,8 @@ use skep_model::service::Protocol;
 use skep_os::companion::{Companion, Launcher, RELAY, Service, Sockets};
 use skep_os::locked;
 
-use route::Routes;
 pub(crate) use route::{Owner, Route};
+use route::{Request, Routes};
 pub use service::RelayService;
 pub(crate) use service::refuse_datagrams;
 
@@ -46,7 +46,12 @@ struct State {
     /// The sockets that have a route, and those of an earlier daemon, which keep the route that it gave them.
     sockets: Sockets,
     routes: Routes,
-    has_changes: bool,
+    /// The routes that have changed since the last commit.
+    rerouted: Routes,
+    /// Number of routes that were sent alone since all were. The companion's stored inputs grow with each.
+    amendments: usize,
+    /// The next commit must send all sockets and routes.
+    needs_all: bool,
 }
 
 #[derive(Debug)]
@@ -58,13 +63,30 @@ enum Place {
     Left,
 }
 
+impl Place {
+    fn reroute(&mut self, routes: Routes) -> io::Result<()> {
+        match self {
+            Self::Here(service) => service.reroute(&routes),
+            Self::Apart(companion) => companion.amend(serde_json::to_vec(&Request::Reroute(routes))?),
+            Self::Left => Ok(()),
+        }
+    }
+}
+
 impl Relay {
     /// Blocks. Takes over the sockets of an earlier daemon. Without a launcher, the relay runs in this process.
     pub(crate) fn find(launcher: Option<&Launcher>) -> Self {
         let companion = launcher.map(|launcher| Companion::find(launcher, RELAY));
         let sockets = companion.as_ref().map_or_else(Sockets::new, Companion::sockets);
         let place = companion.map_or_else(|| Place::Here(Box::default()), Place::Apart);
-        Self(Arc::new(Mutex::new(State { place, sockets, routes: Routes::new(), has_changes: false })))
+        Self(Arc::new(Mutex::new(State {
+            place,
+            sockets,
+            routes: Routes::new(),
+            rerouted: Routes::new(),
+            amendments: 0,
+            needs_all: false,
+        })))
     }
 
     /// Returns the socket that the relay has under this name. Its port cannot be bound a second time.
@@ -74,39 +96,48 @@ impl Relay {
 
     pub(crate) fn put(&self, name: String, socket: Arc<OwnedFd>, route: Route) {
         let mut state = locked(&self.0);
-        state.sockets.insert(name.clone(), socket);
-        state.routes.insert(name, route);
-        state.has_changes = true;
+        let earlier = state.sockets.insert(name.clone(), socket.clone());
+        state.needs_all |= !earlier.is_some_and(|earlier| Arc::ptr_eq(&earlier, &socket));
+        state.needs_all |= state.routes.insert(name.clone(), route.clone()).is_none();
+        state.rerouted.insert(name, route);
     }
 
     pub(crate) fn remove(&self, name: &str) {
         let mut state = locked(&self.0);
         state.routes.remove(name);
-        state.has_changes |= state.sockets.remove(name).is_some();
+        state.needs_all |= state.sockets.remove(name).is_some();
     }
 
     /// Removes this owner's sockets that an earlier daemon has left, and that have not been given a route again.
     pub(crate) fn remove_stale(&self, owner: Owner) {
-        let State { sockets, routes, has_changes, .. } = &mut *locked(&self.0);
+        let State { sockets, routes, needs_all, .. } = &mut *locked(&self.0);
         if sockets.len() > routes.len() {
             let is_stale = |name: &str| name.starts_with(owner.prefix()) && !routes.contains_key(name);
-            *has_changes |= sockets.extract_if(.., |name, _| is_stale(name)).count() > 0;
+            *needs_all |= sockets.extract_if(.., |name, _| is_stale(name)).count() > 0;
         }
     }
 
     /// Blocks until the changes are in force, and removed ports are free. After a failure the next call tries again.
     pub(crate) fn commit(&self) -> io::Result<()> {
-        let State { place, sockets, routes, has_changes } = &mut *locked(&self.0);
-        if !*has_changes {
+        let State { place, sockets, routes, rerouted, amendments, needs_all } = &mut *locked(&self.0);
+        let rerouted = std::mem::take(rerouted);
+        if !*needs_all && !rerouted.is_empty() {
+            *amendments += rerouted.len();
+            *needs_all = *amendments > routes.len() || place.reroute(rerouted).is_err();
+        }
+        if !*needs_all {
             return Ok(());
         }
         match place {
             Place::Here(service) => service.follow(routes, sockets)?,
             Place::Apart(companion) if sockets.is_empty() => companion.end(),
-            Place::Apart(companion) => companion.set(serde_json::to_vec(routes)?, sockets.clone())?,
+            Place::Apart(companion) => {
+                companion.set(serde_json::to_vec(&Request::Reroute(routes.clone()))?, sockets.clone())?
+            }
             Place::Left => {}
         }
-        *has_changes = false;
+        *needs_all = false;
+        *amendments = 0;
         Ok(())
     }
 
@@ -118,7 +149,9 @@ impl Relay {
         match &locked(&self.0).place {
             Place::Here(service) => service.cut(dead),
             // A process that does not answer is replaced, which ends all its connections.
-            Place::Apart(companion) => _ = serde_json::to_vec(dead).map(|question| companion.ask(question)),
+            Place::Apart(companion) => {
+                _ = serde_json::to_vec(&Request::Cut(dead.to_vec())).map(|question| companion.ask(question))
+            }
             Place::Left => {}
         }
     }

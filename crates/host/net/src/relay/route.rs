@@ -12,6 +12,15 @@ const TRIES: usize = 3;
 /// Routes by the name of their socket.
 pub(super) type Routes = BTreeMap<String, Route>;
 
+/// A message to the relay's process that comes without sockets.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Replaces the routes of these sockets.
+    Reroute(Routes),
+    /// Resets the connections to these dead backends.
+    Cut(Vec<IpAddr>),
+}
+
 /// The publisher of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Owner {

@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
 use super::datagrams::{self, MAX_CLIENTS};
-use super::route::{Route, Routes};
+use super::route::{Request, Route, Routes};
 use super::streams::{self, Connections};
 
 /// Length of a port's accept queue. The kernel may allow less.
@@ -85,11 +85,21 @@ impl RelayService {
         for (name, _) in self.ports.extract_if(.., |name, _| !sockets.contains_key(name)) {
             self.workers.connections.port_removed(&name);
         }
-        let mut failures = Vec::new();
         for (name, socket) in sockets {
-            let unserved = || Port { socket: socket.clone(), route: None, worker: None };
-            let port = self.ports.entry(name.clone()).or_insert_with(unserved);
-            if let Some(route) = routes.get(name).filter(|route| port.route.as_ref() != Some(route))
+            self.ports.entry(name.clone()).or_insert_with(|| Port {
+                socket: socket.clone(),
+                route: None,
+                worker: None,
+            });
+        }
+        self.reroute(routes)
+    }
+
+    /// Changes only the ports that `routes` names.
+    pub(super) fn reroute(&mut self, routes: &Routes) -> io::Result<()> {
+        let mut failures = Vec::new();
+        for (name, route) in routes {
+            if let Some(port) = self.ports.get_mut(name).filter(|port| port.route.as_ref() != Some(route))
                 && let Err(error) = port.follow(name, route, &mut self.workers)
             {
                 failures.push(format!("{name}: {error}"));
@@ -104,13 +114,23 @@ impl RelayService {
 }
 
 impl Service for RelayService {
+    /// The inputs are a sequence of requests. A socket's last route counts.
     fn set(&mut self, inputs: &[u8], sockets: Sockets) -> io::Result<()> {
-        self.follow(&serde_json::from_slice(inputs)?, &sockets)
+        let mut routes = Routes::new();
+        for request in serde_json::Deserializer::from_slice(inputs).into_iter() {
+            match request? {
+                Request::Reroute(newer) => routes.extend(newer),
+                Request::Cut(dead) => self.cut(&dead),
+            }
+        }
+        self.follow(&routes, &sockets)
     }
 
-    /// The only question is a list of dead backends.
     fn ask(&mut self, question: &[u8]) -> io::Result<Vec<u8>> {
-        self.cut(&serde_json::from_slice::<Vec<IpAddr>>(question)?);
+        match serde_json::from_slice(question)? {
+            Request::Reroute(routes) => self.reroute(&routes)?,
+            Request::Cut(dead) => self.cut(&dead),
+        }
         Ok(Vec::new())
     }
 

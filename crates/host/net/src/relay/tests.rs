@@ -105,6 +105,21 @@ async fn a_port_keeps_its_route_for_a_new_daemon_and_its_queue_for_a_new_relay()
     std::net::TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).expect("a removed port is free at once");
 }
 
+#[tokio::test]
+async fn a_route_is_changed_alone_and_a_restarted_relay_gets_the_last_one() {
+    let (sockets, port) = bound();
+    let request = |backend| serde_json::to_vec(&Request::Reroute(routes(&[backend]))).unwrap();
+    let requests = [serve(2).await, serve(3).await].map(request);
+    let mut relay = RelayService::default();
+    relay.set(&requests[0], sockets.clone()).unwrap();
+    relay.ask(&requests[1]).unwrap();
+    assert_eq!(ask(port).await.unwrap().1, 3);
+
+    relay = RelayService::default();
+    relay.set(&requests.concat(), sockets).unwrap();
+    assert_eq!(ask(port).await.unwrap().1, 3);
+}
+
 #[test]
 fn the_names_that_other_builds_read_stay_the_same() {
     let address = "[::]:80".parse().unwrap();

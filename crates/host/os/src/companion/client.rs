@@ -125,6 +125,20 @@ impl Companion {
         self.send_inputs(&mut state)
     }
 
+    /// Sends a change of the inputs as a question, and appends it to the inputs that a restarted process gets. After an
+    /// error the caller must set all inputs.
+    pub fn amend(&self, change: Vec<u8>) -> io::Result<()> {
+        let mut state = locked(&self.0.state);
+        let question = Message::new(wire::ASK, change);
+        let process = state.process.as_ref().filter(|process| process.is_own_build && state.is_in_force);
+        let answer = process.ok_or(io::ErrorKind::NotConnected)?.call(&question)?;
+        if answer.kind != wire::DONE {
+            return Err(io::Error::other(String::from_utf8_lossy(&answer.body)));
+        }
+        state.inputs.iter_mut().for_each(|inputs| inputs.body.extend(&question.body));
+        Ok(())
+    }
+
     /// Returns the process's answer, or `None` if no process of this build gives one.
     pub fn ask(&self, question: Vec<u8>) -> Option<Vec<u8>> {
         let state = locked(&self.0.state);
