@@ -60,6 +60,10 @@ pub(crate) fn run(command: &BenchNetworkCommand) -> anyhow::Result<ExitCode> {
     result.map(|()| ExitCode::SUCCESS)
 }
 
+fn container(last: u8) -> ContainerId {
+    ContainerId::from_bits([u128::from(last) << 120, 0])
+}
+
 fn network() -> NetworkId {
     NetworkId::from_bits(7)
 }
@@ -110,7 +114,7 @@ async fn apply(net: &Net, plan: &HostPlan) -> anyhow::Result<Duration> {
 /// Makes a container's namespace on the overlay, with no process in it.
 async fn sandbox(net: &Net, last: u8) -> anyhow::Result<Namespace> {
     let request = SandboxRequest {
-        container_id: ContainerId::from_bits([u128::from(last) << 120, 0]),
+        container_id: container(last),
         container_name: format!("bench-{last}"),
         hostname: String::new(),
         domainname: String::new(),
@@ -137,6 +141,7 @@ async fn services(net: &Net) -> anyhow::Result<()> {
     let mut plan = plan();
     apply(net, &plan).await?;
     sandbox(net, 11).await?;
+    time_sandboxes(net, "network_sandbox_0_services_ms").await?;
     let address = |third: u8, n: u16| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, third, 0, 1)) + u32::from(n));
     let elsewhere = Ipv4Addr::new(172, 17, 0, 77);
     let overlay = plan.overlays.get_mut(&network()).context("the overlay")?;
@@ -156,6 +161,17 @@ async fn services(net: &Net) -> anyhow::Result<()> {
         ingress.ports.get_mut(&(Protocol::Tcp, 20_000 + n)).context("a port")?.ring.backends.pop();
         print("network_one_backend_of_1000_changed_ms", apply(net, &plan).await?);
     }
+    time_sandboxes(net, "network_sandbox_1000_services_ms").await
+}
+
+/// Measures the network's part of a container's start. Only the container 11 stays.
+async fn time_sandboxes(net: &Net, figure: &str) -> anyhow::Result<()> {
+    for last in 20..30 {
+        let begun = Instant::now();
+        sandbox(net, last).await?;
+        println!("{figure} {:.3}", begun.elapsed().as_secs_f64() * 1e3);
+    }
+    net.retain_sandboxes(&[container(11)]).await?;
     Ok(())
 }
 

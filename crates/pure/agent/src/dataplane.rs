@@ -22,12 +22,18 @@ mod cluster_zone;
 mod pod_network;
 mod ring;
 
+pub use cluster_zone::ClusterNames;
 use ring::{Candidate, fnv};
 
 use crate::{pod_calls, proxy};
 
 /// Returns the wanted data plane of this host.
 pub fn plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16) -> HostPlan {
+    next_plan(set, self_node, vxlan_port, &mut ClusterNames::default())
+}
+
+/// Returns the same as [`plan`], and is faster if `names` has been used for similar assignments.
+pub fn next_plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16, names: &mut ClusterNames) -> HostPlan {
     let own = set.nodes.get(self_node);
     // A new node's first assignments can lack its own address, without which the tunnel does not open.
     if own.is_none() && set.tasks.is_empty() && !set.tunnel_hosts.is_empty() {
@@ -40,7 +46,7 @@ pub fn plan(set: &AssignmentSet, self_node: &NodeId, vxlan_port: u16) -> HostPla
         .networks
         .values()
         .filter(|network| network.allocation.is_some())
-        .map(|network| (network.id.clone(), overlay(set, self_node, network)))
+        .map(|network| (network.id.clone(), overlay(set, self_node, network, names)))
         .chain(paths.iter().map(|paths| (hosts_network_id(), anywhere::hosts_network(paths))))
         .collect();
     HostPlan {
@@ -68,7 +74,7 @@ fn endpoints<'a>(
     from.map(|((_, task), endpoint)| (task, endpoint))
 }
 
-fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> OverlayPlan {
+fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network, names: &mut ClusterNames) -> OverlayPlan {
     let id = &network.id;
     let allocation = network.allocation.as_ref();
     let (mut local, mut remote) = (BTreeSet::new(), BTreeMap::new());
@@ -108,12 +114,12 @@ fn overlay(set: &AssignmentSet, self_node: &NodeId, network: &Network) -> Overla
     let mut pods = PodNetworkPlan::default();
     if network.spec.name == POD_NETWORK && !set.cluster_services.is_empty() {
         pods = pod_network::plan(set, self_node, id);
-        balancers.extend(pods.ports.keys().map(|port| (port.address, Ring::default())));
+        balancers.append(&mut pods.ports.keys().map(|port| (port.address, Ring::default())).collect());
         for address in pod_calls::divert(set, self_node, &mut pods) {
             balancers.remove(&address);
             proxy.push(address);
         }
-        zone.cluster = Some(Box::new(cluster_zone::of(set)));
+        zone.cluster = Some(names.follow(set));
     }
     let encrypted = network.spec.is_encrypted();
     let narrowest_link = set.nodes.values().filter_map(|node| node.link_mtu).min();

@@ -3,6 +3,7 @@
 mod firewalls;
 mod pods;
 mod services;
+mod sources;
 mod variables;
 
 use skep_model::NodeId;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 /// A container's query. Names are in lower case, without the trailing dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +56,7 @@ pub struct Zone {
     /// Names of the endpoints without IPv4, by address. `names` has them, too, with no address.
     pub ipv6_only: BTreeMap<Ipv6Addr, Vec<String>>,
     /// Present on the network of Kubernetes' pods.
-    pub cluster: Option<Box<ClusterZone>>,
+    pub cluster: Option<Arc<ClusterZone>>,
 }
 
 /// The names below `cluster.local`, each in full.

@@ -65,6 +65,8 @@ pub struct OverlayPlan {
 pub struct PodNetworkPlan {
     /// The ports of Services. Their addresses are also balancers without a backend, which refuse all other ports.
     pub ports: BTreeMap<ServicePort, Ring<Backend>>,
+    /// Address of the API's Service.
+    pub api: Option<Ipv4Addr>,
     /// By the address of a local pod.
     pub firewalls: BTreeMap<Ipv4Addr, PodFirewall>,
     /// The address on the ingress network of each local pod that is behind a published port.

@@ -3,6 +3,7 @@
 //! A reference has no namespace, so it cannot lead out of the pod's own.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -172,12 +173,19 @@ pub struct PodInput {
     pub node_address: String,
     pub node_milli_cpus: u64,
     pub node_memory_bytes: u64,
+    /// Its containers start without `NET_RAW` unless they add it, because raw frames would pass an egress policy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drops_net_raw: bool,
 }
 
 /// The values for one run of a container. They may come from Secrets, so no record has them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RunValues {
     pub variables: BTreeMap<String, String>,
+    /// `NAME=value` for the Services, often thousands. They yield to `variables`, and win over the image's.
+    pub links: Arc<Vec<String>>,
+    /// See [`PodInput::drops_net_raw`].
+    pub drops_net_raw: bool,
     /// The command and arguments that the pod gives. They follow those that come from the image.
     pub words: Vec<String>,
     pub subpaths: BTreeMap<String, String>,

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The clones of a view share the cache. A change of the state starts an empty one.
 #[derive(Clone, Default)]
@@ -43,6 +43,23 @@ impl PartialEq for Derived {
 impl fmt::Debug for Derived {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")
+    }
+}
+
+/// The value of one type that was last computed for any view of a store.
+pub(crate) struct Latest<T>(Mutex<Option<Arc<T>>>);
+
+impl<T> Latest<T> {
+    pub(crate) fn empty() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(crate) fn revise(&self, compute: impl FnOnce(Option<&T>) -> T) -> Arc<T> {
+        let slot = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let earlier = slot().clone();
+        let value = Arc::new(compute(earlier.as_deref()));
+        *slot() = Some(value.clone());
+        value
     }
 }
 

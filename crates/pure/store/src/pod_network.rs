@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use skep_model::kubernetes::policies::NetworkPolicy;
 use skep_model::kubernetes::rbac::AccountKey;
 use skep_model::kubernetes::services::{ClusterService, POD_NETWORK, service_addresses};
 use skep_model::network::Network;
@@ -22,6 +23,10 @@ impl View {
     /// The address at which pods reach the API.
     pub fn api_address(&self) -> Option<Ipv4Addr> {
         service_addresses(&self.pod_network()?.spec).next()
+    }
+
+    pub fn has_egress_policy(&self, namespace: &str) -> bool {
+        self.all::<NetworkPolicy>().any(|stored| stored.spec.namespace == namespace && stored.spec.egress.is_some())
     }
 
     /// The ports that Services ask for on every host, each with the name of one that does.

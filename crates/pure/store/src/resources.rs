@@ -23,6 +23,12 @@ impl View {
         self.resources.range(ResourceKey::of::<K>("")..).map_while(|(_, resource)| resource.of_kind())
     }
 
+    /// Like [`Self::all`], as pointers. Views have the same pointer to a resource until it is written.
+    pub fn all_shared<K: Kind>(&self) -> impl Iterator<Item = &Arc<Resource>> {
+        let from = self.resources.range(ResourceKey::of::<K>("")..).map(|(_, resource)| resource);
+        from.take_while(|resource| resource.of_kind::<K>().is_some())
+    }
+
     /// Returns the spec of a kind that has one resource per swarm, or its default.
     pub fn only<K: Kind + Default>(&self) -> K {
         self.get::<K>(ONLY).map(|stored| stored.spec.clone()).unwrap_or_default()

@@ -13,7 +13,7 @@ use skep_model::task::Task;
 use skep_model::{ConfigId, JoinTokenId, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 use crate::address::Addresses;
-use crate::derived::Derived;
+use crate::derived::{Derived, Latest};
 use crate::format::{Format, Needs};
 use crate::hidden_secrets;
 use crate::requests::Requests;
@@ -62,6 +62,8 @@ pub struct View {
     pub(crate) addresses: OrdMap<NetworkId, Addresses>,
 
     pub(crate) derived: Derived,
+    /// Holds values of [`Latest`], and stays when the state changes.
+    pub(crate) latest: Derived,
 }
 
 /// Blobs by id, and their ids by name.
@@ -149,6 +151,14 @@ impl View {
     /// Returns `compute(self)`, and remembers it for the clones of this view. The type `T` identifies the computation.
     pub fn derived<T: std::any::Any + Send + Sync>(&self, compute: fn(&Self) -> T) -> Arc<T> {
         self.derived.get_or_compute(|| compute(self))
+    }
+
+    /// Like [`Self::derived`], but `compute` also gets its result for another view, older or newer, to reuse parts of
+    /// it. Its result must be the same with and without that.
+    pub fn revised<T: std::any::Any + Send + Sync>(&self, compute: fn(&Self, Option<&T>) -> T) -> Arc<T> {
+        let revise = || self.latest.get_or_compute(Latest::<T>::empty).revise(|other| compute(self, other));
+        let cached: Arc<Arc<T>> = self.derived.get_or_compute(revise);
+        Arc::unwrap_or_clone(cached)
     }
 
     /// Returns the same state without what [`Self::derived`] has remembered, for a view that is kept for long.

@@ -302,7 +302,7 @@ impl Engine {
             oom_score_adj: host.oom_score_adj,
         });
         let privileged = host.privileged || config.privileged;
-        let capabilities = spec::capabilities::resolve(&host.cap_add, &host.cap_drop, privileged)?;
+        let capabilities = self.run_capabilities(record, privileged)?;
         let bundle = self.bundle(&record.id);
         let path = bundle.join(format!("exec-{}.json", exec.id));
         let text = serde_json::to_vec(&process)
@@ -315,6 +315,7 @@ impl Engine {
             state_root: crate::supervisor::state_root(&self.inner.config.exec_root).to_string_lossy().into_owned(),
             process: path.to_string_lossy().into_owned(),
             subgroup: self.cgroup(record).subgroup_of(record.state.pid),
+            more_variables: self.links_file(record),
             tty: config.tty,
             security: super::security::security(self, host, capabilities, privileged)?,
             ..Launch::default()

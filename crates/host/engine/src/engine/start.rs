@@ -174,6 +174,7 @@ impl Engine {
             sandbox,
             linked,
             seals: connection.seals(),
+            reads_variables: connection.reads_variables(),
             sealed: Vec::new(),
         };
         let launch = try_blocking(move || job.prepare()).await?;
@@ -409,6 +410,8 @@ struct Preparation {
     linked: Vec<Linked>,
     /// True if the supervisor can make single files read-only ([`Security::sealed`]).
     seals: bool,
+    /// True if the supervisor supports [`Launch::more_variables`].
+    reads_variables: bool,
     sealed: Vec<String>,
 }
 
@@ -444,7 +447,7 @@ impl Preparation {
         let mut env = environment(&record, &user, &self.linked, record.config.tty);
         self.apply_run_values(user.uid, &mut args, &mut env)?;
         edits.set_variables(&mut env);
-        let capabilities = spec::capabilities::resolve(&host.cap_add, &host.cap_drop, host.privileged)?;
+        let capabilities = self.engine.run_capabilities(&record, host.privileged)?;
         let mut security = self.security(capabilities)?;
         let bundle = self.engine.bundle(&record.id);
         let parent = self.engine.cgroup_parent_of(&record);
@@ -497,6 +500,7 @@ impl Preparation {
             stdin: record.config.open_stdin,
             output: true,
             keep: true,
+            more_variables: self.engine.links_file(&record),
             device_cgroup: self.engine.cgroup(&record).v2_directory().to_string_lossy().into_owned(),
             oom_control: self.oom_control().unwrap_or_default().to_string_lossy().into_owned(),
             security,

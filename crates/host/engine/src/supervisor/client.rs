@@ -85,6 +85,7 @@ struct Shared {
     exits: Mutex<HashMap<Key, ExitSlot>>,
     sequence: AtomicU64,
     seals: AtomicBool,
+    reads_variables: AtomicBool,
     freezes: AtomicBool,
 }
 
@@ -111,6 +112,7 @@ impl Connection {
             exits: Mutex::default(),
             sequence: AtomicU64::new(1),
             seals: AtomicBool::new(false),
+            reads_variables: AtomicBool::new(false),
             freezes: AtomicBool::new(false),
         });
         let (known_tx, mut known_rx) = mpsc::unbounded_channel();
@@ -130,9 +132,10 @@ impl Connection {
     /// Returns the supervisor's process id.
     async fn hello(&self) -> Result<i32> {
         match self.request(Op::Hello).await? {
-            (Answer::Hello { pid, seals, freezes, .. }, _) => {
+            (Answer::Hello { pid, seals, freezes, reads_variables, .. }, _) => {
                 self.shared.freezes.store(freezes, Ordering::Relaxed);
                 self.shared.seals.store(seals, Ordering::Relaxed);
+                self.shared.reads_variables.store(reads_variables, Ordering::Relaxed);
                 Ok(pid)
             }
             _ => Err(lost()),
@@ -142,6 +145,10 @@ impl Connection {
     /// Returns whether the supervisor, which may be an older version, supports `Security::sealed`.
     pub(crate) fn seals(&self) -> bool {
         self.shared.seals.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn reads_variables(&self) -> bool {
+        self.shared.reads_variables.load(Ordering::Relaxed)
     }
 
     /// Returns whether the supervisor supports [`Self::freeze`].

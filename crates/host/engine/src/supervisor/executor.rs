@@ -5,8 +5,8 @@
 //! `no_new_privileges`, and for non-root users, too; the capabilities that Docker leaves to a process are set here.
 //! Runs in a process cloned from a single-threaded helper: it may allocate memory, and has nothing else of the daemon.
 
-use std::collections::HashMap;
-use std::ffi::CString;
+use std::collections::{BTreeSet, HashMap};
+use std::ffi::{CStr, CString};
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
@@ -41,6 +41,8 @@ pub(crate) struct SkepExecutor {
     pub(crate) security: Security,
     /// Compiled filter; empty means none.
     pub(crate) filter: Arc<Vec<u8>>,
+    /// Contents of [`Launch::more_variables`](super::protocol::Launch::more_variables).
+    pub(crate) more_variables: Arc<String>,
     /// Closed by `execve`: its end of file means that the command runs.
     pub(crate) report: Arc<std::fs::File>,
 }
@@ -69,7 +71,7 @@ impl SkepExecutor {
     fn become_command(&self, spec: &Spec) -> ExecFailure {
         match self.prepare(spec) {
             Ok((path, args, env)) => {
-                let errno = match nix::unistd::execve(&path, &args, &env) {
+                let errno = match nix::unistd::execve(&path, &args, &with_more(&env, &self.more_variables)) {
                     Ok(never) => match never {},
                     Err(errno) => errno,
                 };
@@ -131,6 +133,15 @@ impl SkepExecutor {
         }
         Ok((path, args, env))
     }
+}
+
+/// Returns `env`, and those of `more` whose names it lacks.
+fn with_more<'a>(env: &'a [CString], more: &'a str) -> Vec<&'a CStr> {
+    let names = BTreeSet::from_iter(env.iter().filter_map(|line| Some(line.to_str().ok()?.split_once('=')?.0)));
+    let is_new = |line: &&str| line.split_once('=').is_some_and(|(name, _)| !names.contains(name));
+    let more = more.split_inclusive('\0').filter(is_new);
+    let more = more.filter_map(|line| CStr::from_bytes_with_nul(line.as_bytes()).ok());
+    env.iter().map(CString::as_c_str).chain(more).collect()
 }
 
 /// Gives the pipes or the terminal to the process's user, as runc does. Only their owner can open `/dev/stdout`, to

@@ -64,11 +64,16 @@ fn perform(launch: &Launch, stdio: ChildStdio) -> Result<Started, ExecFailure> {
         "" => Vec::new(),
         path => std::fs::read(path).map_err(|e| failure(format!("failed to read the seccomp filter {path}: {e}")))?,
     };
+    let more_variables = match launch.more_variables.as_str() {
+        "" => String::new(),
+        path => std::fs::read_to_string(path).map_err(|e| failure(format!("failed to read {path}: {e}")))?,
+    };
     let (report_read, report_write) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(|e| failure(e.to_string()))?;
     let executor = SkepExecutor {
         security: launch.security.clone(),
         filter: Arc::new(filter),
+        more_variables: Arc::new(more_variables),
         report: Arc::new(std::fs::File::from(report_write)),
     };
     let console =

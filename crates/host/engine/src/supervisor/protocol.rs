@@ -75,6 +75,9 @@ pub struct Launch {
     pub device_cgroup: String,
     /// On cgroup v1: `memory.oom_control` of a container whose OOM killer is switched off before it starts.
     pub oom_control: String,
+    /// File with variables that the process gets unless its spec has them, each ended by a zero byte. libcontainer
+    /// would need 10 ms for a few thousand. Only for a supervisor that supports it (see [`Answer::Hello`]).
+    pub more_variables: String,
     pub security: Security,
 }
 
@@ -114,6 +117,9 @@ pub enum Answer {
         /// True if the supervisor supports [`Op::Freeze`].
         #[serde(default)]
         freezes: bool,
+        /// True if the supervisor supports [`Launch::more_variables`].
+        #[serde(default)]
+        reads_variables: bool,
     },
     /// Comes with the descriptors that [`Stdio`] names.
     Started {

@@ -345,7 +345,9 @@ impl Server {
         }
         let pid = nix::unistd::getpid().as_raw();
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        self.answer(seq, Answer::Hello { protocol: PROTOCOL, version, pid, seals: true, freezes: true }, Vec::new());
+        let hello =
+            Answer::Hello { protocol: PROTOCOL, version, pid, seals: true, freezes: true, reads_variables: true };
+        self.answer(seq, hello, Vec::new());
     }
 
     fn launch(&mut self, seq: u64, launch: Launch) -> std::io::Result<()> {

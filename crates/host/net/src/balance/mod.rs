@@ -7,11 +7,13 @@
 //! chain refuse { type filter hook output priority 0; ip daddr @balanced goto rejected }
 //! ```
 //!
-//! Networks with IPv6 have the same rules for it in a table of their own.
+//! Networks with IPv6 have the same rules for it in a table of their own. Networks with many services have
+//! [`maps`] behind these rules.
 //!
 //! A packet that still has a VIP as its destination after translation has no backend and is refused. (`reject` does
 //! nothing in a nat chain, and before translation it would cut the connections of draining backends.)
 
+pub(crate) mod maps;
 pub(crate) mod ports;
 pub(crate) mod rings;
 
@@ -26,6 +28,7 @@ use crate::nft::{
     Verdict,
 };
 
+use maps::Keyed;
 use rings::{Destination, Rings, elements};
 
 const VIPS: &str = "vips";
@@ -47,7 +50,7 @@ pub struct Balancers<A: Address> {
     rings: Rings<Vip<A>>,
     /// Removed backends and the VIPs that they belonged to: connections to them may still be open.
     past: BTreeMap<A, BTreeSet<A>>,
-    /// Contents of [`USED`] in earlier tables.
+    /// Contents of [`USED`] in earlier tables, and in this one at the last [`Self::learn_used`].
     used_before: BTreeSet<Use<A>>,
     /// First position in every ring. It differs between containers, so that those that start together do not all send
     /// their first connection to the same task.
@@ -55,7 +58,15 @@ pub struct Balancers<A: Address> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Vip<A>(A);
+pub(crate) struct Vip<A>(pub(crate) A);
+
+impl<A: Address> Keyed for Vip<A> {
+    const KEY: DataType = A::TYPE;
+
+    fn load_key(self) -> Rule {
+        Rule::new().load_destination::<A>()
+    }
+}
 
 impl<A: Address> Destination for Vip<A> {
     type Backend = A;
@@ -97,13 +108,10 @@ impl<A: Address> Balancers<A> {
         table.sets.insert(VIPS.to_owned(), Set::map(A::TYPE, DataType::VERDICT));
         let hook = Hook::new(ChainType::Nat, HookPoint::Output, PRIORITY_DSTNAT);
         let balance = Rule::new().destination_vmap::<A>(VIPS);
-        let note = Rule::new().destination_in::<A>(BALANCED).add_destination_and_protocol::<A>(USED);
-        table.chain("output", Chain::base(hook, vec![note, balance.clone(), balance]));
+        table.chain("output", Chain::base(hook, vec![note_use::<A>(BALANCED), balance.clone(), balance]));
         table.sets.insert(BALANCED.to_owned(), Set::plain(A::TYPE));
         table.sets.insert(USED.to_owned(), Set { dynamic: Some(USED_SIZE), ..Set::plain(A::WITH_PROTOCOL) });
-        let hook = Hook::new(ChainType::Filter, HookPoint::Output, 0);
-        let refuse = Rule::new().destination_in::<A>(BALANCED).verdict(Verdict::Goto(REJECTED.to_owned()));
-        table.chain("refuse", Chain::base(hook, vec![refuse]));
+        table.chain("refuse", refusal::<A>(BALANCED));
         table.chain(REJECTED, rejected());
     }
 
@@ -139,9 +147,15 @@ impl<A: Address> Balancers<A> {
         Ok(parts.filter_map(|(address, protocol)| Some((A::from_bytes(address)?, *protocol.first()?))).collect())
     }
 
-    /// Adds what the container had used while an earlier table was in force.
-    pub fn used_before(&mut self, used: BTreeSet<Use<A>>) {
-        self.used_before.extend(used);
+    /// Remembers which VIPs the container has used, from its present table or an earlier one.
+    pub fn learn_used(&mut self, nft: &mut NftSocket, table: &str) -> Result<(), NftError> {
+        self.used_before.extend(Self::used(nft, table)?);
+        Ok(())
+    }
+
+    /// The VIPs that [`Self::learn_used`] has found.
+    pub(crate) fn known_used(&self) -> BTreeSet<A> {
+        self.used_before.iter().map(|(vip, _)| *vip).collect()
     }
 
     /// Returns whether `changed` or `gone` may affect any connection. If not, [`Self::forget`] has nothing to do.
@@ -191,6 +205,13 @@ pub struct Changed<A> {
     pub dropped: BTreeSet<(A, A)>,
 }
 
+impl<A: Address> Changed<A> {
+    pub(crate) fn include(&mut self, other: &Self) {
+        self.added.extend(&other.added);
+        self.dropped.extend(&other.dropped);
+    }
+}
+
 impl<A> Default for Forget<A> {
     fn default() -> Self {
         Self { all: BTreeSet::new(), datagrams: BTreeSet::new(), untranslated: BTreeSet::new() }
@@ -201,6 +222,17 @@ impl<A> Default for Changed<A> {
     fn default() -> Self {
         Self { added: BTreeSet::new(), dropped: BTreeSet::new() }
     }
+}
+
+/// Notes the use of the VIPs in this set.
+fn note_use<A: Address>(vips: &str) -> Rule {
+    Rule::new().destination_in::<A>(vips).add_destination_and_protocol::<A>(USED)
+}
+
+/// Refuses the packets to the VIPs in this set that no rule has translated.
+fn refusal<A: Address>(vips: &str) -> Chain {
+    let refuse = Rule::new().destination_in::<A>(vips).verdict(Verdict::Goto(REJECTED.to_owned()));
+    Chain::base(Hook::new(ChainType::Filter, HookPoint::Output, 0), vec![refuse])
 }
 
 /// Refuses with a reset for TCP and ICMP "port unreachable" for all else, so that clients fail at once.

@@ -16,6 +16,7 @@ use ipnet::Ipv4Net;
 use skep_model::plan::{Backend, ServicePort};
 use skep_model::service::Protocol;
 
+use super::maps::Keyed;
 use super::rings::Destination;
 use crate::nft::expr::{Choice, Compare};
 use crate::nft::{Bytes, Chain, ChainType, DataType, Hook, HookPoint, Rule, Set, Table};
@@ -59,6 +60,14 @@ impl Destination for ServicePort {
 
     fn to_numbered(self, by: Choice, numbers: Range<u32>, map: &str) -> Rule {
         Rule::new().l4proto(self.protocol.number()).dnat_port_numbered(by, numbers, map)
+    }
+}
+
+impl Keyed for ServicePort {
+    const KEY: DataType = DataType::IPV4_PORT;
+
+    fn load_key(self) -> Rule {
+        Rule::new().l4proto(self.protocol.number()).load_destination_and_port()
     }
 }
 

@@ -19,6 +19,10 @@ impl State {
     pub(super) fn apply(&mut self, plan: Arc<HostPlan>) -> ApplyReport {
         let mut report = ApplyReport::default();
         let before = std::mem::replace(&mut self.plan, plan);
+        if self.large.follow(&before, &self.plan) {
+            // The services that are in use keep their chains, and so their datagrams keep their backends.
+            self.learn_used(&mut report);
+        }
         if std::mem::take(&mut self.first_apply) {
             self.remove_stale(&mut report);
         }
@@ -81,12 +85,7 @@ impl State {
             let changed =
                 differences(entries(&old.balancers), entries(rings)).into_iter().filter_map(|(_, ring, _)| ring);
             dead.extend(changed.flat_map(|ring| ring.backends.iter().copied()));
-            let behind_services = |overlay: &OverlayPlan| {
-                BTreeSet::from_iter(
-                    overlay.pods.ports.values().flat_map(|ring| &ring.backends).map(|backend| backend.address),
-                )
-            };
-            dead.extend(&behind_services(old) - &new.map(behind_services).unwrap_or_default());
+            dead.extend(left_services(old, new));
             let local = self.containers.values().filter_map(|c| c.connections.get(id)).map(|c| c.address);
             dead.retain(|address| !remote.contains_key(address));
             local.for_each(|address| _ = dead.remove(&address));
@@ -98,14 +97,24 @@ impl State {
         gone
     }
 
-    fn update_containers(&mut self, report: &mut ApplyReport) -> BTreeMap<ContainerId, Changed<Ipv4Addr>> {
+    pub(super) fn learn_used(&mut self, report: &mut ApplyReport) {
+        for (id, container) in &mut self.containers {
+            if container.connections.keys().any(|network| self.large.get(network).is_some()) {
+                let learned = container.learn_used().map(|()| 0);
+                report.note(learned, || format!("read which services container {} uses", id.short()));
+            }
+        }
+    }
+
+    pub(super) fn update_containers(&mut self, report: &mut ApplyReport) -> BTreeMap<ContainerId, Changed<Ipv4Addr>> {
         let mut changed = BTreeMap::new();
         for (id, container) in &mut self.containers {
-            let outcome = container.update(&self.plan, self.config.source_mode);
+            let outcome = container.update(&self.plan, &self.large, self.config.source_mode);
             report.add((outcome.changes, outcome.failures));
             report.misdirected |= outcome.misdirected;
             changed.insert(id.clone(), outcome.balancers);
         }
+        self.large.settle();
         changed
     }
 
@@ -153,4 +162,19 @@ impl State {
         report.misdirected |= update.misdirected;
         update.dropped
     }
+}
+
+/// Backends that have left their last Service. Those outside the overlay may be draining, and count only if they are
+/// managers, which leave the API's Service when they are down.
+fn left_services(old: &OverlayPlan, new: Option<&OverlayPlan>) -> BTreeSet<Ipv4Addr> {
+    let no_ports = BTreeMap::new();
+    let ports = new.map_or(&no_ports, |new| &new.pods.ports);
+    let is_inside = |address: &Ipv4Addr| old.subnet.is_some_and(|subnet| subnet.contains(address));
+    let mut left = BTreeSet::new();
+    for (port, had, _) in differences(entries(&old.pods.ports), entries(ports)) {
+        let backends = had.into_iter().flat_map(|ring| &ring.backends).map(|backend| backend.address);
+        left.extend(backends.filter(|address| is_inside(address) || old.pods.api == Some(port.address)));
+    }
+    ports.values().flat_map(|ring| &ring.backends).for_each(|backend| _ = left.remove(&backend.address));
+    left
 }

@@ -36,7 +36,7 @@ impl State {
     fn update_rules(&mut self, container_id: &ContainerId, action: String) -> Result<(), DataplaneError> {
         self.join_mesh(container_id)?;
         let Some(container) = self.containers.get_mut(container_id) else { return Ok(()) };
-        match container.update(&self.plan, self.config.source_mode).failures.into_iter().next() {
+        match container.update(&self.plan, &self.large, self.config.source_mode).failures.into_iter().next() {
             None => Ok(()),
             Some(failure) => Err(DataplaneError::Kernel { action, source: io::Error::other(failure) }),
         }
@@ -105,7 +105,7 @@ impl State {
     pub(super) fn routed(&mut self, container_id: &ContainerId) {
         let Some(container) = self.containers.get_mut(container_id) else { return };
         container.forget_default_address();
-        for failure in container.update(&self.plan, self.config.source_mode).failures {
+        for failure in container.update(&self.plan, &self.large, self.config.source_mode).failures {
             tracing::warn!(%failure, "could not update a container's return route into the mesh");
         }
     }
@@ -117,7 +117,7 @@ impl State {
     ) -> Result<(), DataplaneError> {
         let Some(container) = self.containers.get_mut(container_id) else { return Ok(()) };
         let Some(connection) = container.connections.remove(network_id) else { return Ok(()) };
-        let outcome = container.update(&self.plan, self.config.source_mode);
+        let outcome = container.update(&self.plan, &self.large, self.config.source_mode);
         let result = self.detach(container_id, network_id, connection.address);
         if let Some(failure) = outcome.failures.into_iter().next() {
             let action = format!("remove the balancers of network {network_id}");

@@ -10,15 +10,17 @@ use skep_model::plan::{HostPlan, IngressPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
 use super::ipv6::Ipv6Rules;
+use super::large_networks::LargeNetworks;
 use super::pod_rules::PodRules;
 use super::tracked::forget_connections;
 use super::{Connection, TABLE_PREFIX};
-use crate::balance::{Balancers, Changed};
+use crate::balance::{Balancers, Changed, maps};
 use crate::guard::Policy;
 use crate::ingress::rules::SourceMode;
 use crate::ingress::task::{self, NodeMacs};
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
+use crate::sorted::entries;
 
 const EGRESS_PREFIX: &str = "skep-mesh-";
 
@@ -72,13 +74,11 @@ impl Container {
         }
         let mut wanted = Table::new(Family::Ip, fresh_name(&mut nft, Family::Ip, TABLE_PREFIX)?, Ownership::Ours);
         Balancers::<Ipv4Addr>::prepare(&mut wanted);
-        let mut used = BTreeSet::new();
-        for earlier in nft.tables(Family::Ip, TABLE_PREFIX)? {
-            used.extend(Balancers::used(&mut nft, &earlier)?);
-        }
         let seed = id.as_str().bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(usize::from(byte)));
         let mut balancers = Balancers::new(seed);
-        balancers.used_before(used);
+        for earlier in nft.tables(Family::Ip, TABLE_PREFIX)? {
+            balancers.learn_used(&mut nft, &earlier)?;
+        }
         Ok(Self {
             namespace,
             connections: BTreeMap::new(),
@@ -97,21 +97,9 @@ impl Container {
     }
 
     /// Brings the rules in the container's namespace in line with the plan.
-    pub(super) fn update(&mut self, plan: &HostPlan, mode: SourceMode) -> ContainerUpdate {
-        let mut outcome = ContainerUpdate::default();
-        let wanted = self
-            .connections
-            .keys()
-            .filter_map(|network| plan.overlays.get(network))
-            .flat_map(|overlay| overlay.balancers.iter())
-            .map(|(vip, backends)| (*vip, backends))
-            .collect();
-        outcome.balancers = self.balancers.update(&mut self.wanted, &wanted);
-        if let Some((overlay, own)) = self.pod_network(plan) {
-            let dropped = self.pod_rules.update(&mut self.wanted, overlay, own, self.seed);
-            self.balancers.remember(&dropped);
-            outcome.balancers.dropped.extend(dropped);
-        }
+    pub(super) fn update(&mut self, plan: &HostPlan, large: &LargeNetworks, mode: SourceMode) -> ContainerUpdate {
+        let mut outcome =
+            ContainerUpdate { balancers: self.update_balancers(plan, large), ..ContainerUpdate::default() };
         let policy = self.policy_of(plan);
         if policy != self.policy {
             policy.write_to(&mut self.wanted);
@@ -139,7 +127,7 @@ impl Container {
                 outcome.failures.push(skep_model::error::sentence(&error));
             }
         }
-        match self.update_ipv6(plan) {
+        match self.update_ipv6(plan, large) {
             Ok(changes) => outcome.changes += changes,
             Err(error) => {
                 outcome.misdirected = true;
@@ -149,7 +137,42 @@ impl Container {
         outcome
     }
 
-    fn update_ipv6(&mut self, plan: &HostPlan) -> Result<usize, NftError> {
+    fn update_balancers(&mut self, plan: &HostPlan, large: &LargeNetworks) -> Changed<Ipv4Addr> {
+        let used = self.balancers.known_used();
+        let mut changed = Changed::default();
+        let mut chained = BTreeMap::new();
+        let mut parts = Vec::new();
+        for (id, connection) in &self.connections {
+            let Some(overlay) = plan.overlays.get(id) else { continue };
+            let network = large.get(id);
+            if let Some(network) = network {
+                chained.extend(used.iter().filter_map(|vip| Some((*vip, overlay.balancers.get(vip)?))));
+                changed.include(&network.ipv4.changed);
+                parts.push(&network.ipv4.part);
+            } else {
+                chained.extend(entries(&overlay.balancers));
+            }
+            if overlay.zone.cluster.is_some() {
+                let only = network.map(|_| &used);
+                let dropped = self.pod_rules.update(&mut self.wanted, overlay, only, connection.address, self.seed);
+                changed.dropped.extend(dropped);
+            }
+        }
+        maps::write(&mut self.wanted, parts.into_iter());
+        self.balancers.remember(&changed.dropped);
+        changed.include(&self.balancers.update(&mut self.wanted, &chained));
+        changed
+    }
+
+    /// Reads which services the container has used. The next update gives them chains, also on a large network.
+    pub(super) fn learn_used(&mut self) -> Result<(), NftError> {
+        if let Some(ipv6) = &mut self.ipv6 {
+            ipv6.learn_used(&mut self.nft)?;
+        }
+        self.balancers.learn_used(&mut self.nft, &self.wanted.name)
+    }
+
+    fn update_ipv6(&mut self, plan: &HostPlan, large: &LargeNetworks) -> Result<usize, NftError> {
         if self.ipv6.is_none() {
             if !Ipv6Rules::is_needed(plan, &self.connections) {
                 return Ok(0);
@@ -157,7 +180,7 @@ impl Container {
             self.ipv6 = Some(Ipv6Rules::open(&mut self.nft, self.seed)?);
         }
         let Some(ipv6) = &mut self.ipv6 else { return Ok(0) };
-        ipv6.update(&mut self.nft, plan, &self.connections)
+        ipv6.update(&mut self.nft, plan, large, &self.connections)
     }
 
     /// Lets clients of backends that take no more connections send their next datagrams elsewhere, and forgets all

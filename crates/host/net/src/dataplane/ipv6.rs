@@ -8,9 +8,10 @@ use skep_model::NetworkId;
 use skep_model::network::DualStack;
 use skep_model::plan::{HostPlan, OverlayPlan, Ring};
 
+use super::large_networks::LargeNetworks;
 use super::tracked::forget_connections;
 use super::{Connection, TABLE_PREFIX};
-use crate::balance::{Balancers, Changed};
+use crate::balance::{Balancers, Changed, maps};
 use crate::guard::Policy;
 use crate::link::Namespace;
 use crate::nft::{Family, NftError, NftSocket, Ownership, Table, fresh_name, remove_others};
@@ -32,7 +33,7 @@ impl Ipv6Rules {
         Balancers::<Ipv6Addr>::prepare(&mut wanted);
         let mut balancers = Balancers::new(seed);
         for earlier in nft.tables(Family::Ip6, TABLE_PREFIX)? {
-            balancers.used_before(Balancers::used(nft, &earlier)?);
+            balancers.learn_used(nft, &earlier)?;
         }
         Ok(Self {
             balancers,
@@ -49,25 +50,39 @@ impl Ipv6Rules {
         overlays(plan, connections).next().is_some()
     }
 
+    pub(super) fn learn_used(&mut self, nft: &mut NftSocket) -> Result<(), NftError> {
+        self.balancers.learn_used(nft, &self.wanted.name)
+    }
+
     /// Returns the number of changes.
     pub(super) fn update(
         &mut self,
         nft: &mut NftSocket,
         plan: &HostPlan,
+        large: &LargeNetworks,
         connections: &BTreeMap<NetworkId, Connection>,
     ) -> Result<usize, NftError> {
         self.dual_stacks.clear();
         let (mut rings, mut policy) = (BTreeMap::new(), Policy::default());
-        for (dual, overlay, connection) in overlays(plan, connections) {
+        let used = self.balancers.known_used();
+        let shared = |id: &NetworkId| large.get(id)?.ipv6.as_ref();
+        for (id, dual, overlay, connection) in overlays(plan, connections) {
             self.dual_stacks.push(dual);
             policy.add(overlay, &connection.ifname, connection.address, |address| dual.ipv6(address));
-            for (vip, ring) in &overlay.balancers {
+            let is_small = shared(id).is_none();
+            for (vip, ring) in overlay.balancers.iter().filter(|(vip, _)| is_small || used.contains(&dual.ipv6(**vip)))
+            {
                 let backends = ring.backends.iter().map(|address| dual.ipv6(*address)).collect();
                 rings.insert(dual.ipv6(*vip), Ring { backends, by_client: ring.by_client });
             }
         }
         let wanted = rings.iter().map(|(vip, ring)| (*vip, ring)).collect();
-        let changed = self.balancers.update(&mut self.wanted, &wanted);
+        let mut changed = self.balancers.update(&mut self.wanted, &wanted);
+        maps::write(&mut self.wanted, connections.keys().filter_map(shared).map(|network| &network.part));
+        for network in connections.keys().filter_map(shared) {
+            self.balancers.remember(&network.changed.dropped);
+            changed.include(&network.changed);
+        }
         if self.applied.is_some() {
             self.changed.added.extend(changed.added);
         }
@@ -120,7 +135,9 @@ impl Ipv6Rules {
 fn overlays<'a>(
     plan: &'a HostPlan,
     connections: &'a BTreeMap<NetworkId, Connection>,
-) -> impl Iterator<Item = (DualStack, &'a OverlayPlan, &'a Connection)> {
-    let overlays = connections.iter().filter_map(|(id, connection)| Some((plan.overlays.get(id)?, connection)));
-    overlays.filter_map(|(overlay, connection)| Some((overlay.dual_stack?, overlay, connection)))
+) -> impl Iterator<Item = (&'a NetworkId, DualStack, &'a OverlayPlan, &'a Connection)> {
+    connections.iter().filter_map(|(id, connection)| {
+        let overlay = plan.overlays.get(id)?;
+        Some((id, overlay.dual_stack?, overlay, connection))
+    })
 }

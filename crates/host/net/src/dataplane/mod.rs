@@ -17,6 +17,7 @@ mod apply;
 mod connect;
 mod container;
 mod ipv6;
+mod large_networks;
 mod overlays;
 mod pod_rules;
 mod repair;
@@ -43,6 +44,7 @@ use skep_os::{blocking, locked};
 use tokio::sync::watch;
 
 use self::container::Container;
+use self::large_networks::LargeNetworks;
 use crate::boxed;
 pub use crate::error::DataplaneError;
 use crate::ingress::Mesh;
@@ -143,6 +145,7 @@ impl Dataplane {
             is_tunnel_open: false,
             member_filter: None,
             containers: BTreeMap::new(),
+            large: LargeNetworks::default(),
             mesh: None,
         };
         Self { state: Arc::new(Mutex::new(state)), local_address, relay, hosts_network }
@@ -158,7 +161,7 @@ impl Dataplane {
     }
 
     /// Restores links, forwarding entries and rules of the last plan that another program has changed. If nothing is
-    /// wrong, this changes nothing and breaks no connection.
+    /// wrong, this reports no change and breaks no connection.
     #[boxed]
     pub async fn repair(&self) -> ApplyReport {
         self.blocking(State::repair).await
@@ -252,6 +255,7 @@ struct State {
     /// Exists while there is an unencrypted overlay.
     member_filter: Option<MemberFilter>,
     containers: BTreeMap<ContainerId, Container>,
+    large: LargeNetworks,
     mesh: Option<(NetworkId, Mesh)>,
 }
 

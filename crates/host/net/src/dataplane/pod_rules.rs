@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use skep_model::kubernetes::policies::PodFirewall;
 use skep_model::plan::{OverlayPlan, ServicePort};
+use skep_model::service::Protocol;
 
 use crate::balance::ports;
 use crate::balance::rings::Rings;
@@ -19,11 +21,13 @@ pub(super) struct PodRules {
 }
 
 impl PodRules {
-    /// `own` is the container's address. Returns Services' addresses, each with a backend that has left it.
+    /// `own` is the container's address. With `only`, just the Services at these addresses get chains.
+    /// Returns Services' addresses, each with a backend that has left it.
     pub(super) fn update(
         &mut self,
         table: &mut Table,
         overlay: &OverlayPlan,
+        only: Option<&BTreeSet<Ipv4Addr>>,
         own: Ipv4Addr,
         seed: usize,
     ) -> BTreeSet<(Ipv4Addr, Ipv4Addr)> {
@@ -37,7 +41,17 @@ impl PodRules {
             pod_firewall::write(table, firewall);
             self.firewall = firewall.clone();
         }
-        let changes = self.rings.update(table, overlay.pods.ports.iter().map(|(port, ring)| (*port, ring)), |_| seed);
+        let ports = &overlay.pods.ports;
+        let chained: Vec<_> = match only {
+            Some(addresses) => addresses.iter().flat_map(|address| ports.range(ports_at(*address))).collect(),
+            None => ports.iter().collect(),
+        };
+        let changes = self.rings.update(table, chained.into_iter().map(|(port, ring)| (*port, ring)), |_| seed);
         changes.dropped.into_iter().map(|(port, backend)| (port.address, backend.address)).collect()
     }
+}
+
+fn ports_at(address: Ipv4Addr) -> RangeInclusive<ServicePort> {
+    let at = |protocol, port| ServicePort { address, protocol, port };
+    at(Protocol::Tcp, 0)..=at(Protocol::Sctp, u16::MAX)
 }

@@ -32,7 +32,20 @@ impl State {
             report.note(mesh.recheck().map(|()| 0), || "check the mesh".to_owned());
         }
         let plan = self.plan.clone();
-        self.finish(&plan, report)
+        let mut report = self.finish(&plan, report);
+        self.chain_used_services(&mut report);
+        report
+    }
+
+    /// Gives containers on large networks the chains of the services that they have used. This is no repair, so its
+    /// changes are not counted.
+    fn chain_used_services(&mut self, report: &mut ApplyReport) {
+        if report.failures.is_empty() {
+            let repairs = report.changes;
+            self.learn_used(report);
+            self.update_containers(report);
+            report.changes = repairs;
+        }
     }
 
     fn recheck_overlays(&mut self, report: &mut ApplyReport) {

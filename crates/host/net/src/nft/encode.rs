@@ -99,7 +99,7 @@ pub(super) fn trial(name: &str, flags: u32) -> Batch {
 
 /// Returns whether the parts that cannot be changed in place are equal.
 fn same_shape(old: &Table, new: &Table) -> bool {
-    let types = |set: &Set| (set.key, set.data, set.dynamic);
+    let types = |set: &Set| (set.key, set.data, set.dynamic, set.capacity);
     old.ownership == new.ownership
         && old.sets.diff(&new.sets).all(|item| match item {
             DiffItem::Update { old: (_, old), new: (_, new) } => types(old) == types(new),
@@ -289,7 +289,7 @@ impl<'a> Encoder<'a> {
             self.writer.number(6, data.id);
             self.writer.number(7, data.length);
         }
-        if let Some(size) = set.dynamic {
+        if let Some(size) = set.dynamic.or(set.capacity) {
             self.writer.nested(9, |writer| writer.number(1, size));
         }
         self.writer.number(10, id);

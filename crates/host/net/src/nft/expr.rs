@@ -225,6 +225,7 @@ pub enum Expr {
 pub enum Choice {
     /// Each connection takes the next one.
     RoundRobin,
+    Random,
     /// By a hash of the client's address.
     Source,
 }
@@ -395,10 +396,20 @@ impl Rule {
         ])
     }
 
+    /// `ip daddr`, as the beginning of a key.
+    pub fn load_destination<A: Address>(self) -> Self {
+        self.with([destination_address::<A>()])
+    }
+
+    /// `ip daddr . th dport`, as the beginning of a key.
+    pub fn load_destination_and_port(self) -> Self {
+        self.with([daddr(), Expr::Payload { base: PayloadBase::Transport, offset: 2, length: 2, to: Reg(1) }])
+    }
+
     /// `ip daddr . th dport vmap @<map>`
     pub fn destination_and_port_vmap(self, map: &str) -> Self {
-        let port = Expr::Payload { base: PayloadBase::Transport, offset: 2, length: 2, to: Reg(1) };
-        self.with([daddr(), port, Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: None, vmap: true }])
+        let lookup = Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: None, vmap: true };
+        self.load_destination_and_port().with([lookup])
     }
 
     fn between(self, load: Expr, first: &[u8], last: &[u8]) -> Self {
@@ -459,23 +470,32 @@ impl Rule {
     /// `dnat to numgen inc mod <count> offset <first> map @<map>`, or `dnat to jhash ip saddr mod …` for
     /// [`Choice::Source`].
     pub fn dnat_numbered<A: Address>(self, by: Choice, numbers: Range<u32>, map: &str) -> Self {
-        self.numbered::<A>(by, numbers, map).with([Expr::Nat { address: Some(R), port: None }])
+        self.choose::<A>(by, numbers, R).dnat_mapped(map, false)
     }
 
     /// Like [`Self::dnat_numbered`], for a map with addresses and ports.
     pub fn dnat_port_numbered(self, by: Choice, numbers: Range<u32>, map: &str) -> Self {
-        self.numbered::<Ipv4Addr>(by, numbers, map).with([Expr::Nat { address: Some(R), port: Some(Reg(1)) }])
+        self.choose::<Ipv4Addr>(by, numbers, R).dnat_mapped(map, true)
     }
 
-    fn numbered<A: Address>(self, by: Choice, numbers: Range<u32>, map: &str) -> Self {
-        let rule = match by {
-            Choice::RoundRobin => self.with([Expr::NumgenInc { numbers, to: R }]),
-            Choice::Source => {
-                let hash = Expr::Hash { from: R, length: A::LENGTH, numbers, seed: SEED, to: R };
-                self.with([source_address::<A>(), hash])
-            }
-        };
-        rule.with([Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: Some(R), vmap: false }])
+    /// Loads one of the numbers. The registers before `to` keep their values.
+    pub fn choose<A: Address>(self, by: Choice, numbers: Range<u32>, to: Reg) -> Self {
+        match by {
+            Choice::RoundRobin => self.with([Expr::NumgenInc { numbers, to }]),
+            Choice::Random => self.with([Expr::NumgenRandom { numbers, to }]),
+            Choice::Source => self.with([
+                Expr::Payload { base: PayloadBase::Network, offset: A::SOURCE, length: A::LENGTH, to },
+                Expr::Hash { from: to, length: A::LENGTH, numbers, seed: SEED, to },
+            ]),
+        }
+    }
+
+    /// `dnat to <the loaded key> map @<map>`
+    pub fn dnat_mapped(self, map: &str, has_ports: bool) -> Self {
+        self.with([
+            Expr::Lookup { set: SetRef::Named(map.to_owned()), from: R, to: Some(R), vmap: false },
+            Expr::Nat { address: Some(R), port: has_ports.then_some(Reg(1)) },
+        ])
     }
 
     /// `masquerade`

@@ -192,6 +192,16 @@ impl DataType {
     pub const IPV6_PROTOCOL: Self = Self { id: (8 << 6) | 12, length: 20, host_order: false };
     /// Goto or jump (`NFT_DATA_VERDICT`).
     pub const VERDICT: Self = Self { id: 0xffff_ff00, length: 0, host_order: false };
+
+    /// `self . next`, for types that fill their registers.
+    pub const fn followed_by(self, next: Self) -> Self {
+        Self { id: (self.id << 6) | next.id, length: self.length + next.length, host_order: false }
+    }
+
+    /// The first register after a value that begins in register 0.
+    pub const fn next_register(self) -> Reg {
+        Reg(self.length.div_ceil(4) as u8)
+    }
 }
 
 /// A set, or with `data` a map.
@@ -201,6 +211,8 @@ pub struct Set {
     pub data: Option<DataType>,
     /// For a set that rules fill ([`Expr::Add`]): limit for its elements, which are not in `elements`.
     pub dynamic: Option<u32>,
+    /// Limit for the elements of any other set. With one the kernel fills it faster, since it never resizes it.
+    pub capacity: Option<u32>,
     pub elements: OrdMap<Bytes, Element>,
     /// More elements, for a map from [`DataType::INTEGER`]: ranges of numbers by their first one. They do not overlap.
     pub numbered: OrdMap<u32, Numbered>,
@@ -225,7 +237,7 @@ impl Set {
     }
 
     pub fn plain(key: DataType) -> Self {
-        Self { key, data: None, dynamic: None, elements: OrdMap::new(), numbered: OrdMap::new() }
+        Self { key, data: None, dynamic: None, capacity: None, elements: OrdMap::new(), numbered: OrdMap::new() }
     }
 }
 

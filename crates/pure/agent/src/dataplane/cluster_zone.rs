@@ -1,12 +1,35 @@
 //! The DNS names of Kubernetes' Services, and of the pods behind headless ones.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use skep_model::assignment::AssignmentSet;
 use skep_model::dns::{ClusterZone, SrvRecord};
-use skep_model::kubernetes::services::{CLUSTER_DOMAIN, ClusterPort};
+use skep_model::kubernetes::services::{CLUSTER_DOMAIN, ClusterPort, ResolvedService};
 
-pub(super) fn of(set: &AssignmentSet) -> ClusterZone {
+/// The names of the last plan, with the Services that they were made from. Most plans change no name.
+#[derive(Default)]
+pub struct ClusterNames {
+    services: BTreeMap<String, Arc<ResolvedService>>,
+    zone: Arc<ClusterZone>,
+}
+
+impl ClusterNames {
+    pub(super) fn follow(&mut self, set: &AssignmentSet) -> Arc<ClusterZone> {
+        let mut pairs = self.services.values().zip(set.cluster_services.values());
+        if !self.services.keys().eq(set.cluster_services.keys()) || !pairs.all(|(old, new)| has_same_names(old, new)) {
+            *self = Self { services: set.cluster_services.clone(), zone: Arc::new(of(set)) };
+        }
+        self.zone.clone()
+    }
+}
+
+fn has_same_names(old: &Arc<ResolvedService>, new: &Arc<ResolvedService>) -> bool {
+    Arc::ptr_eq(old, new) || old.spec == new.spec && (new.spec.address.is_some() || old.backends == new.backends)
+}
+
+fn of(set: &AssignmentSet) -> ClusterZone {
     let mut zone = ClusterZone::default();
     for (key, service) in &set.cluster_services {
         let Some((namespace, short)) = key.split_once('/') else { continue };

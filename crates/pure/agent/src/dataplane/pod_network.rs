@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use skep_model::assignment::AssignmentSet;
-use skep_model::kubernetes::services::{ClusterPort, ResolvedService, ServiceBackend};
+use skep_model::kubernetes::services::{API_SERVICE, ClusterPort, ResolvedService, ServiceBackend};
 use skep_model::plan::{Backend, MeshPort, PodNetworkPlan, Ring, ServicePort};
 use skep_model::service::Protocol;
 use skep_model::{NetworkId, NodeId, TaskId};
@@ -16,7 +16,8 @@ fn address_on(set: &AssignmentSet, network: &NetworkId, task: &TaskId) -> Option
 }
 
 pub(super) fn plan(set: &AssignmentSet, self_node: &NodeId, network: &NetworkId) -> PodNetworkPlan {
-    let mut plan = PodNetworkPlan::default();
+    let api = set.cluster_services.get(API_SERVICE).and_then(|service| service.spec.address);
+    let mut ports = Vec::new();
     for service in set.cluster_services.values() {
         let Some(address) = service.spec.address else { continue };
         let reach = |backend: &ServiceBackend| {
@@ -24,9 +25,10 @@ pub(super) fn plan(set: &AssignmentSet, self_node: &NodeId, network: &NetworkId)
         };
         for port in &service.spec.ports {
             let destination = ServicePort { address, protocol: port.protocol, port: port.port };
-            plan.ports.insert(destination, ring_of(set, self_node, service, port, &reach));
+            ports.push((destination, ring_of(set, self_node, service, port, &reach)));
         }
     }
+    let mut plan = PodNetworkPlan { ports: ports.into_iter().collect(), api, ..PodNetworkPlan::default() };
     for (task, firewall) in &set.firewalls {
         plan.firewalls.extend(address_on(set, network, task).map(|address| (address, firewall.clone())));
     }
@@ -70,7 +72,9 @@ fn ring_of(
     reach: &dyn Fn(&ServiceBackend) -> Option<Ipv4Addr>,
 ) -> Ring<Backend> {
     let ready = service.backends.iter().filter(|backend| backend.is_ready);
-    let keyed = Vec::from_iter(ready.map(|backend| (backend.address.to_string(), backend)));
+    let key =
+        |backend: &ServiceBackend| if service.spec.by_client { backend.address.to_string() } else { String::new() };
+    let keyed = Vec::from_iter(ready.map(|backend| (key(backend), backend)));
     let candidates = keyed.iter().filter_map(|(key, backend)| {
         let weight = backend.node.as_ref().and_then(|node| set.nodes.get(node)).map_or(1, |node| node.weight);
         Some(Candidate {

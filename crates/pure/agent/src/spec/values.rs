@@ -1,7 +1,7 @@
 //! Resolves the variables, arguments and projected files of a Kubernetes pod from its node's assignments. Errors have
 //! Kubernetes' words, and never a value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_model::Labels;
@@ -87,9 +87,13 @@ impl PodValues {
             check_not_root(user)?;
         }
         let mut budget = Budget(MAX_RUN_BYTES);
-        let links =
-            self.service_variables.iter().flat_map(|lines| lines.iter()).filter_map(|line| line.split_once('='));
-        let mut variables = BTreeMap::from_iter(links.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let links = self.service_variables.clone().unwrap_or_default();
+        let texts = setup.variables.iter().filter_map(|variable| match &variable.source {
+            ValueSource::Text(text) => Some(text),
+            _ => None,
+        });
+        let texts = texts.chain(&container.command).chain(&container.args).chain(setup.subpaths.values());
+        let mut variables = links_named_in(texts, &links);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         for import in &setup.imports {
             for (key, value) in self.data(&import.data)?.into_iter().flat_map(|data| data.entries.iter()) {
@@ -113,7 +117,7 @@ impl PodValues {
         for (target, part) in &setup.subpaths {
             run.subpaths.insert(target.clone(), budget.word("a subPath", Some(subpath(part, &variables)?))?);
         }
-        Ok(RunValues { variables, ..run })
+        Ok(RunValues { variables, links, drops_net_raw: self.input.drops_net_raw, ..run })
     }
 
     /// Returns the files of each of the pod's folders.
@@ -181,6 +185,19 @@ impl PodValues {
         };
         Ok(Some(text.into_bytes()))
     }
+}
+
+/// Returns the Services' variables that the texts refer to.
+fn links_named_in<'a>(texts: impl Iterator<Item = &'a String>, links: &[String]) -> BTreeMap<String, String> {
+    let mut names = BTreeSet::new();
+    for text in texts {
+        expand(text, &mut |name| {
+            names.insert(name.to_owned());
+            None
+        });
+    }
+    let named = links.iter().filter_map(|line| line.split_once('=')).filter(|(name, _)| names.contains(*name));
+    named.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 fn kind_of(data: &DataRef) -> &'static str {

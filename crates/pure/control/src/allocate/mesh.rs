@@ -16,7 +16,8 @@ pub(crate) fn published_pods(plan: &mut Plan) {
     for task in view.tasks().filter(|task| task.is_live() && !task.networks.is_empty() && !task.joins(&ingress.id)) {
         let Some(identity) = task.identity() else { continue };
         let mut candidates = published.iter().filter(|(namespace, _)| *namespace == identity.namespace);
-        if candidates.any(|(_, service)| service.selects(&view.pod_labels(task))) {
+        let labels = view.pod_labels(task);
+        if candidates.any(|(_, service)| service.selects(&labels)) {
             // An event of the Service tells of a pod that gets none.
             let Ok(address) = service::fresh(plan.view(), ingress) else { return };
             let attachment = NetworkAttachment { network_id: ingress.id.clone(), address, aliases: Vec::new() };

@@ -32,7 +32,7 @@ impl PodInputs {
                 .extend(setup.data().filter_map(|data| Some((data.key(namespace), find(view, namespace, data)?))));
 
             let key = setup.links_key(namespace);
-            let compute = || Arc::new(crate::pod_network::service_variables(view, key));
+            let compute = || crate::pod_network::service_variables(view, key);
             let variables = self.service_variables.entry(key.to_owned()).or_insert_with(compute);
             set.service_variables.insert(key.to_owned(), variables.clone());
         }
@@ -50,6 +50,8 @@ fn input(view: &View, node: &Node, task: &Task, setup: &PodSetup) -> PodInput {
         node_address: node.status.vtep().map_or_else(String::new, |address| address.to_string()),
         node_milli_cpus: node.description.nano_cpus.unsigned_abs() / 1_000_000,
         node_memory_bytes: node.description.memory_bytes.unsigned_abs(),
+        drops_net_raw: !task.networks.is_empty()
+            && task.identity().is_some_and(|pod| view.has_egress_policy(&pod.namespace)),
     }
 }
 

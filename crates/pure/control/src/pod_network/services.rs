@@ -14,10 +14,11 @@ use skep_model::node::NodeState;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Protocol, Service};
 use skep_model::settings::KUBERNETES_PORT;
-use skep_model::task::{Task, TaskState};
+use skep_model::task::TaskState;
 use skep_store::View;
 
-use super::pods::{Pod, Pods};
+use super::pods::{Pod, Pods, is_reachable};
+use super::sources::Sources;
 use crate::routing::Routing;
 
 /// A load balancer on this port would lock the admins out of every host.
@@ -57,31 +58,64 @@ pub fn holders_of_ports(view: &View) -> BTreeMap<(Protocol, u16), String> {
 
 impl Services {
     pub fn of(view: &View) -> Arc<Self> {
-        view.derived(Self::resolve)
+        view.revised(Resolution::of).services.clone()
     }
+}
 
-    fn resolve(view: &View) -> Self {
-        let mut found = BTreeMap::from_iter(view.services().filter_map(|service| of_docker(view, service)));
+/// The Services of one view, with what they were resolved from. A change of a pod leaves most of them as they are.
+struct Resolution {
+    services: Arc<Services>,
+    sources: Arc<Sources>,
+    pods: Arc<Pods>,
+}
+
+impl Resolution {
+    fn of(view: &View, earlier: Option<&Self>) -> Self {
+        let sources = Sources::of(view);
         let pods = Pods::of(view);
-        let mut holders = holders_of_ports(view);
-        let mut stored = Vec::from_iter(view.all::<ClusterService>());
-        // The older load balancer gets a port that two ask for.
-        stored.sort_by_key(|stored| stored.meta.created_at);
-        for (key, spec) in stored.iter().map(|stored| (stored.name, stored.spec)) {
+        let earlier = earlier.filter(|earlier| earlier.sources == sources);
+        let mut changed_pods = BTreeMap::new();
+        let mut obstacles = obstacles(view);
+        let of_stacks = view.services().filter_map(|service| of_docker(view, service));
+        let mut found = Vec::from_iter(of_stacks.map(|(key, service)| (key, Arc::new(service))));
+        for (key, spec) in view.all::<ClusterService>().map(|stored| (stored.name, stored.spec)) {
             let Some((namespace, name)) = key.split_once('/') else { continue };
-            let selected = pods.in_namespace(namespace).iter().filter(|pod| spec.selects(&pod.labels));
-            let mut backends = Vec::from_iter(selected.filter_map(|pod| backend(view, name, spec, pod)));
-            if let Some(fixed) = view.get::<FixedBackends>(key).filter(|_| spec.selector.is_empty()) {
-                backends.clone_from(&fixed.spec.0);
-            }
-            backends.sort_by_key(|backend| backend.address);
-            let obstacle = take_ports(&mut holders, key, spec).err();
-            let subsets = subsets(view, key, spec, pods.in_namespace(namespace));
-            found.insert(key.to_owned(), ResolvedService { spec: spec.clone(), backends, obstacle, subsets });
+            let obstacle = obstacles.remove(key);
+            let unchanged = earlier.and_then(|earlier| {
+                let find = || [pods.not_in(&earlier.pods, namespace), earlier.pods.not_in(&pods, namespace)].concat();
+                let changed = changed_pods.entry(namespace).or_insert_with(find);
+                let has_same_pods = !changed.iter().any(|pod| spec.selects(&pod.labels));
+                earlier.services.0.get(key).filter(|service| has_same_pods && service.obstacle == obstacle).cloned()
+            });
+            let resolve = || {
+                let pods = pods.in_namespace(namespace);
+                let selected = pods.iter().filter(|pod| spec.selects(&pod.labels));
+                let mut backends = Vec::from_iter(selected.filter_map(|pod| backend(name, spec, pod)));
+                if let Some(fixed) = view.get::<FixedBackends>(key).filter(|_| spec.selector.is_empty()) {
+                    backends.clone_from(&fixed.spec.0);
+                }
+                backends.sort_by_key(|backend| backend.address);
+                let subsets = subsets(view, key, spec, pods);
+                Arc::new(ResolvedService { spec: spec.clone(), backends, obstacle, subsets })
+            };
+            found.push((key.to_owned(), unchanged.unwrap_or_else(resolve)));
         }
-        found.insert(API_SERVICE.to_owned(), of_api(view));
-        Self(found.into_iter().map(|(key, service)| (key, Arc::new(service))).collect())
+        found.push((API_SERVICE.to_owned(), Arc::new(of_api(view))));
+        // Of two with the same name, the later one stays.
+        Self { services: Arc::new(Services(found.into_iter().collect())), sources, pods }
     }
+}
+
+/// The reasons why load balancers do not get their ports. The older one gets a port that two ask for.
+fn obstacles(view: &View) -> BTreeMap<&str, String> {
+    let mut balancers = Vec::from_iter(view.all::<ClusterService>().filter(|stored| stored.spec.is_load_balancer));
+    balancers.sort_by_key(|stored| stored.meta.created_at);
+    let mut holders = None;
+    let refused = balancers.iter().filter_map(|stored| {
+        let holders = holders.get_or_insert_with(|| holders_of_ports(view));
+        Some((stored.name, take_ports(holders, stored.name, stored.spec).err()?))
+    });
+    refused.collect()
 }
 
 /// The older rule's subset counts if two have the same name.
@@ -113,11 +147,7 @@ fn take_ports(holders: &mut BTreeMap<(Protocol, u16), String>, key: &str, spec: 
     Ok(())
 }
 
-fn is_reachable(view: &View, task: &Task) -> bool {
-    task.node_id.as_ref().and_then(|id| view.node(id)).is_some_and(|node| node.status.state != NodeState::Down)
-}
-
-fn backend(view: &View, service_name: &str, spec: &ClusterService, pod: &Pod) -> Option<ServiceBackend> {
+fn backend(service_name: &str, spec: &ClusterService, pod: &Pod) -> Option<ServiceBackend> {
     let task = &pod.task;
     // A successor that is only prepared is no pod yet. The members of a database need their names while they stop.
     let is_stopping = task.status.state == TaskState::Running && spec.includes_unready && spec.address.is_none();
@@ -134,7 +164,7 @@ fn backend(view: &View, service_name: &str, spec: &ClusterService, pod: &Pod) ->
         task: Some(task.id.clone()),
         node: task.node_id.clone(),
         hostname,
-        is_ready: is_reachable(view, task) && (spec.includes_unready || task.can_serve()),
+        is_ready: pod.is_reachable && (spec.includes_unready || task.can_serve()),
         ports: spec.ports.iter().filter_map(number).collect(),
     })
 }

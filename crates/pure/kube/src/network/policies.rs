@@ -5,6 +5,7 @@ use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::kubernetes::policies::{AddressRange, NetworkPolicy, PeerPods, PolicyPort, PolicyRule};
 use skep_model::kubernetes::services::PortTarget;
+use skep_model::task::{ContainerSpec, Task};
 
 use super::ports::{key_of, number, protocol, target};
 use super::service_status::or_none;
@@ -16,6 +17,7 @@ use crate::write::Write;
 
 /// Limit of a policy's rules, peers, exceptions and ports together. Each is a rule in the kernel of every selected pod.
 const MAX_ENTRIES: usize = 1000;
+const MAX_NAMED_PODS: usize = 10;
 
 pub(crate) struct Policies;
 
@@ -45,6 +47,9 @@ impl Kind for Policies {
             ingress: direction("Ingress", "ingress", "from"),
             egress: direction("Egress", "egress", "to"),
         };
+        if policy.egress.is_some() {
+            warn_of_raw_sockets(write, &policy);
+        }
         write.put(&key_of(object), policy);
         Ok(())
     }
@@ -55,6 +60,30 @@ impl Kind for Policies {
             is_wide: false,
             cell: |object, _| or_none(selectors::to_text(&selectors::from_json(&object["spec"]["podSelector"]))),
         }]
+    }
+}
+
+/// Containers start without `NET_RAW` once their namespace has an egress policy, but those that run keep it.
+fn warn_of_raw_sockets(write: &mut Write<'_>, policy: &NetworkPolicy) {
+    let view = write.view;
+    if view.has_egress_policy(&policy.namespace) {
+        return;
+    }
+    let drops = |container: &ContainerSpec| {
+        container.capability_drop.iter().any(|name| ["ALL", "NET_RAW", "CAP_NET_RAW"].contains(&&*name.to_uppercase()))
+    };
+    let may_run = |task: &Task| task.node_id.is_some() && !task.networks.is_empty() && !task.status.state.is_terminal();
+    let pods = view.tasks().filter(|task| task.identity().is_some_and(|pod| pod.namespace == policy.namespace));
+    let exposed = pods.filter(|task| may_run(task) && !task.spec.containers().all(drops));
+    let mut names = Vec::from_iter(exposed.filter_map(|task| task.pod_name()));
+    names.sort();
+    if names.len() > MAX_NAMED_PODS {
+        let others = names.split_off(MAX_NAMED_PODS);
+        names.push(format!("and {} more", others.len()));
+    }
+    if !names.is_empty() {
+        let names = names.join(", ");
+        write.warn(format!("these pods have NET_RAW, and can get round egress rules until you restart them: {names}"));
     }
 }
 

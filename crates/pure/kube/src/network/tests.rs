@@ -1,7 +1,9 @@
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use skep_control::dispatch::assignments;
+use skep_control::pod_network::Services;
 use skep_model::kubernetes::policies::{AllowedPeers, PodFirewall};
 
 use crate::json::Json;
@@ -141,4 +143,36 @@ fn a_policy_allows_its_pods_and_blocks_without_their_exceptions() {
         [true, false, false, true]
     );
     assert_eq!(found.egress, None);
+}
+
+#[test]
+fn a_change_of_a_pod_resolves_only_the_services_that_select_it() {
+    let mut cluster = with_pods();
+    let web = service("web", "ports: [{port: 80}]");
+    cluster.apply(&web).unwrap();
+    cluster.apply(&web.replace("web", "other")).unwrap();
+    let node = find_task(cluster.view(), "default", "one").unwrap().node_id.clone().unwrap();
+    let older = cluster.view().without_cache();
+    let before = assignments(cluster.view(), &node);
+    for (app, backends) in [("none", 1), ("web", 2), ("none", 1)] {
+        cluster.patch("pods", "default", "two", json!({"metadata": {"labels": {"app": app}}})).unwrap();
+        let now = assignments(cluster.view(), &node);
+        assert_eq!(now.cluster_services["default/web"].backends.len(), backends);
+        assert!(Arc::ptr_eq(&now.cluster_services["default/other"], &before.cluster_services["default/other"]));
+        assert!(Arc::ptr_eq(&now.service_variables["default"], &before.service_variables["default"]));
+    }
+    assert_eq!(Services::of(&older).0, before.cluster_services);
+
+    cluster.apply(&web.replace("80", "81")).unwrap();
+    let now = assignments(cluster.view(), &node);
+    assert_eq!(now.cluster_services["default/web"].spec.ports[0].port, 81);
+    assert!(now.service_variables["default"].contains(&"WEB_SERVICE_PORT=81".to_owned()));
+}
+
+#[test]
+fn a_pod_on_the_hosts_network_is_warned_that_it_reaches_no_service() {
+    let mut cluster = Cluster::new();
+    let spec = "{hostNetwork: true, containers: [{name: main, image: busybox}]}";
+    cluster.apply(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: one}}, spec: {spec}}}")).unwrap();
+    assert!(cluster.warnings.concat().contains("with hostNetwork a pod reaches no Service"));
 }

@@ -18,8 +18,8 @@ use crate::write::Write;
 
 pub(super) fn compile(write: &mut Write<'_>, pod: &Value, place: &str, spec: &mut ServiceSpec) -> Result<(), Status> {
     let is_on_host = pod["hostNetwork"].is_true();
-    if is_on_host && pod["dnsPolicy"] == "ClusterFirstWithHostNet" {
-        write.warn("a pod on the host's network reaches no Service by name or address: use hostPort, or a NodePort");
+    if is_on_host {
+        write.warn("with hostNetwork a pod reaches no Service, not even the API's: use hostPort, or a NodePort");
     }
     let target = if is_on_host { HOST } else { POD_NETWORK }.to_owned();
     spec.task.networks = vec![NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() }];

@@ -87,6 +87,7 @@ impl Engine {
             sandbox,
             linked: Vec::new(),
             seals: false,
+            reads_variables: false,
             sealed: Vec::new(),
         };
         try_blocking(move || job.prepare()).await

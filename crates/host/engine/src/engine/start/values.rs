@@ -1,7 +1,8 @@
 //! Applies the values for one run of a Kubernetes pod's container, and prepares its volumes.
 //!
-//! The variables and arguments are written only to the runtime spec in the exec root, which no API shows.
+//! The variables and arguments are written only to the bundle in the exec root, which no API shows.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +17,14 @@ use skep_os::locked;
 use super::{Engine, Preparation, SUBPATHS};
 use crate::container::{ContainerRecord, MountRecord};
 use crate::error::{EngineError, Result};
-use crate::{ownership, rootfs};
+use crate::spec::mounts::SpecMount;
+use crate::{ownership, rootfs, spec};
+
+/// File in the bundle for [`Launch::more_variables`](crate::supervisor::protocol::Launch::more_variables).
+const LINKS: &str = "links";
+/// File in the bundle that exists if the container was started without `NET_RAW`.
+const WITHOUT_NET_RAW: &str = "without-net-raw";
+const TERMINATION_LOG: &str = "/dev/termination-log";
 
 impl Engine {
     /// Gives a container the values for its next start.
@@ -24,6 +32,22 @@ impl Engine {
         if let Ok(container) = self.find(key) {
             *locked(&container.run_values) = Some(values);
         }
+    }
+
+    /// Returns the path of the file with the Services' variables, or nothing.
+    pub(in crate::engine) fn links_file(&self, record: &ContainerRecord) -> String {
+        self.run_file(record, LINKS).map_or_else(String::new, |path| path.to_string_lossy().into_owned())
+    }
+
+    /// The capabilities of a process in the container's present run.
+    pub(in crate::engine) fn run_capabilities(&self, record: &ContainerRecord, privileged: bool) -> Result<u64> {
+        let mut dropped = record.host_config.cap_drop.clone();
+        dropped.extend(self.run_file(record, WITHOUT_NET_RAW).map(|_| "NET_RAW".to_owned()));
+        spec::capabilities::resolve(&record.host_config.cap_add, &dropped, privileged)
+    }
+
+    fn run_file(&self, record: &ContainerRecord, name: &str) -> Option<PathBuf> {
+        record.setup().map(|_| self.bundle(&record.id).join(name)).filter(|path| path.exists())
     }
 
     /// Adds the variables with which such a container was started, perhaps by an earlier daemon.
@@ -41,9 +65,28 @@ impl Engine {
     }
 }
 
-fn set_variables(env: &mut Vec<String>, variables: &std::collections::BTreeMap<String, String>) {
+fn set_variables(env: &mut Vec<String>, variables: &BTreeMap<String, String>) {
     env.retain(|line| !line.split_once('=').is_some_and(|(name, _)| variables.contains_key(name)));
     env.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
+}
+
+/// Sets all links, or only those that replace a variable.
+fn set_links(env: &mut Vec<String>, links: &[String], sets_all: bool) {
+    let names = BTreeSet::from_iter(env.iter().filter_map(|line| Some(line.split_once('=')?.0)));
+    let links = links.iter().filter_map(|line| line.split_once('='));
+    let chosen = links.filter(|(name, _)| sets_all || names.contains(name));
+    let chosen = chosen.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    set_variables(env, &chosen);
+}
+
+/// Without a text, removes the file of an earlier run.
+fn put_run_file(path: &Path, text: Option<String>) -> Result<()> {
+    let written = match text {
+        Some(text) => fs::write(path, text),
+        None if path.exists() => fs::remove_file(path),
+        None => Ok(()),
+    };
+    written.map_err(EngineError::file("failed to write", path))
 }
 
 impl Preparation {
@@ -58,11 +101,14 @@ impl Preparation {
         }
         args.truncate(args.len().saturating_sub(values.words.len()));
         args.extend(values.words);
+        set_links(env, &values.links, !self.reads_variables);
         set_variables(env, &values.variables);
         let bundle = self.engine.bundle(&record.id);
         let closed =
             fs::create_dir_all(&bundle).and_then(|()| fs::set_permissions(&bundle, Permissions::from_mode(0o700)));
         closed.map_err(EngineError::file("failed to create", &bundle))?;
+        put_run_file(&bundle.join(LINKS), self.reads_variables.then(|| values.links.join("\0") + "\0"))?;
+        put_run_file(&bundle.join(WITHOUT_NET_RAW), values.drops_net_raw.then(String::new))?;
 
         let main = self.engine.find(record.main_id().as_str())?;
         let _turn = locked(&main.pod_volumes);
@@ -77,7 +123,19 @@ impl Preparation {
                     bound.map_err(EngineError::file("failed to prepare the subPath at", &mount.destination))?;
             }
         }
+        self.mount_termination_log().map_err(EngineError::file("failed to create", TERMINATION_LOG))?;
         self.make_nested_mount_points().map_err(EngineError::file("failed to create a mount point in", &record.name))
+    }
+
+    /// Programs count on this file, and only root could create it. The pod's tmpfs limits its size.
+    fn mount_termination_log(&mut self) -> io::Result<()> {
+        if self.mounts.iter().any(|mount| Path::new(TERMINATION_LOG).starts_with(&mount.destination)) {
+            return Ok(());
+        }
+        let file = self.engine.pod_folder(self.record.main_id()).join(format!("termination-{}", self.record.id));
+        fs::File::create(&file)?.set_permissions(Permissions::from_mode(0o666))?;
+        self.mounts.push(SpecMount::bind(TERMINATION_LOG, file, "rprivate", false));
+        Ok(())
     }
 
     /// Does it once in each pod, because a program may restrict its files afterwards. Network storage is left alone.

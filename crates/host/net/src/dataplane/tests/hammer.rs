@@ -16,7 +16,7 @@ use crate::link::Namespace;
 const CONNECTS: usize = 4000;
 
 /// Connects to `address` again and again while `swap` runs; returns the number of swaps.
-fn hammer(namespace: &Namespace, address: (Ipv4Addr, u16), mut swap: impl FnMut(usize)) -> usize {
+pub(super) fn hammer(namespace: &Namespace, address: (Ipv4Addr, u16), mut swap: impl FnMut(usize)) -> usize {
     let done = AtomicBool::new(false);
     let connect = || {
         let mut slowest = Duration::ZERO;
@@ -172,8 +172,10 @@ fn a_thousand_services_are_applied_and_one_is_changed() {
     assert_eq!(world.apply(&a, &plan).changes, 0);
     let none = start.elapsed();
     overlay_of(&mut plan).balancers.values_mut().next().unwrap().backends.pop();
+    world.apply(&a, &plan);
+    overlay_of(&mut plan).balancers.values_mut().nth(1).unwrap().backends.pop();
     let start = Instant::now();
-    // One message removes the lost backend's places, one gives them to the others.
+    // One message removes the service from the map for three backends, one adds it to that for two.
     assert_eq!(world.apply(&a, &plan).changes, 2);
     let one = start.elapsed();
     eprintln!("1000 services, 1000 ports, 3000 endpoints: {all:?}; again: {none:?}; one backend less: {one:?}");

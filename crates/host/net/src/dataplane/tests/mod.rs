@@ -4,6 +4,7 @@ mod encrypted;
 mod hammer;
 mod ipv6;
 mod lan;
+mod large;
 mod mesh;
 mod overlays;
 mod repair;

@@ -1,0 +1,137 @@
+//! Balancers of a network with many services: a few rules, and one element of a map for each backend.
+//!
+//! ```text
+//! map net-4097-vips-2-256 { 10.0.1.2 . 0 : 10.0.1.12, 10.0.1.2 . 1 : 10.0.1.21, 10.0.1.4 . 0 : 10.0.1.41, … }
+//! chain net-4097-first  { type nat hook output priority -98
+//!                         dnat to ip daddr . numgen random mod 2 map @net-4097-vips-2-256
+//!                         dnat to ip daddr . numgen random mod 3 map @net-4097-vips-3-256 }
+//! chain net-4097-second { type nat hook output priority -97; … }  # the same rules
+//! ```
+//!
+//! Rings of the same length share a map and a rule. The choice is random, because with a shared counter a client that
+//! alternates between two services would always get the same backends. The chains of `rings` come earlier, and win.
+//!
+//! The second chain makes changes hitless. A packet can run former rules against present maps, and find nothing. The
+//! kernel chooses the generation of the rules anew for each base chain, but not for a jump.
+
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+
+use skep_model::plan::Ring;
+
+use super::rings::Destination;
+use super::{note_use, refusal};
+use crate::nft::expr::Choice;
+use crate::nft::{Address, Bytes, Chain, ChainType, DataType, Element, Hook, HookPoint, Ownership, Rule, Set, Table};
+
+const PREFIX: &str = "net-";
+/// The base chains with their priorities.
+const PASSES: [(&str, i32); 2] = [("first", -98), ("second", -97)];
+const MIN_CAPACITY: u32 = 256;
+
+/// A destination that can be looked up in a map.
+pub(crate) trait Keyed: Destination {
+    /// Type of [`Destination::key`].
+    const KEY: DataType;
+
+    /// Begins a rule that has the packet's key in its first registers.
+    fn load_key(self) -> Rule;
+}
+
+/// The maps of one network for one IP version.
+#[derive(Debug)]
+pub(crate) struct Maps<A> {
+    vni: u32,
+    groups: BTreeMap<String, Group>,
+    vips: Set,
+    version: PhantomData<A>,
+}
+
+/// The rings that share a map.
+#[derive(Debug)]
+struct Group {
+    /// The rule up to its lookup.
+    choose: Rule,
+    places: Set,
+}
+
+impl<A: Address> Maps<A> {
+    pub(crate) fn new(vni: u32) -> Self {
+        Self { vni, groups: BTreeMap::new(), vips: Set::plain(A::TYPE), version: PhantomData }
+    }
+
+    /// A packet to a VIP is refused if no ring takes it.
+    pub(crate) fn set_vip(&mut self, address: A, is_vip: bool) {
+        if is_vip {
+            self.vips.elements.insert(address.bytes(), Element::Present);
+        } else {
+            self.vips.elements.remove(&address.bytes());
+        }
+    }
+
+    pub(crate) fn replace<D: Keyed>(&mut self, destination: D, before: &Ring<D::Backend>, now: &Ring<D::Backend>) {
+        let key = |place: u32| Bytes::from_iter(destination.key().into_iter().chain(place.to_ne_bytes()));
+        if let Some(places) = self.places(destination, before) {
+            (0..before.backends.len() as u32).for_each(|place| _ = places.elements.remove(&key(place)));
+        }
+        if let Some(places) = self.places(destination, now) {
+            for (place, backend) in (0..).zip(&now.backends) {
+                places.elements.insert(key(place), Element::Value(D::value(*backend)));
+            }
+        }
+    }
+
+    /// Returns `None` for a ring without backends.
+    fn places<D: Keyed>(&mut self, destination: D, ring: &Ring<D::Backend>) -> Option<&mut Set> {
+        let count = Some(ring.backends.len() as u32).filter(|count| *count > 0)?;
+        let (by, suffix) = if ring.by_client { (Choice::Source, "-by-client") } else { (Choice::Random, "") };
+        let group = self.groups.entry(format!("{}-{count}{suffix}", destination.chains())).or_insert_with(|| Group {
+            choose: destination.load_key().choose::<A>(by, 0..count, D::KEY.next_register()),
+            places: Set::map(D::KEY.followed_by(DataType::MARK), D::BACKEND),
+        });
+        Some(&mut group.places)
+    }
+
+    /// Returns the sets and chains, for [`write`].
+    pub(crate) fn part(&mut self) -> Table {
+        self.groups.retain(|_, group| !group.places.elements.is_empty());
+        let prefix = format!("{PREFIX}{}", self.vni);
+        let mut part = Table::new(A::FAMILY, "", Ownership::Ours);
+        let vips = add_set(&mut part, &format!("{prefix}-balanced"), &mut self.vips);
+        let mut rules = vec![note_use::<A>(&vips)];
+        for (name, group) in &mut self.groups {
+            let map = add_set(&mut part, &format!("{prefix}-{name}"), &mut group.places);
+            rules.push(group.choose.clone().dnat_mapped(&map, group.places.data == Some(DataType::IPV4_PORT)));
+        }
+        for (pass, priority) in PASSES {
+            let hook = Hook::new(ChainType::Nat, HookPoint::Output, priority);
+            part.chain(format!("{prefix}-{pass}"), Chain::base(hook, rules.clone()));
+        }
+        part.chain(format!("{prefix}-refuse"), refusal::<A>(&vips));
+        part
+    }
+}
+
+/// Returns the set's full name, which ends with its capacity: a set that outgrows it is replaced by a larger one.
+fn add_set(part: &mut Table, name: &str, set: &mut Set) -> String {
+    let capacity = set.capacity.unwrap_or(MIN_CAPACITY).max((set.elements.len() as u32).next_power_of_two());
+    set.capacity = Some(capacity);
+    let name = format!("{name}-{capacity}");
+    part.sets.insert(name.clone(), set.clone());
+    name
+}
+
+/// Replaces the parts of networks in a container's table. It shares their elements, so their number does not matter.
+pub(crate) fn write<'a>(table: &mut Table, parts: impl Iterator<Item = &'a Table>) {
+    let Table { sets, chains, .. } = table.clone();
+    for (name, _) in sets.range(PREFIX.to_owned()..).take_while(|(name, _)| name.starts_with(PREFIX)) {
+        table.sets.remove(name);
+    }
+    for (name, _) in chains.range(PREFIX.to_owned()..).take_while(|(name, _)| name.starts_with(PREFIX)) {
+        table.chains.remove(name);
+    }
+    for part in parts {
+        table.sets.extend(part.sets.clone());
+        table.chains.extend(part.chains.clone());
+    }
+}
