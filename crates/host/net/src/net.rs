@@ -237,7 +237,7 @@ impl Net {
                 let local = overlay.local.clone();
                 let named = |address: &Ipv4Addr| Some((*address, overlay.zone.addresses.get(address)?.clone()));
                 let names = local.iter().filter_map(named).collect();
-                (id.clone(), OverlayInfo { name, internal, local, names })
+                (id.clone(), OverlayInfo { name, internal, has_pods: overlay.zone.cluster.is_some(), local, names })
             })
             .collect();
         let known: BTreeSet<NetworkId> = self.host.overlays.borrow().keys().cloned().collect();

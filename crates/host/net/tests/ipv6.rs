@@ -275,3 +275,25 @@ fn the_ipv6_default_route_moves_to_another_network() {
         net.close().await;
     });
 }
+
+#[test]
+fn a_pod_has_no_way_out_by_ipv6_which_its_policies_would_not_see() {
+    Host::run("six-pods", async |host| {
+        let net = host.net().await;
+        net.create_network(network("docker_gwbridge", Some("fd00:b::/64"))).await.unwrap();
+        let id = skep_model::NetworkId::from_bits(7);
+        for (number, is_pod) in [(2, false), (3, true)] {
+            let address = Ipv4Addr::new(10, 0, 1, number);
+            let subnet = "10.0.1.0/24".parse().ok();
+            let mut overlay = OverlayPlan { vni: 4097, subnet, local: [address].into(), ..OverlayPlan::default() };
+            overlay.zone.cluster = is_pod.then(Arc::default);
+            let overlays = [(id.clone(), overlay)].into();
+            net.apply(&Arc::new(HostPlan { vtep: Some(HOST), vxlan_port: 4789, overlays, ..HostPlan::default() }))
+                .await;
+            let mut asked = request(number, &format!("task{number}"), &[id.as_str()]);
+            asked.endpoints[0].address = Some(address);
+            let addresses = netns(&net.setup_sandbox(&asked).await.unwrap()).links().addresses6().unwrap();
+            assert_eq!(addresses.iter().all(|(_, address)| address.addr().is_loopback()), is_pod, "{addresses:?}");
+        }
+    });
+}

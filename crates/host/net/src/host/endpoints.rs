@@ -166,6 +166,9 @@ impl Host {
         }
         let endpoint_id = EndpointId::from_bits([rand::random(), rand::random()]);
         let host_end = format!("v{}{}", self.config.tag, &endpoint_id.as_str()[..8]);
+        // Network policies see only IPv4, and an admin may have given `docker_gwbridge` IPv6.
+        let has_pods = |id: &NetworkId| self.overlays.borrow().get(id).is_some_and(|overlay| overlay.has_pods);
+        let is_ipv4_only = way_out && record.endpoints.iter().any(|endpoint| has_pods(&endpoint.info.network_id));
         let mut state = self.state();
         // Checked again under the lock: the network may have been removed, or its last address taken.
         let network = &state.networks.find(stored.network.id.as_str())?.network;
@@ -176,7 +179,7 @@ impl Host {
         }
         let wants_ipv4 = !stored.network.spec.without_ipv4 || request.address.is_some();
         let address = wants_ipv4.then(|| state.networks.assign(&id, request.address)).transpose()?;
-        let address6 = state.networks.assign6(&id, request.address6)?;
+        let address6 = if is_ipv4_only { None } else { state.networks.assign6(&id, request.address6)? };
         let leads_out = !stored.network.spec.internal && !stored.has_no_gateway();
         let named = !stored.is_default_bridge() && !way_out;
         let info = EndpointInfo {

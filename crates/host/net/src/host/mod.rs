@@ -45,6 +45,8 @@ use crate::sandbox::{HostResolv, Record, Zones, zone_of};
 pub(crate) struct OverlayInfo {
     pub(crate) name: String,
     pub(crate) internal: bool,
+    /// True for the network of Kubernetes' pods.
+    pub(crate) has_pods: bool,
     /// Addresses that may be connected on this host. Without this list, a container that starts just after the
     /// network's last one has ended would join an overlay that the next plan removes.
     pub(crate) local: BTreeSet<Ipv4Addr>,
