@@ -61,16 +61,22 @@ pub(crate) async fn relay(
             Some(call) => pod_calls::backend_at(balancer, call.target),
             None => metered.as_mut().and_then(|metered| metered.by_share(None)).or_else(|| balancer.next(None)),
         };
+        let start_watch = chosen.as_ref().map(Backend::watch_start);
+        let has_started = || start_watch.as_ref().is_some_and(|has_started| has_started());
         if let Some(backend) = chosen {
             let dial = Box::pin(dial(client, &backend, permission(client, &backend)?));
             let dialled = backend.while_alive(dial, || balancer.has_backend_up()).await;
-            metered.iter_mut().for_each(|metered| metered.attempted(&backend, !matches!(dialled, Some(Ok(_)))));
+            let has_failed = !matches!(dialled, Some(Ok(_)));
+            if has_failed && has_started() {
+                continue;
+            }
+            metered.iter_mut().for_each(|metered| metered.attempted(&backend, has_failed));
             match dialled {
                 Some(Ok(upstream)) => break (upstream, backend),
                 _ => backend.mark_down(),
             }
         }
-        if pod_call.is_some() || !forward::wait_for_backend(balancer, &mut failing_since).await {
+        if pod_call.is_some() || !(forward::wait_for_backend(balancer, &mut failing_since).await || has_started()) {
             return Err(ConnectionError::NoBackend);
         }
     };

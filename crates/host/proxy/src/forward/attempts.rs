@@ -97,6 +97,7 @@ pub(super) async fn send(
             return body::status(StatusCode::FORBIDDEN);
         };
         let wanted = Wanted { is_http2: speaks_http2(backend.server.scheme, request, version, client.side), ..origin };
+        let has_started = backend.watch_start();
         let mut connection = backend.pool.take(wanted).filter(|_| failed.is_none());
         if connection.is_none() {
             // The caller's certificate may have arrived while the request waited.
@@ -112,11 +113,17 @@ pub(super) async fn send(
             };
         }
         let Some(mut connection) = connection else {
+            if has_started() {
+                exchange.backend = None;
+                continue;
+            }
             backend.mark_down();
             exchange.failures += 1;
 
             if (!is_chosen && Box::pin(wait_for_backend(balancer, &mut failing_since)).await)
-                || Box::pin(back_off(exchange)).await
+                // Another thread may have reached the task just now.
+|| has_started()
+|| Box::pin(back_off(exchange)).await
             {
                 continue;
             }

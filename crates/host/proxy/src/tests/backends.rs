@@ -121,3 +121,21 @@ async fn a_task_gets_no_requests_while_it_fails_its_health_check() {
     b.state.is_sick.store(false, Relaxed);
     until("both tasks answer", async || host.answers("app", 4).await == "aabb").await;
 }
+
+#[tokio::test]
+async fn a_request_that_a_starting_task_refused_is_repeated_after_another_has_reached_it() {
+    let task = Server::start("a");
+    let host = Host::serving(APP, &[&task]);
+    // A full queue holds the first attempt back. It is refused once the socket is closed.
+    let (full, address) = bound_socket();
+    rustix::net::listen(&full, 0).unwrap();
+    let _queued = TcpStream::connect(address).await.unwrap();
+    *locked(&host.network.detour) = Some(address);
+    let overtake = async {
+        until("the first request connects", async || locked(&host.network.detour).is_none()).await;
+        assert_eq!(host.get("app").await.status, 200);
+        drop(full);
+    };
+    let (first, ()) = tokio::join!(host.get("app"), overtake);
+    assert_eq!(first.status, 200);
+}

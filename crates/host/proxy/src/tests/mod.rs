@@ -41,6 +41,8 @@ const APP: &str = "R.app.rule=Host(`app`)";
 struct Loopback {
     proxy: Mutex<Option<SocketAddr>>,
     tasks: Mutex<BTreeMap<Ipv4Addr, SocketAddrV4>>,
+    /// The next connection to a task goes here instead.
+    detour: Mutex<Option<SocketAddrV4>>,
 }
 
 fn socket() -> io::Result<OwnedFd> {
@@ -58,7 +60,8 @@ fn bound_socket() -> (OwnedFd, SocketAddrV4) {
 
 impl Sockets for Loopback {
     fn to_overlay(&self, address: SocketAddrV4) -> io::Result<(OwnedFd, SocketAddrV4)> {
-        Ok((socket()?, locked(&self.tasks)[address.ip()]))
+        let detour = locked(&self.detour).take();
+        Ok((socket()?, detour.unwrap_or_else(|| locked(&self.tasks)[address.ip()])))
     }
 
     fn bind(&self, _: SocketAddr, _: bool) -> io::Result<Arc<OwnedFd>> {

@@ -125,6 +125,21 @@ impl Backend {
         self.task.is_some() && !self.was_reached.load(Relaxed) && self.added_at.elapsed() < START_PERIOD
     }
 
+    /// The first connection ends the start, and the refusals until then no longer count.
+    fn note_reached(&self) {
+        if self.is_starting() {
+            self.is_down.store(false, Relaxed);
+        }
+        self.was_reached.store(true, Relaxed);
+    }
+
+    /// Call it before an attempt to connect. The result returns whether the task has taken its first connection since.
+    /// The attempt's failure is then out of date, and says nothing about the task.
+    pub(crate) fn watch_start(self: &Arc<Self>) -> impl Fn() -> bool + use<> {
+        let starting = self.is_starting().then(|| self.clone());
+        move || starting.as_ref().is_some_and(|backend| backend.was_reached.load(Relaxed))
+    }
+
     /// Returns the `Host` header to send if the option `passHostHeader` is off.
     pub(crate) fn host_header(&self) -> &str {
         let usual_port = if self.server.scheme == Scheme::Https { ":443" } else { ":80" };
@@ -149,7 +164,9 @@ impl Backend {
         };
         let stream = timeout(self.server.transport.dial_timeout.unwrap_or(CONNECT_TIMEOUT), connect).await??;
         // A peer proxy shows only by its handshake that the task listens.
-        self.was_reached.fetch_or(self.server.scheme != Scheme::ToPeer && self.gate.is_none(), Relaxed);
+        if self.server.scheme != Scheme::ToPeer && self.gate.is_none() {
+            self.note_reached();
+        }
         tune(&stream).map(|()| stream)
     }
 
@@ -168,7 +185,7 @@ impl Backend {
         let stream = self.dial(self.server.port).await?;
         let handshake = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into()?, stream);
         let stream = timeout(CONNECT_TIMEOUT, handshake).await??;
-        self.was_reached.store(true, Relaxed);
+        self.note_reached();
         Ok(stream)
     }
 
@@ -212,7 +229,7 @@ impl Backend {
                 Connection::open(timeout(CONNECT_TIMEOUT, handshake).await??, wanted).await?
             }
         };
-        self.was_reached.store(true, Relaxed);
+        self.note_reached();
         if port == self.server.port {
             self.pool.share(&connection);
         }
