@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::automation::Feature;
@@ -17,6 +18,9 @@ use skep_model::time::in_words;
 use skep_store::{Change, SlotKey, View};
 
 use super::{ServiceReconciler, is_over, on_lost_node, reap};
+
+/// Time in which hosts find a new leader, and report the runs that have ended while there was none.
+const REPORTS_AWAITED: Duration = Duration::from_secs(15);
 
 impl ServiceReconciler<'_> {
     pub(super) fn scheduled(&mut self, service: &Service, cron: &Cron) {
@@ -94,6 +98,7 @@ impl ServiceReconciler<'_> {
                 self.plan.wake(deadline);
                 return false;
             }
+            (Some(last), Overlap::Skip) if self.may_have_ended_unseen(last) => return false,
             (Some(last), Overlap::Skip) => (RunState::Skipped, format!("run {} had not ended", last.number)),
             (Some(last), Overlap::Replace) => {
                 let task = tasks_of(&view, service, last).pop();
@@ -107,6 +112,11 @@ impl ServiceReconciler<'_> {
         }
         self.add_run(service, Run { number: timetable.next_number(), due: Some(due), state, reason, ..Run::default() });
         state == RunState::Running
+    }
+
+    fn may_have_ended_unseen(&mut self, run: &Run) -> bool {
+        let watched_since = self.plan.at_the_latest(run.started_at);
+        watched_since != run.started_at && !self.plan.has_come(watched_since.plus(REPORTS_AWAITED))
     }
 
     /// Returns whether a run has started. A request waits for the end of the last run.

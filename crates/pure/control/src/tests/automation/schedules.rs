@@ -45,6 +45,19 @@ fn a_run_that_is_longer_than_its_period_skips_delays_or_yields_to_the_next() {
 }
 
 #[test]
+fn a_new_leader_skips_no_due_time_before_the_last_runs_host_could_report() {
+    for (report_after, expected) in [(2, Running), (16, Skipped)] {
+        let (mut world, id) = minutely("", |_| ());
+        world.pass(70 * SECOND);
+        world.now = world.now.plus(HOUR);
+        world.steady_since = world.now;
+        world.pass(report_after * SECOND);
+        complete(&mut world, &id);
+        assert_eq!(states(&world, &id), [Succeeded, expected]);
+    }
+}
+
+#[test]
 fn a_run_that_cannot_start_by_its_deadline_is_missed() {
     let (mut world, id) = minutely("skep.cron.overlap=wait; skep.cron.deadline=10s", |_| ());
     world.now = world.now.plus(HOUR + 30 * SECOND);
