@@ -3,6 +3,7 @@
 //! [`BackupTarget`] says where they go, and a [`Policy`] when and how. A [`BackupRun`] is one backup, restore or
 //! upkeep, which hosts carry out by their [`RunOrder`]s and report as [`JobState`]s. [`BackupHistory`] has the results.
 
+mod commands;
 mod history;
 mod key;
 mod order;
@@ -13,6 +14,7 @@ mod target;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::commands::{BackupCommand, BackupCommands};
 pub use self::history::{BackupFailure, BackupHistory, Trial};
 pub use self::key::{Credential, RecoveryKey};
 pub use self::order::{JobOrder, RunOrder};

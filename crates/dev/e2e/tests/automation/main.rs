@@ -3,6 +3,7 @@
 mod canaries;
 mod images;
 mod metrics;
+mod other_tools;
 mod placement;
 mod scaling;
 mod schedules;

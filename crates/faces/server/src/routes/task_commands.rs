@@ -49,8 +49,9 @@ pub(crate) async fn on_node(
 
 async fn run(State(state): State<ServerState>, OwnJson(request): OwnJson<CommandRequest>) -> Json<CommandResult> {
     let engine = state.engine();
-    let CommandRequest { container, command, user } = request;
-    let config = ExecConfig { cmd: command, user, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
+    let CommandRequest { container, command, user, env, tty } = request;
+    let config =
+        ExecConfig { cmd: command, user, env, tty, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
     let ran = async {
         let id = engine.exec_create(&container, config).await?;
         let mut chunks = engine.exec_start_attached(&id).await?.output;

@@ -37,8 +37,13 @@ impl Engine {
     /// Starts `sh -c COMMAND` in a running container, as its user. Waits for the thaw if it is frozen.
     #[boxed]
     pub async fn start_hook(&self, key: &str, command: &str) -> Result<Hook> {
-        let cmd = ["sh", "-c", command].map(str::to_owned).into();
-        let config = ExecConfig { cmd, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
+        self.start_hook_as(key, ["sh", "-c", command].map(str::to_owned).into(), String::new()).await
+    }
+
+    /// The same for a command without a shell. An empty `user` is the container's.
+    #[boxed]
+    pub async fn start_hook_as(&self, key: &str, cmd: Vec<String>, user: String) -> Result<Hook> {
+        let config = ExecConfig { cmd, user, attach_stdout: true, attach_stderr: true, ..ExecConfig::default() };
         let exec = self.exec(&self.exec_create(key, config).await?)?;
         let engine = self.clone();
         // A task of its own, so that a command whose caller is cancelled during the start is killed, too.

@@ -82,8 +82,9 @@ pub(super) fn pitfalls(view: &View, spec: &ServiceSpec, now: Timestamp) -> Vec<S
             .push("skep.priority causes no eviction, because the service reserves neither CPU nor memory".to_owned());
     }
     if let Some(Ok(translation)) = view.replaces_other_tools().then(|| other_tools::translate(spec)) {
-        let unused = Vec::from_iter(translation.unused.into_keys()).join(", ");
-        warnings.extend((!unused.is_empty()).then(|| format!("skep does not carry out these labels: {unused:.300}")));
+        warnings.extend(
+            translation.unused_in_words().map(|unused| format!("skep does not carry out these labels: {unused}")),
+        );
     }
     warnings
 }

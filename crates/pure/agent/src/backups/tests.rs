@@ -17,7 +17,7 @@ fn marker() -> Marker {
 }
 
 fn save(method: Method) -> Job {
-    Job::Save { marker: marker(), method, details: Details::default() }
+    Job::Save { marker: marker(), method, details: Details::default(), commands: [].into() }
 }
 
 fn paused(seconds: u32) -> Job {

@@ -89,6 +89,8 @@ pub fn next(view: &View, service: &Service, is_awaited: &dyn Fn(u64) -> bool, no
             container: container.container_id.clone(),
             command: command.words.clone(),
             user: command.user.clone(),
+            env: command.env.clone(),
+            tty: command.tty,
         };
         return Step::Start { change: add(view, service, name, started), run: number, node: node.id.clone(), request };
     }

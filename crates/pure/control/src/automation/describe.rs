@@ -7,8 +7,11 @@ use skep_model::automation::images::{ImageStage, ImageUpdates};
 use skep_model::automation::placement::PlacementRules;
 use skep_model::automation::scale::{Obstacle, Scale};
 use skep_model::automation::{AutomationRecord, Feature, other_tools};
+use skep_model::backup::BackupTarget;
+use skep_model::backup::policy::SCHEDULE_LABEL;
 use skep_model::overview::{AutomationDetail, AutomationRow, DecisionRow, ScheduledRunRow};
 use skep_model::reference::shortened;
+use skep_model::resource::ONLY;
 use skep_model::service::Service;
 use skep_model::time::in_words;
 use skep_store::View;
@@ -256,8 +259,12 @@ impl Subject<'_> {
         let Self { view, service, .. } = *self;
         if let Some(tool) = other_tools::tool_of(&service.spec).filter(|_| view.replaces_other_tools()) {
             view.tasks_of_service(&service.id).find(|task| task.is_live())?;
-            let problem =
-                format!("{tool} still runs, and skep reads its labels, too, so both act. Remove this service.");
+            let advice = match tool {
+                other_tools::BACKUP_TOOL => "Remove this service when `skep volume ls` shows a backup of each volume",
+                "ofelia" => "Give each job in its own labels or file a service with skep.cron, then remove this one",
+                _ => "Remove this service",
+            };
+            let problem = format!("{tool} still runs, and skep reads its labels, too, so both act. {advice}.");
             return self.row(FEATURE, tool.to_owned(), "runs beside skep".to_owned(), Some(problem));
         }
         let (first, _) = other_tools::labels_of(&service.spec).next()?;
@@ -268,11 +275,28 @@ impl Subject<'_> {
             Err(error) => {
                 self.row(FEATURE, first.to_owned(), "invalid".to_owned(), Some(format!("In this service, {error}.")))
             }
-            Ok(translation) if translation.unused.is_empty() => None,
+            Ok(translation) if translation.backup.is_some() && !self.has_scheduled_backup() => {
+                let problem = "It has labels of docker-volume-backup, but skep has no target or no schedule for its \
+                               volumes. Run `skep backup-target set` with --schedule.";
+                self.row(FEATURE, first.to_owned(), "no backup is scheduled".to_owned(), Some(problem.to_owned()))
+            }
             Ok(translation) => {
-                let unused = Vec::from_iter(translation.unused.into_keys()).join(", ");
-                self.row(FEATURE, format!("{unused:.300}"), "not carried out".to_owned(), None)
+                let unused = translation.unused.keys().next()?;
+                self.row(
+                    FEATURE,
+                    (*unused).to_owned(),
+                    format!("not carried out: {}", translation.unused_in_words()?),
+                    None,
+                )
             }
         }
+    }
+
+    /// The value `off` counts, too: the user has decided.
+    fn has_scheduled_backup(&self) -> bool {
+        let spec = &self.service.spec;
+        let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+        let has_label = of_volumes.chain([&spec.labels]).any(|labels| labels.contains_key(SCHEDULE_LABEL));
+        self.view.get::<BackupTarget>(ONLY).is_some_and(|target| has_label || target.spec.schedule.is_some())
     }
 }

@@ -1,11 +1,14 @@
 //! Finds the labels that count for a volume, among those of all the mounts that write to it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_model::STACK_LABEL;
+use skep_model::automation::other_tools;
 use skep_model::backup::policy::DEFAULT_MAX_PAUSE;
-use skep_model::backup::{Method, Policy, Retention};
+use skep_model::backup::{BackupCommands, Method, Policy, Retention};
 use skep_model::service::Service;
+use skep_model::{STACK_LABEL, ServiceId};
+use skep_store::View;
 
 use super::record::Record;
 use super::uses::{Group, Uses};
@@ -36,6 +39,14 @@ pub(super) fn for_backups(uses: &Uses, name: &str) -> Option<(Policy, Method)> {
     policy.max_pause = policies().filter_map(|policy| policy.max_pause).min();
     let method = policy.method(&service.id);
     Some((policy, method))
+}
+
+/// The commands that the volume's writers run around its backup.
+pub(super) fn commands(view: &View, uses: &Uses, name: &str) -> BTreeMap<ServiceId, BackupCommands> {
+    of_writers(uses, name)
+        .filter(|_| view.replaces_other_tools())
+        .filter_map(|(service, _)| Some((service.id.clone(), other_tools::translate(&service.spec).ok()?.backup?)))
+        .collect()
 }
 
 /// Returns `None` if no volume of the group asks for a standby.

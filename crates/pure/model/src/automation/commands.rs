@@ -16,6 +16,8 @@ pub struct ScheduledCommand {
     pub schedule: Schedule,
     pub words: Vec<String>,
     pub user: String,
+    pub env: Vec<String>,
+    pub tty: bool,
 }
 
 /// The state of one service's commands.
@@ -35,6 +37,10 @@ pub struct CommandRequest {
     pub container: String,
     pub command: Vec<String>,
     pub user: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub env: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tty: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use super::commands::{MAX_COMMANDS, ScheduledCommand};
 use super::{cron, images, rules, scale};
 use crate::Labels;
+use crate::backup::{BackupCommand, BackupCommands, Policy};
 use crate::error::{Invalid, invalid};
 use crate::reference::Reference;
 use crate::service::ServiceSpec;
 use crate::text::parse_go_bool;
+use crate::volume::mounts::has_mount_with_home;
 
+pub const BACKUP_TOOL: &str = "docker-volume-backup";
 /// The beginnings of the tools' labels.
 const PREFIXES: [&str; 12] = [
     "docker-volume-backup.",
@@ -26,8 +29,34 @@ const PREFIXES: [&str; 12] = [
     "autoscale",
 ];
 /// The last parts of the image names of the tools that would act beside skep.
-const IMAGES: [&str; 7] =
-    ["swarm-cronjob", "ofelia", "shepherd", "gantry", "watchtower", "docker-swarm-autoscaler", "swarm-autoscaler"];
+const IMAGES: [&str; 8] = [
+    BACKUP_TOOL,
+    "swarm-cronjob",
+    "ofelia",
+    "shepherd",
+    "gantry",
+    "watchtower",
+    "docker-swarm-autoscaler",
+    "swarm-autoscaler",
+];
+/// Reasons why a label is not carried out, by its beginning. The first that matches counts.
+const REASONS: [(&str, &str); 8] = [
+    ("orbiter", "Orbiter's labels have neither bounds nor a target, so use skep.scale"),
+    ("ofelia.job-run.", NEEDS_A_SERVICE),
+    ("ofelia.job-service-run.", NEEDS_A_SERVICE),
+    ("ofelia.job-local.", NEEDS_A_SERVICE),
+    ("ofelia.job-exec.", "a job needs ofelia.enabled=true, and runs only in the service that has its labels"),
+    (
+        "docker-volume-backup.stop-",
+        "only the writers of a volume with a home are paused, and not for a live backup or a hook",
+    ),
+    (
+        "docker-volume-backup.",
+        "only archive-pre, archive-post and copy-post run, in the writers of a volume with a home",
+    ),
+    ("autoscale.", "one target of CPU decides both directions, and memory does not count"),
+];
+const NEEDS_A_SERVICE: &str = "a label creates no container, so give the job a service with skep.cron";
 /// Use of a core at which both autoscalers add a task by default.
 const DEFAULT_CPU_PERCENT: f64 = 85.0;
 const MAX_NAME_BYTES: usize = 100;
@@ -37,6 +66,8 @@ pub struct Translation<'a> {
     pub labels: Labels,
     /// By name.
     pub commands: BTreeMap<&'a str, ScheduledCommand>,
+    /// `Some` if the service has labels of docker-volume-backup, and a volume that skep can back up.
+    pub backup: Option<BackupCommands>,
     /// The tools' labels that are not carried out.
     pub unused: BTreeMap<&'a str, &'a str>,
 }
@@ -57,14 +88,19 @@ pub fn labels_of(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
 }
 
 pub fn translate(spec: &ServiceSpec) -> Result<Translation<'_>, Invalid> {
-    let mut translation =
-        Translation { labels: spec.labels.clone(), commands: BTreeMap::new(), unused: labels_of(spec).collect() };
+    let mut translation = Translation {
+        labels: spec.labels.clone(),
+        commands: BTreeMap::new(),
+        backup: None,
+        unused: labels_of(spec).collect(),
+    };
     // swarm-cronjob does not know the modes of jobs.
     if !spec.mode.is_job() {
         translation.schedule();
     }
     translation.scale();
     translation.image();
+    translation.backup(spec)?;
     // A service that runs only now and then has no task to run a command in.
     if !spec.mode.is_job() && !translation.labels.contains_key(cron::LABEL) {
         translation.commands()?;
@@ -75,7 +111,31 @@ pub fn translate(spec: &ServiceSpec) -> Result<Translation<'_>, Invalid> {
     }
 }
 
+fn command_words(label: &str, command: &str) -> Result<Vec<String>, Invalid> {
+    let words = shlex::split(command).filter(|words| !words.is_empty());
+    words.ok_or_else(|| Invalid(format!("label {label}: must be a command, with all its quotes closed")))
+}
+
+/// Ofelia takes one variable, or a JSON list of them.
+fn variables(label: &str, text: &str) -> Result<Vec<String>, Invalid> {
+    let list = if text.starts_with('[') { serde_json::from_str(text).ok() } else { Some(vec![text.to_owned()]) };
+    list.filter(|list| list.iter().all(|variable| variable.find('=') > Some(0)))
+        .ok_or_else(|| Invalid(format!(r#"label {label}: must be NAME=value, or a list such as ["A=1", "B=2"]"#)))
+}
+
 impl<'a> Translation<'a> {
+    /// Names the labels that are not carried out, with the reasons. Returns `None` if there are none.
+    pub fn unused_in_words(&self) -> Option<String> {
+        let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
+        for key in self.unused.keys() {
+            let known = REASONS.iter().find(|(beginning, _)| key.starts_with(beginning));
+            let reason = known.map_or("see docs/howto/other-tools.md", |(_, reason)| reason);
+            by_reason.entry(reason).or_default().push(key);
+        }
+        let groups = by_reason.iter().map(|(reason, keys)| format!("{:.300} ({reason})", keys.join(", ")));
+        (!by_reason.is_empty()).then(|| Vec::from_iter(groups).join("; "))
+    }
+
     fn take(&mut self, key: &str) -> Option<&'a str> {
         self.unused.remove(key)
     }
@@ -127,22 +187,51 @@ impl<'a> Translation<'a> {
                 ));
             }
             let key = |part: &str| format!("ofelia.job-exec.{name}.{part}");
-            // The command would run in the wrong place, or without its variables.
-            if ["container", "environment"].iter().any(|part| self.unused.contains_key(key(part).as_str())) {
+            // The command would run in the wrong place.
+            if self.unused.contains_key(key("container").as_str()) {
                 continue;
             }
             let [schedule, command, user] = ["schedule", "command", "user"].map(|part| self.take(&key(part)));
             let schedule = schedule.unwrap_or_default().parse();
             let schedule =
                 schedule.map_err(|Invalid(reason)| Invalid(format!("label {}: {reason}", key("schedule"))))?;
-            let Some(words) = command.and_then(shlex::split).filter(|words| !words.is_empty()) else {
-                return invalid(format!("label {}: must be a command, with all its quotes closed", key("command")));
-            };
+            let words = command_words(&key("command"), command.unwrap_or_default())?;
+            let env =
+                self.take(&key("environment")).map_or(Ok(Vec::new()), |text| variables(&key("environment"), text))?;
+            let tty = self.is_on(&key("tty"));
             // Runs of one command never overlap.
             self.unused.retain(|label, value| *label != key("no-overlap") || parse_go_bool(value) != Some(true));
-            self.commands.insert(name, ScheduledCommand { schedule, words, user: user.unwrap_or("root").to_owned() });
+            self.commands
+                .insert(name, ScheduledCommand { schedule, words, user: user.unwrap_or("root").to_owned(), env, tty });
         }
         Ok(())
+    }
+
+    fn backup(&mut self, spec: &ServiceSpec) -> Result<(), Invalid> {
+        if !self.unused.keys().any(|key| key.starts_with(BACKUP_TOOL)) || !has_mount_with_home(spec) {
+            return Ok(());
+        }
+        let none = Labels::new();
+        let of_volumes = spec.task.mounts().filter_map(|mount| Some(&mount.volume.as_ref()?.labels));
+        let mut policies = of_volumes.chain([&none]).flat_map(|volume| Policy::of(volume, &spec.labels));
+        if policies.all(|policy| !policy.is_live && policy.hook.is_none()) {
+            self.take("docker-volume-backup.stop-during-backup");
+        }
+        // It chooses among several instances of the tool. Here the service's volumes choose the backup.
+        self.take("docker-volume-backup.exec-label");
+        self.backup = Some(BackupCommands {
+            before: self.backup_command("archive-pre")?,
+            after: self.backup_command("archive-post")?,
+            after_success: self.backup_command("copy-post")?,
+        });
+        Ok(())
+    }
+
+    fn backup_command(&mut self, step: &str) -> Result<Option<BackupCommand>, Invalid> {
+        let label = format!("{BACKUP_TOOL}.{step}");
+        let Some(command) = self.take(&label) else { return Ok(None) };
+        let user = self.take(&format!("{label}.user")).unwrap_or_default().to_owned();
+        Ok(Some(BackupCommand { words: command_words(&label, command)?, user, label }))
     }
 
     fn scale(&mut self) {
@@ -167,8 +256,9 @@ impl<'a> Translation<'a> {
         let is_shepherds = self.is_on("shepherd.enable");
         // Gantry takes every service that is not excluded. skep takes none that has not asked.
         let is_gantrys = self.switch("gantry.services.excluded") == Some(false);
-        let is_watchtowers = self.is_on("com.centurylinklabs.watchtower.enable");
-        let is_only_monitored = self.is_on("com.centurylinklabs.watchtower.monitor-only");
+        let may_pull = !self.is_on("com.centurylinklabs.watchtower.no-pull");
+        let is_watchtowers = self.is_on("com.centurylinklabs.watchtower.enable") && may_pull;
+        let is_only_monitored = self.is_on("com.centurylinklabs.watchtower.monitor-only") && may_pull;
         let is_podmans = self.unused.get("io.containers.autoupdate") == Some(&"registry");
         if is_podmans {
             self.take("io.containers.autoupdate");
@@ -178,6 +268,8 @@ impl<'a> Translation<'a> {
         if self.labels.contains_key(images::LABEL) || !(updates || is_watched || is_only_monitored) {
             return;
         }
+        // skep always compares digests.
+        self.unused.retain(|key, value| *key != "wud.watch.digest" || parse_go_bool(value) != Some(true));
         self.set(images::LABEL, if is_shepherds { "@every 5m" } else { "@daily" });
         self.set(images::ACTION_LABEL, if updates { "update" } else { "notify" });
     }

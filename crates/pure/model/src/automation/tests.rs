@@ -102,6 +102,37 @@ fn other_tools_labels_become_skeps_and_the_rest_is_named() {
 }
 
 #[test]
+fn a_service_for_which_watchtower_may_not_pull_follows_no_registry() {
+    let service = spec("com.centurylinklabs.watchtower.enable=true; com.centurylinklabs.watchtower.no-pull=true");
+    assert_eq!(translate(&service).unwrap().labels, service.labels);
+}
+
+#[test]
+fn ofelias_variables_are_one_pair_or_a_list() {
+    let read = |text: &str| {
+        let job = "ofelia.enabled=true; ofelia.job-exec.a.schedule=@daily; ofelia.job-exec.a.command=env";
+        let service = spec(&format!("{job}; ofelia.job-exec.a.environment={text}"));
+        translate(&service).map(|translation| translation.commands["a"].env.clone())
+    };
+    assert_eq!(read("A=1, 2").unwrap(), ["A=1, 2"]);
+    assert_eq!(read(r#"["A=1", "B="]"#).unwrap(), ["A=1", "B="]);
+    for wrong in ["A", "=1", "[A=1]"] {
+        assert!(read(wrong).unwrap_err().0.contains("must be NAME=value"), "{wrong}");
+    }
+}
+
+#[test]
+fn labels_about_backups_are_named_with_a_reason_where_they_have_no_effect() {
+    let mut service = spec("docker-volume-backup.stop-during-backup=true; docker-volume-backup.archive-pre=sync");
+    let unused = |service: &ServiceSpec| translate(service).unwrap().unused_in_words();
+    assert!(unused(&service).unwrap().contains("archive-pre (only"));
+    service.task.container.mounts.push(Mount { source: "data".into(), target: "/data".into(), ..Mount::default() });
+    assert_eq!(unused(&service), None);
+    service.labels.insert("skep.backup.consistency".into(), "live".into());
+    assert!(unused(&service).unwrap().starts_with("docker-volume-backup.stop-during-backup (only"));
+}
+
+#[test]
 fn a_busy_feature_does_not_push_out_the_decisions_of_another() {
     let mut record = AutomationRecord::default();
     record.note(Feature::Image, Timestamp::ZERO, "image");

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Details, JobResult, Method, Retention, Snapshot};
+use super::{BackupCommands, Details, JobResult, Method, Retention, Snapshot};
 use crate::volume::Marker;
-use crate::{Labels, NodeId, Timestamp};
+use crate::{Labels, NodeId, ServiceId, Timestamp};
 
 /// Limit of volumes in one run. Each has a process on its host while the run lasts.
 pub const MAX_VOLUMES_PER_RUN: usize = 100;
@@ -84,7 +84,13 @@ pub struct Part {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Job {
     /// Backs up the volume, which must have this marker.
-    Save { marker: Marker, method: Method, details: Details },
+    Save {
+        marker: Marker,
+        method: Method,
+        details: Details,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        commands: BTreeMap<ServiceId, BackupCommands>,
+    },
     /// Backs up the state that this manager has. It takes no part in the stages.
     SaveState { details: Details },
     /// Restores a snapshot of the volume `from`, and sets the copy aside with this marker and these labels.

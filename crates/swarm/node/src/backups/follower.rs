@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::commands::SharedCommands;
 use super::job::Work;
 use super::process::{Cue, Processes, Reporter};
 use crate::hostname::Hostname;
@@ -33,6 +34,7 @@ pub(super) struct Follower {
     hostname: Hostname,
     turns: Arc<Semaphore>,
     jobs: Jobs,
+    commands: Arc<SharedCommands>,
     /// The jobs that have not ended, by run and volume.
     running: BTreeMap<(String, String), Running>,
     /// Dropping a run's entry ends its freeze.
@@ -51,6 +53,7 @@ impl Follower {
             hostname,
             turns,
             jobs: Jobs::default(),
+            commands: Arc::default(),
             running: BTreeMap::new(),
             freezes: BTreeMap::new(),
             events,
@@ -141,6 +144,7 @@ impl Follower {
             engine: self.engine.clone(),
             hostname: self.hostname.get(),
             order: ordered.clone(),
+            commands: self.commands.clone(),
             moment,
         };
         // A cancelled job outlives the loop until its process has ended, so that its files are removed after that.

@@ -1,5 +1,6 @@
 //! The four kinds of jobs: the checks that each makes on this host, and the actions that it gives to child processes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use skep_agent::backups::Event;
@@ -8,13 +9,14 @@ use skep_backup::{Action, Backup, Outcome, Repository, Source};
 use skep_engine::Engine;
 use skep_engine::container::{ContainerRecord, ListOptions, Status};
 use skep_engine::volume::ScratchFolder;
-use skep_model::backup::{Details, Job, JobOrder, JobResult, Method, Retention, SWARM_STATE_FILE};
+use skep_model::backup::{BackupCommands, Details, Job, JobOrder, JobResult, Method, Retention, SWARM_STATE_FILE};
 use skep_model::error::sentence;
 use skep_model::volume::Marker;
 use skep_model::{Labels, ServiceId, Timestamp};
 use skep_os::blocking;
 use tokio::sync::mpsc;
 
+use super::commands::SharedCommands;
 use super::process::{CANCELLED, Cue, Input, Processes, UNEXPECTED};
 use crate::backup::BackupKey;
 use crate::member::Member;
@@ -29,6 +31,7 @@ pub(super) struct Work {
     pub(super) engine: Engine,
     pub(super) hostname: String,
     pub(super) order: JobOrder,
+    pub(super) commands: Arc<SharedCommands>,
     /// Time of the snapshot, unless the backup is a paused one.
     pub(super) moment: Timestamp,
 }
@@ -36,7 +39,9 @@ pub(super) struct Work {
 impl Work {
     pub(super) async fn run(self, mut cues: mpsc::UnboundedReceiver<Cue>) {
         let result = match &self.order.job {
-            Job::Save { marker, method, details } => self.save(marker, method, details, &mut cues).await,
+            Job::Save { marker, method, details, commands } => {
+                self.between(commands, Box::pin(self.save(marker, method, details, &mut cues))).await
+            }
             Job::SaveState { details } => self.save_state(details).await,
             Job::Restore { snapshot, marker, labels, .. } => self.restore(snapshot, marker, labels).await,
             Job::Upkeep { trial, retention, keep, owner } => self.tidy(trial.as_deref(), *retention, keep, owner).await,
@@ -50,6 +55,32 @@ impl Work {
 
     fn repository(&self) -> Repository {
         Repository { name: self.order.job.repository(self.volume()).to_owned(), password: self.order.password.clone() }
+    }
+
+    /// Runs `save` between the commands of the volume's writers. A service without a running task runs none.
+    async fn between(
+        &self,
+        commands: &BTreeMap<ServiceId, BackupCommands>,
+        save: impl Future<Output = Result<JobResult>>,
+    ) -> Result<JobResult> {
+        let mut tasks = Vec::new();
+        for (service, commands) in commands {
+            if let Ok(task) = self.task_of(service) {
+                tasks.push(self.commands.join(&self.processes.reporter.run, task.id.as_str(), commands));
+            }
+        }
+        let saved = async {
+            for task in &tasks {
+                self.processes.cancel.run_until_cancelled(task.before(&self.engine)).await.ok_or(CANCELLED)??;
+            }
+            save.await
+        };
+        let mut result = saved.await;
+        for task in tasks {
+            let ended = task.after(&self.engine, result.is_err()).await;
+            result = result.and_then(|saved| ended.map(|()| saved));
+        }
+        result
     }
 
     async fn save(

@@ -9,6 +9,7 @@
 //!
 //! Read first: `follower`, then `job`. `queries` reads a target for a user, outside any run.
 
+mod commands;
 mod follower;
 mod job;
 mod process;

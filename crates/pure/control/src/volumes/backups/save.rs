@@ -66,7 +66,9 @@ fn volume_part(scene: &Scene<'_>, name: &str, of_run: &BTreeSet<String>) -> Resu
         stack,
         companions: paused_companions(scene, name).into_iter().filter(|other| of_run.contains(other)).collect(),
     };
-    Ok(Part { node: node.clone(), job: Job::Save { marker, method: method(scene, name), details }, has_begun: false })
+    let commands = policies::commands(scene.view, scene.uses, name);
+    let job = Job::Save { marker, method: method(scene, name), details, commands };
+    Ok(Part { node: node.clone(), job, has_begun: false })
 }
 
 /// The stack's volumes that a service writes to, and that no label excludes from backups.
