@@ -1,20 +1,26 @@
-//! Measures automation: waking a service, following a rise of load, and a thousand schedules.
+//! Measures automation: waking a service, following a rise of load, taking a canary back, and a thousand schedules.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
-use skep_e2e::load::get;
+use skep_e2e::load::{Load, get};
 
 use super::Figures;
 use super::idle::Work;
 use super::lab::Lab;
+use super::services::ImageTar;
 
 const WAKES: usize = 5;
+/// Requests that reach a sleeping service at once.
+const CROWD: usize = 100;
+const CANARIES: usize = 3;
 /// Target of requests in flight for each task.
 const TARGET: usize = 5;
 const SCHEDULES: u64 = 1000;
@@ -26,10 +32,17 @@ const LEAD: u64 = 30;
 const REST: Duration = Duration::from_mins(2);
 const SETTLES: Duration = Duration::from_secs(10);
 
-pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
-    let mut put = |what: &str, value: f64| out.entry(format!("auto_{what}")).or_default().push(value);
-    scaling(&Lab::up(skep, "auto", None, 1, 2)?, &mut put)?;
-    schedules(&Lab::up(skep, "auto", None, 1, 2)?, &mut put)
+pub(super) fn measure_traffic(skep: &Path, busybox: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
+    scaling(&Lab::up(skep, "auto", None, 1, 2)?, &mut recorder(out))?;
+    canaries(&Lab::up(skep, "auto", None, 3, 1)?, busybox, &mut recorder(out))
+}
+
+pub(super) fn measure_schedules(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
+    schedules(&Lab::up(skep, "auto", None, 1, 2)?, &mut recorder(out))
+}
+
+fn recorder(out: &mut Figures) -> impl FnMut(&str, f64) {
+    move |what, value| out.entry(format!("auto_{what}")).or_default().push(value)
 }
 
 fn spec(name: &str, labels: &Value, args: &[&str]) -> Value {
@@ -38,10 +51,39 @@ fn spec(name: &str, labels: &Value, args: &[&str]) -> Value {
     json!({"Name": name, "Labels": labels, "TaskTemplate": {"ContainerSpec": container, "Placement": placement}})
 }
 
+fn proxies(lab: &Lab<'_>) -> anyhow::Result<Vec<SocketAddr>> {
+    let mut api = lab.api(0)?;
+    let mut proxy = |name: &str| {
+        let node = api.call("GET", &format!("/nodes/{name}"), None)?;
+        anyhow::Ok(SocketAddr::new(node["Status"]["Addr"].as_str().context("no address")?.parse()?, 80))
+    };
+    lab.hosts.iter().map(|host| proxy(&host.name)).collect()
+}
+
+/// Returns the times from the common start to each answer, the shortest first. All requests must succeed.
+fn ask_at_once(proxies: &[SocketAddr]) -> anyhow::Result<Vec<Duration>> {
+    let start = Barrier::new(CROWD + 1);
+    let ask = |proxy| {
+        start.wait();
+        get(proxy).map(|()| Instant::now())
+    };
+    std::thread::scope(|scope| {
+        let clients = Vec::from_iter(proxies.iter().cycle().take(CROWD).map(|proxy| scope.spawn(move || ask(*proxy))));
+        let begun = Instant::now();
+        start.wait();
+        let mut times = Vec::new();
+        for client in clients {
+            times.push(client.join().ok().context("a client panicked")?? - begun);
+        }
+        times.sort();
+        Ok(times)
+    })
+}
+
 fn scaling(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()> {
     let mut api = lab.api(0)?;
-    let node = api.call("GET", "/nodes/node2", None)?;
-    let proxy: SocketAddr = format!("{}:80", node["Status"]["Addr"].as_str().context("no address")?).parse()?;
+    let proxies = proxies(lab)?;
+    let proxy = proxies[1];
     let sleepy = json!({"skep.http": "http://web", "skep.scale": "0..1", "skep.scale.cooldown": "4s"});
     let id = api.create(&spec("web", &sleepy, &[]))?;
     api.await_running(&id, 1, |_| true)?;
@@ -50,6 +92,12 @@ fn scaling(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()>
         let begun = Instant::now();
         get(proxy)?;
         put("first_answer_of_a_sleeper_s", begun.elapsed().as_secs_f64());
+
+        api.until(|api| Ok(api.tasks(&id)?.is_empty()))?;
+        let times = ask_at_once(&proxies)?;
+        ensure!(api.tasks(&id)?.len() == 1, "the requests have started more than one task");
+        put("100_requests_on_3_hosts_first_answer_s", times[0].as_secs_f64());
+        put("100_requests_on_3_hosts_last_answer_s", times[CROWD - 1].as_secs_f64());
     }
 
     let busy = json!({"skep.http": "http://web", "skep.scale": "2..20", "skep.scale.requests": TARGET.to_string()});
@@ -67,6 +115,53 @@ fn scaling(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()>
     api.await_running(&id, 10, |_| true)?;
     put("five_times_the_load_2_to_10_tasks_s", begun.elapsed().as_secs_f64());
     Ok(())
+}
+
+/// Times canaries with a tenth of 50 requests a second. The leader's power fails when each has had its first error.
+fn canaries(lab: &Lab<'_>, busybox: &ImageTar, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()> {
+    const WORKER: usize = 3;
+    lab.run("exec", &[&lab.hosts[WORKER].name, "--", "docker", "import", &busybox.0.to_string_lossy(), "busybox"])?;
+    let good = spec("web", &json!({"skep.http": "http://web", "skep.http.port": "80", "skep.canary": "10%,10m"}), &[]);
+    let mut bad = good.clone();
+    bad["TaskTemplate"]["ContainerSpec"] =
+        json!({"Image": "busybox", "Args": ["busybox", "httpd", "-f"], "Init": true});
+    let id = lab.api(0)?.create(&good)?;
+    let proxy = proxies(lab)?[WORKER];
+    lab.api(0)?.until(|_| Ok(get(proxy).is_ok()))?;
+    let mut witness = 0;
+    for _ in 0..CANARIES {
+        let leader = lab.leader(witness)?;
+        witness = (leader + 1) % WORKER;
+        let mut api = lab.api(witness)?;
+        let load = Load::start(1, Duration::from_millis(20), &[proxy], sometimes_delete);
+        let begun = Instant::now();
+        api.update(&id, &bad)?;
+        api.await_running(&id, 2, |_| true)?;
+        api.until(|_| Ok(!load.so_far().1.is_empty()))?;
+        lab.run("kill", &[&lab.hosts[leader].name])?;
+        lab.api(WORKER)?
+            .until(|api| Ok(api.call("GET", "/containers/json", None)?.as_array().map(Vec::len) == Some(1)))?;
+        put("canary_with_5_percent_errors_gone_s", begun.elapsed().as_secs_f64());
+        put("canary_failed_requests", load.so_far().1.len() as f64);
+
+        let verdict = api.call("GET", &format!("/skep/services/{id}/automation"), None)?["Decisions"][0].to_string();
+        ensure!(verdict.contains("The canary failed: it had"), "the canary has ended for another reason: {verdict}");
+        lab.run("start", &[&lab.hosts[leader].name])?;
+        sleep(SETTLES);
+    }
+    Ok(())
+}
+
+/// Every twentieth request is a DELETE, which whoami answers with 200 and busybox with 501.
+fn sometimes_delete(proxy: SocketAddr) -> std::io::Result<()> {
+    static TURN: AtomicU32 = AtomicU32::new(0);
+    let method = if TURN.fetch_add(1, Ordering::Relaxed).is_multiple_of(20) { "DELETE" } else { "GET" };
+    let mut stream = TcpStream::connect(proxy)?;
+    stream.set_read_timeout(Some(SETTLES))?;
+    stream
+        .write_all(format!("{method} /etc/hostname HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n").as_bytes())?;
+    let answer = std::io::read_to_string(stream)?;
+    if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(std::io::Error::other(answer)) }
 }
 
 fn schedules(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()> {

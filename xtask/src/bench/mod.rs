@@ -54,7 +54,7 @@ enum Part {
     Network,
     /// Cost of a swarm at rest to its hosts, and of new tasks to hosts that do not run them; skep only
     Idle,
-    /// Waking and scaling a service, 1,000 schedules, and hosts behind NAT; skep only, needs iperf3
+    /// Waking and scaling a service, canaries, 1,000 schedules, and hosts behind NAT; skep only, needs iperf3
     Auto,
     /// Cost of metrics and speed of the dashboard with 50 hosts and 1,000 tasks; skep only, needs what ./test installs
     Dashboard,
@@ -114,6 +114,9 @@ pub(crate) struct Options {
     /// Number of pods that the kubernetes part lists
     #[arg(long, default_value_t = 5000)]
     listed_pods: u64,
+    /// In the auto part, leave out the schedules and the hosts behind NAT, which take most of its time
+    #[arg(long)]
+    short: bool,
     /// Measure only skep
     #[arg(long)]
     alone: bool,
@@ -217,7 +220,13 @@ impl Run<'_> {
             Part::Http => http::measure(skep, tar, rounds, ours)?,
             Part::Overlays => overlays::measure(skep, tar, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
             Part::Network => network::measure(skep, options, tar, ours)?,
-            Part::Auto => auto::measure(skep, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
+            Part::Auto => {
+                auto::measure_traffic(skep, tar, ours)?;
+                if !options.short {
+                    auto::measure_schedules(skep, ours)?;
+                    anywhere::measure(skep, tar, ours)?;
+                }
+            }
             Part::Idle => idle::measure(skep, ours)?,
             Part::Dashboard => dashboard::measure(skep, ours)?,
             Part::Volumes => {

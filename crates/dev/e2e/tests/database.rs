@@ -1,9 +1,10 @@
 //! A real PostgreSQL through the faults of an ordinary year.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use skep_e2e::database::{Database, Fault};
-use skep_e2e::{LATER, Lab, eventually};
+use skep_e2e::{LATER, Lab, eventually, skep_binary};
 
 fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
@@ -24,12 +25,18 @@ fn start_automated_neighbours(lab: &Lab) {
 }
 
 /// `SKEP_E2E_SEED` chooses other faults. With `SKEP_E2E_MINUTES` it goes on with the next seeds for that long.
-/// `SKEP_E2E_POD=1` gives the database a sidecar and a probe.
+/// `SKEP_E2E_POD=1` gives the database a sidecar and a probe. `SKEP_E2E_ANYWHERE=0` leaves the settings off.
 #[test]
 fn a_database_loses_no_row_and_outages_do_not_restart_it() {
     let lab = Lab::up(&["--managers", "3", "--workers", "2", "--disk", "1G", "--disk-type", "ext4"]);
     if lab.is_dockerd() {
         return; // It starts a second server after a long cut.
+    }
+    let mut settings = Command::new(skep_binary());
+    settings.args(["settings", "set", "network.anywhere=true", "automation.other-tools=true"]);
+    if number("SKEP_E2E_ANYWHERE", 1) == 1 {
+        assert!(settings.env("DOCKER_HOST", format!("unix://{}", lab.socket(1))).status().unwrap().success());
+        eventually(LATER, "the tunnel runs", || lab.on(4, &["ss", "-Huan"]).ok().contains(":4790"));
     }
     // The faults hit the database's host, and the test needs the managers to watch them.
     for manager in 1..=3 {

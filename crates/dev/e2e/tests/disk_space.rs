@@ -4,6 +4,7 @@ use std::io::Read;
 use std::process::Command;
 
 use skep_e2e::build::{Context, Protocol};
+use skep_e2e::shell::Shell;
 use skep_e2e::{Following, LATER, Lab, Registry, busybox_tar, eventually};
 
 const MIB: u64 = 1 << 20;
@@ -138,6 +139,37 @@ fn a_worker_drops_old_releases_and_keeps_those_of_a_rollback() {
     leave_free(&lab, 2, 1);
     eventually(LATER, "all that may go is gone", || !has_image(&lab, 2, &ids[4]));
     assert!(has_image(&lab, 2, &ids[5]), "the image of the previous spec stays");
+}
+
+#[test]
+fn at_90_percent_old_images_go_and_every_kept_revision_starts_without_a_registry() {
+    const KEPT_REVISIONS: usize = 10;
+    const OLD_REVISIONS: usize = 2;
+    let flags = ["--managers", "1", "--workers", "1", "--", "--insecure-registry", "node1:5000"];
+    let Some(shell) = small_lab(&flags).and_then(Shell::of) else { return };
+    let lab = &shell.lab;
+    let registry = Registry::start(lab);
+    let mut ids = Vec::new();
+    shell.sh("mkdir app").ok();
+    for revision in 1..=OLD_REVISIONS + KEPT_REVISIONS {
+        let image = publish(lab, &format!("app:{revision}"), 0);
+        let rest = "stop_signal: KILL, deploy: {placement: {constraints: [node.role==worker]}}";
+        shell.write("app/compose.yaml", &format!("services: {{web: {{image: '{image}', {rest}}}}}"));
+        shell.sh("cd app; skep deploy --monitor 100ms").ok();
+        ids.push(shell.sh("export DOCKER_HOST=$HOST2; docker inspect -f {{.Image}} $(docker ps -q)").ok());
+    }
+    drop(registry);
+    assert!(ids.iter().all(|id| has_image(lab, 2, id) && !has_image(lab, 1, id)), "the worker has the only copies");
+
+    leave_free(lab, 2, 10);
+    // A host with room measures once a minute.
+    eventually(LATER * 3, "the old images are gone", || !ids[..OLD_REVISIONS].iter().any(|id| has_image(lab, 2, id)));
+    // Each rollback is a revision, which pushes out the one that it repeats.
+    for revision in OLD_REVISIONS + 1..=ids.len() {
+        leave_free(lab, 2, 10);
+        shell.sh(&format!("skep stack rollback app {revision}")).ok();
+        assert_eq!(shell.sh("docker exec app_web.1 cat /name").ok(), format!("{APP}:{revision}"));
+    }
 }
 
 #[test]

@@ -1,8 +1,12 @@
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
-use skep_e2e::{Following, LATER, Lab, eventually};
+use skep_e2e::{Following, Lab, eventually};
 
 use crate::swarm::{DEPLOY, ECHO, Swarm, get};
+
+/// The canary gets about one error a second, and fails at the sixth.
+const GONE_WITHIN: Duration = Duration::from_mins(1);
 
 /// Returns `path` for every twentieth request.
 fn sometimes(path: &str) -> &str {
@@ -20,8 +24,12 @@ fn a_canary_that_fails_more_often_is_taken_back_by_the_next_leader() {
     let mut deploy = Following::start(swarm.script(&format!("{DEPLOY} 2>&1")));
     swarm.lab.await_running("app_web", 3);
     let load = swarm.load(4, 20, &[1, 2, 3], |proxy| get(proxy, sometimes("/?only=one")));
+    let begun = Instant::now();
     swarm.change_leader();
-    eventually(LATER * 3, "the verdict", || !swarm.decisions("app_web", "The canary failed: it had").is_empty());
+    let containers = "for host in $HOST1 $HOST2 $HOST3; do docker -H $host ps -qf name=app_web; done | wc -l";
+    eventually(GONE_WITHIN.saturating_sub(begun.elapsed()), "the canary is gone", || {
+        !swarm.decisions("app_web", "The canary failed: it had").is_empty() && swarm.sh(containers).ok() == "2"
+    });
     let (answered, failed) = load.so_far();
     assert!(failed.len() < answered / 40 + 10, "{} of {answered} requests have failed", failed.len());
     drop(load);

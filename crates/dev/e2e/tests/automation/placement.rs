@@ -1,12 +1,14 @@
+use std::time::Duration;
+
 use skep_e2e::{LATER, Lab, eventually};
 
 use crate::swarm::{Swarm, await_answers, get};
 
 #[test]
-fn a_host_that_returns_gets_its_share_and_affinities_hold() {
+fn a_host_that_returns_gets_its_share_only_when_it_stays_and_affinities_hold() {
     let Some(swarm) = Swarm::of(Lab::swarm(1, 2)) else { return };
     let lab = &swarm.lab;
-    swarm.deploy("placement", &[("5m", "2s")]);
+    swarm.deploy("placement", &[("5m", "10s")]);
     let hosts =
         |service: &str| Vec::from_iter(lab.running(&format!("app_{service}")).into_iter().map(|(node, _)| node));
     let [api, batch] = ["api", "batch"].map(|service| hosts(service).remove(0));
@@ -21,6 +23,19 @@ fn a_host_that_returns_gets_its_share_and_affinities_hold() {
     assert!(hosts("cache") == hosts("api") && hosts("batch") != hosts("api"));
 
     let load = swarm.load(2, 20, &[1], |proxy| get(proxy, "/"));
+    let tasks = || swarm.sh("docker service ps -q app_web | sort").ok();
+    let before = tasks();
+    let number = lost.trim_start_matches("node").parse().unwrap();
+    // Together its visits last for the label's time. Their length is the input of the test.
+    for _ in 0..4 {
+        lab.lab(&["start", &lost]).ok();
+        lab.await_node(1, number, "Ready");
+        std::thread::sleep(Duration::from_millis(2500));
+        lab.lab(&["kill", &lost]).ok();
+        lab.await_node(1, number, "Down");
+        assert_eq!(tasks(), before, "a host that comes and goes gets no task");
+    }
+
     lab.lab(&["start", &lost]).ok();
     eventually(LATER, "three tasks on each host", || {
         let web = hosts("web");

@@ -68,6 +68,9 @@ fn top_shows_and_steers_the_swarm_over_ssh() {
     press(":secrets Enter", "secrets [1]");
     press("i", "\"Spec\": {");
     press(":events Enter", "shop_app");
+    shell.sh(&format!("{CREATE} --name job -l skep.cron=off busybox true; skep schedule run job")).ok();
+    press(":automation Enter", "automation [1]");
+    press("a", "Z  Run 1 succeeded");
     shell.lab.lab(&["kill", "node1"]).ok();
     shell.soon(screen, "DISCONNECTED");
     press("q", "ended 0");
