@@ -29,8 +29,12 @@ pub(crate) fn add_status(view: &View, task: &Task, pod: &mut Value) {
     add_addresses(view, task, &mut status);
     for (list, key) in [("initContainers", "initContainerStatuses"), ("containers", "containerStatuses")] {
         let named = |given: &Value| containers.iter().find(|container| given["name"] == container.name);
-        let listed = pod["spec"][list].items().iter().filter_map(named);
-        let statuses = Vec::from_iter(listed.map(|container| container.status(task)));
+        let mut listed = Vec::from_iter(pod["spec"][list].items().iter().filter_map(named));
+        // A kubelet sorts these by name, and scripts read `containerStatuses[0]`.
+        if list == "containers" {
+            listed.sort_by_key(|container| &container.name);
+        }
+        let statuses = Vec::from_iter(listed.iter().map(|container| container.status(task)));
         if !statuses.is_empty() {
             status[key] = statuses.into();
         }

@@ -18,6 +18,8 @@ const ACCOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// No volume of a user can have this name.
 const ACCOUNT_FOLDER: &str = "service account";
 const DEFAULT_MODE: u32 = 0o644;
+/// Mode of a token in a pod with `fsGroup`. A process that has given up the group cannot read it.
+const GROUP_MODE: u32 = 0o640;
 /// Limit of a pod's volumes, and of each container's mounts.
 const MAX_MOUNTS: usize = 256;
 
@@ -96,9 +98,14 @@ impl Volumes<'_> {
             (ROOT_CA_KEY, ValueSource::Key { data: root, key: ROOT_CA_KEY.to_owned() }),
             ("namespace", ValueSource::Text(self.write.name.namespace.clone())),
         ];
-        let files = files.map(|(path, source)| Projection::File { path: path.to_owned(), source, mode: DEFAULT_MODE });
+        let files = files.map(|(path, source)| self.file(path, source, DEFAULT_MODE));
         let folder = self.add_folder(ACCOUNT_FOLDER, Medium::Projected, files.into());
         setup.folder_mounts.push(FolderMount { folder, target: ACCOUNT_PATH.to_owned(), is_read_only: true });
+    }
+
+    fn file(&self, path: &str, source: ValueSource, mode: u32) -> Projection {
+        let is_for_group = matches!(source, ValueSource::Token) && self.pod["securityContext"]["fsGroup"].is_number();
+        Projection::File { path: path.to_owned(), source, mode: if is_for_group { GROUP_MODE } else { mode } }
     }
 
     fn add_folder(&mut self, name: &str, medium: Medium, projections: Vec<Projection>) -> usize {
@@ -159,7 +166,7 @@ impl Volumes<'_> {
             {
                 return Err(format!("{path:?} must be a relative path without '..'"));
             }
-            Ok(Projection::File { path: path.to_owned(), source, mode: number(&item["mode"]).unwrap_or(mode) })
+            Ok(self.file(path, source, number(&item["mode"]).unwrap_or(mode)))
         };
         match (data_in(source, ""), source.get("serviceAccountToken")) {
             (Some((data, given)), _) if given["items"].items().is_empty() => {
