@@ -13,6 +13,7 @@ use crate::bench::lab::Lab;
 use crate::bench::services::{IMAGE, ImageTar, SKEP_PROCESSES, memory_mib};
 
 const LAB: &str = "kube";
+const PEER_SCRIPT: &str = include_str!("../../../../scripts/kubernetes/node.sh");
 const PEER_PROGRAMS: &str = "etcd kube-apiserver kube-controller-manager kube-scheduler kubelet containerd ctr runc";
 const PEER_PROCESSES: &str = "^(etcd|kube-|kubelet|containerd|[^ ]*/containerd-shim)";
 /// One watch stays open, because the start of a `kubectl wait` would be much of a pod's time.
@@ -55,7 +56,7 @@ impl<'a> Cluster<'a> {
     pub(super) fn of_peer(skep: &'a Path, tar: &ImageTar) -> anyhow::Result<Self> {
         let lab = Lab::with_flags(skep, LAB, &["--managers", "1", "--workers", "0", "--no-swarm"])?;
         let cluster = Self::on(lab, tar, PEER_PROCESSES)?;
-        std::fs::write(cluster.folder.path().join("peer.sh"), include_str!("peer.sh"))?;
+        std::fs::write(cluster.folder.path().join("peer.sh"), PEER_SCRIPT)?;
         cluster.run(&format!("IMAGE={IMAGE} CGROUP=/skep-lab/{LAB}/node1 unshare --mount sh -e peer.sh"))?;
         cluster.run(WATCH)?;
         Ok(cluster)

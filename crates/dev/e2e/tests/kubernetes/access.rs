@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 
-const EXAMPLE: &str = include_str!("../../../../../examples/kubernetes/hello.yaml");
+pub(crate) const EXAMPLE: &str = include_str!("../../../../../examples/kubernetes/hello.yaml");
 
 #[test]
 fn the_example_runs_and_each_client_may_do_what_its_role_says() {

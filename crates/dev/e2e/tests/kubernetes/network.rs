@@ -1,6 +1,9 @@
 //! Services, their names and published ports, and network policies, across hosts.
 
+use std::net::UdpSocket;
+
 use serde_json::json;
+use skep_e2e::{Following, LATER};
 
 use crate::cluster::Cluster;
 
@@ -35,6 +38,35 @@ fn await_answers(cluster: &Cluster, client: &str, host: &str, answers: &str) {
         .soon(&format!("echo \\<$(kubectl exec {client} -- sh -c '{requests}' | sort -u)\\>"), &format!("<{answers}>"));
 }
 
+/// Starts the name server of the first host. It answers nothing, and its queue shows the queries in their order.
+fn outside_name_server(cluster: &Cluster) -> UdpSocket {
+    let address = cluster.lab.machine_address();
+    let server = UdpSocket::bind((address.as_str(), 53)).expect("port 53 is free in the lab's network");
+    server.set_read_timeout(Some(LATER)).expect("a timeout");
+    cluster.lab.on(1, &["sh", "-c", &format!("echo nameserver {address} >/etc/resolv.conf")]).ok();
+    // A running daemon notices the change only after some seconds.
+    cluster.lab.kill_daemon(1);
+    cluster.soon("kubectl get --raw /readyz && echo , ready", ", ready");
+    server
+}
+
+#[test]
+fn no_name_of_the_cluster_leaves_the_host() {
+    let cluster = Cluster::new(1, 0);
+    let outside = outside_name_server(&cluster);
+    start(&cluster, "one", "web", 1, 80);
+    for query in ["absent.default.svc.cluster.local", "-type=txt a.b.CLUSTER.local", "-type=srv _a._tcp.cluster.local"]
+    {
+        cluster.says(&format!("kubectl exec one -- nslookup {query}"), "NXDOMAIN");
+    }
+    // With ndots:5, the pod tries this name below the cluster's three search domains first.
+    let _lookup = Following::start(cluster.command(&["exec", "one", "--", "nc", "outside.test", "80"]));
+    let mut query = [0; 512];
+    let length = outside.recv(&mut query).expect("the host forwards other names");
+    let first = String::from_utf8_lossy(&query[..length]);
+    assert!(first.contains("\x07outside\x04test\0"), "the first query that left the host: {first:?}");
+}
+
 const TO_WEB: &str = "selector: {app: web}, ports: [{name: http, port: 80, targetPort: http}]";
 
 #[test]
@@ -61,7 +93,7 @@ fn a_service_follows_its_pods_by_name_and_on_published_ports() {
     service(&cluster, "front", &format!("type: LoadBalancer, {TO_WEB}"));
     let node_port = cluster.get("service front", "{.spec.ports[0].nodePort}");
     let answers_everywhere = || {
-        for (host, port) in [(1, "80"), (2, "80"), (3, "80"), (3, &node_port)] {
+        for (host, port) in [(1, "80"), (2, "80"), (3, "80"), (1, &node_port), (2, &node_port), (3, &node_port)] {
             cluster.soon(
                 &format!("echo $(for i in 1 2; do TO=$NODE{host} get http://front.test:{port}; done | sort)"),
                 "one two",

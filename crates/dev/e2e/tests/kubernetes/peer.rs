@@ -112,26 +112,3 @@ fn generated_patches_and_applies_give_the_same_objects_as_on_kubernetes() {
     assert!(reports.is_empty(), "{} histories differ:\n\n{}", reports.len(), reports.join("\n\n"));
     assert!(accepted > writes.len() / 2 && conflicts > 0, "the histories test too little");
 }
-
-#[test]
-fn kubectl_moves_from_client_side_to_server_side_apply() {
-    let cluster = Cluster::new(1, 0);
-    let apply = |flags: &str, data: &str| {
-        cluster.write("map", &format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: map}}\ndata: {{{data}}}"));
-        cluster.sh(&format!("kubectl apply -f map {flags}"))
-    };
-    apply("", "a: old, b: old, c: old").ok();
-    apply("", "a: old, b: old").ok();
-    assert_eq!(apply("", "a: old, b: old").ok(), "configmap/map unchanged");
-    apply("--server-side", "a: new").ok();
-    let moved = cluster.json("cm map --show-managed-fields");
-    assert_eq!(moved["data"], json!({"a": "new"}));
-    apply("--server-side", "a: new").ok();
-    assert_eq!(cluster.json("cm map --show-managed-fields"), moved);
-
-    let refused = apply("--server-side --field-manager other", "a: other");
-    assert!(refused.stderr.contains(r#"conflict with "kubectl": .data.a"#), "{refused:?}");
-    apply("--server-side --field-manager other --force-conflicts", "a: other").ok();
-    apply("--server-side", "d: new").ok();
-    assert_eq!(cluster.json("cm map")["data"], json!({"a": "other", "d": "new"}));
-}

@@ -11,7 +11,7 @@ const CERTIFICATE: &str = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_param
     -addext subjectAltName=DNS:shop.test,DNS:split.test,DNS:issued.test -keyout key -out certificate";
 
 /// A Deployment whose pods answer with its name, and its Service.
-fn application(name: &str, port: u16) -> String {
+pub(crate) fn application(name: &str, port: u16) -> String {
     format!(
         "
 apiVersion: apps/v1

@@ -53,6 +53,7 @@ spec:
       containers:
       - name: db
         image: busybox
+        imagePullPolicy: Never
         command: [sh, -c, 'trap exit TERM; sleep 3600 & wait']
         readinessProbe: {exec: {command: [sh, -c, 'test $(hostname) != db-1 -o -e /ready']}, periodSeconds: 1}
 ";
@@ -76,16 +77,11 @@ spec:
       template: {spec: {restartPolicy: OnFailure, containers: [{name: main, image: busybox, command: [echo, tick]}]}}
 ";
 
-#[track_caller]
-fn await_rollout(cluster: &Cluster, workload: &str) {
-    cluster.sh(&format!("kubectl rollout status --timeout 120s {workload}")).ok();
-}
-
 #[test]
 fn rollouts_lose_no_request_and_both_apis_show_one_swarm() {
     let cluster = Cluster::new(1, 1);
     cluster.apply(WEB);
-    await_rollout(&cluster, "deploy/web");
+    cluster.await_rollout("deploy/web");
     roll_out_under_load(&cluster);
     use_a_deployment_with_docker(&cluster);
     use_a_stack_with_kubectl(&cluster);
@@ -97,16 +93,16 @@ fn roll_out_under_load(cluster: &Cluster) {
     eventually(LATER, "both hosts answer", || hosts.iter().all(|host| load::get(*host).is_ok()));
     let load = Load::start(2, Duration::from_millis(20), &hosts, load::get);
     cluster.sh("kubectl set image deploy/web web=skep/whoami:latest").ok();
-    await_rollout(cluster, "deploy/web");
+    cluster.await_rollout("deploy/web");
     cluster.sh("kubectl annotate deploy/web kubernetes.io/change-cause=second --overwrite").ok();
     // Its shell ends at once.
     cluster.sh("kubectl set image deploy/web web=busybox").ok();
     cluster.soon("skep service explain default_web", "to become ready, with 2 old pods left");
     cluster.sh("kubectl rollout undo deploy/web --to-revision 1").ok();
-    await_rollout(cluster, "deploy/web");
+    cluster.await_rollout("deploy/web");
     cluster.says("kubectl rollout history deploy/web | xargs", "CHANGE-CAUSE 2 second 3 second 4 first");
     cluster.sh("kubectl rollout restart deploy/web").ok();
-    await_rollout(cluster, "deploy/web");
+    cluster.await_rollout("deploy/web");
     cluster.await_value("pods", "{.items[*].spec.containers[0].image}", "skep/whoami skep/whoami");
     let (requests, failures) = load.so_far();
     assert!(requests > 20 && failures.is_empty(), "of {requests} requests these failed: {failures:?}");
@@ -126,7 +122,7 @@ fn use_a_deployment_with_docker(cluster: &Cluster) {
 fn use_a_stack_with_kubectl(cluster: &Cluster) {
     cluster.write("shop.yml", "version: '3.8'\nservices: {front: {image: skep/whoami}}");
     cluster.sh("docker stack deploy --resolve-image never -c shop.yml shop").ok();
-    await_rollout(cluster, "-n shop deploy/front");
+    cluster.await_rollout("-n shop deploy/front");
     let before = cluster.get("pods -n shop", "{.items[*].metadata.name}");
     cluster.sh("kubectl -n shop scale deploy/front --replicas 2").ok();
     cluster.soon("docker service ls | xargs", "shop_front replicated 2/2");
@@ -140,12 +136,7 @@ fn use_a_stack_with_kubectl(cluster: &Cluster) {
 #[test]
 fn no_ordinal_and_no_job_runs_twice_while_hosts_fail() {
     let cluster = Cluster::new(3, 0);
-    cluster.apply(DATABASE);
-    cluster.soon("kubectl get pod db-1 | xargs", "0/1 Running");
-    assert_eq!(cluster.get("pods", "{.items[*].metadata.name}"), "db-0 db-1");
-    cluster.exec("db-1", "touch /ready").ok();
-    await_rollout(&cluster, "sts/db");
-    cluster.soon("kubectl exec db-0 -- ping -c 1 -W 1 db-2.db", &cluster.get("pod db-2", "{.status.podIP}"));
+    start_ordinals_in_order(&cluster);
     cut_off_an_ordinal(&cluster);
 
     cluster.apply(JOBS);
@@ -155,6 +146,15 @@ fn no_ordinal_and_no_job_runs_twice_while_hosts_fail() {
     cluster.sh("kubectl wait --for condition=Complete --timeout 120s job/now").ok();
     cluster.says("kubectl logs job/now", "tick");
     assert_eq!(cluster.get("pods -l job-name=fails", "{.items[*].status.phase}"), "Failed Failed");
+}
+
+pub(crate) fn start_ordinals_in_order(cluster: &Cluster) {
+    cluster.apply(DATABASE);
+    cluster.soon("kubectl get pod db-1 | xargs", "0/1 Running");
+    assert_eq!(cluster.get("pods -l app=db", "{.items[*].metadata.name}"), "db-0 db-1");
+    cluster.exec("db-1", "touch /ready").ok();
+    cluster.await_rollout("sts/db");
+    cluster.soon("kubectl exec db-0 -- ping -c 1 -W 1 db-2.db", &cluster.get("pod db-2", "{.status.podIP}"));
 }
 
 fn cut_off_an_ordinal(cluster: &Cluster) {
@@ -169,7 +169,7 @@ fn cut_off_an_ordinal(cluster: &Cluster) {
     cluster.says(&format!("kubectl get pod {pod}"), "Terminating");
     assert_eq!(cluster.sh("for host in $HOST1 $HOST2 $HOST3; do docker -H $host ps -q; done | wc -l").ok(), "3");
     cluster.lab.lab(&["heal"]).ok();
-    await_rollout(cluster, "sts/db");
+    cluster.await_rollout("sts/db");
     assert_ne!(uid(), first);
 }
 

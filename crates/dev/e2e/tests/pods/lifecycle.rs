@@ -91,13 +91,17 @@ fn a_failed_liveness_probe_restarts_only_its_container_unless_it_is_required() {
     let Some(shell) = swarm(0) else { return };
     let probe = "-l skep.probe.liveness='cmd:test ! -e /sick' -l skep.probe.liveness.timing=interval=300ms,timeout=20s,failures=1";
     shell.sh(&format!("{TEMPLATE} --name logs {probe} busybox sleep 1d")).ok();
-    shell.sh(&format!("{TEMPLATE} --name vpn {probe} -l skep.devices=/dev/net/tun busybox sleep 1d")).ok();
+    let connects = "-l skep.probe.startup='cmd:test ! -e /dev/shm/offline' -l skep.probe.startup.timing=interval=300ms,timeout=20s,failures=999";
+    shell.sh(&format!("{TEMPLATE} --name vpn {probe} {connects} -l skep.devices=/dev/net/tun busybox sleep 1d")).ok();
     shell.sh(&format!("{CREATE} --name web -l skep.sidecars=logs,vpn:required busybox sleep 1d")).ok();
     shell.soon(STATES, "web.1.web ready 0");
     shell.sh("docker exec web.1.vpn test -c /dev/net/tun; docker exec web.1 test ! -e /dev/net/tun").ok();
     shell.sh("docker exec -d web.1.logs touch /sick").ok();
     shell.soon(STATES, "web.1.web ready 0\nweb.1.logs ready 1\nweb.1.vpn ready 0");
-    shell.sh("docker exec -d web.1.vpn touch /sick").ok();
+    shell.sh("docker exec -d web.1.vpn touch /dev/shm/offline /sick").ok();
+    shell.soon(STATES, "web.1.vpn starting 1");
+    assert_eq!(shell.sh("docker ps -q -f label=com.docker.swarm.task.id").ok(), "", "web runs without its VPN");
+    shell.sh("docker exec web.1.logs rm /dev/shm/offline").ok();
     shell.soon(STATES, "web.1.web ready 1\nweb.1.logs ready 1\nweb.1.vpn ready 1");
 }
 

@@ -36,7 +36,7 @@ spec:
 
 #[test]
 fn helm_3_and_4_install_upgrade_roll_back_and_uninstall() {
-    let cluster = Cluster::new(1, 0);
+    let cluster = Cluster::portable(0);
     cluster.sh("mkdir -p chart/templates").ok();
     cluster.write("chart/Chart.yaml", "{apiVersion: v2, name: web, version: 1.0.0, kubeVersion: '>= 1.30.0'}");
     cluster.write("chart/values.yaml", "{image: busybox, word: one}");

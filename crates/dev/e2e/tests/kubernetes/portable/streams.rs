@@ -12,7 +12,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: echo, labels: {app: echo}}
 spec:
-  nodeName: node2
+  nodeSelector: {kubernetes.io/hostname: LAST_NODE}
   volumes: [{name: shared, emptyDir: {}}]
   containers:
   - name: main
@@ -39,10 +39,8 @@ spec: {selector: {app: echo}, ports: [{port: 70, targetPort: 7}]}
 
 #[test]
 fn kubectl_and_k9s_reach_containers_on_another_host() {
-    let cluster = Cluster::new(1, 1);
-    cluster.apply(ECHO);
-    let plain = "--name plain --constraint node.hostname==node1 busybox sh -c 'echo up; sleep 999'";
-    cluster.sh(&format!("docker service create -d --no-resolve-image {plain}")).ok();
+    let cluster = Cluster::portable(1);
+    cluster.apply(&ECHO.replace("LAST_NODE", &cluster.last_node()));
     cluster.sh("kubectl wait --for condition=Ready pod/echo --timeout 60s").ok();
     logs_have_options_and_end_with_their_run(&cluster);
     commands_get_input_and_a_terminal(&cluster);
@@ -53,7 +51,18 @@ fn kubectl_and_k9s_reach_containers_on_another_host() {
     cluster.soon("kubectl logs echo -c twice", "second");
     assert_eq!(cluster.sh("kubectl logs echo -c twice").ok(), "second");
     assert_eq!(cluster.sh("kubectl logs echo -c twice --previous --tail 2").ok(), "4999\n5000");
+    if cluster.is_skep {
+        cluster.soon("kubectl top pod echo", "Mi");
+        cluster.soon("kubectl top node node2", "Mi");
+        a_docker_service_is_reached_and_tokens_limit_shells(&cluster);
+    }
+}
+
+fn a_docker_service_is_reached_and_tokens_limit_shells(cluster: &Cluster) {
+    let plain = "--name plain --constraint node.hostname==node1 busybox sh -c 'echo up; sleep 999'";
+    cluster.sh(&format!("docker service create -d --no-resolve-image {plain}")).ok();
     cluster.soon("kubectl logs deploy/plain", "up\n");
+    cluster.says("kubectl describe all >/dev/null; kubectl get all", "deployment.apps/plain");
     assert_eq!(cluster.exec("deploy/plain", "echo in").ok(), "in");
 
     cluster.sh("skep kubeconfig --name brief --role operator:default >brief").ok();
@@ -87,8 +96,9 @@ fn commands_get_input_and_a_terminal(cluster: &Cluster) {
     cluster.sh("head -c 100000000 /dev/urandom >big").ok();
     cluster.sh("kubectl cp big echo:/tmp/big; kubectl cp echo:/tmp/big back; cmp big back").ok();
     let run = "kubectl run once --rm -i --restart Never --image busybox --image-pull-policy Never";
-    let on_node2 = r#"--overrides '{"spec":{"nodeName":"node2"}}'"#;
-    cluster.says(&format!("echo hello | {run} {on_node2} -- tr a-z A-Z"), "HELLO");
+    let overrides = serde_json::json!({"spec": {"nodeName": cluster.last_node()}});
+    cluster.says(&format!("echo hello | {run} --overrides '{overrides}' -- tr a-z A-Z"), "HELLO");
+    cluster.soon("kubectl get pod once", "NotFound");
 
     let terminal = Terminal::open(cluster, "shell", "kubectl exec -it echo -- sh");
     terminal.press("'while sleep 0.1; do stty size; done' Enter", "40 160");
@@ -119,14 +129,9 @@ fn twenty_connections_are_forwarded_at_once(cluster: &Cluster) {
 
 fn kubectl_shows_the_pod(cluster: &Cluster) {
     let all = cluster.sh("kubectl get all -o wide").ok();
-    assert!(
-        ["pod/echo", "node2", "service/echo", "deployment.apps/plain"].iter().all(|text| all.contains(text)),
-        "{all}"
-    );
+    assert!(["pod/echo", &cluster.last_node(), "service/echo"].iter().all(|text| all.contains(text)), "{all}");
     cluster.sh("kubectl describe all; kubectl describe nodes").ok();
     cluster.says("kubectl events --for pod/echo", "Scheduled");
-    cluster.soon("kubectl top pod echo", "Mi");
-    cluster.soon("kubectl top node node2", "Mi");
 }
 
 fn k9s_shows_pods_logs_a_shell_and_secrets(cluster: &Cluster) {
@@ -134,7 +139,7 @@ fn k9s_shows_pods_logs_a_shell_and_secrets(cluster: &Cluster) {
     cluster.write("k9s/config.yaml", "k9s: {skipLatestRevCheck: true}");
     let k9s =
         Terminal::open(cluster, "k9s", "K9S_CONFIG_DIR=k9s k9s --splashless --logFile k9s/log -n default -c pods");
-    k9s.await_text("node2");
+    k9s.await_text(&cluster.last_node());
     k9s.press("Enter", "twice");
     k9s.press("l", "listening");
     k9s.press("Escape", "twice");

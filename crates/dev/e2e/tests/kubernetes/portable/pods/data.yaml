@@ -12,7 +12,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: app, labels: {tier: one}}
 spec:
-  nodeName: node2
+  nodeName: LAST_NODE
   terminationGracePeriodSeconds: 0
   securityContext: {runAsUser: 1000, runAsGroup: 3000, fsGroup: 2000, runAsNonRoot: true}
   volumes:
@@ -21,7 +21,6 @@ spec:
     - {name: about, downwardAPI: {items: [{path: pod/labels, fieldRef: {fieldPath: metadata.labels}}]}}
     - {name: data, persistentVolumeClaim: {claimName: data}}
     - {name: small, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
-    - {name: tools, image: {reference: busybox}}
   containers:
     - name: app
       image: busybox
@@ -44,7 +43,6 @@ spec:
         - {name: data, mountPath: /data}
         - {name: data, mountPath: /logs, subPathExpr: logs/$(NODE)}
         - {name: small, mountPath: /small}
-        - {name: tools, mountPath: /tools, subPath: bin}
 ---
 apiVersion: v1
 kind: Pod
@@ -63,3 +61,20 @@ spec:
     - {name: link, image: busybox, imagePullPolicy: Never, command: [ln, -s, .., /work/up], volumeMounts: [{name: work, mountPath: /work}]}
   containers:
     - {name: app, image: busybox, imagePullPolicy: Never, command: ["true"], volumeMounts: [{name: work, mountPath: /work, subPath: up}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: slow}
+spec:
+  nodeName: LAST_NODE
+  terminationGracePeriodSeconds: 0
+  volumes: [{name: work, emptyDir: {}}]
+  initContainers:
+    - &busybox
+      name: init
+      image: busybox
+      imagePullPolicy: Never
+      command: [sh, -c, "echo init | tee -a /work/story; until [ -e /work/go ]; do sleep 0.2; done"]
+      volumeMounts: [{name: work, mountPath: /work}]
+  containers:
+    - {<<: *busybox, name: main, command: [sh, -c, "echo main >>/work/story; exec sleep 999"]}

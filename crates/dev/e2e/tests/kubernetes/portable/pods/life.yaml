@@ -43,7 +43,7 @@ spec:
     - name: app
       image: busybox
       imagePullPolicy: Never
-      command: [sh, -c, "echo >>/runs/all; n=`wc -l </runs/all`; echo run $n; [ $n = 3 ] && exec sleep 999; exit 7"]
+      command: [sh, -c, "date +%s >>/runs/all; n=`wc -l </runs/all`; echo run $n; [ $n = 4 ] && exec sleep 999; exit 7"]
       volumeMounts: [{name: runs, mountPath: /runs}]
 ---
 apiVersion: batch/v1
@@ -79,6 +79,7 @@ kind: Pod
 metadata: {name: greedy}
 spec:
   restartPolicy: Never
+  terminationGracePeriodSeconds: 1
   volumes: [{name: cache, emptyDir: {sizeLimit: 1Ki}}]
   containers:
     - name: app

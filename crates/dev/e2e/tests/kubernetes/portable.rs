@@ -1,0 +1,12 @@
+//! Tests that also pass on a real Kubernetes of one node: `SKEP_E2E_KUBELET=1 ./test portable::`.
+//!
+//! All that is true only of skep stands behind `is_skep`. docs/kubernetes/comparison.md lists the differences.
+
+mod access;
+mod api;
+mod failures;
+mod helm;
+mod pods;
+mod rollouts;
+mod streams;
+mod workloads;
