@@ -51,13 +51,16 @@ NEVER_STORED = {
     "ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration",
     "apiextensions.k8s.io/v1": "CustomResourceDefinition",
     "apiregistration.k8s.io/v1": "APIService",
+    "extensions.istio.io/v1alpha1": "WasmPlugin",
     "metrics.k8s.io/v1beta1": "NodeMetrics PodMetrics",
-    "networking.istio.io/v1": "ServiceEntry Sidecar",
-    "networking.istio.io/v1beta1": "ServiceEntry Sidecar",
-    "networking.istio.io/v1alpha3": "EnvoyFilter ServiceEntry Sidecar",
+    "networking.istio.io/v1": "ServiceEntry Sidecar WorkloadEntry WorkloadGroup",
+    "networking.istio.io/v1beta1": "ProxyConfig ServiceEntry Sidecar WorkloadEntry WorkloadGroup",
+    "networking.istio.io/v1alpha3": "EnvoyFilter ServiceEntry Sidecar WorkloadEntry WorkloadGroup",
     "security.istio.io/v1": "RequestAuthentication",
     "security.istio.io/v1beta1": "RequestAuthentication",
     "storage.k8s.io/v1": "CSIDriver",
+    "telemetry.istio.io/v1": "Telemetry",
+    "telemetry.istio.io/v1alpha1": "Telemetry",
 }
 
 SHAPE_BY_NAME = {"Time": "Time", "MicroTime": "MicroTime", "Quantity": "Quantity", "IntOrString": "IntOrText"}
