@@ -20,7 +20,8 @@ use crate::{LabError, Result, cgroup, disk, file, router, uplink, wire, within};
 const DAEMON_DEADLINE: Duration = Duration::from_secs(20);
 /// Time limit for a daemon to end after SIGTERM.
 const STOP_DEADLINE: Duration = Duration::from_secs(60);
-const API_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than a join waits for busy managers.
+const API_TIMEOUT: Duration = Duration::from_mins(5);
 const CLUSTER_PORT: u16 = 2377;
 /// Last octets that no host has.
 const SPARE_OCTETS: std::ops::RangeInclusive<u8> = 201..=253;

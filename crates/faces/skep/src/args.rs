@@ -76,6 +76,9 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 50)]
         rounds: usize,
     },
+    /// Run many workers without containers in one process, for `cargo xtask bench scale`
+    #[command(hide = true)]
+    BenchWorkers(crate::bench_workers::Flags),
     /// Measure the network side of a host, for `cargo xtask bench network`
     #[command(hide = true, subcommand)]
     BenchNetwork(BenchNetworkCommand),

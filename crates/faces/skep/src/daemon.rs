@@ -20,10 +20,10 @@ use skep_engine::{Engine, EngineConfig};
 use skep_installer::{Installer, Setup};
 use skep_model::kernel::DisabledFeatures;
 use skep_net::{Net, NetConfig};
-use skep_node::{Hostname, NetSandboxes, Node, NodeConfig};
+use skep_node::{Hostname, NetSandboxes, Node, NodeConfig, Runtimes};
 use skep_os::companion::Launcher;
 use skep_server::{About, Listener, PassedSockets, Server, ServerState};
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -98,9 +98,16 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
     let main = runtime("skep", WORKER_THREADS)?;
     let beats = Beats::of_runtime(Instant::now());
     let cluster = runtime("skep-cluster", 1)?;
-    let end = main.block_on(serve(settings, sockets, open_files, installer, (cluster.handle().clone(), beats)))?;
-    // Tasks of the main runtime use the other one's timers.
+    let sessions = runtime("skep-sessions", 1)?;
+    let runtimes = Runtimes {
+        main: main.handle().clone(),
+        cluster: cluster.handle().clone(),
+        sessions: sessions.handle().clone(),
+    };
+    let end = main.block_on(serve(settings, sockets, open_files, installer, (runtimes, beats)))?;
+    // Tasks of the main runtime use the other ones' timers.
     drop(main);
+    drop(sessions);
     if end == End::Upgrade {
         drop(cluster);
         upgrade::execute(&program, open_files)?;
@@ -216,7 +223,7 @@ async fn serve(
     mut sockets: PassedSockets,
     open_files: u64,
     installer: Arc<Installer>,
-    cluster: (Handle, Beats),
+    runtimes: (Runtimes, Beats),
 ) -> anyhow::Result<End> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
@@ -251,7 +258,7 @@ async fn serve(
     node_config.labels.send_replace(config.labels()?);
     node_config.generic_resources = config.generic_resources()?;
     node_config.keeps_images = config.keep_images;
-    (node_config.runtimes.cluster, node_config.timing.beats) = cluster;
+    (node_config.runtimes, node_config.timing.beats) = runtimes;
     let node =
         Node::start(node_config, engine.clone(), builder.clone(), sandboxes).await.context("cannot start the node")?;
 

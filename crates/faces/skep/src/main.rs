@@ -5,6 +5,7 @@ mod adopt;
 mod args;
 mod bench;
 mod bench_network;
+mod bench_workers;
 mod daemon;
 mod docker_hint;
 mod doctor;
@@ -78,6 +79,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::LabHost { spec } => lab::host(&spec),
         Command::Whoami(flags) => whoami::run(&flags),
         Command::BenchEngine { image_tar, rounds } => bench::run(&image_tar, rounds),
+        Command::BenchWorkers(flags) => daemon::raise_open_files_limit().and_then(|_| bench_workers::run(&flags)),
         Command::BenchNetwork(command) => bench_network::run(&command),
         Command::Doctor { format, data_root } => doctor::run(data_root.as_deref(), &format),
         Command::Teardown(flags) => daemon::teardown::run(*flags),

@@ -203,8 +203,8 @@ impl Layers {
         Ok((self.place(&scratch, layer)?.diff_id.clone(), lease))
     }
 
-    /// Unpacks `tar`, which is read from the scratch file `blob`, and keeps that file as the layer's own copy. The caller
-    /// has hashed and measured the tar, so it is not hashed again.
+    /// Unpacks `tar`, which is read from the scratch file `blob`, and keeps that file as the layer's own copy. The
+    /// caller has hashed and measured the tar, so it is not hashed again.
     pub(super) fn register_checked(
         &self,
         mut tar: impl Read,

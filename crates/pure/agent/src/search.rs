@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::session::HEARTBEAT;
+
 /// A manager that has not answered within this time is given up for now. Others are asked meanwhile.
 pub const OPEN_DEADLINE: Duration = Duration::from_millis(1_500);
 /// The same for a distant host (ADR 0039). Opening a session takes three round trips.
@@ -15,6 +17,9 @@ const STAGGER: Duration = Duration::from_millis(150);
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 const EAGER_FOR: Duration = Duration::from_secs(3);
 const ASK_AGAIN_LAST: Duration = Duration::from_secs(1);
+
+/// Number of heartbeat periods over which the workers of a large swarm spread their search.
+const SPREAD_PERIODS: u32 = 8;
 
 /// Source of random numbers.
 pub type Draw<'a> = &'a mut dyn FnMut() -> u32;
@@ -42,12 +47,26 @@ pub struct Search<M> {
     began: Duration,
     last: Option<(M, bool)>,
     asked: BTreeMap<M, Asked>,
+    /// Longest random pause before the first question, and between two.
+    spread: Duration,
 }
 
 impl<M: Clone + Ord> Search<M> {
     /// `last`: the manager of the last session, and whether that session was lost.
     pub fn new(last: Option<(M, bool)>, now: Duration) -> Self {
-        Self { began: now, last, asked: BTreeMap::new() }
+        Self { began: now, last, asked: BTreeMap::new(), spread: Duration::ZERO }
+    }
+
+    /// Makes a worker with rare heartbeats take its time, because thousands may have lost the same leader.
+    #[must_use]
+    pub fn with_heartbeat_period(self, period: Duration) -> Self {
+        let is_lost = self.last.as_ref().is_none_or(|(_, is_lost)| *is_lost);
+        let spread = if is_lost { period.saturating_sub(HEARTBEAT) * SPREAD_PERIODS } else { Duration::ZERO };
+        Self { spread, ..self }
+    }
+
+    fn random_pause(&self, draw: Draw<'_>) -> Duration {
+        if self.spread.is_zero() { self.spread } else { self.spread.mul_f64(f64::from(draw()) / f64::from(u32::MAX)) }
     }
 
     fn rank(&self, manager: &M) -> u8 {
@@ -58,10 +77,12 @@ impl<M: Clone + Ord> Search<M> {
     pub fn know(&mut self, managers: impl IntoIterator<Item = M>, now: Duration, draw: Draw<'_>) {
         let mut fresh: Vec<M> = managers.into_iter().filter(|m| !self.asked.contains_key(m)).collect();
         fresh.sort_by_cached_key(|manager| (self.rank(manager), draw()));
+        let first = now + self.random_pause(draw);
+        let stagger = STAGGER.max(self.spread / SPREAD_PERIODS);
         for (manager, turn) in fresh.into_iter().zip(0u32..) {
             // A manager that drops every session at once must not be asked without a pause.
             let pause = if self.rank(&manager) == 2 { ASK_AGAIN / 2 } else { Duration::ZERO };
-            self.asked.insert(manager, Asked { due: Some(now + STAGGER * turn + pause), failed: false });
+            self.asked.insert(manager, Asked { due: Some(first + stagger * turn + pause), failed: false });
         }
     }
 
@@ -82,7 +103,7 @@ impl<M: Clone + Ord> Search<M> {
 
     pub fn answered(&mut self, manager: M, answer: Unopened<M>, now: Duration, draw: Draw<'_>) {
         let pause = if now.saturating_sub(self.began) < EAGER_FOR { ASK_AGAIN } else { ASK_AGAIN_LAST };
-        let pause = pause.mul_f64(0.5 + f64::from(draw()) / f64::from(u32::MAX) / 2.0);
+        let pause = pause.mul_f64(0.5 + f64::from(draw()) / f64::from(u32::MAX) / 2.0) + self.random_pause(draw);
         if let Some(asked) = self.asked.get_mut(&manager) {
             asked.due = Some(now + pause);
             asked.failed |= answer == Unopened::Failed;

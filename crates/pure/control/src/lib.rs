@@ -37,6 +37,7 @@ pub mod dispatch;
 pub mod doctor;
 mod explain;
 pub mod following;
+pub mod large_swarm;
 pub mod membership;
 pub mod pod_network;
 pub mod preview;

@@ -203,10 +203,11 @@ pub fn can_remove(voters: &[u64], raft_id: u64, is_reached: impl Fn(u64) -> bool
     reached > (voters.len() - 1) / 2
 }
 
-/// Returns true if a node joined, left, or has another role than before, so that [`role_steps`] may have new steps.
+/// Returns true if a manager joined, or a node left or changed its role, so that [`role_steps`] may have new steps.
 pub fn changes_roles(events: &[Event]) -> bool {
     events.iter().any(|event| match &event.object {
         Object::Node(Some(old), Some(new)) => old.spec.role != new.spec.role || old.manager != new.manager,
+        Object::Node(None, Some(new)) => new.spec.role == Role::Manager,
         object => matches!(object, Object::Node(..)),
     })
 }

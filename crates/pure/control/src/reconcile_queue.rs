@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_store::Event;
+use skep_model::node::NodeState;
+use skep_store::{Event, Object};
 
 use crate::ctx::Decision;
 use crate::dirty::Dirty;
@@ -24,6 +25,9 @@ pub(crate) struct ReconcileQueue {
     all: bool,
     /// Number of decisions in a row that were refused.
     refused: u32,
+    /// In a large swarm, nodes that join or reconnect cause one decision about everything per [`PERIOD`].
+    pub(crate) is_large: bool,
+    has_postponed: bool,
 }
 
 impl Default for ReconcileQueue {
@@ -35,11 +39,18 @@ impl Default for ReconcileQueue {
 impl ReconcileQueue {
     /// For a new leader, which decides about everything.
     pub(crate) fn new() -> Self {
-        Self { dirty: Dirty::all(), wake_at: None, all: true, refused: 0 }
+        Self { dirty: Dirty::all(), wake_at: None, all: true, refused: 0, is_large: false, has_postponed: false }
     }
 
     pub(crate) fn mark(&mut self, events: &[Event]) {
-        events.iter().for_each(|event| self.dirty.mark(event));
+        for event in events {
+            if self.is_large && stops_no_task(event) {
+                self.dirty.world = true;
+                self.has_postponed = true;
+            } else {
+                self.dirty.mark(event);
+            }
+        }
     }
 
     pub(crate) fn mark_all(&mut self) {
@@ -48,6 +59,9 @@ impl ReconcileQueue {
 
     /// Returns what to decide about now; `None` if nothing is due.
     pub(crate) fn take(&mut self, now: Timestamp) -> Option<Dirty> {
+        if std::mem::take(&mut self.has_postponed) {
+            self.wake_at = Some(now.plus(self.rest(now)));
+        }
         if self.wake_at.is_some_and(|at| at <= now) {
             self.dirty.mark_all();
         }
@@ -81,6 +95,17 @@ impl ReconcileQueue {
     /// Time for which nothing is due. Then call [`mark_all`](Self::mark_all).
     pub(crate) fn rest(&self, now: Timestamp) -> Duration {
         self.wake_at.map_or(PERIOD, |at| at.since(now).min(PERIOD))
+    }
+}
+
+/// Whether the event is about a node, and its tasks can stay as they are for some seconds.
+fn stops_no_task(event: &Event) -> bool {
+    match &event.object {
+        Object::Node(None, Some(_)) => true,
+        Object::Node(Some(old), Some(new)) => {
+            old.spec == new.spec && [old, new].iter().all(|node| node.status.state != NodeState::Down)
+        }
+        _ => false,
     }
 }
 

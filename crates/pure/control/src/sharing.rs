@@ -30,7 +30,7 @@ pub fn choose_image<T>(name: &Reference, claims: impl Iterator<Item = (Trust, Ti
 
 /// Returns the digest to which the node's newest task with this tag is pinned. The node knows it already.
 pub fn pin_of_own_task(view: &View, node_id: &NodeId, name: &Reference) -> Option<String> {
-    let tasks = view.tasks().filter(|task| task.node_id.as_ref() == Some(node_id));
+    let tasks = view.tasks_of_node(node_id);
     let pins = tasks.flat_map(|task| {
         let images = task.spec.named_images().filter_map(|image| image.parse::<Reference>().ok());
         let same = images.filter(|image| image.name() == name.name() && image.tag_or_latest() == name.tag_or_latest());

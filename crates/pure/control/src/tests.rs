@@ -48,6 +48,8 @@ pub(crate) struct World {
     ids: SeededIds,
     index: u64,
     dirty: Dirty,
+    /// Collects events if it is set.
+    pub(crate) events: Option<Vec<skep_store::Event>>,
     /// Number of log entries so far.
     pub(crate) entries: u64,
     pub(crate) wake_at: Option<Timestamp>,
@@ -83,6 +85,7 @@ impl World {
             ids,
             index: 0,
             dirty: Dirty::all(),
+            events: None,
             entries: 0,
             wake_at: None,
             forgetful: false,
@@ -108,7 +111,7 @@ impl World {
 
     pub(crate) fn come_up(&mut self, name: &str) {
         let id = node_id(name);
-        let number: u8 = name.trim_start_matches('n').parse().unwrap();
+        let number: u16 = name.trim_start_matches('n').parse().unwrap();
         let description = NodeDescription {
             hostname: name.into(),
             os: "linux".into(),
@@ -117,7 +120,8 @@ impl World {
             memory_bytes: 8 << 30,
             ..NodeDescription::default()
         };
-        let address = Some([192, 168, 0, number].into());
+        let [high, low] = number.to_be_bytes();
+        let address = Some([192, 168, high, low].into());
         let changes = membership::ready(self.view(), &id, &description, address, self.now);
         self.apply(changes);
         let host = self.hosts.get_mut(&id).unwrap();
@@ -160,6 +164,7 @@ impl World {
         let batch = Batch::decode(&batch.encode().unwrap()).unwrap();
         let events = self.store.apply(self.index, 1, &batch)?;
         events.iter().for_each(|event| self.dirty.mark(event));
+        self.events.iter_mut().for_each(|kept| kept.extend(events.iter().cloned()));
         self.entries += 1;
         Ok(())
     }

@@ -5,18 +5,19 @@
 //! The daemon and the simulator use it in the same way: they hand in reports, events and results, carry out each
 //! [`Step`], and measure the time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use skep_model::assignment::TaskReport;
 use skep_model::images::HostImages;
 use skep_model::load::LoadReport;
 use skep_model::volume::HostVolumes;
-use skep_model::{NodeId, Timestamp};
+use skep_model::{MAX_CHANGES_PER_BATCH, NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, View};
 
 use crate::automation::Loads;
 use crate::ctx::Ctx;
+use crate::large_swarm::is_large;
 use crate::plan::split;
 use crate::reconcile_queue::{PERIOD, ReconcileQueue};
 use crate::stacks::images;
@@ -27,6 +28,9 @@ use crate::volumes;
 const MANY_SERVICES: usize = 100;
 /// Longest time between two such checks in such a swarm while nothing changes.
 const LONGEST_PERIOD: Duration = Duration::from_mins(2);
+
+/// Shortest time between two decisions in a large swarm, where each reads all nodes.
+const LARGE_SWARM_PAUSE: Duration = Duration::from_millis(250);
 
 /// Input from sessions for the log. `T` identifies who waits for the changes of a new session.
 #[derive(Clone, Debug)]
@@ -76,6 +80,9 @@ pub struct Writer<T> {
     loads: Loads,
     /// True if a wait has run to its end since the last step.
     has_rested: bool,
+    /// True if the last step was a pause between two decisions.
+    is_pausing: bool,
+    decided_at: Timestamp,
     /// Time of the last decision about everything.
     checked_at: Timestamp,
     /// Index of the view that it was made on.
@@ -98,6 +105,8 @@ impl<T> Writer<T> {
             images: BTreeMap::new(),
             loads: Loads::default(),
             has_rested: false,
+            is_pausing: false,
+            decided_at: Timestamp::ZERO,
             checked_at: Timestamp::ZERO,
             checked_index: 0,
             queue,
@@ -122,7 +131,7 @@ impl<T> Writer<T> {
 
     /// Records that the time of a [`Step::Wait`] has passed.
     pub fn due(&mut self) {
-        self.has_rested = true;
+        self.has_rested = !self.is_pausing;
     }
 
     /// Returns the next step; `None` while a batch is being written.
@@ -133,6 +142,7 @@ impl<T> Writer<T> {
         if self.queue.is_empty() {
             self.gather(view, ctx);
         }
+        self.reconcile.is_large = is_large(view);
         let is_overdue = ctx.now < self.checked_at || ctx.now.since(self.checked_at) >= LONGEST_PERIOD;
         // The reports of load end every wait early.
         let is_due = std::mem::take(&mut self.has_rested)
@@ -142,9 +152,15 @@ impl<T> Writer<T> {
         if is_overdue || (is_due && !is_large_and_unchanged()) {
             self.reconcile.mark_all();
         }
+        let pause = self.decided_at..self.decided_at.plus(LARGE_SWARM_PAUSE);
+        self.is_pausing = is_large(view) && self.queue.is_empty() && pause.contains(&ctx.now);
+        if self.is_pausing {
+            return Some(Step::Wait(pause.end.since(ctx.now)));
+        }
         if self.queue.is_empty()
             && let Some(dirty) = self.reconcile.take(ctx.now)
         {
+            self.decided_at = ctx.now;
             if dirty.everything {
                 self.checked_at = ctx.now;
                 self.checked_index = view.index();
@@ -178,10 +194,7 @@ impl<T> Writer<T> {
                 Input::Images(node, report) => drop(self.images.insert(node, report)),
             }
         }
-        let batch = |changes| Batch::new(ctx.now, changes).in_term(self.term);
-        if !changes.is_empty() {
-            self.queue.push_back((Kind::Together, batch(changes)));
-        }
+        self.queue.extend(split(changes, ctx.now, self.term).into_iter().map(|batch| (Kind::Together, batch)));
         if view.is_migrated() {
             let reported = std::mem::take(&mut self.volumes).into_iter();
             let changes = reported.filter_map(|(node, volumes)| volumes::record_report(view, &node, *volumes));
@@ -197,9 +210,9 @@ impl<T> Writer<T> {
         for report in reports.iter_mut().filter(|_| !view.is_migrated()) {
             report.status.container.iter_mut().for_each(|container| container.exposed_port = None);
         }
-        if !reports.is_empty() {
-            self.queue.push_back((Kind::Reports, batch(vec![Change::SetTaskStatus(reports)])));
-        }
+        drop_repeated(view, &mut reports);
+        let parts = reports.chunks(MAX_CHANGES_PER_BATCH).map(|part| Change::SetTaskStatus(part.to_vec()));
+        self.queue.extend(split(parts.collect(), ctx.now, self.term).into_iter().map(|batch| (Kind::Reports, batch)));
     }
 
     /// Records whether the batch of the last [`Step::Write`] was applied or refused.
@@ -222,15 +235,28 @@ impl<T> Writer<T> {
             (Kind::Decision, true) if self.queue.is_empty() => self.reconcile.accepted(),
             (Kind::Together | Kind::Alone | Kind::Reports | Kind::Decision, _) => {}
         }
-        if !self.queue.iter().any(|(kind, _)| *kind == Kind::Alone) {
+        if !self.queue.iter().any(|(kind, _)| matches!(kind, Kind::Alone | Kind::Together)) {
             written.done = std::mem::take(&mut self.waiting);
         }
         written
     }
 }
 
+/// Removes the reports that the log has already. Every new session repeats those of all its tasks.
+fn drop_repeated(view: &View, reports: &mut Vec<TaskReport>) {
+    let mut changed = BTreeSet::new();
+    reports.retain(|report| {
+        if view.task(&report.task_id).is_none_or(|task| task.status != report.status) {
+            changed.insert(report.task_id.clone());
+        }
+        changed.contains(&report.task_id)
+    });
+}
+
 #[cfg(test)]
 mod tests {
+    use skep_model::task::TaskStatus;
+    use skep_model::{MAX_BATCH_BYTES, TaskId};
     use skep_store::Store;
 
     use super::*;
@@ -266,6 +292,22 @@ mod tests {
         writer.input(Input::Changes(vec![remove("a")]));
         writer.input(Input::Opened(vec![remove("b")], "b's session"));
         assert_eq!(writes(&mut writer, |_| false), (vec![vec![remove("a"), remove("b")]], vec!["b's session"]));
+    }
+
+    #[test]
+    fn the_reports_of_thousands_of_nodes_are_split_into_entries_that_the_log_takes() {
+        let mut writer = Writer::new(3);
+        let status = TaskStatus { message: "x".repeat(500), ..TaskStatus::default() };
+        for number in 0..5000 {
+            let report = TaskReport { task_id: TaskId::from_bits(number), status: status.clone() };
+            writer.input(Input::Reports(vec![report]));
+        }
+        let (batches, _) = writes(&mut writer, |batch| {
+            assert!(batch.encode().unwrap().len() <= MAX_BATCH_BYTES);
+            false
+        });
+        let count = |change: &Change| if let Change::SetTaskStatus(reports) = change { reports.len() } else { 0 };
+        assert_eq!(batches.iter().flatten().map(count).sum::<usize>(), 5000);
     }
 
     #[test]

@@ -41,8 +41,11 @@ pub struct AssignmentSet {
     pub endpoints: BTreeMap<(NetworkId, TaskId), EndpointRecord>,
     /// Services that are on those networks or publish a port.
     pub services: BTreeMap<ServiceId, ServiceRecord>,
-    /// Addresses and mesh index of every node.
+    /// Addresses and mesh index of every node. In a large swarm only of those that this one deals with.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
+    /// Only in a large swarm: the period of this node's heartbeats. At most one entry.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub heartbeats: BTreeMap<NodeId, Duration>,
     /// Every node, while the setting `network.anywhere` is on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tunnel_hosts: BTreeMap<NodeId, TunnelHost>,
@@ -193,6 +196,8 @@ pub struct AssignmentKeys {
     pub services: Vec<ServiceId>,
     pub nodes: Vec<NodeId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub heartbeats: Vec<NodeId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tunnel_hosts: Vec<NodeId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tunnel_keys: Vec<u32>,
@@ -273,6 +278,7 @@ macro_rules! each_table {
         $do!(endpoints);
         $do!(services);
         $do!(nodes);
+        $do!(heartbeats);
         $do!(tunnel_hosts);
         $do!(tunnel_keys);
         $do!(secrets);
@@ -297,6 +303,11 @@ macro_rules! each_table {
 }
 
 impl AssignmentSet {
+    /// The period of this node's heartbeats, if the swarm is large (ADR 0042).
+    pub fn large_swarm_period(&self) -> Option<Duration> {
+        self.heartbeats.values().next().copied()
+    }
+
     /// Whether the task is a canary. Only the proxy sends requests to one, because only it can count errors.
     pub fn is_canary(&self, service: &ServiceId, task: &TaskId) -> bool {
         let share = self.meters.get(service).and_then(|meter| meter.canary.as_ref());

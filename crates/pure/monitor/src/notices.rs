@@ -27,6 +27,12 @@ pub const DEBOUNCE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(320);
 
+/// Pause after a change. It grows with the swarm, because each step reads all of it.
+pub fn debounce(view: &View) -> Duration {
+    const NODES_PER_SECOND: usize = 250;
+    DEBOUNCE.max(Duration::from_secs((view.nodes_len() / NODES_PER_SECOND) as u64))
+}
+
 /// A message for one channel.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Notice {

@@ -1,6 +1,7 @@
 //! Encoding of batches and whole stores: MessagePack with named fields after a small header, so that a later version
 //! can add fields and still read what an older one wrote. The header names the [`Format`] that the rest needs.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -175,7 +176,7 @@ impl Store {
         contents.networks.into_iter().for_each(|o| view.put_network(o));
         contents.nodes.into_iter().for_each(|o| view.put_node(o));
         contents.services.into_iter().for_each(|o| view.put_service(o));
-        contents.tasks.into_iter().for_each(|o| view.put_task(o));
+        with_shared_templates(contents.tasks).for_each(|o| view.put_task(o));
         contents.secrets.into_iter().for_each(|o| view.put_blob(o));
         contents.configs.into_iter().for_each(|o| view.put_blob(o));
         view.resources.extend(contents.resources.into_iter().map(|resource| (resource.key(), resource)));
@@ -190,4 +191,16 @@ impl Store {
         }
         Ok(Self { view })
     }
+}
+
+/// A snapshot has a copy of the template in every task, and that is most of a task's memory.
+fn with_shared_templates(tasks: Vec<Arc<Task>>) -> impl Iterator<Item = Arc<Task>> {
+    let mut templates = BTreeMap::new();
+    tasks.into_iter().map(move |mut task| {
+        let first = templates.entry((task.service_id.clone(), task.spec_version)).or_insert_with(|| task.spec.clone());
+        if *first == task.spec {
+            Arc::make_mut(&mut task).spec = first.clone();
+        }
+        task
+    })
 }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use skep_model::cluster::Cluster;
 use skep_model::network::Network;
 use skep_model::node::Node;
@@ -12,7 +12,7 @@ use skep_model::task::{Task, TaskState};
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::address::AddressOwner;
-use crate::view::{View, folded};
+use crate::view::{Tasks, View, folded};
 
 /// Whether the task still has its addresses. They are free once it has ended, because no later report revives it.
 fn holds_addresses(task: &Task) -> bool {
@@ -24,14 +24,14 @@ fn is_waiting(task: &Task) -> bool {
     task.is_live() && task.status.state < TaskState::Assigned
 }
 
-fn link<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<TaskId>>, key: &K, task: &TaskId) {
+fn link<K: Ord + Clone>(index: &mut OrdMap<K, Tasks>, key: &K, task: &Arc<Task>) {
     match index.get_mut(key) {
-        Some(set) => drop(set.insert(task.clone())),
-        None => drop(index.insert(key.clone(), OrdSet::unit(task.clone()))),
+        Some(tasks) => drop(tasks.insert(task.id.clone(), task.clone())),
+        None => drop(index.insert(key.clone(), Tasks::unit(task.id.clone(), task.clone()))),
     }
 }
 
-fn unlink<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<TaskId>>, key: &K, task: &TaskId) {
+fn unlink<K: Ord + Clone>(index: &mut OrdMap<K, Tasks>, key: &K, task: &TaskId) {
     if let Some(set) = index.get_mut(key) {
         set.remove(task);
         if set.is_empty() {
@@ -68,8 +68,6 @@ impl View {
         }
     }
 
-    /// Touches an index only if the task's place in it changes: searching a large index is the main cost of an
-    /// assignment.
     pub(crate) fn put_task(&mut self, task: Arc<Task>) {
         let id = task.id.clone();
         let old = self.tasks.insert(id.clone(), task.clone());
@@ -84,17 +82,12 @@ impl View {
                 self.hold(&attachment.network_id, attachment.address.addr(), AddressOwner::Task(id.clone()));
             }
         }
-        if old.is_none() {
-            link(&mut self.by_service, &task.service_id, &id);
+        link(&mut self.by_service, &task.service_id, &task);
+        if let Some(node) = old.filter(|old| old.node_id != task.node_id).and_then(|old| old.node_id.as_ref()) {
+            unlink(&mut self.by_node, node, &id);
         }
-        let was_on = old.and_then(|old| old.node_id.as_ref());
-        if was_on != task.node_id.as_ref() {
-            if let Some(node) = was_on {
-                unlink(&mut self.by_node, node, &id);
-            }
-            if let Some(node) = &task.node_id {
-                link(&mut self.by_node, node, &id);
-            }
+        if let Some(node) = &task.node_id {
+            link(&mut self.by_node, node, &task);
         }
         if is_waiting(&task) {
             self.waiting.insert(id, task);

@@ -36,7 +36,7 @@ pub struct View {
     pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
     pub(crate) services: OrdMap<ServiceId, Arc<Service>>,
-    pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
+    pub(crate) tasks: Tasks,
     pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
     pub(crate) secrets: Blobs<SecretId>,
     pub(crate) configs: Blobs<ConfigId>,
@@ -54,10 +54,9 @@ pub struct View {
     /// The secrets that hold each resource in state format 1.
     pub(crate) hidden_secrets: OrdMap<ResourceKey, OrdSet<SecretId>>,
     pub(crate) hostnames: OrdSet<(String, NodeId)>,
-    pub(crate) by_service: OrdMap<ServiceId, OrdSet<TaskId>>,
-    pub(crate) by_node: OrdMap<NodeId, OrdSet<TaskId>>,
-    /// Contains the tasks themselves, because there are many whenever this index is read.
-    pub(crate) waiting: OrdMap<TaskId, Arc<Task>>,
+    pub(crate) by_service: OrdMap<ServiceId, Tasks>,
+    pub(crate) by_node: OrdMap<NodeId, Tasks>,
+    pub(crate) waiting: Tasks,
     /// The owners are derived. The cursors are state of their own, and in the snapshot.
     pub(crate) addresses: OrdMap<NetworkId, Addresses>,
 
@@ -65,6 +64,9 @@ pub struct View {
     /// Holds values of [`Latest`], and stays when the state changes.
     pub(crate) latest: Derived,
 }
+
+/// Indexes hold the tasks themselves: looking each one up in a large table would be most of a decision.
+pub(crate) type Tasks = OrdMap<TaskId, Arc<Task>>;
 
 /// Blobs by id, and their ids by name.
 #[derive(Clone, Debug, PartialEq)]
@@ -249,7 +251,7 @@ impl View {
     }
 
     pub fn tasks_of_service(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        self.by_service.get(id).into_iter().flatten().filter_map(|task| self.tasks.get(task))
+        self.by_service.get(id).into_iter().flat_map(Tasks::values)
     }
 
     /// Includes services that are gone.
@@ -258,7 +260,7 @@ impl View {
     }
 
     pub fn tasks_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        self.by_node.get(id).into_iter().flatten().filter_map(|task| self.tasks.get(task))
+        self.by_node.get(id).into_iter().flat_map(Tasks::values)
     }
 
     pub fn tasks_of_slot(&self, service: &ServiceId, slot: &SlotKey) -> impl Iterator<Item = &Arc<Task>> {

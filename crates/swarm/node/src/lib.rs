@@ -38,6 +38,7 @@ mod disk_report;
 mod images;
 mod sandboxes;
 mod sharing;
+mod stand_in;
 mod volumes;
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use skep_cluster::{NodeError, Result};
 use skep_engine::Engine;
 use skep_model::node::Role;
 use skep_net::Net;
+use tokio_util::sync::CancellationToken;
 
 use crate::address;
 use crate::agent_loop::{EngineExecutor, Executor};
@@ -71,6 +72,8 @@ pub(crate) struct Inner {
     certificates: CertificateFiles,
     membership: RwLock<Membership>,
     transition: tokio::sync::Mutex<()>,
+    /// Ends the wait of a join, which would hold up the shutdown for minutes.
+    stopping: CancellationToken,
 }
 
 impl CurrentMember for Inner {
@@ -108,7 +111,6 @@ impl Inner {
     }
 
     /// Starts with another executor and without an engine.
-    #[cfg(test)]
     pub(crate) async fn start_without_host(config: NodeConfig, executor: Arc<dyn Executor>) -> Result<Arc<Self>> {
         Self::start_with(config, executor, None).await
     }
@@ -124,6 +126,7 @@ impl Inner {
             gossip: Gossip::default(),
             membership: RwLock::default(),
             transition: tokio::sync::Mutex::default(),
+            stopping: CancellationToken::new(),
         });
         if let Some(host) = &inner.host {
             host.sharing.serve(&(inner.clone() as _));
@@ -156,7 +159,7 @@ impl Inner {
     }
 
     pub(crate) fn host(&self) -> &Host {
-        self.host.as_ref().expect("a node started by the daemon has a host; only tests of this crate start without")
+        self.host.as_ref().expect("a node started by the daemon has a host; only stand-ins start without")
     }
 
     /// `None` in this crate's tests, which start without a host.
@@ -378,6 +381,7 @@ impl Inner {
     }
 
     pub(crate) async fn announce_restart(&self) {
+        self.stopping.cancel();
         let _guard = self.transition.lock().await;
         if let Membership::Inside(member) = self.get() {
             member.announce_restart().await;
@@ -385,6 +389,7 @@ impl Inner {
     }
 
     pub(crate) async fn shutdown(&self) {
+        self.stopping.cancel();
         let _guard = self.transition.lock().await;
         match self.get() {
             Membership::Inside(member) => member.stop().await,

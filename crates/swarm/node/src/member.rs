@@ -170,7 +170,8 @@ impl Member {
             state.node_id.clone(),
             (listen, executor.hosts_network()),
             assignments.subscribe(),
-            |assignments| addresses(assignments.as_ref()),
+            // Gossip would tell every host of every other, so a large swarm has none.
+            |assignments| addresses(assignments.as_ref().filter(|current| current.set.large_swarm_period().is_none())),
             serve,
             cancel.clone(),
         );
@@ -245,6 +246,13 @@ impl Member {
         let mut addresses = addresses(self.assignments.borrow().as_ref());
         addresses.entry(node_id).and_modify(|own| *own = crate::address::of_listener(listen).unwrap_or(*own));
         addresses
+    }
+
+    pub(crate) fn knows(&self, id: &NodeId) -> bool {
+        self.assignments
+            .borrow()
+            .as_ref()
+            .is_some_and(|current| current.set.nodes.contains_key(id) && current.set.address_of(id).is_some())
     }
 
     pub(crate) fn knows_manager(&self, id: &NodeId) -> bool {

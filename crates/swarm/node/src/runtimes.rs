@@ -1,4 +1,4 @@
-//! The daemon's two async runtimes.
+//! The daemon's async runtimes.
 //!
 //! Heartbeats, consensus and gossip have a runtime with one thread. A runtime with several wakes a second thread for
 //! most events, which doubles the cost of an idle host. It also keeps heartbeats on time while the API is busy.
@@ -11,12 +11,14 @@ pub struct Runtimes {
     pub main: Handle,
     /// Runs the traffic between hosts. Long computations on it must use `computing`.
     pub cluster: Handle,
+    /// Runs the connections of a large swarm's workers to a manager. Elsewhere its thread never wakes.
+    pub sessions: Handle,
 }
 
 impl Runtimes {
     /// Uses the caller's runtime for everything.
     pub(crate) fn current() -> Self {
-        Self { main: Handle::current(), cluster: Handle::current() }
+        Self { main: Handle::current(), cluster: Handle::current(), sessions: Handle::current() }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_model::error::sentence;
 use skep_model::settings::Settings;
 use skep_monitor::alerts::problems;
-use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier};
+use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier, debounce};
 use skep_node::NodeError;
 use skep_os::clock::now;
 use skep_telemetry::notify::{Channel, Message};
@@ -23,7 +23,7 @@ pub async fn send_alerts(observer: &Observer) {
     loop {
         let rest = step(observer, &mut notifier).await.inspect_err(|_| notifier = Notifier::default());
         tokio::select! {
-            _ = changes.changed() => sleep(DEBOUNCE).await,
+            _ = changes.changed() => sleep(observer.node.view().map_or(DEBOUNCE, |view| debounce(&view))).await,
             _ = sampled.changed() => {}
             () = sleep(rest.unwrap_or(MAX_REST)) => {}
         }

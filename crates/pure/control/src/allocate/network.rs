@@ -34,11 +34,13 @@ pub(crate) fn networks_and_nodes(plan: &mut Plan, dirty: &Dirty) {
         }
     }
     let nodes: Vec<_> = plan.view().nodes().cloned().collect();
-    let mut indexes: BTreeSet<u16> = nodes.iter().filter_map(|n| n.mesh_index).collect();
+    let taken: BTreeSet<u16> = nodes.iter().filter_map(|n| n.mesh_index).collect();
+    let mut free_indexes = (0..=u16::MAX).filter(|index| !taken.contains(index));
     let mut wanted = Routing::of(plan.view()).networks.clone();
     wanted.extend(plan.view().ingress_network().map(|network| network.id.clone()));
     for node in nodes {
-        attach_node(plan, &node, &wanted, &mut indexes);
+        let mesh_index = node.mesh_index.or_else(|| free_indexes.next());
+        attach_node(plan, &node, &wanted, mesh_index);
     }
 }
 
@@ -141,7 +143,7 @@ pub(super) fn choose(pools: &[Ipv4Net], size: u8, used: &[Ipv4Net], nodes: &[Ipv
 
 /// Gives a node an address on the ingress network and on the proxy's networks, even without tasks, because all nodes
 /// answer clients.
-fn attach_node(plan: &mut Plan, node: &Node, networks: &BTreeSet<NetworkId>, indexes: &mut BTreeSet<u16>) {
+fn attach_node(plan: &mut Plan, node: &Node, networks: &BTreeSet<NetworkId>, mesh_index: Option<u16>) {
     let mut attachments = BTreeMap::new();
     for network in networks.iter().filter_map(|id| plan.view().network(id)).filter(|n| n.allocation.is_some()) {
         let held = node.attachments.get(&network.id).copied();
@@ -149,8 +151,6 @@ fn attach_node(plan: &mut Plan, node: &Node, networks: &BTreeSet<NetworkId>, ind
             attachments.insert(network.id.clone(), address);
         }
     }
-    let mesh_index = node.mesh_index.or_else(|| (0..=u16::MAX).find(|index| !indexes.contains(index)));
-    indexes.extend(mesh_index);
     if attachments != node.attachments || mesh_index != node.mesh_index {
         plan.push(Change::AllocateNode { node_id: node.id.clone(), attachments, mesh_index });
     }

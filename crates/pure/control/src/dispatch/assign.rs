@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skep_model::anywhere::{HOSTS_VNI, TunnelHost, TunnelKeys};
 use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceRecord};
-use skep_model::node::NodeState;
+use skep_model::node::{Node, NodeState};
 use skep_model::proxy::EAST_WEST_LABEL;
 use skep_model::secret::Secret;
 use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
@@ -23,6 +23,7 @@ use super::pod_inputs::{self, PodInputs};
 use super::proxy_secrets;
 use crate::anywhere;
 use crate::automation::Meters;
+use crate::large_swarm;
 use crate::pod_network;
 use crate::routing::Routing;
 use crate::stacks::ImageOrders;
@@ -36,7 +37,9 @@ pub fn assignments(view: &View, node_id: &NodeId) -> AssignmentSet {
 /// Derives the assignments of many nodes from one view, and computes only once what they share.
 pub struct Assigner<'a> {
     view: &'a View,
-    nodes: BTreeMap<NodeId, NodeRecord>,
+
+    /// Computed for the first node that needs it.
+    all_nodes: Option<BTreeMap<NodeId, NodeRecord>>,
     tunnel_hosts: BTreeMap<NodeId, TunnelHost>,
     endpoints: BTreeMap<NetworkId, Vec<(TaskId, EndpointRecord)>>,
     /// Networks of a node's containers that do not belong to tasks.
@@ -51,21 +54,16 @@ pub struct Assigner<'a> {
 
 impl<'a> Assigner<'a> {
     pub fn new(view: &'a View) -> Self {
-        let nodes = view.nodes().filter_map(|node| {
-            let ingress = view.ingress_network().and_then(|n| node.attachments.get(&n.id)).copied();
-            let mut proxy_addresses = node.attachments.clone();
-            proxy_addresses.retain(|_, address| Some(*address) != ingress);
-            let record = NodeRecord {
-                vtep: node.status.vtep()?,
-                ingress_address: ingress,
-                mesh_index: node.mesh_index,
-                weight: weight(&node.spec.labels).unwrap_or(1),
-                link_mtu: node.description.link_mtu,
-                proxy_addresses,
-            };
-            Some((node.id.clone(), record))
-        });
-        let services = view.services().map(|s| service_record(view, s)).collect();
+        let has_address = |service: &Service| {
+            let endpoint = service.endpoint.as_ref();
+            !service.spec.networks().is_empty()
+                || endpoint.is_some_and(|own| !own.ports.is_empty() || !own.virtual_ips.is_empty())
+        };
+        let services = view
+            .services()
+            .filter(|service| has_address(service))
+            .map(|service| service_record(view, service))
+            .collect();
         let mut attached: BTreeMap<NodeId, BTreeSet<NetworkId>> = BTreeMap::new();
         for network in view.networks() {
             for attachment in network.attachments.values() {
@@ -74,7 +72,7 @@ impl<'a> Assigner<'a> {
         }
         Self {
             view,
-            nodes: nodes.collect(),
+            all_nodes: None,
             tunnel_hosts: anywhere::hosts(view),
             endpoints: BTreeMap::new(),
             attached,
@@ -87,7 +85,7 @@ impl<'a> Assigner<'a> {
     }
 
     pub fn assignments(&mut self, node_id: &NodeId) -> AssignmentSet {
-        let mut set = AssignmentSet { nodes: self.nodes.clone(), ..AssignmentSet::default() };
+        let mut set = AssignmentSet::default();
         set.tunnel_hosts.clone_from(&self.tunnel_hosts);
         set.tunnel_keys.extend(anywhere::keys(self.view).map(|keys| (HOSTS_VNI, keys.clone())));
         for task in self.view.tasks_of_node(node_id) {
@@ -105,7 +103,20 @@ impl<'a> Assigner<'a> {
         self.add_files(&mut set);
         self.pod_inputs.add(self.view, node_id, &mut set);
         self.add_routes(node_id, &mut set);
+        self.add_nodes(node_id, &mut set);
         set
+    }
+
+    fn add_nodes(&mut self, node_id: &NodeId, set: &mut AssignmentSet) {
+        let (view, own) = (self.view, self.view.node(node_id));
+        let ingress = view.ingress_network().map(|network| &network.id);
+        let record = |node: &Arc<Node>| Some((node.id.clone(), node_record(node, ingress)?));
+        set.nodes = match own.filter(|own| !large_swarm::knows_all(view, own, set)) {
+            Some(own) => large_swarm::peers(view, own, set).iter().filter_map(|id| record(view.node(id)?)).collect(),
+            None => self.all_nodes.get_or_insert_with(|| view.nodes().filter_map(record).collect()).clone(),
+        };
+        let period = own.and_then(|own| large_swarm::heartbeat_period_of(view, own, set));
+        set.heartbeats.extend(period.map(|period| (node_id.clone(), period)));
     }
 
     fn add_networks(&mut self, node_id: &NodeId, set: &mut AssignmentSet) {
@@ -171,6 +182,19 @@ impl<'a> Assigner<'a> {
             }
         }
     }
+}
+
+/// Returns `None` for a node whose address is not known yet.
+fn node_record(node: &Node, ingress: Option<&NetworkId>) -> Option<NodeRecord> {
+    let of_proxy = node.attachments.iter().filter(|(network, _)| Some(*network) != ingress);
+    Some(NodeRecord {
+        vtep: node.status.vtep()?,
+        ingress_address: ingress.and_then(|network| node.attachments.get(network)).copied(),
+        mesh_index: node.mesh_index,
+        weight: weight(&node.spec.labels).unwrap_or(1),
+        link_mtu: node.description.link_mtu,
+        proxy_addresses: of_proxy.map(|(network, address)| (network.clone(), *address)).collect(),
+    })
 }
 
 fn service_record(view: &View, service: &Service) -> (ServiceId, ServiceRecord, BTreeSet<NetworkId>) {
@@ -357,7 +381,7 @@ impl Affected {
                 }
             }
             Object::Node(old, new) => {
-                let shown = |n: &Option<std::sync::Arc<skep_model::node::Node>>| {
+                let shown = |n: &Option<Arc<Node>>| {
                     n.as_ref().map(|n| {
                         let weight = weight(&n.spec.labels);
                         (

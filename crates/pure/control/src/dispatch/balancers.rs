@@ -14,10 +14,14 @@ use skep_model::task::{Task, TaskState};
 use skep_model::{NodeId, TaskId};
 use skep_store::View;
 
+use crate::large_swarm::is_large;
+
 /// What each host with a session was told, and what it has confirmed.
 #[derive(Clone, Debug, Default)]
 pub struct Balancers {
     hosts: BTreeMap<NodeId, Host>,
+    /// Each host's own tasks that wait for other hosts. No set is empty.
+    waiting: BTreeMap<NodeId, BTreeSet<TaskId>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -28,19 +32,19 @@ struct Host {
     serving: BTreeSet<TaskId>,
     /// Tasks that it must no longer balance over -> first message that said so. Confirmed ones are removed.
     dropped: BTreeMap<TaskId, u64>,
-    /// Its own tasks that wait for other hosts.
-    waiting: BTreeSet<TaskId>,
 }
 
 impl Balancers {
     /// Records a new session. What the host does is unknown until it reports.
     pub fn opened(&mut self, node: NodeId) {
+        self.waiting.remove(&node);
         self.hosts.insert(node, Host::default());
     }
 
     /// Keeps the hosts that still have a session. Sessions end in many ways, so this is not told of each.
     pub fn retain(&mut self, has_session: impl Fn(&NodeId) -> bool) {
         self.hosts.retain(|id, _| has_session(id));
+        self.waiting.retain(|id, _| has_session(id));
     }
 
     /// Records that message `sequence` was sent, which leaves the host with the assignments `set`.
@@ -52,7 +56,23 @@ impl Balancers {
             host.dropped.insert(task.clone(), sequence);
         }
         host.serving = serving;
-        host.waiting = stopping(set).filter(|t| !set.left.contains(&t.id)).map(|t| t.id.clone()).collect();
+        let waiting =
+            BTreeSet::from_iter(stopping(set).map(|task| task.id.clone()).filter(|id| !set.left.contains(id)));
+        if waiting.is_empty() {
+            self.waiting.remove(node);
+        } else {
+            self.waiting.insert(node.clone(), waiting);
+        }
+    }
+
+    /// Whether any task waits for other hosts.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether a task of this host waits for other hosts.
+    pub fn is_waiting(&self, node: &NodeId) -> bool {
+        self.waiting.contains_key(node)
     }
 
     /// Records that the host's balancers comply with message `sequence`.
@@ -71,14 +91,18 @@ impl Balancers {
     /// Those of the stopping tasks in `set` that no host sends new connections to. If the service was removed, its
     /// clients are not considered.
     pub fn left(&self, view: &View, set: &AssignmentSet) -> BTreeSet<TaskId> {
-        let left = |t: &&Task| view.service(&t.service_id).is_none() || self.has_left(view, &t.id);
+        // Asking thousands of hosts about each task is too slow, and none knows a task without an address.
+        let is_unknown = |task: &Task| {
+            is_large(view) && task.networks.is_empty() && task.status.addresses.is_empty() && task.identity().is_none()
+        };
+        let left = |t: &&Task| view.service(&t.service_id).is_none() || is_unknown(t) || self.has_left(view, &t.id);
         stopping(set).filter(left).map(|t| t.id.clone()).collect()
     }
 
     /// Hosts with a task that was waiting and no longer has to.
     pub fn due(&self, view: &View) -> BTreeSet<NodeId> {
-        let due = |host: &Host| host.waiting.iter().any(|task| self.has_left(view, task));
-        self.hosts.iter().filter(|(_, host)| due(host)).map(|(id, _)| id.clone()).collect()
+        let due = self.waiting.iter().filter(|(_, tasks)| tasks.iter().any(|task| self.has_left(view, task)));
+        due.map(|(id, _)| id.clone()).collect()
     }
 
     fn has_left(&self, view: &View, task: &TaskId) -> bool {

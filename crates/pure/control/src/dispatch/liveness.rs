@@ -17,6 +17,7 @@ use skep_model::node::{Node, NodeState};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, View};
 
+use crate::large_swarm::is_large;
 use crate::{anywhere, membership};
 
 /// Number of intervals between signs of life that are remembered per node.
@@ -26,6 +27,9 @@ const UNANSWERED_PROBES: u32 = 4;
 /// Gossip that lost a node this long before the node's last sign of life is wrong about it, for example because of a
 /// firewall, and is ignored.
 const CONTRADICTION: Duration = Duration::from_secs(2);
+
+/// Time in which the workers of a large swarm find a new leader. They come one after the other.
+const LARGE_SWARM_SEARCH: Duration = Duration::from_secs(30);
 
 /// How often [`Liveness::expire`] is called while a node is silent.
 pub const CHECK_PERIOD: Duration = Duration::from_millis(50);
@@ -119,7 +123,8 @@ impl Liveness {
         Self { began, nodes: BTreeMap::new(), timeouts }
     }
 
-    /// Records a sign of life, such as a heartbeat or a report.
+    /// Records a sign of life, such as a heartbeat or a report. For a node with rare heartbeats, `now` is later by
+    /// their slack.
     pub fn heard(&mut self, node: &NodeId, now: Timestamp) {
         let health = self.nodes.entry(node.clone()).or_default();
         if let Some(before) = health.heard {
@@ -185,6 +190,35 @@ impl Liveness {
         now.since(heard.unwrap_or(self.began))
     }
 
+    /// Number of nodes that were heard in this term and are overdue.
+    pub fn overdue(&self, now: Timestamp) -> usize {
+        self.nodes.values().filter_map(|health| health.heard).filter(|heard| now.since(*heard) >= PROBE_AFTER).count()
+    }
+
+    /// Whether probes have shown something since the node was last heard.
+    pub fn has_probe_result(&self, node: &NodeId) -> bool {
+        self.nodes.get(node).is_some_and(|health| health.probe.is_some())
+    }
+
+    /// Whether a node of a large swarm may still be on its way to this leader.
+    pub fn is_searching(&self, view: &View, node: &NodeId, now: Timestamp) -> bool {
+        let is_early = is_large(view) && now.since(self.began) < LARGE_SWARM_SEARCH;
+        is_early && self.nodes.get(node).is_none_or(|health| health.heard.is_none())
+    }
+
+    /// A large swarm has no gossip, and its leader is often the one that is late. So only probes shorten the wait.
+    fn deadline_in_large_swarm(&self, node: &NodeId, are_many_silent: bool) -> Timestamp {
+        let health = self.nodes.get(node);
+        let since = health.and_then(|health| health.heard).unwrap_or(self.began.plus(LARGE_SWARM_SEARCH));
+        let restarts = health.is_some_and(|health| health.restarts);
+        since.plus(match health.and_then(|health| health.probe) {
+            _ if are_many_silent => self.timeouts.restart,
+            Some(PortProbe::Unanswered) => self.timeouts.dead,
+            Some(PortProbe::Refused) if !restarts => self.timeouts.late,
+            Some(PortProbe::Open | PortProbe::Refused) | None => self.timeouts.restart,
+        })
+    }
+
     /// When to call [`expire`](Self::expire) next, if nobody is heard until then and the last call was at `looked`. A
     /// silent node is checked often; while there is none, nothing can be due. `own` is the leader's node, which needs
     /// no check.
@@ -231,8 +265,14 @@ impl Liveness {
     /// Returns changes that mark nodes as down, and when the next node is due.
     pub fn expire(&self, view: &View, now: Timestamp) -> (Vec<Change>, Option<Timestamp>) {
         let (mut changes, mut next) = (Vec::new(), None::<Timestamp>);
+        // Then the fault is more likely the leader's, and moving all those tasks would make it worse.
+        let are_many_silent = self.overdue(now) > view.nodes_len() / 4;
         for node in view.nodes().filter(|node| self.is_watched(view, node)) {
-            let mut waits_for = self.deadline(&node.id);
+            let mut waits_for = if is_large(view) {
+                self.deadline_in_large_swarm(&node.id, are_many_silent)
+            } else {
+                self.deadline(&node.id)
+            };
             if waits_for <= now && anywhere::is_distant(view, node) {
                 waits_for = now.plus(self.timeouts.slow.saturating_sub(self.silent_for(&node.id, now)));
             }

@@ -13,6 +13,7 @@ mod proxy_secrets;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 pub use answers::Answers;
 pub use assign::{Affected, Assigner, assignments};

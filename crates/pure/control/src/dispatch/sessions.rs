@@ -8,31 +8,42 @@
 //! moment, on a clock that never jumps; `now` is the time of day.
 
 mod confirm;
+mod tell;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::images::HostImages;
 use skep_model::load::LoadReport;
 use skep_model::node::{Node, NodeDescription, NodeState, Role};
+use skep_model::task::Task;
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
 pub use self::confirm::Confirmation;
+use super::topics::{Common, Topics};
 use super::{
-    Affected, Answers, Assigner, Balancers, Gossip, LiveClock, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD,
-    Pace, PortProbe, RECONNECT,
+    Affected, Answers, Balancers, Gossip, LiveClock, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD, Pace,
+    PortProbe, RECONNECT,
 };
 use crate::automation::Meters;
+use crate::large_swarm::{self, is_large};
 use crate::membership;
-use crate::stacks::images::{ImageOrders, concerns_orders};
+use crate::stacks::images::concerns_orders;
 use crate::writer::Input;
 
 /// Longest time between two checks of the nodes.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
+/// In a large swarm the nodes are checked at this period, since finding the next one that is due costs as much.
+const LARGE_LOOK_PERIOD: Duration = Duration::from_millis(150);
+/// Time between two probes in a large swarm, once they have a result. A busy leader must not add to its load.
+const SETTLED_PROBE_PERIOD: Duration = Duration::from_secs(10);
+/// Limit of new probes at each check of a large swarm.
+const PROBES_PER_LOOK: usize = 160;
 
 /// A message of a node on its session.
 #[derive(Clone, Debug)]
@@ -97,10 +108,18 @@ struct Session<S> {
     address: Option<IpAddr>,
     /// The node's description, while the state format has no place for its inventory.
     unrecorded: Option<Box<NodeDescription>>,
+    /// What the node has, without its tasks.
     sent: AssignmentSet,
+    /// Its tasks, sorted by id. Most share their memory with the store.
+    sent_tasks: Vec<Arc<Task>>,
     sequence: u64,
     /// True if nothing was sent yet, or the node missed a message.
     needs_all: bool,
+    is_queued: bool,
+    /// Whether the node is told of all others.
+    knows_all: bool,
+    /// How much later than in a small swarm its next heartbeat may come.
+    slack: Duration,
     managers: Vec<(NodeId, SocketAddr)>,
     /// The role in its certificate.
     certified: Role,
@@ -119,6 +138,8 @@ struct News {
     applied: bool,
     /// Any node may have other orders about images.
     images: bool,
+    /// Some session needs its whole set.
+    needs_all: bool,
 }
 
 pub struct Sessions<S> {
@@ -139,6 +160,15 @@ pub struct Sessions<S> {
     /// Whether the last messages were for all nodes.
     told_all: bool,
     news: News,
+    /// What the events were about since all nodes were last considered.
+    topics: Topics,
+    common: Option<Common>,
+    /// Nodes whose assignments are to be computed.
+    queue: VecDeque<NodeId>,
+    /// Index of the view of the last [`tell`](Self::tell).
+    told_index: u64,
+    /// True if the last check found no silent node, and none was removed since.
+    is_calm: bool,
 }
 
 impl<S: Clone + PartialEq> Sessions<S> {
@@ -158,6 +188,11 @@ impl<S: Clone + PartialEq> Sessions<S> {
             balancers: Balancers::default(),
             pace: Pace::default(),
             told_all: false,
+            topics: Topics::default(),
+            common: None,
+            queue: VecDeque::new(),
+            told_index: 0,
+            is_calm: false,
             news: News { affected: Affected::Everybody, everywhere: true, ..News::default() },
         }
     }
@@ -175,10 +210,15 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn note(&mut self, events: &[Event]) {
         for event in events {
             self.news.affected.note(event);
+            if self.common.is_some() {
+                self.topics.note(event);
+            }
+            self.is_calm &= !matches!(event.object, Object::Node(_, None));
             self.news.images |= concerns_orders(event) || Meters::depend_on(event);
             self.news.everywhere |= match &event.object {
                 Object::Cluster(..) => true,
                 Object::Node(Some(old), Some(new)) => old.manager != new.manager || old.spec.role != new.spec.role,
+                Object::Node(None, Some(new)) => new.manager.is_some(),
                 Object::Node(..) => true,
                 Object::Service(..)
                 | Object::Task(..)
@@ -194,6 +234,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn note_all(&mut self) {
         self.news.affected = Affected::Everybody;
         self.news.everywhere = true;
+        self.is_calm = false;
     }
 
     /// Records a new session, which replaces the node's earlier one. The node already has the current [`managers`].
@@ -207,7 +248,9 @@ impl<S: Clone + PartialEq> Sessions<S> {
         (at, now): (Duration, Timestamp),
     ) -> (Vec<Change>, Option<S>) {
         let live = self.clock.now(at);
-        self.liveness.heard(node, live);
+        let slack = large_swarm::heartbeat_period(view).map_or(Duration::ZERO, large_swarm::heartbeat_slack);
+        self.liveness.heard(node, live.plus(slack));
+        self.news.needs_all = true;
         self.broken.remove(node);
         self.answers.forget(node);
         self.balancers.opened(node.clone());
@@ -216,8 +259,12 @@ impl<S: Clone + PartialEq> Sessions<S> {
             address: opening.address,
             unrecorded: (!view.is_migrated()).then(|| Box::new(opening.description.clone())),
             sent: AssignmentSet::default(),
+            sent_tasks: Vec::new(),
             sequence: 0,
             needs_all: true,
+            is_queued: false,
+            knows_all: true,
+            slack,
             managers: managers(view),
             certified: opening.role,
             role: opening.role,
@@ -240,7 +287,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
     ) -> Option<Input<T>> {
         let live = self.clock.now(at);
         let session = self.open.get_mut(node).filter(|session| session.id == *id)?;
-        self.liveness.heard(node, live);
+        self.liveness.heard(node, live.plus(session.slack));
         match message {
             Heard::Heartbeat(said) => {
                 self.answers.owe(node.clone(), said);
@@ -262,11 +309,12 @@ impl<S: Clone + PartialEq> Sessions<S> {
             Heard::Images(images) => Some(Input::Images(node.clone(), images)),
             Heard::Applied(sequence) => {
                 self.balancers.applied(node, sequence);
-                self.news.applied = true;
+                self.news.applied |= self.balancers.has_waiting();
                 None
             }
             Heard::Resync => {
                 session.needs_all = true;
+                self.news.needs_all = true;
                 None
             }
         }
@@ -276,6 +324,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn unread(&mut self, node: &NodeId) {
         if let Some(session) = self.open.get_mut(node) {
             session.needs_all = true;
+            self.news.needs_all = true;
             session.managers.clear();
             session.role = session.certified;
         }
@@ -326,8 +375,10 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// returns the time until the beat for the given pause.
     pub fn rest(&mut self, view: &View, at: Duration, to_beat: impl Fn(Duration) -> Duration) -> Duration {
         let live = self.clock.now(at);
-        let news = (self.news.affected != Affected::Nobody).then(|| self.pace.next());
-        let due = news.into_iter().fold(self.look_at(view), Timestamp::min).since(live);
+        let is_paced = self.news.affected != Affected::Nobody || (is_large(view) && self.has_news());
+        let news = is_paced.then(|| self.pace.next());
+        let queued = (!self.queue.is_empty()).then_some(live);
+        let due = news.into_iter().chain(queued).fold(self.look_at(view), Timestamp::min).since(live);
         self.answers.align(|due| live.plus(to_beat(due.since(live))));
         let answers = self.answers.due().map(|answers| answers.since(live));
         let rest = answers.into_iter().fold(due, Duration::min);
@@ -337,6 +388,9 @@ impl<S: Clone + PartialEq> Sessions<S> {
 
     /// When the next node may have been silent for too long, or the next broken session has not been replaced in time.
     fn look_at(&self, view: &View) -> Timestamp {
+        if is_large(view) {
+            return self.looked.plus(LARGE_LOOK_PERIOD);
+        }
         let silent = self.liveness.look_at(view, self.own.as_ref(), self.looked);
         let broken = self.broken.values().map(|at| at.plus(RECONNECT));
         broken.chain(silent).fold(self.looked.plus(LOOK_PERIOD), Timestamp::min)
@@ -357,23 +411,34 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let live = self.clock.now(at);
         self.looked = live;
         self.own = own;
-        self.liveness.retain(|id| view.node(id).is_some());
-        self.probed.retain(|id, _| view.node(id).is_some());
-        let mut ended: Vec<S> =
-            self.open.iter().filter(|(id, _)| view.node(id).is_none()).map(|(_, s)| s.id.clone()).collect();
-        self.open.retain(|id, _| view.node(id).is_some());
         // No network lies between the leader and its own node. If the node stops, its session breaks.
         if let Some(own) = self.own.as_ref().filter(|own| self.open.contains_key(*own)) {
             self.liveness.heard(own, live);
         }
+        if is_large(view) && self.is_calm && self.broken.is_empty() && self.liveness.overdue(live) == 0 {
+            return Due { changes: Vec::new(), ended: Vec::new(), missed: BTreeSet::new(), probes: Vec::new() };
+        }
+        let is_given_up =
+            |node: &Node| is_large(view) && node.status.state == NodeState::Down && !self.open.contains_key(&node.id);
+        self.liveness.retain(|id| view.node(id).is_some_and(|node| !is_given_up(node)));
+        self.probed.retain(|id, _| view.node(id).is_some());
+        let mut ended: Vec<S> =
+            self.open.iter().filter(|(id, _)| view.node(id).is_none()).map(|(_, s)| s.id.clone()).collect();
+        self.open.retain(|id, _| view.node(id).is_some());
         let is_silent = |node: &Node| {
             node.status.state != NodeState::Down && self.liveness.silent_for(&node.id, live) >= PROBE_AFTER
         };
         let silent: Vec<&Node> = view.nodes().map(|node| &**node).filter(|node| is_silent(node)).collect();
         let missed = silent.iter().map(|node| node.id.clone()).collect();
+        self.is_calm = silent.iter().all(|node| node.status.address.is_none());
         let mut probes = Vec::new();
-        for node in silent {
-            let asked = self.probed.get(&node.id).is_some_and(|at| live.since(*at) < PROBE_PERIOD);
+        for node in silent.into_iter().filter(|node| !self.liveness.is_searching(view, &node.id, live)) {
+            if is_large(view) && probes.len() == PROBES_PER_LOOK {
+                break;
+            }
+            let is_settled = is_large(view) && self.liveness.has_probe_result(&node.id);
+            let period = if is_settled { SETTLED_PROBE_PERIOD } else { PROBE_PERIOD };
+            let asked = self.probed.get(&node.id).is_some_and(|at| live.since(*at) < period);
             if let Some(address) = node.status.address.filter(|_| !asked && !crate::anywhere::is_distant(view, node)) {
                 self.probed.insert(node.id.clone(), live);
                 probes.push((node.id.clone(), address));
@@ -387,6 +452,10 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 status.since = now;
                 ended.extend(self.open.remove(node_id).map(|session| session.id));
                 self.liveness.forget(node_id);
+                // The log of a large swarm may take a while, and the verdict must not be repeated meanwhile.
+                if is_large(view) {
+                    self.liveness.heard(node_id, live.plus(SETTLED_PROBE_PERIOD));
+                }
             }
         }
         self.broken.retain(|node, at| {
@@ -398,95 +467,18 @@ impl<S: Clone + PartialEq> Sessions<S> {
         });
         Due { changes, ended, missed, probes }
     }
-
-    /// Returns false if [`tell`](Self::tell) has nothing to compute.
-    pub fn has_news(&self) -> bool {
-        let news = &self.news;
-        let is_affected = news.affected != Affected::Nobody;
-        news.everywhere || news.applied || news.images || is_affected || self.open.values().any(|s| s.needs_all)
-    }
-
-    /// Returns messages for the nodes, in order. Nodes that can wait learn of new endpoints at the rate of [`Pace`].
-    /// Call [`told`](Self::told) once the messages are sent.
-    pub fn tell(&mut self, view: &View, at: Duration) -> Vec<(NodeId, Tell)> {
-        let mut news = std::mem::take(&mut self.news);
-        if self.pace.next() <= self.clock.now(at) {
-            news.affected.hurry();
-        }
-        self.news.affected = news.affected.rest();
-        self.balancers.retain(|id| self.open.contains_key(id));
-        let due = if news.applied { self.balancers.due(view) } else { BTreeSet::new() };
-        let image_orders = ImageOrders::of(view);
-        let meters = Meters::of(view);
-        let wants = |id: &NodeId, session: &Session<S>| {
-            let is_due = news.everywhere || session.needs_all || news.affected.contains(id) || due.contains(id);
-            is_due || session.sent.images != *image_orders.of_node(id) || session.sent.meters != meters.0
-        };
-        if !self.open.iter().any(|(id, session)| wants(id, session)) {
-            return Vec::new();
-        }
-        self.told_all = news.everywhere || news.affected == Affected::Everybody;
-        let managers = managers(view);
-        let port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
-        let mut assigner = Assigner::new(view);
-        let mut messages = Vec::new();
-        for (id, session) in &mut self.open {
-            let Some(node) = view.node(id).filter(|_| wants(id, session)) else { continue };
-            let mut set = assigner.assignments(id);
-            set.left = self.balancers.left(view, &set);
-            let introduced = session.introduce(&managers, membership::role_due(node));
-            messages.extend(introduced.map(|message| (id.clone(), message)));
-            if let Some(message) = session.tell(set, port) {
-                self.balancers.told(id, session.sequence, &session.sent);
-                messages.push((id.clone(), message));
-            }
-        }
-        messages
-    }
-
-    /// Records that the messages of the last [`tell`](Self::tell) were sent. Computing and sending them took `took`.
-    pub fn told(&mut self, at: Duration, took: Duration) {
-        if std::mem::take(&mut self.told_all) {
-            let live = self.clock.now(at);
-            self.pace.told(live, took);
-        }
-    }
 }
 
 /// Address of each manager's cluster RPC server.
 pub fn managers(view: &View) -> Vec<(NodeId, SocketAddr)> {
-    view.nodes().filter_map(|node| Some((node.id.clone(), node.manager.as_ref()?.address))).collect()
+    struct Managers(Vec<(NodeId, SocketAddr)>);
+    let compute = |view: &View| {
+        Managers(view.nodes().filter_map(|node| Some((node.id.clone(), node.manager.as_ref()?.address))).collect())
+    };
+    view.derived(compute).0.clone()
 }
 
-impl<S> Session<S> {
-    fn introduce(&mut self, managers: &[(NodeId, SocketAddr)], wanted: Role) -> impl Iterator<Item = Tell> + use<S> {
-        let managers = (!managers.is_empty() && self.managers != managers).then(|| {
-            self.managers = managers.to_vec();
-            Tell::Managers(self.managers.clone())
-        });
-        let role = (wanted != self.role).then(|| {
-            self.role = wanted;
-            Tell::Role(wanted)
-        });
-        managers.into_iter().chain(role)
-    }
-
-    fn tell(&mut self, set: AssignmentSet, data_path_port: u16) -> Option<Tell> {
-        let (applies_to, results_in) = (self.sequence, self.sequence + 1);
-        let message = if self.needs_all {
-            Tell::Complete { results_in, data_path_port, set: Box::new(set.clone()) }
-        } else {
-            let change = self.sent.diff(&set);
-            if change.is_empty() && self.data_path_port == data_path_port {
-                return None;
-            }
-            Tell::Incremental { applies_to, results_in, data_path_port, change: Box::new(change) }
-        };
-        (self.sequence, self.sent, self.needs_all) = (results_in, set, false);
-        self.data_path_port = data_path_port;
-        Some(message)
-    }
-}
-
+#[cfg(test)]
+mod large_tests;
 #[cfg(test)]
 mod tests;

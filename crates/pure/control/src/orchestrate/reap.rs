@@ -48,6 +48,9 @@ pub(super) fn stopped(plan: &mut Plan, service: &Service, tasks: &[Arc<Task>]) {
 /// Deletes stopped tasks of removed slots, and the oldest tasks of each slot beyond the history limit.
 pub(super) fn history(plan: &mut Plan, service: &Service) {
     let tasks: Vec<_> = plan.view().tasks_of_service(&service.id).cloned().collect();
+    if tasks.iter().all(|task| task.desired_state <= TaskState::Running) {
+        return;
+    }
     stopped(plan, service, &tasks);
     let limit = plan.view().cluster().map_or(5, |c| c.spec.task_history_limit);
     let Ok(limit) = usize::try_from(limit) else { return };

@@ -24,7 +24,7 @@ impl ServiceReconciler<'_> {
             keys.iter().for_each(|key| {
                 self.create(service, key, TaskStart::at_once());
             });
-        } else {
+        } else if have > replicas {
             let surplus = usize::try_from(have - replicas).unwrap_or(usize::MAX);
             for slot in removal_order(self.plan.view(), occupied).into_iter().take(surplus) {
                 for task in &slot.tasks {

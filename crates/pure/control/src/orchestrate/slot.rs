@@ -53,7 +53,7 @@ pub(super) fn slots(view: &View, service: &ServiceId) -> BTreeMap<SlotKey, Slot>
             out.entry(key.clone()).or_insert_with(|| Slot { key, tasks: Vec::new() }).tasks.push(task.clone());
         }
     }
-    for slot in out.values_mut() {
+    for slot in out.values_mut().filter(|slot| slot.tasks.len() > 1) {
         // Of two tasks created at the same instant, the one that is still wanted is the later.
         slot.tasks.sort_by_key(|t| (t.job_iteration, t.meta.created_at, t.is_wanted(), t.id.clone()));
     }

@@ -61,6 +61,9 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     // A swarm with an older host has no stacks, and so no orders about their images.
     ("AssignmentKeys.images", Format(2)),
     ("AssignmentSet.images", Format(2)),
+    // An older host skips these, and keeps its fast heartbeats.
+    ("AssignmentKeys.heartbeats", Format(2)),
+    ("AssignmentSet.heartbeats", Format(2)),
     // A swarm with an older host has no automation.
     ("AssignmentKeys.meters", Format(2)),
     ("AssignmentSet.meters", Format(2)),

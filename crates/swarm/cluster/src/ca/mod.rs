@@ -24,7 +24,7 @@ pub use lock::{new_unlock_key, parse_unlock_key};
 pub use root::{NodeKey, Signer, root_digest};
 pub use rotation::RootRequest;
 pub use rotation::{finish, first_root, next_root};
-pub use token::{JoinToken, new_token, new_tokens, secret_digest};
+pub use token::{JoinToken, id_of_joiner, new_token, new_tokens, secret_digest};
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Join tokens: `SWMTKN-1-<root digest>-<secret>`, both in base 36, as in swarmkit.
 
 use sha2::{Digest, Sha256};
+use skep_model::NodeId;
 use skep_model::cluster::JoinTokens;
 use skep_model::id::base36_25;
 use skep_model::node::Role;
@@ -46,6 +47,12 @@ impl JoinToken {
 pub fn secret_digest(token: &str) -> String {
     let secret = token.rsplit('-').next().unwrap_or_default();
     super::certificate::hex_of(&Sha256::digest(secret.as_bytes()))
+}
+
+/// Returns the id for a joining host. It follows from the host's request, so that a repeated request finds its node.
+pub fn id_of_joiner(token: &str, request_pem: &str) -> NodeId {
+    let digest = Sha256::new().chain_update(token).chain_update(request_pem).finalize();
+    NodeId::from_bits(digest.iter().take(size_of::<u128>()).fold(0, |bits, byte| bits << 8 | u128::from(*byte)))
 }
 
 pub fn new_token(root_digest: &str) -> Result<String> {

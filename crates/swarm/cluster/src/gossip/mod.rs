@@ -176,6 +176,10 @@ impl Gossip {
                 changed = members.changed() => {
                     if changed.is_err() { return }
                     let nodes = nodes(&members.borrow_and_update());
+                    if nodes.is_empty() {
+                        swim = None;
+                        self.publish(None);
+                    }
                     // After a change of the setting, the new addresses come before the socket that reaches them.
                     if let Some(own) = nodes.get(&node_id).copied().filter(|own| HOSTS_SUBNET.contains(own) == is_inside) {
                         swim.get_or_insert_with(|| Swim::new(&node_id, own)).know(own, nodes);

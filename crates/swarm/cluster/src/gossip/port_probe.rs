@@ -5,12 +5,15 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use nix::libc;
 use skep_control::dispatch::PortProbe;
+use tokio::time::{Instant, timeout};
 
 use crate::transport::HostsNetwork;
 
 /// Time to wait for a kernel's answer: a round trip around the world.
 const SOON: Duration = Duration::from_millis(200);
+const OVERSLEPT: Duration = Duration::from_millis(50);
 /// Extra time in which a late answer still counts.
 const LATE: Duration = Duration::from_secs(1);
 
@@ -18,19 +21,31 @@ const LATE: Duration = Duration::from_secs(1);
 pub async fn probe_port(network: HostsNetwork, at: SocketAddr, mut report: impl AsyncFnMut(PortProbe)) {
     let at = at.to_string();
     let mut connect = std::pin::pin!(network.connect(&at));
-    let answer = match tokio::time::timeout(SOON, &mut connect).await {
+    let begun = Instant::now();
+    let answer = match timeout(SOON, &mut connect).await {
         Ok(answer) => answer,
         Err(_) => {
-            report(PortProbe::Unanswered).await;
-            match tokio::time::timeout(LATE, connect).await {
+            // A process that wakes this late may not have seen the answer yet.
+            let is_on_time = begun.elapsed() < SOON + OVERSLEPT;
+            if is_on_time {
+                report(PortProbe::Unanswered).await;
+            }
+            match timeout(LATE, connect).await {
                 Ok(answer) => answer,
-                Err(_) => return,
+                Err(_) if is_on_time => return,
+                Err(_) => Err(ErrorKind::TimedOut.into()),
             }
         }
     };
     report(match answer {
         Ok(_) => PortProbe::Open,
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => PortProbe::Refused,
+        // This host's own shortage says nothing about the other.
+        Err(error)
+            if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) =>
+        {
+            return;
+        }
         Err(_) => PortProbe::Unanswered,
     })
     .await;

@@ -16,9 +16,11 @@ use tokio::net::TcpStream;
 const RESEND_AFTER: Duration = Duration::from_millis(60);
 /// After this long without an acknowledgement the kernel closes the connection.
 const GIVE_UP: Duration = Duration::from_secs(6);
-/// The kernel probes an idle connection this often, in seconds. It finds a dead host without waking either daemon,
-/// which HTTP/2 pings would do.
-const PROBE_PERIOD: u32 = 2;
+/// The kernel probes a connection that has been idle for this many seconds, which is longer than any pause between
+/// heartbeats. It finds a dead host without waking either daemon, which HTTP/2 pings would do.
+const PROBE_AFTER: u32 = 3;
+/// Seconds between unanswered probes.
+const PROBE_PERIOD: u32 = 1;
 /// HTTP/2 pings find a daemon that hangs on a host that is well. Sessions and calls have shorter deadlines of their
 /// own.
 pub const PING_PERIOD: Duration = Duration::from_secs(10);
@@ -48,7 +50,7 @@ pub(super) fn tune(stream: &TcpStream) {
     let _ = setsockopt(stream, ThinLinearTimeouts, &true);
     let _ = setsockopt(stream, ResendAfterUs, &u32::try_from(RESEND_AFTER.as_micros()).unwrap_or(u32::MAX));
     let _ = setsockopt(stream, TcpUserTimeout, &u32::try_from(GIVE_UP.as_millis()).unwrap_or(u32::MAX));
-    let _ = setsockopt(stream, TcpKeepIdle, &PROBE_PERIOD);
+    let _ = setsockopt(stream, TcpKeepIdle, &PROBE_AFTER);
     let _ = setsockopt(stream, TcpKeepInterval, &PROBE_PERIOD);
     let _ = setsockopt(stream, KeepAlive, &true);
 }

@@ -17,7 +17,7 @@ pub use client::{Connection, fetch_root};
 pub use hosts_network::HostsNetwork;
 pub use link::{PING_DEADLINE, PING_PERIOD};
 pub use own_ports::OwnPorts;
-pub use server::{peer_of, serve};
+pub use server::{Diversion, peer_of, serve, serve_diverting};
 pub use tls::{LiveTls, TlsMaterial};
 
 #[allow(clippy::all, clippy::pedantic, unreachable_pub, missing_docs)]

@@ -1,6 +1,7 @@
 //! Server side of cluster RPC: accepts connections, does the handshake, and attaches the caller's identity to each
 //! call.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -8,8 +9,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,8 +27,14 @@ use crate::ca::Identity;
 
 /// Handshake deadline, so that silent connections cannot pile up.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
-/// Limit of concurrent handshakes; further connections wait in the kernel's queue.
+/// Limit of concurrent handshakes.
 const MAX_HANDSHAKES: usize = 256;
+/// Limit of connections that wait for their handshake. Beyond it the oldest is closed.
+const MAX_WAITING: usize = 1024;
+/// After this time the caller has given up.
+const LONGEST_WAIT: Duration = Duration::from_secs(2);
+/// Time between the beginnings of two handshakes. They share their thread with heartbeats and consensus.
+const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The caller of an RPC.
 #[derive(Clone, Debug)]
@@ -88,36 +97,107 @@ async fn handshake(stream: TcpStream, address: SocketAddr, tls: LiveTls) -> Opti
     Some(PeerStream { stream, peer: Peer { address, identity } })
 }
 
+/// Takes the connections that have passed their handshake.
+type Ready = mpsc::Sender<std::io::Result<PeerStream>>;
+
+/// Hands some callers to another runtime, so that they cannot delay the others.
+pub struct Diversion {
+    pub runtime: Handle,
+    pub takes: Box<dyn Fn(SocketAddr) -> bool + Send + Sync>,
+}
+
+async fn admit(stream: TcpStream, address: SocketAddr, tls: LiveTls, ready: Ready) {
+    if let Some(stream) = handshake(stream, address, tls).await {
+        // It fails only while the server stops.
+        let _ = ready.send(Ok(stream)).await;
+    }
+}
+
+/// Registers the socket with the current runtime first.
+async fn divert(stream: TcpStream, address: SocketAddr, tls: LiveTls, ready: Ready) {
+    match stream.into_std().and_then(TcpStream::from_std) {
+        Ok(stream) => admit(stream, address, tls, ready).await,
+        Err(error) => tracing::warn!(%error, "cannot take over a cluster connection"),
+    }
+}
+
+/// Accepts connections and does their handshakes. When more arrive than the host can serve, the newest go first: in the
+/// order of arrival, every caller would have given up before its turn.
+async fn accept(listener: TcpListener, tls: LiveTls, ready: Ready, side: Option<(Diversion, Ready)>) {
+    // Thousands of hosts may call at once. With the default queue, the kernel would drop most of them.
+    let _ = nix::sys::socket::listen(&listener, nix::sys::socket::Backlog::MAXCONN);
+    let mut handshakes = JoinSet::new();
+    let mut waiting = VecDeque::new();
+    let mut next_turn = Instant::now();
+    loop {
+        let now = Instant::now();
+        if next_turn <= now
+            && handshakes.len() < MAX_HANDSHAKES
+            && let Some((stream, address, since)) = waiting.pop_back()
+        {
+            if now.duration_since(since) < LONGEST_WAIT {
+                match side.as_ref().filter(|(diversion, _)| (diversion.takes)(address)) {
+                    Some((diversion, ready)) => {
+                        handshakes.spawn_on(divert(stream, address, tls.clone(), ready.clone()), &diversion.runtime)
+                    }
+                    None => handshakes.spawn(admit(stream, address, tls.clone(), ready.clone())),
+                };
+                next_turn = now + HANDSHAKE_PAUSE;
+            } else {
+                waiting.clear();
+            }
+        }
+        tokio::select! {
+            Some(_) = handshakes.join_next() => {}
+            () = sleep_until(next_turn), if !waiting.is_empty() && handshakes.len() < MAX_HANDSHAKES => {}
+            accepted = listener.accept() => match accepted {
+                Ok((stream, address)) => {
+                    if waiting.len() == MAX_WAITING {
+                        waiting.pop_front();
+                    }
+                    waiting.push_back((stream, address, Instant::now()));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a cluster connection");
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            },
+        }
+    }
+}
+
 /// Serves until cancelled, then lets running calls finish.
 #[boxed]
 pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router, cancel: CancellationToken) {
-    let (ready, incoming) = mpsc::channel::<std::io::Result<PeerStream>>(16);
-    let accepting = cancel.clone();
-    let accept = async move {
-        let mut handshakes = JoinSet::new();
-        loop {
-            tokio::select! {
-                () = accepting.cancelled() => return,
-                Some(done) = handshakes.join_next(), if !handshakes.is_empty() => {
-                    if let Ok(Some(stream)) = done && ready.send(Ok(stream)).await.is_err() {
-                        return;
-                    }
-                }
-                accepted = listener.accept(), if handshakes.len() < MAX_HANDSHAKES => match accepted {
-                    Ok((stream, address)) => { handshakes.spawn(handshake(stream, address, tls.clone())); }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a cluster connection");
-                        tokio::time::sleep(Duration::from_millis(50)).await;
-                    }
-                },
-            }
+    let (ready, server) = server(router, cancel.clone());
+    tokio::join!(server, cancel.run_until_cancelled_owned(accept(listener, tls, ready, None)));
+}
+
+/// Same as [`serve`], with a second router for the callers that `diversion` takes.
+#[boxed]
+pub async fn serve_diverting(
+    listener: TcpListener,
+    tls: LiveTls,
+    routers: [Router; 2],
+    diversion: Diversion,
+    cancel: CancellationToken,
+) {
+    let [(ready, main_server), (side_ready, side_server)] = routers.map(|router| server(router, cancel.clone()));
+    let mut side = JoinSet::new();
+    side.spawn_on(side_server, &diversion.runtime);
+    let accepting = accept(listener, tls, ready, Some((diversion, side_ready)));
+    tokio::join!(main_server, side.join_next(), cancel.run_until_cancelled_owned(accepting));
+}
+
+fn server(router: Router, cancel: CancellationToken) -> (Ready, impl Future<Output = ()>) {
+    let (ready, incoming) = mpsc::channel(16);
+    let serving = async move {
+        let served = router.serve_with_incoming_shutdown(ReceiverStream::new(incoming), cancel.cancelled_owned()).await;
+        if let Err(error) = served {
+            tracing::warn!(%error, "cluster rpc ended");
         }
     };
-    let serve = router.serve_with_incoming_shutdown(ReceiverStream::new(incoming), cancel.cancelled_owned());
-    let (served, ()) = tokio::join!(serve, accept);
-    if let Err(error) = served {
-        tracing::warn!(%error, "cluster rpc ended");
-    }
+    (ready, serving)
 }
 
 pub fn peer_of<T>(request: &Request<T>) -> Result<Peer, Status> {

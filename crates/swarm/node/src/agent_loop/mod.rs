@@ -29,7 +29,6 @@ mod worker;
 
 pub(crate) use engine_executor::EngineExecutor;
 pub(crate) use executor::Executor;
-#[cfg(test)]
 pub(crate) use executor::{LogLine, LogLines, TaskContext};
 pub(crate) use load::measure as measure_load;
 pub(crate) use plane::run as run_plane;

@@ -163,7 +163,8 @@ impl SessionLoop {
     /// Asks the known managers until one opens a session.
     async fn find(&self, last: Option<(String, bool)>) -> Opened {
         let begun = Instant::now();
-        let mut search = Search::new(last, Duration::ZERO);
+        let period = self.large_swarm_period().unwrap_or(Duration::ZERO);
+        let mut search = Search::new(last, Duration::ZERO).with_heartbeat_period(period);
         let mut answers = FuturesUnordered::new();
         let mut warned = false;
         loop {
@@ -214,7 +215,10 @@ impl SessionLoop {
             Up::Hello(Box::new(Hello { description: told.clone(), address: self.advertise, format: self.format }));
         up.try_send(pack(&hello)).map_err(|_| Unopened::Failed("an empty channel is full".into()))?;
         let call = async { connection.dispatcher().session(ReceiverStream::new(outgoing)).await };
-        let deadline = if self.is_patient() { DISTANT_OPEN_DEADLINE } else { OPEN_DEADLINE };
+        // A new node does not know yet whether the leader is far away or busy with thousands.
+        let may_be_slow =
+            self.is_patient() || self.large_swarm_period().is_some() || self.assignments.borrow().is_none();
+        let deadline = if may_be_slow { DISTANT_OPEN_DEADLINE } else { OPEN_DEADLINE };
         match timeout(deadline, call).await {
             Ok(Ok(response)) => Ok(Opened { address, connection, told, own, renewed, up, down: response.into_inner() }),
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
@@ -228,6 +232,10 @@ impl SessionLoop {
             Ok(Err(status)) => Err(Unopened::Failed(status.to_string())),
             Err(_) => Err(Unopened::Failed("no answer".into())),
         }
+    }
+
+    fn large_swarm_period(&self) -> Option<Duration> {
+        self.assignments.borrow().as_ref()?.set.large_swarm_period()
     }
 
     fn is_patient(&self) -> bool {
@@ -273,8 +281,15 @@ impl SessionLoop {
         images.mark_changed();
         let mut leader_takes_images = false;
         let mut loads = self.loads.subscribe();
+        let mut assigned_period = None;
         self.reports.send_all_again();
         loop {
+            if session.is_current() && assigned_period != self.large_swarm_period() {
+                assigned_period = self.large_swarm_period();
+                session.set_period(assigned_period.unwrap_or(self.timing.heartbeat_period), began.elapsed());
+                // The new period counts from this heartbeat, at both ends.
+                send_heartbeat();
+            }
             session.set_patient(self.is_patient());
             let wakes_at = session.wakes_at(began.elapsed(), |heartbeat| match is_rarely_heard {
                 true => self.timing.beats.at_or_after(began + heartbeat) - began,

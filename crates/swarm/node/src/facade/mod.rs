@@ -51,6 +51,7 @@ use crate::config::NodeConfig;
 use crate::events::{EventFeed, EventsFrom, SwarmEvent};
 use crate::lifecycle::Inner;
 use crate::sandboxes::NetSandboxes;
+use crate::stand_in::StandIn;
 
 /// This host as a node, in a swarm or outside one. Cheap to clone.
 #[derive(Clone)]
@@ -63,6 +64,13 @@ impl Node {
     #[boxed]
     pub async fn start(config: NodeConfig, engine: Engine, builder: Builder, sandboxes: NetSandboxes) -> Result<Self> {
         Ok(Self { inner: Inner::start(config, engine, builder, sandboxes).await? })
+    }
+
+    /// Starts a worker whose containers exist only in memory. It can join a swarm, but has no engine and no network.
+    #[boxed]
+    pub async fn start_stand_in(config: NodeConfig) -> Result<Self> {
+        let executor = StandIn::new(&config.hostname.get());
+        Ok(Self { inner: Inner::start_without_host(config, executor).await? })
     }
 
     /// Asks the leader to keep this host's tasks here while the daemon restarts. The caller must call

@@ -4,12 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use skep_cluster::ca::{JoinToken, NodeKey};
 use skep_cluster::message::{IssueReply, IssueRequest, RemoteManager};
 use skep_cluster::transport::{Connection, LiveTls, TlsMaterial, fetch_root, pack, unpack};
 use skep_cluster::{NodeError, Result};
 use skep_model::error::RpcCode;
 use skep_model::node::Role;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::{Inner, Membership};
 use crate::address;
@@ -20,6 +23,14 @@ use crate::state::SavedState;
 
 /// moby's `swarmConnectTimeout`.
 const JOIN_DEADLINE: Duration = Duration::from_secs(20);
+/// Time for which managers are asked again if they accept connections but answer too late.
+const BUSY_DEADLINE: Duration = Duration::from_mins(3);
+/// Limits of the random pause before that. It doubles each time.
+const FIRST_PAUSE: Duration = Duration::from_secs(4);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const ISSUE_DEADLINE: Duration = Duration::from_secs(10);
+/// Time for a connection to a manager whose queue may be full. The kernel sends three requests in it.
+const KNOCK_DEADLINE: Duration = Duration::from_secs(4);
 
 impl Inner {
     pub(crate) async fn join(self: &Arc<Self>, request: JoinRequest) -> Result<()> {
@@ -34,14 +45,9 @@ impl Inner {
         let remotes = request.remote_addrs.iter().map(|text| address::remote(text)).collect::<Result<Vec<String>>>()?;
         self.set(Membership::Joining);
         let enter = self.enter(&request, &token, listen_at, data_path, &remotes);
-        let begun = Instant::now();
-        let member = match tokio::time::timeout(JOIN_DEADLINE, Box::pin(enter)).await {
-            Ok(Ok(member)) => member,
-            Ok(Err(error)) => return Err(self.undo(error)),
-            Err(_) => return Err(self.undo(NodeError::Unreachable("no manager issued a certificate in time".into()))),
-        };
+        let member = Box::pin(enter).await.map_err(|error| self.undo(error))?;
         self.set(Membership::Inside(member.clone()));
-        member.wait_joined(JOIN_DEADLINE.saturating_sub(begun.elapsed())).await
+        member.wait_joined(JOIN_DEADLINE).await
     }
 
     async fn enter(
@@ -62,7 +68,9 @@ impl Inner {
             format: self.config.format,
             hostname: self.config.hostname.get(),
         };
-        let reply = ask_any(remotes, &token.root_digest, &issue).await?;
+        let asked = self.stopping.run_until_cancelled(ask_patiently(remotes, &token.root_digest, &issue)).await;
+        let reply =
+            asked.ok_or_else(|| NodeError::Unreachable("the daemon stopped before a manager answered".into()))??;
         certificates.take(&reply, &key)?;
         let tls = LiveTls::new(TlsMaterial::new(&reply.root_pem, &reply.cert_pem, &key.pem())?);
         let advertise = match reply.role {
@@ -100,6 +108,39 @@ impl Inner {
     }
 }
 
+/// Asks again while the managers are busy. The request stays the same, so it makes one node and spends a token once.
+async fn ask_patiently(remotes: &[String], digest: &str, issue: &IssueRequest) -> Result<IssueReply> {
+    let give_up_at = Instant::now() + BUSY_DEADLINE;
+    let mut longest_pause = FIRST_PAUSE;
+    let mut is_busy = false;
+    loop {
+        let error = match timeout(JOIN_DEADLINE, ask_any(remotes, digest, issue)).await {
+            Ok(Ok(reply)) => return Ok(reply),
+            Ok(Err(error)) => error,
+            Err(_) => NodeError::Unreachable("no manager issued a certificate in time".into()),
+        };
+        let NodeError::Unreachable(reason) = &error else { return Err(error) };
+        is_busy = is_busy || (is_overload(reason) && any_listens(remotes).await);
+        if !is_busy || Instant::now() >= give_up_at {
+            return Err(error);
+        }
+        tracing::info!(%error, "the managers are busy; the join is tried again");
+        tokio::time::sleep(longest_pause.mul_f64(rand::random())).await;
+        longest_pause = (longest_pause * 2).min(LONGEST_PAUSE);
+    }
+}
+
+/// A busy manager lets a caller wait, or closes the connection unread.
+fn is_overload(reason: &str) -> bool {
+    let reason = reason.to_lowercase();
+    ["timeout", "in time", "reset", "handshake eof", "transport error"].iter().any(|sign| reason.contains(sign))
+}
+
+async fn any_listens(remotes: &[String]) -> bool {
+    let knocks = remotes.iter().map(|remote| timeout(KNOCK_DEADLINE, TcpStream::connect(remote)));
+    join_all(knocks).await.iter().any(|knock| matches!(knock, Ok(Ok(_))))
+}
+
 /// Returns a certificate from the first manager that issues one.
 async fn ask_any(remotes: &[String], digest: &str, issue: &IssueRequest) -> Result<IssueReply> {
     let mut last = NodeError::JoinTimeout;
@@ -122,14 +163,16 @@ async fn ask(remote: &str, digest: &str, issue: &IssueRequest) -> Result<IssueRe
     }
     let connection = Connection::joining(remote, &root)?;
     let mut request = tonic::Request::new(pack(issue));
-    request.set_timeout(Duration::from_secs(10));
+    request.set_timeout(ISSUE_DEADLINE);
     let reply = connection.ca().issue(request).await.map_err(|status| match status.code() {
         tonic::Code::InvalidArgument => NodeError::Refused {
             code: RpcCode::InvalidArgument,
             text: status.message().to_owned(),
             kind: skep_model::ErrorKind::Invalid,
         },
-        tonic::Code::Unavailable => NodeError::Unreachable(status.message().to_owned()),
+        tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::DeadlineExceeded | tonic::Code::Unknown => {
+            NodeError::Unreachable(status.message().to_owned())
+        }
         _ => NodeError::Internal(status.to_string()),
     })?;
     unpack(reply.get_ref()).map_err(|status| NodeError::Internal(status.message().to_owned()))

@@ -20,10 +20,10 @@ use skep_cluster::message::{Down, Facts, Hello, LogRequest, RemoteManager, Trust
 use skep_cluster::transport::proto::Envelope;
 use skep_consensus::{Consensus, Notice};
 use skep_control::dispatch::{Heard, LivenessTimeouts, Opening, PortProbe, Sessions, Tell, managers};
-use skep_control::membership;
+use skep_control::{large_swarm, membership};
 use skep_model::node::LEFT_THE_SWARM;
 use skep_model::{NodeId, SessionId, TaskId};
-use skep_store::{Object, View, format};
+use skep_store::{Format, Object, View, format};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -212,6 +212,8 @@ fn patience(timing: &Timing) -> LivenessTimeouts {
 
 /// Number of tasks from which assignments take longer to compute than a switch of threads.
 const MANY_TASKS: usize = 100;
+/// Pause after each round in a large swarm, so that the next one serves many messages.
+const LARGE_SWARM_PAUSE: Duration = Duration::from_millis(20);
 
 impl DispatcherTask {
     pub(super) async fn run(
@@ -267,7 +269,11 @@ impl DispatcherTask {
             while let Some(Some(notice)) = events.next().now_or_never() {
                 state.note(&notice);
             }
-            if state.answer() || state.nodes.is_look_due(&state.consensus.view(), state.began.elapsed()) {
+            // A small swarm saves a wakeup by doing both at once.
+            let has_answered = state.answer();
+            if (has_answered && !large_swarm::is_large(&state.consensus.view()))
+                || state.nodes.is_look_due(&state.consensus.view(), state.began.elapsed())
+            {
                 state.look().await;
             }
             state.pending.retain(&state.streams);
@@ -278,6 +284,9 @@ impl DispatcherTask {
                 state.dispatch();
             }
             state.confirmations.answer(&state.nodes, &state.consensus.view());
+            if large_swarm::is_large(&state.consensus.view()) {
+                tokio::time::sleep(LARGE_SWARM_PAUSE).await;
+            }
         }
     }
 }
@@ -316,7 +325,9 @@ impl State {
             Command::Heard { node_id, session_id, message } => self.heard(node_id, &session_id, message).await,
             Command::Closed { node_id, session_id } => {
                 self.nodes.closed(&node_id, &session_id, self.began.elapsed());
-                self.end(&[session_id]);
+                if self.streams.get(&node_id).is_some_and(|stream| stream.id == session_id) {
+                    self.streams.remove(&node_id);
+                }
             }
             Command::Probed { node_id, at, probe } => {
                 self.nodes.probed(&node_id, at, probe, self.began.elapsed());
@@ -361,7 +372,10 @@ impl State {
         let id = SessionId::from_bits(rand::random());
         // This host's own session needs heartbeats only for the supervisor's leases.
         let is_own = manager.is_some_and(|manager| manager.raft_id == self.consensus.raft_id());
-        let period = self.timing.heartbeat_period * if is_own { 3 } else { 1 };
+        let usual = self.timing.heartbeat_period * if is_own { 3 } else { 1 };
+        // An older host would not speed up again when its assignments say so.
+        let period =
+            large_swarm::heartbeat_period(&view).filter(|_| hello.format >= Format::RESOURCES).unwrap_or(usual);
         let welcome = Welcome {
             session_id: id.clone(),
             heartbeat_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
@@ -373,13 +387,14 @@ impl State {
             root_pem: hello.description.tls_trust_root_pem.clone(),
             issuer_key: hello.description.tls_issuer_key.clone(),
         };
-        let (session, down) = Session::open(welcome, trust);
+        let (mut session, down) = Session::open(welcome, trust);
         tracing::info!(node.id = %node_id, session.id = %id, "session opened");
         let opening = Opening { description: &hello.description, address, role: identity.role };
         let times = (self.began.elapsed(), now());
         let (changes, _) = self.nodes.opened(&view, &node_id, id.clone(), opening, times);
+        let key = view.cluster().and_then(|cluster| cluster.gossip_key.as_ref());
+        self.introduce |= !session.introduce(trust_of(&view).as_ref(), key);
         self.streams.insert(node_id, session);
-        self.introduce = true;
         let (is_written, written) = oneshot::channel();
         let _ = self.inbox.send(Input::Opened(changes, is_written)).await;
         Ok(Opened { id, down, written })
@@ -411,7 +426,9 @@ impl State {
     }
 
     fn end(&mut self, sessions: &[SessionId]) {
-        self.streams.retain(|_, session| !sessions.contains(&session.id));
+        if !sessions.is_empty() {
+            self.streams.retain(|_, session| !sessions.contains(&session.id));
+        }
     }
 
     fn dispatch(&mut self) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use skep_consensus::{Consensus, Notice, ProposeError};
+use skep_control::large_swarm::is_large;
 use skep_control::{Ctx, Step, Writer};
 use skep_store::Batch;
 use tokio::sync::{mpsc, oneshot};
@@ -16,9 +17,10 @@ use super::roles::{self, Roster};
 use super::{ManagerConfig, migration, root};
 use crate::audit::AuditLog;
 use crate::clock::{SteadyClock, now};
+use crate::runtimes::computing;
 
 /// Capacity for reports and node changes that wait for the log. Senders wait when it is full.
-const INBOX: usize = 1024;
+const INBOX: usize = 32_768;
 
 pub(super) struct Leader {
     pub(super) dispatcher: Dispatcher,
@@ -116,7 +118,8 @@ impl Loop {
     fn next(&mut self) -> Option<Step> {
         let view = self.consensus.view();
         let (now, steady_since) = self.clock.read();
-        self.writer.next(&view, &mut Ctx { now, steady_since, ids: &mut rand::random::<u128> })
+        let mut decide = || self.writer.next(&view, &mut Ctx { now, steady_since, ids: &mut rand::random::<u128> });
+        if is_large(&view) { computing(decide) } else { decide() }
     }
 
     /// Returns whether the batch was applied, or `None` if leadership is over or about to be.

@@ -36,7 +36,7 @@ use std::time::Duration;
 use skep_cluster::ca::CertificateFiles;
 use skep_cluster::gossip::Gossip;
 use skep_cluster::message::JoinRaft;
-use skep_cluster::transport::{Connection, LiveTls, pack, serve};
+use skep_cluster::transport::{Connection, LiveTls, pack, serve_diverting};
 use skep_cluster::{NodeError, Result};
 use skep_consensus::{Consensus, Member, MemberRole, Notice, Peer};
 use skep_model::NodeId;
@@ -128,8 +128,8 @@ impl Manager {
         tasks.spawn(peers::ping_all(peers, consensus.clone(), cancel.clone()));
         tasks.spawn(lock::follow(consensus.clone(), manager.config.certificates.clone(), cancel.clone()));
         tasks.spawn(publish(consensus, roster, manager.peers.clone(), manager.config.events.clone(), cancel.clone()));
-        let router = rpc::router(&manager);
-        tasks.spawn(serve(listener, manager.config.tls.clone(), router, cancel));
+        let routers = [rpc::router(&manager), rpc::router(&manager)];
+        tasks.spawn(serve_diverting(listener, manager.config.tls.clone(), routers, rpc::diversion(&manager), cancel));
         Ok(manager)
     }
 

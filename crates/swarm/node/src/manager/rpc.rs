@@ -1,11 +1,12 @@
 //! Server side of cluster RPC. Each call first checks who may make it.
 
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use skep_cluster::NodeError;
-use skep_cluster::ca::{Identity, JoinToken, secret_digest};
+use skep_cluster::ca::{Identity, JoinToken, id_of_joiner, secret_digest};
 use skep_cluster::message::{IssueRequest, JoinRaft, LogPart, LogsCall, Pong, Propose, Root, TaskLog, Up};
 use skep_cluster::transport::proto::Envelope;
 use skep_cluster::transport::proto::ca_server::{Ca, CaServer};
@@ -13,8 +14,10 @@ use skep_cluster::transport::proto::control_server::{Control, ControlServer};
 use skep_cluster::transport::proto::dispatcher_server::{Dispatcher, DispatcherServer};
 use skep_cluster::transport::proto::raft_server::{Raft, RaftServer};
 use skep_cluster::transport::splice::{DIRECT_HEADER, IN_FLIGHT};
-use skep_cluster::transport::{MAX_MESSAGE_BYTES, PING_DEADLINE, PING_PERIOD, pack, peer_of, unpack};
+use skep_cluster::transport::{Diversion, MAX_MESSAGE_BYTES, PING_DEADLINE, PING_PERIOD, pack, peer_of, unpack};
 use skep_consensus::Consensus;
+use skep_control::dispatch::managers;
+use skep_control::large_swarm::is_large;
 use skep_control::membership;
 use skep_model::node::{ManagerInfo, Role};
 use skep_model::{NodeId, TaskId};
@@ -39,6 +42,8 @@ type EnvelopeStream = Pin<Box<dyn Stream<Item = Result<Envelope, Status>> + Send
 const HELLO_DEADLINE: Duration = Duration::from_secs(3);
 /// Time that a new session waits until the node's description is written; shorter than the node's own deadline.
 const WRITTEN_DEADLINE: Duration = Duration::from_secs(1);
+/// Time in which a host may repeat its request to join.
+const REPEATED_JOIN: Duration = Duration::from_mins(5);
 /// Size limit of messages from hosts without a certificate. Their requests have a few hundred bytes.
 const MAX_STRANGER_BYTES: usize = 64 * 1024;
 
@@ -67,6 +72,17 @@ pub(super) fn router(manager: &Arc<Manager>) -> Router {
         .add_service(RaftServer::new(rpc.clone()).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(ControlServer::new(rpc.clone()).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(DispatcherServer::new(rpc).max_decoding_message_size(limit).max_encoding_message_size(limit))
+}
+
+/// Keeps the workers of a large swarm off the thread of consensus.
+pub(super) fn diversion(manager: &Arc<Manager>) -> Diversion {
+    let runtime = manager.config.runtimes.sessions.clone();
+    let manager = Arc::downgrade(manager);
+    let takes = move |caller: SocketAddr| {
+        let view = manager.upgrade().map(|manager| manager.view()).filter(is_large);
+        view.is_some_and(|view| managers(&view).iter().all(|(_, address)| address.ip() != caller.ip()))
+    };
+    Diversion { runtime, takes: Box::new(takes) }
 }
 
 /// Returns an error that names the leader.
@@ -113,6 +129,14 @@ impl Rpc {
             let node = access::renewing(&identity, cluster, view)?;
             return Ok((node.id.clone(), skep_control::membership::role_due(node), Vec::new()));
         };
+        // A host that gave up waiting sends the same request again.
+        let node_id = id_of_joiner(token, &request.request_pem);
+        if let Some(node) = view
+            .node(&node_id)
+            .filter(|node| node.status.address.is_none() && now().since(node.meta.created_at) < REPEATED_JOIN)
+        {
+            return Ok((node_id, membership::role_due(node), Vec::new()));
+        }
         let (role, spent) = match JoinToken::role_granted(token, &cluster.join_tokens) {
             Some(role) => (role, None),
             None => {
@@ -125,7 +149,8 @@ impl Rpc {
                 (limited.role, Some(Change::SpendJoinToken(limited.id.clone())))
             }
         };
-        let node_id = NodeId::from_bits(rand::random());
+        let is_used = view.node(&node_id).is_some() || view.revoked(&node_id).is_some();
+        let node_id = if is_used { NodeId::from_bits(rand::random()) } else { node_id };
         let admitted = membership::admit(view, &node_id, role, request.availability, &request.hostname, now());
         Ok((node_id, role, spent.into_iter().chain(admitted).collect()))
     }

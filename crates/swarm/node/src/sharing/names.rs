@@ -1,16 +1,17 @@
 //! A manager's knowledge of images: what a name means in the swarm, and which images services use.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use skep_cluster::message::Question;
+use skep_control::large_swarm::claimants;
 use skep_control::sharing::{Trust, choose_image, trust};
 use skep_control::stacks::{ImageOrders, kept_images};
 use skep_control::volumes::awaits_image;
 use skep_image::{Distribution, Filters, ImageError, ImageId, ProgressSender, PullOptions, RegistryAuth, Unpublished};
 use skep_model::NodeId;
 use skep_model::images::{ImageOrder, pin_of};
-use skep_model::node::NodeState;
 use skep_model::reference::Reference;
 use skep_store::View;
 
@@ -29,8 +30,10 @@ pub(super) struct Claim {
 
 pub(super) async fn claims(member: &Member, view: &View, name: &Reference) -> Vec<Claim> {
     let question = &Question::Name(name.to_string());
-    let claims = view.nodes().filter(|node| node.status.state != NodeState::Down).map(|node| async move {
-        let answer = match Peer::all(member, |id| *id == node.id).pop() {
+    let asked = BTreeMap::from_iter(claimants(view).map(|node| (&node.id, node)));
+    let peers = &Peer::all(member, |id| asked.contains_key(id));
+    let claims = asked.into_values().map(|node| async move {
+        let answer = match peers.iter().find(|peer| peer.id == node.id) {
             Some(peer) => peer.ask::<Option<_>>(question, ANSWER_DEADLINE).await,
             None => None,
         };
@@ -182,10 +185,8 @@ impl Sharing {
         may_pull: bool,
     ) -> Option<ImageId> {
         let view = member.manager()?.view();
-        let mut containers = view
-            .tasks()
-            .filter(|task| task.node_id.as_ref() == Some(node_id) && task.is_live())
-            .flat_map(|task| task.spec.containers());
+        let mut containers =
+            view.tasks_of_node(node_id).filter(|task| task.is_live()).flat_map(|task| task.spec.containers());
         let has_name = |image: &str| image.parse().as_ref() == Ok(name);
         let is_awaited = || {
             let mut images = view.services().flat_map(|service| service.spec.task.named_images());

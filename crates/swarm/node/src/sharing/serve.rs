@@ -42,7 +42,7 @@ impl Sharing {
         let caller = peer_of(request)?.identity.filter(|caller| {
             caller.cluster_id == member.tls().current().identity.cluster_id
                 && !caller.has_expired(crate::clock::now())
-                && member.addresses().contains_key(&caller.node_id)
+                && member.knows(&caller.node_id)
         });
         Ok((member, caller.ok_or_else(|| Status::permission_denied("only members of the swarm may call this"))?))
     }

@@ -12,15 +12,15 @@ use skep_model::task::{Task, TaskState};
 use skep_store::Format;
 use tempfile::TempDir;
 
-use super::fake::FakeHost;
 use crate::lifecycle::Inner;
+use crate::stand_in::StandIn;
 use crate::{InitRequest, JoinRequest, Node, NodeConfig};
 
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
 pub(super) struct Host {
     pub(super) node: Node,
-    pub(super) fake: Arc<FakeHost>,
+    pub(super) fake: Arc<StandIn>,
     config: NodeConfig,
     pub(super) address: String,
     _directory: TempDir,
@@ -35,7 +35,7 @@ impl Host {
         let port = free_port();
         let address = format!("127.{}.{}.{}:{port}", 1 + (pid >> 8) % 250, pid % 250, 1 + number % 250);
         let config = NodeConfig::new(directory.path().join("data"), directory.path().join("run"), name);
-        let fake = FakeHost::new(name);
+        let fake = StandIn::new(name);
         let node = start(&config, &fake).await;
         Self { node, fake, config, address, _directory: directory }
     }
@@ -130,7 +130,7 @@ impl Host {
     }
 }
 
-async fn start(config: &NodeConfig, fake: &Arc<FakeHost>) -> Node {
+async fn start(config: &NodeConfig, fake: &Arc<StandIn>) -> Node {
     Node { inner: Box::pin(Inner::start_without_host(config.clone(), fake.clone())).await.unwrap() }
 }
 

@@ -1,11 +1,16 @@
 //! Joining and leaving a swarm, and refused joins.
 
 use skep_access::RotateTokens;
+use skep_cluster::ca::NodeKey;
+use skep_cluster::message::IssueRequest;
+use skep_cluster::transport::{Connection, pack};
 use skep_model::ErrorKind;
-use skep_model::node::{NodeState, Role};
+use skep_model::node::{Availability, NodeState, Role};
+use skep_store::Format;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::cluster::{Host, cluster, eventually};
-use crate::{InitRequest, LocalState, RootRequest};
+use crate::{InitRequest, JoinRequest, LocalState, RootRequest};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_workers_join_by_token() {
@@ -108,4 +113,61 @@ async fn a_worker_leaves_and_may_be_removed() {
     // The host can join again, as another node.
     hosts[1].join_as_worker(&hosts[0]).await;
     assert_ne!(hosts[1].node.info().node_id.unwrap(), id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_that_meets_a_busy_manager_is_tried_again() {
+    let hosts = cluster(0).await;
+    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let remote_addrs = vec![front.local_addr().unwrap().to_string()];
+    let manager = hosts[0].address.clone();
+    tokio::spawn(async move {
+        let _kept_waiting = front.accept().await.unwrap();
+        loop {
+            let (mut caller, _) = front.accept().await.unwrap();
+            let mut manager = TcpStream::connect(&manager).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut caller, &mut manager).await });
+        }
+    });
+    let worker = Host::new("node2").await;
+    let token = hosts[0].node.swarm_inspect().unwrap().join_tokens.worker;
+    worker.node.swarm_join(JoinRequest { remote_addrs, ..worker.join_request(&hosts[0], &token) }).await.unwrap();
+    assert_eq!(hosts[0].node.node_list().unwrap().len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_request_to_join_makes_one_node_and_spends_a_token_once() {
+    let hosts = cluster(0).await;
+    let (_, token) = hosts[0].node.join_token_create(Role::Worker, None, Some(1)).await.unwrap();
+    let connection = Connection::joining(&hosts[0].address, &hosts[0].tls().current().root_pem).unwrap();
+    let new_request = || {
+        pack(&IssueRequest {
+            request_pem: NodeKey::generate().unwrap().request_pem().unwrap(),
+            token: Some(token.clone()),
+            availability: Availability::Active,
+            format: Format::NEWEST,
+            hostname: "node2".into(),
+        })
+    };
+    let request = new_request();
+    connection.ca().issue(request.clone()).await.unwrap();
+    connection.ca().issue(request).await.unwrap();
+    assert_eq!(hosts[0].node.node_list().unwrap().len(), 2);
+    assert_eq!(connection.ca().issue(new_request()).await.unwrap_err().code(), tonic::Code::InvalidArgument);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_that_waits_does_not_hold_up_the_shutdown() {
+    let hosts = cluster(0).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let remote_addrs = vec![silent.local_addr().unwrap().to_string()];
+    let worker = Host::new("node2").await;
+    let token = hosts[0].node.swarm_inspect().unwrap().join_tokens.worker;
+    let joining = worker.node.swarm_join(JoinRequest { remote_addrs, ..worker.join_request(&hosts[0], &token) });
+    let stopping = async {
+        let _caller = silent.accept().await.unwrap();
+        worker.node.shutdown().await;
+    };
+    let (joined, ()) = tokio::join!(joining, stopping);
+    assert!(joined.unwrap_err().to_string().contains("the daemon stopped"));
 }

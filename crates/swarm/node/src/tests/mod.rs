@@ -4,7 +4,7 @@ mod alone;
 mod backup;
 mod certificates;
 mod cluster;
-mod fake;
+
 mod formats;
 mod identity;
 mod join;

@@ -25,7 +25,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// Returns the hosts that have not confirmed yet. Call it after [`tell`](Self::tell); `noted` is the index up to
     /// which changes were [noted](Self::note). A host that is down or disconnected is not waited for.
     pub fn lagging(&self, view: &View, noted: u64, confirmation: &mut Confirmation<S>) -> Vec<NodeId> {
-        let is_all_told = noted >= confirmation.index && self.news.affected == Affected::Nobody;
+        let is_all_told =
+            noted >= confirmation.index && self.news.affected == Affected::Nobody && self.queue.is_empty();
         if confirmation.messages.is_none() && is_all_told {
             let sent = self.open.iter().map(|(node, session)| {
                 (node.clone(), (session.id.clone(), session.sequence + u64::from(session.needs_all)))

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use skep_cluster::gossip;
 use skep_cluster::message::Down;
 use skep_cluster::transport::HostsNetwork;
-use skep_control::dispatch::{due_keys, rotate_tunnel_keys};
+use skep_control::dispatch::{due_keys, managers, rotate_tunnel_keys};
 use skep_model::node::NodeState;
 use skep_store::Change;
 
@@ -15,7 +15,7 @@ use super::{Command, State};
 use crate::clock::now;
 use crate::manager::new_network_key;
 
-/// Limit of simultaneous probes. If that many nodes fall silent together, the fault is not theirs.
+/// Limit of simultaneous probes, unless the swarm has more nodes.
 const MAX_PROBES: usize = 256;
 
 impl State {
@@ -33,11 +33,14 @@ impl State {
     pub(super) async fn look(&mut self) {
         let view = self.consensus.view();
         let (at, raft_id) = (self.began.elapsed(), self.consensus.raft_id());
-        let own = view.nodes().find(|node| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id));
+        let mut managers = managers(&view).into_iter().filter_map(|(id, _)| view.node(&id));
+        let own = managers.find(|node| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id));
         let due = self.nodes.look(&view, own.map(|node| node.id.clone()), &self.gossip.says(), (at, now()));
         self.end(&due.ended);
         self.gossip.miss(due.missed);
-        for (node_id, address) in due.probes.into_iter().take(MAX_PROBES.saturating_sub(self.probing.len())) {
+        for (node_id, address) in
+            due.probes.into_iter().take(MAX_PROBES.max(view.nodes_len()).saturating_sub(self.probing.len()))
+        {
             let own = self.own.clone();
             let port = SocketAddr::new(address, gossip::PORT);
             self.probing.spawn(gossip::probe_port(HostsNetwork::default(), port, async move |probe| {

@@ -1,4 +1,5 @@
-//! An executor with containers in memory. They start at once, unless a test says otherwise.
+//! A stand-in for the engine and the kernel, for this crate's tests and for benchmarks with thousands of workers. Its
+//! containers exist only in memory, and start at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,6 +15,7 @@ use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
 use skep_model::task::Task;
 use skep_model::{ServiceId, TaskId};
+use skep_os::locked;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, watch};
 
@@ -29,30 +31,33 @@ struct Container {
 }
 
 /// Containers of one host. Like real ones, they outlive the node that created them.
-pub(super) struct FakeHost {
+pub(super) struct StandIn {
     hostname: String,
     containers: Mutex<BTreeMap<String, Container>>,
-    pub(super) plan: Mutex<HostPlan>,
+    pub(super) plan: Mutex<Arc<HostPlan>>,
 }
 
-impl FakeHost {
+impl StandIn {
     pub(super) fn new(hostname: &str) -> Arc<Self> {
         Arc::new(Self { hostname: hostname.into(), containers: Mutex::default(), plan: Mutex::default() })
     }
 
+    #[cfg(test)]
     pub(super) fn running(&self) -> Vec<TaskId> {
-        let containers = self.containers.lock().unwrap();
+        let containers = locked(&self.containers);
         containers.values().filter(|c| *c.running.borrow() == Some(true)).map(|c| c.task.clone()).collect()
     }
 
     /// Returns true if there is no container, not even an exited one.
+    #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.containers.lock().unwrap().is_empty()
+        locked(&self.containers).is_empty()
     }
 
     /// Ends a task's container, as if its process had exited by itself.
+    #[cfg(test)]
     pub(super) fn crash(&self, task: &TaskId) {
-        let containers = self.containers.lock().unwrap();
+        let containers = locked(&self.containers);
         for container in containers.values().filter(|c| c.task == *task) {
             container.running.send_replace(Some(false));
         }
@@ -60,7 +65,7 @@ impl FakeHost {
 }
 
 #[boxed]
-impl Executor for FakeHost {
+impl Executor for StandIn {
     async fn describe(&self, root_pem: &str, _: Option<std::net::IpAddr>) -> NodeDescription {
         NodeDescription {
             hostname: self.hostname.clone(),
@@ -75,7 +80,7 @@ impl Executor for FakeHost {
     }
 
     async fn observe(&self, task: &Task) -> Observation {
-        let containers = self.containers.lock().unwrap();
+        let containers = locked(&self.containers);
         let Some((id, container)) = containers.iter().find(|(_, c)| c.task == task.id) else {
             return Observation::Absent;
         };
@@ -98,7 +103,7 @@ impl Executor for FakeHost {
 
     async fn create(&self, task: &Task, _context: &TaskContext) -> Result<String, String> {
         let id = format!("c{}", task.id);
-        self.containers.lock().unwrap().insert(
+        locked(&self.containers).insert(
             id.clone(),
             Container {
                 task: task.id.clone(),
@@ -116,7 +121,7 @@ impl Executor for FakeHost {
     }
 
     async fn start(&self, _task: &Task, container_id: &str) -> Result<Started, String> {
-        let containers = self.containers.lock().unwrap();
+        let containers = locked(&self.containers);
         let container = containers.get(container_id).ok_or("No such container")?;
         container.running.send_replace(Some(true));
         Ok(Started { pid: 1, ..Started::default() })
@@ -125,7 +130,7 @@ impl Executor for FakeHost {
     async fn listening(&self, _container_id: &str, _ports: &[u16], _at_most: Duration) {}
 
     async fn watch(&self, container_id: &str, events: mpsc::Sender<TaskEvent>) {
-        let receiver = self.containers.lock().unwrap().get(container_id).map(|c| c.running.subscribe());
+        let receiver = locked(&self.containers).get(container_id).map(|c| c.running.subscribe());
         if let Some(mut running) = receiver {
             let _ = running.wait_for(|r| *r == Some(false)).await;
         }
@@ -133,7 +138,7 @@ impl Executor for FakeHost {
     }
 
     async fn stop(&self, container_id: &str, _drain: Duration, _grace: Duration) -> Result<(), String> {
-        if let Some(container) = self.containers.lock().unwrap().get(container_id) {
+        if let Some(container) = locked(&self.containers).get(container_id) {
             container.running.send_replace(Some(false));
         }
         Ok(())
@@ -146,7 +151,7 @@ impl Executor for FakeHost {
     /// Kills the container when its lease ends, as the supervisor does, whether or not there is a daemon.
     async fn lease(&self, container_id: &str, until: Duration) -> Result<(), String> {
         let (running, mut lease) = {
-            let containers = self.containers.lock().unwrap();
+            let containers = locked(&self.containers);
             let container = containers.get(container_id).ok_or("No such container")?;
             let is_first = container.lease.send_replace(until).is_zero();
             if !is_first {
@@ -173,16 +178,16 @@ impl Executor for FakeHost {
             task_name: c.name.clone(),
             is_running: *c.running.borrow() == Some(true),
         };
-        self.containers.lock().unwrap().values().map(found).collect()
+        locked(&self.containers).values().map(found).collect()
     }
 
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String> {
-        self.containers.lock().unwrap().retain(|_, c| c.task != *task);
+        locked(&self.containers).retain(|_, c| c.task != *task);
         Ok(())
     }
 
     async fn apply(&self, plan: &Arc<HostPlan>) -> bool {
-        *self.plan.lock().unwrap() = HostPlan::clone(plan);
+        *locked(&self.plan) = plan.clone();
         true
     }
 
@@ -196,7 +201,7 @@ impl Executor for FakeHost {
     }
 
     async fn logs(&self, task: &TaskId, _request: &LogRequest) -> Result<LogLines, String> {
-        let containers = self.containers.lock().unwrap();
+        let containers = locked(&self.containers);
         let container = containers.values().find(|c| c.task == *task).ok_or("its container is gone")?;
         let line = LogLine {
             service_id: container.service.clone(),

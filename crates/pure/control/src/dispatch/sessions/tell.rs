@@ -1,0 +1,173 @@
+//! Decides which nodes are sent their assignments next, and computes the messages.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_model::NodeId;
+use skep_model::assignment::AssignmentSet;
+use skep_model::node::Role;
+use skep_model::task::Task;
+use skep_store::View;
+
+use super::{Session, Sessions, Tell, managers};
+use crate::automation::Meters;
+use crate::dispatch::assign::{Affected, Assigner};
+use crate::dispatch::topics::Common;
+use crate::large_swarm::{self, MAX_SMALL};
+use crate::membership;
+use crate::stacks::images::ImageOrders;
+
+impl<S: Clone + PartialEq> Sessions<S> {
+    /// Returns false if [`tell`](Self::tell) has nothing to compute.
+    pub fn has_news(&self) -> bool {
+        let news = &self.news;
+        let is_affected = news.affected != Affected::Nobody;
+        news.everywhere || news.applied || news.images || news.needs_all || is_affected || !self.queue.is_empty()
+    }
+
+    /// Returns messages for the nodes, in order. Nodes that can wait learn of new endpoints at the rate of
+    /// [`Pace`](crate::dispatch::Pace). A large swarm is served in several calls, between which heartbeats are
+    /// answered. Call [`told`](Self::told) once the messages are sent.
+    pub fn tell(&mut self, view: &View, at: Duration) -> Vec<(NodeId, Tell)> {
+        if !self.has_news() && self.told_index == view.index() {
+            return Vec::new();
+        }
+
+        self.enqueue(view, at);
+        if self.queue.is_empty() {
+            return Vec::new();
+        }
+        let managers = managers(view);
+        let port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
+        let mut assigner = Assigner::new(view);
+        let mut messages = Vec::new();
+        for id in self.queue.drain(..self.queue.len().min(MAX_SMALL)) {
+            let (Some(session), Some(node)) = (self.open.get_mut(&id), view.node(&id)) else { continue };
+            session.is_queued = false;
+            let mut set = assigner.assignments(&id);
+            set.left = self.balancers.left(view, &set);
+            session.knows_all = large_swarm::knows_all(view, node, &set);
+            session.slack = set.large_swarm_period().map_or(Duration::ZERO, large_swarm::heartbeat_slack);
+            let introduced = session.introduce(&managers, membership::role_due(node));
+            messages.extend(introduced.map(|message| (id.clone(), message)));
+            if let Some(message) = session.message(&mut set, port) {
+                self.balancers.told(&id, session.sequence, &set);
+                session.remember(view, &id, set);
+                messages.push((id, message));
+            }
+        }
+        messages
+    }
+
+    /// Puts the nodes that the news concern into the queue.
+    fn enqueue(&mut self, view: &View, at: Duration) {
+        let mut news = std::mem::take(&mut self.news);
+        if self.pace.next() <= self.clock.now(at) {
+            news.affected.hurry();
+        } else if large_swarm::is_large(view) && !news.everywhere {
+            // The search through all sessions is itself worth pacing.
+            self.news = news;
+            return;
+        }
+        self.told_index = view.index();
+        self.news.affected = news.affected.rest();
+        self.balancers.retain(|id| self.open.contains_key(id));
+        let released = news.applied.then(|| self.balancers.due(view));
+        let image_orders = ImageOrders::of(view);
+        let meters = Meters::of(view);
+
+        let is_for_all = news.everywhere || news.affected == Affected::Everybody;
+        self.told_all = (is_for_all && !self.open.is_empty()) || large_swarm::is_large(view);
+        let mut narrowed = None;
+        if is_for_all {
+            let mut topics = std::mem::take(&mut self.topics);
+            let earlier = std::mem::replace(&mut self.common, Common::of(view));
+            if earlier.is_some() && earlier == self.common && !news.everywhere {
+                topics.resolve(view);
+                narrowed = Some(topics);
+            }
+        }
+        for (id, session) in self.open.iter_mut().filter(|(_, session)| !session.is_queued) {
+            let is_affected = match &narrowed {
+                Some(topics) => {
+                    let is_concerned = |node| topics.concern(node, &session.sent, session.knows_all);
+                    self.balancers.is_waiting(id) || view.node(id).is_some_and(|node| is_concerned(node))
+                }
+                None => is_for_all || news.affected.contains(id),
+            };
+            session.is_queued = is_affected
+                || session.needs_all
+                || released.as_ref().is_some_and(|nodes| nodes.contains(id))
+                || session.sent.images != *image_orders.of_node(id)
+                || session.sent.meters != meters.0;
+            if session.is_queued {
+                self.queue.push_back(id.clone());
+            }
+        }
+    }
+
+    /// Records that the messages of the last [`tell`](Self::tell) were sent. Computing and sending them took `took`.
+    pub fn told(&mut self, at: Duration, took: Duration) {
+        if std::mem::take(&mut self.told_all) {
+            let live = self.clock.now(at);
+            self.pace.told(live, took);
+        }
+    }
+}
+
+impl<S> Session<S> {
+    fn introduce(&mut self, managers: &[(NodeId, SocketAddr)], wanted: Role) -> impl Iterator<Item = Tell> + use<S> {
+        let managers = (!managers.is_empty() && self.managers != managers).then(|| {
+            self.managers = managers.to_vec();
+            Tell::Managers(self.managers.clone())
+        });
+        let role = (wanted != self.role).then(|| {
+            self.role = wanted;
+            Tell::Role(wanted)
+        });
+        managers.into_iter().chain(role)
+    }
+
+    /// Returns the message that leaves the node with `set`, which is the same afterwards.
+    fn message(&mut self, set: &mut AssignmentSet, data_path_port: u16) -> Option<Tell> {
+        let (applies_to, results_in) = (self.sequence, self.sequence + 1);
+        let message = if self.needs_all {
+            Tell::Complete { results_in, data_path_port, set: Box::new(set.clone()) }
+        } else {
+            let tasks = std::mem::take(&mut set.tasks);
+            let mut change = self.sent.diff(set);
+            let is_sent = |task: &Task| {
+                let position = self.sent_tasks.binary_search_by(|sent| sent.id.cmp(&task.id));
+                position.is_ok_and(|position| *self.sent_tasks[position] == *task)
+            };
+            change
+                .put
+                .tasks
+                .extend(tasks.values().filter(|task| !is_sent(task)).map(|task| (task.id.clone(), task.clone())));
+            change
+                .gone
+                .tasks
+                .extend(self.sent_tasks.iter().map(|sent| sent.id.clone()).filter(|id| !tasks.contains_key(id)));
+            set.tasks = tasks;
+            if change.is_empty() && self.data_path_port == data_path_port {
+                return None;
+            }
+            Tell::Incremental { applies_to, results_in, data_path_port, change: Box::new(change) }
+        };
+        (self.sequence, self.needs_all) = (results_in, false);
+        self.data_path_port = data_path_port;
+        Some(message)
+    }
+
+    fn remember(&mut self, view: &View, node: &NodeId, mut set: AssignmentSet) {
+        // Both are in the order of their ids.
+        let mut stored = view.tasks_of_node(node);
+        let shared = |task: Task| match stored.find(|stored| stored.id == task.id) {
+            Some(stored) if **stored == task => stored.clone(),
+            Some(_) | None => Arc::new(task),
+        };
+        self.sent_tasks = std::mem::take(&mut set.tasks).into_values().map(shared).collect();
+        self.sent = set;
+    }
+}
