@@ -78,3 +78,8 @@ impl Api {
         self.until(|api| Ok(api.tasks(id)?.is_empty()))
     }
 }
+
+/// Returns the query for a list with one filter. Neither text is escaped.
+pub(super) fn filter(key: &str, value: &str) -> String {
+    format!("filters=%7B%22{key}%22:%5B%22{value}%22%5D%7D")
+}

@@ -110,9 +110,18 @@ fn kill(lab: &Lab, host: usize) -> anyhow::Result<Child> {
     Ok(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
 }
 
-/// Longest time between two successful writes around the kill: an upper bound of the time in which none could succeed.
 fn kill_leader(lab: &Lab, round: usize) -> anyhow::Result<f64> {
     let leader = lab.leader(0)?;
+    let seconds = time_without_writes(lab, leader, round)?;
+    lab.run("start", &[&lab.hosts[leader].name])?;
+    await_ready(lab, (leader + 1) % MANAGERS)?;
+    Ok(seconds)
+}
+
+/// Kills the leader.
+///
+/// Longest time between two successful writes around the kill: an upper bound of the time in which none could succeed.
+pub(super) fn time_without_writes(lab: &Lab, leader: usize, round: usize) -> anyhow::Result<f64> {
     let observer = (leader + 1) % MANAGERS;
     let mut api = lab.api(observer)?;
     let mut killing = kill(lab, leader)?;
@@ -134,8 +143,6 @@ fn kill_leader(lab: &Lab, round: usize) -> anyhow::Result<f64> {
             bail!("no write succeeded within 120 s of the leader's death");
         }
     }
-    lab.run("start", &[&lab.hosts[leader].name])?;
-    await_ready(lab, observer)?;
     Ok(longest.as_secs_f64())
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 
 use super::Figures;
-use super::api::Api;
+use super::api::{Api, filter};
 
 /// A lab that is removed when the value is dropped.
 pub(super) struct Lab<'a> {
@@ -20,6 +20,7 @@ pub(super) struct Lab<'a> {
 pub(super) struct Host {
     pub(super) name: String,
     pub(super) socket: String,
+    pub(super) address: String,
 }
 
 impl Drop for Lab<'_> {
@@ -56,7 +57,7 @@ impl<'a> Lab<'a> {
         for host in serde_json::from_slice::<Vec<Value>>(&listed.stdout)? {
             let text = |key: &str| host[key].as_str().unwrap_or_default().to_owned();
             let socket = text("docker_host").trim_start_matches("unix://").to_owned();
-            lab.hosts.push(Host { name: text("name"), socket });
+            lab.hosts.push(Host { name: text("name"), socket, address: text("address") });
         }
         Ok(lab)
     }
@@ -101,7 +102,7 @@ impl<'a> Lab<'a> {
     pub(super) fn leader(&self, asked: usize) -> anyhow::Result<usize> {
         let mut leader = None;
         self.api(asked)?.until(|api| {
-            let nodes = api.call("GET", "/nodes", None)?;
+            let nodes = api.call("GET", &format!("/nodes?{}", filter("role", "manager")), None)?;
             let leads = |n: &&Value| n["ManagerStatus"]["Leader"] == true;
             let node = nodes.as_array().into_iter().flatten().find(leads);
             let name = node.and_then(|n| n["Description"]["Hostname"].as_str());

@@ -19,6 +19,7 @@ mod kubernetes;
 mod lab;
 mod network;
 mod overlays;
+mod scale;
 mod scheduler;
 mod services;
 mod soak;
@@ -62,6 +63,8 @@ enum Part {
     Volumes,
     /// kubectl on one host, beside a real Kubernetes; docs/kubernetes/performance.md lists what the peer needs
     Kubernetes,
+    /// Thousands of workers without containers on three managers; skep only, needs 12 GB of memory
+    Scale,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,
     /// Live nodes reported as down, on an idle network and under packet loss; takes twice --minutes
@@ -114,6 +117,9 @@ pub(crate) struct Options {
     /// Number of pods that the kubernetes part lists
     #[arg(long, default_value_t = 5000)]
     listed_pods: u64,
+    /// Numbers of workers in the scale part. Each gets 30 tasks
+    #[arg(long, default_value = "500,5000", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(50..=20_000))]
+    workers: Vec<u32>,
     /// In the auto part, leave out the schedules and the hosts behind NAT, which take most of its time
     #[arg(long)]
     short: bool,
@@ -243,6 +249,7 @@ impl Run<'_> {
                     kubernetes::measure(skep, options, tar, ours)?;
                 }
             }
+            Part::Scale => options.workers.iter().try_for_each(|workers| scale::measure(skep, *workers, ours))?,
             Part::Scheduler => scheduler::measure()?,
             Part::Soak => soak::measure(skep, options.minutes, ours)?,
         }
