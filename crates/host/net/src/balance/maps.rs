@@ -92,7 +92,7 @@ impl<A: Address> Maps<A> {
         Some(&mut group.places)
     }
 
-    /// Returns the sets and chains, for [`write`].
+    /// Returns the sets and chains, for [`write()`].
     pub(crate) fn part(&mut self) -> Table {
         self.groups.retain(|_, group| !group.places.elements.is_empty());
         let prefix = format!("{PREFIX}{}", self.vni);

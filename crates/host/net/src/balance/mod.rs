@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Networks with IPv6 have the same rules for it in a table of their own. Networks with many services have
-//! [`maps`] behind these rules.
+//! `maps` behind these rules.
 //!
 //! A packet that still has a VIP as its destination after translation has no backend and is refused. (`reject` does
 //! nothing in a nat chain, and before translation it would cut the connections of draining backends.)
