@@ -17,7 +17,7 @@ use super::lab::Lab;
 
 const MANAGERS: usize = 3;
 const TASKS_PER_WORKER: u32 = 30;
-/// Of those, so many are created last and timed.
+/// Number of each worker's tasks that are created last and timed.
 const TIMED_PER_WORKER: u32 = 2;
 const REPLICAS: u32 = 100;
 /// Each worker has up to five open files.

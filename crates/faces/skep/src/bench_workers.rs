@@ -31,7 +31,7 @@ pub(crate) struct Flags {
 /// Joins all workers at once, and runs them until the process is killed.
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build()?;
-    // As in the daemon, sessions do not wait for tasks.
+    // Sessions get a thread of their own, as in the daemon, so that tasks cannot delay them.
     let cluster = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
         let mut joins = JoinSet::new();

@@ -1,4 +1,4 @@
-//! What differs in a large swarm (ADR 0042): heartbeats are rarer, and a worker is told only of the nodes that it deals
+//! The rules of a large swarm (ADR 0042): heartbeats are rarer, and a worker is told only of the nodes that it deals
 //! with.
 
 use std::collections::{BTreeMap, BTreeSet};

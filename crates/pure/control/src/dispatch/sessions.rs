@@ -108,7 +108,7 @@ struct Session<S> {
     address: Option<IpAddr>,
     /// The node's description, while the state format has no place for its inventory.
     unrecorded: Option<Box<NodeDescription>>,
-    /// What the node has, without its tasks.
+    /// The node's assignments, without its tasks.
     sent: AssignmentSet,
     /// Its tasks, sorted by id. Most share their memory with the store.
     sent_tasks: Vec<Arc<Task>>,
@@ -160,7 +160,7 @@ pub struct Sessions<S> {
     /// Whether the last messages were for all nodes.
     told_all: bool,
     news: News,
-    /// What the events were about since all nodes were last considered.
+    /// Subjects of the events since all nodes were last considered.
     topics: Topics,
     common: Option<Common>,
     /// Nodes whose assignments are to be computed.

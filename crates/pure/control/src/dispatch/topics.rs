@@ -16,7 +16,7 @@ use super::assign::Affected;
 use crate::large_swarm::{self, Neighbours, cell_of};
 use crate::routing::Routing;
 
-/// What some events were about.
+/// The subjects of some events.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
     everything: bool,
@@ -31,7 +31,7 @@ pub(super) struct Topics {
     services: BTreeSet<ServiceId>,
 }
 
-/// What all nodes of a large swarm are told, and what no single event stands for.
+/// Facts that all nodes of a large swarm are told. They are compared, since no single event announces them.
 #[derive(Debug, PartialEq)]
 pub(super) struct Common {
     heartbeat_period: Duration,

@@ -101,7 +101,7 @@ impl Resolution {
             found.push((key.to_owned(), unchanged.unwrap_or_else(resolve)));
         }
         found.push((API_SERVICE.to_owned(), Arc::new(of_api(view))));
-        // Of two with the same name, the later one stays.
+        // The later Service wins if two have the same name.
         Self { services: Arc::new(Services(found.into_iter().collect())), sources, pods }
     }
 }
