@@ -52,7 +52,7 @@ fn assert_volume_moves(shell: &Shell, hosts: &[usize]) {
         }
         shell.lab.await_running("db", 1);
         shell.soon(
-            &format!("export DOCKER_HOST=$HOST{host}; docker exec $(docker ps -qf name=db) md5sum /data/file"),
+            &format!("export DOCKER_HOST=$HOST{host}; docker exec $(docker ps -qf name=^db) md5sum /data/file"),
             &sum,
         );
     }
@@ -75,7 +75,7 @@ fn assert_connection_survives(shell: &Shell, server: usize, client: usize) {
     let lab = &shell.lab;
     let tasks = || shell.sh("docker service ps -q all").ok();
     let tasks_before = tasks();
-    let container = |host| lab.docker(host, "ps -qf name=all").ok();
+    let container = |host| lab.docker(host, "ps -qf name=^all").ok();
     let serve = "touch /tmp/words; tail -f /tmp/words | nc -l -p 7000";
     lab.docker_words(server, &["exec", "-d", &container(server), "sh", "-c", serve]).ok();
     shell.soon(&format!("docker exec all.node{server} netstat -ltn"), ":7000");
@@ -132,7 +132,7 @@ fn two_home_routers_get_a_direct_path_that_outlives_their_addresses_and_the_mana
 
     shell.lab.lab(&["kill", "node1"]).ok();
     shell.lab.lab(&["restart", "node2"]).ok();
-    let fetch = "docker exec $(docker ps -qf name=all) timeout 5 wget -qO /dev/null on-node2/file";
+    let fetch = "docker exec $(docker ps -qf name=^all) timeout 5 wget -qO /dev/null on-node2/file";
     shell.soon(&format!("export DOCKER_HOST=$HOST3; {fetch}; echo whole"), "whole");
 }
 

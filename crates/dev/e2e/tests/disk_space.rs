@@ -235,7 +235,7 @@ fn a_nearly_full_node_gets_no_new_tasks_but_keeps_its_own() {
     let explained = explain(&lab, "new");
     assert!(explained.contains("The disk is nearly full on node2."), "{explained}");
 
-    let container = || lab.docker(2, "ps -q --filter name=first").ok();
+    let container = || lab.docker(2, "ps -q --filter name=^first").ok();
     let before = container();
     lab.change(1, "service update -d --force first");
     eventually(LATER, "the pinned task is replaced in place", || ![before.as_str(), ""].contains(&&*container()));

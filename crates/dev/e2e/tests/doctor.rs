@@ -91,7 +91,7 @@ fn the_mtu_of_an_overlay_fits_the_narrowest_host() {
     lab.docker(1, "service create --detach --name wide --mode global --network narrow busybox sleep 1000").ok();
     lab.await_running("wide", 2);
     for node in 1..=2 {
-        let container = lab.docker(node, "ps -q --filter name=wide").ok();
+        let container = lab.docker(node, "ps -q --filter name=^wide").ok();
         let mtu = lab.docker_words(node, &["exec", &container, "cat", "/sys/class/net/eth0/mtu"]).ok();
         assert_eq!(mtu, "1350", "on host {node}");
     }

@@ -59,7 +59,7 @@ const EAST_WEST: &str = "while true; do \
 
 fn east_west(lab: &Lab, what: &str) {
     for node in 1..=lab.size() {
-        let client = lab.docker(node, "ps -q --filter name=client").ok();
+        let client = lab.docker(node, "ps -q --filter name=^client").ok();
         let run = |command: &str| lab.docker_words(node, &["exec", &client, "sh", "-c", command]).ok();
         let count = || run("wc -l < /tmp/answered").trim().parse::<usize>().unwrap_or(0);
         let seen = count();
@@ -129,7 +129,7 @@ fn no_request_is_lost_in_updates_scaling_down_and_drain() {
     everything("scale down");
     // conformance: works | no request is lost when a node is drained
     lab.docker(1, "node update --availability drain node3").ok();
-    eventually(LATER, "nothing runs on node3", || lab.docker(3, "ps -q --filter name=web").ok().is_empty());
+    eventually(LATER, "nothing runs on node3", || lab.docker(3, "ps -q --filter name=^web").ok().is_empty());
     lab.await_running("web", 3);
     check(&load, "drain");
     check(&datagrams, "drain");

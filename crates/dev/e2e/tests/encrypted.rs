@@ -112,9 +112,7 @@ fn traffic_stays_encrypted_while_keys_rotate_and_a_daemon_restarts() {
     // The server's daemon loses everything that it had in memory. Its task goes on running.
     let task = lab.running("server");
     let container = lab.docker(2, "ps -q").ok();
-    let daemon = lab.on(2, &["cat", "/run/skep.pid"]).ok();
-    lab.on(2, &["kill", "-9", &daemon]).ok();
-    let _ = fetch("server");
+    lab.kill_daemon(2);
     eventually(LATER, "the server again", || reached("server"));
     assert_eq!(lab.running("server"), task);
     assert_eq!(lab.docker(2, "ps -q").ok(), container, "its container is the same");

@@ -18,7 +18,7 @@ fn a_hostname_resolves_on_the_networks_of_its_task_and_nowhere_else() {
         lab.docker(1, &format!("service create {common} --name {name} --constraint node.hostname==node{node} {flags} busybox sleep 1000")).ok();
         lab.await_running(name, 1);
     }
-    let container = |node, service: &str| lab.docker(node, &format!("ps -q -f name={service}.1")).ok();
+    let container = |node, service: &str| lab.docker(node, &format!("ps -q -f name=^{service}.1")).ok();
     let addresses = |node, service| -> Vec<String> {
         let answer = lab.docker(node, &format!("exec {} nslookup -type=a -timeout=1 db-1.", container(node, service)));
         answer.stdout.lines().filter_map(|line| line.strip_prefix("Address: ")).map(str::to_owned).collect()

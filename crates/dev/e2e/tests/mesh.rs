@@ -155,7 +155,7 @@ fn services_and_tasks_resolve_on_an_overlay() {
     lab.await_running("api", 3);
     lab.await_running("client", 3);
     for node in 1..=3 {
-        let container = lab.docker(node, "ps -q --filter name=client").ok();
+        let container = lab.docker(node, "ps -q --filter name=^client").ok();
         let run = |command: &str| lab.docker_words(node, &["exec", &container, "sh", "-c", command]);
         // The service's name resolves to one address, which is balanced over all tasks.
         eventually(SOON, "all tasks answer by the service's name", || {
@@ -187,7 +187,7 @@ fn services_and_tasks_resolve_on_an_overlay() {
     for node in 1..=3 {
         let url = format!("http://{}:8087", lab.address(node));
         eventually(SOON, "this host balances over both tasks", || answering(6, || lab.curl(&url)) == 2);
-        let container = lab.docker(node, "ps -q --filter name=client").ok();
+        let container = lab.docker(node, "ps -q --filter name=^client").ok();
         eventually(SOON, "two addresses of dns", || {
             let answer = lab.docker_words(node, &["exec", &container, "nslookup", "dns", "127.0.0.11"]).stdout;
             answer.lines().filter(|l| l.starts_with("Address") && l.contains("10.")).count() == 2

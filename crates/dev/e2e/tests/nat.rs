@@ -7,7 +7,7 @@ use skep_e2e::{Lab, busybox_tar};
 fn assert_tasks_reach_each_other(shell: &Shell, service: &str) {
     shell.lab.await_running(service, shell.lab.size());
     let script = format!(
-        r#"task() {{ docker -H $1 ps -qf name={service}; }}
+        r#"task() {{ docker -H $1 ps -qf name=^{service}; }}
         for to in $HOST1 $HOST2 $HOST3; do
             address=$(docker -H $to inspect -f '{{{{.NetworkSettings.Networks.{service}.IPAddress}}}}' $(task $to))
             for from in $HOST1 $HOST2 $HOST3; do docker -H $from exec $(task $from) ping -qc1 -W1 -s3000 $address; done

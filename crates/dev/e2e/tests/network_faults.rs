@@ -42,7 +42,7 @@ fn problems(lab: &Lab, hosts: &[usize], tasks: usize) -> Result<(), String> {
     }
     let wanted: BTreeSet<&str> = api.iter().map(|(_, address)| address.as_str()).collect();
     for host in hosts {
-        let client = lab.docker(*host, "ps -q --filter name=client").stdout.trim().to_owned();
+        let client = lab.docker(*host, "ps -q --filter name=^client").stdout.trim().to_owned();
         let run = |command: &str| lab.docker_words(*host, &["exec", &client, "sh", "-c", command]);
         let looked_up = run("nslookup tasks.api 127.0.0.11").stdout;
         let named: BTreeSet<&str> = looked_up

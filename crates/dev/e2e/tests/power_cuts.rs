@@ -135,7 +135,7 @@ fn volumes_and_containers_are_as_they_were_answered_after_a_power_cut() {
         "docker run --rm --net none -v made:/volume busybox sh -c 'ls -A /volume | grep skep; cat /volume/passwd'",
     );
     assert!(filled.starts_with("root:") && filled.contains("alice"), "{filled}");
-    let kept = "docker ps -af name=kept --format {{.State}}";
+    let kept = "docker ps -af name=^kept --format {{.State}}";
     let create = "docker create --name kept --net none --restart unless-stopped --stop-signal KILL busybox sleep 600";
     assert_eq!(after_cut(create, kept), "created");
     after_cut("docker start kept", kept);
@@ -170,7 +170,7 @@ fn a_task_runs_again_after_a_power_cut_and_layers_that_an_earlier_release_damage
         .sh("docker import root.tar app
             docker service create -d --name app --constraint node.hostname==node2 --restart-delay 200ms app sleep 600")
         .ok();
-    let runs = || shell.soon("docker -H $HOST2 exec $(docker -H $HOST2 ps -qf name=app) cat /etc/passwd", "alice");
+    let runs = || shell.soon("docker -H $HOST2 exec $(docker -H $HOST2 ps -qf name=^app) cat /etc/passwd", "alice");
     runs();
     commit_journal(lab, 2);
     cut_power(lab, "node2");

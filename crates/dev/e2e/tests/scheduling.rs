@@ -147,7 +147,7 @@ fn tasks_obey_constraints_and_report_why_they_cannot_be_placed() {
         .ok();
     assert!(past.starts_with("Rejected ") && past.contains("assigned node no longer meets constraints"), "{past}");
     eventually(LATER, "its container is gone", || {
-        lab.docker_words(2, &["ps", "-q", "--filter", "name=moved"]).ok().is_empty()
+        lab.docker_words(2, &["ps", "-q", "--filter", "name=^moved"]).ok().is_empty()
     });
 }
 

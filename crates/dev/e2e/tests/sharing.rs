@@ -49,7 +49,7 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
     lab.await_running("app", 3);
     for node in 1..=3 {
         assert_eq!(
-            lab.docker(node, &format!("exec {} cat /version", lab.docker(node, "ps -qf name=app").ok())).ok(),
+            lab.docker(node, &format!("exec {} cat /version", lab.docker(node, "ps -qf name=^app").ok())).ok(),
             "1"
         );
     }
@@ -62,7 +62,7 @@ fn an_image_built_on_a_worker_runs_everywhere_and_is_not_pruned() {
 /// Returns the content of `path` in each task of the service, by node.
 fn read_in_tasks(lab: &Lab, service: &str, path: &str) -> String {
     let read = |node| {
-        let id = lab.docker(node, &format!("ps -qf name={service}")).ok();
+        let id = lab.docker(node, &format!("ps -qf name=^{service}")).ok();
         lab.docker(node, &format!("exec {id} cat {path}")).stdout.trim().to_owned()
     };
     (1..=3).map(read).collect()

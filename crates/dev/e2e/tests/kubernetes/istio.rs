@@ -133,7 +133,7 @@ fn check_guards(cluster: &Cluster, direct: &str) {
     let flags = "--no-resolve-image --network kubernetes --constraint node.role==manager";
     cluster.sh(&format!("docker service create -d --name plain {flags} busybox sleep 1d")).ok();
     let from_task =
-        "docker exec $(docker ps -qf name=plain) wget -qO- ratings.default.svc.cluster.local/cgi-bin/caller 2>&1";
+        "docker exec $(docker ps -qf name=^plain) wget -qO- ratings.default.svc.cluster.local/cgi-bin/caller 2>&1";
     cluster.soon(from_task, "<>");
     put(cluster, "PeerAuthentication", "default", "mtls: {mode: STRICT}");
     cluster.soon(from_task, DENIED);

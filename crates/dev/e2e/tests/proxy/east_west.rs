@@ -6,7 +6,7 @@ use crate::load::update;
 use crate::swarm::Swarm;
 
 fn from(service: &str, script: &str) -> String {
-    format!("docker exec $(docker ps -qf name={service}) sh -c '{script}'")
+    format!("docker exec $(docker ps -qf name=^{service}) sh -c '{script}'")
 }
 
 #[test]
