@@ -1,8 +1,9 @@
 //! Cgroups of containers, v1 and v2: freezing, counting, killing what is left, removing.
 //!
-//! libcontainer creates the group and sets its limits; everything after that is a read or write of a small file.
+//! [`runtime`] creates the group and sets its limits; everything after that is a read or write of a small file.
 
 mod freezer;
+pub(crate) mod runtime;
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use crate::spec::HostFeatures;
 use crate::spec::support::Limit;
 
 const ROOT: &str = "/sys/fs/cgroup";
-/// Controllers that libcgroups manages. Other v1 hierarchies (`name=systemd`, `rdma`, `misc`) are left alone.
+/// Controllers that containers get. Other v1 hierarchies (`name=systemd`, `rdma`, `misc`) are left alone.
 const CONTROLLERS: &[&str] = &[
     "blkio",
     "cpu",
@@ -30,15 +31,17 @@ const CONTROLLERS: &[&str] = &[
     "pids",
 ];
 
+/// Finds the version of the host's cgroups, and where they are mounted.
+fn hierarchies() -> HostFeatures {
+    let cgroup_v2 = Path::new(ROOT).join("cgroup.controllers").exists();
+    let cgroup_mounts = if cgroup_v2 { Vec::new() } else { v1_mounts(&text_or_empty("/proc/self/mountinfo")) };
+    HostFeatures { cgroup_v2, cgroup_mounts, ..HostFeatures::default() }
+}
+
 /// Reads the host's cgroup features once, at start, and creates the parent of all containers' groups.
 pub(crate) fn detect(parent: &str, without: &DisabledFeatures) -> HostFeatures {
-    let mounts = text_or_empty("/proc/self/mountinfo");
-    let v2 = Path::new(ROOT).join("cgroup.controllers").exists();
-    let mut features = HostFeatures {
-        cgroup_v2: v2,
-        cgroup_mounts: if v2 { Vec::new() } else { v1_mounts(&mounts) },
-        ..HostFeatures::default()
-    };
+    let mut features = hierarchies();
+    let v2 = features.cgroup_v2;
     if let Err(error) = make_parent(&features, parent) {
         tracing::warn!(%error, parent, "could not create the parent cgroup of the containers");
     }
@@ -62,8 +65,8 @@ pub(crate) fn keep_parent(features: &HostFeatures, parent: &str) -> std::io::Res
     if there { Ok(()) } else { make_parent(features, parent) }
 }
 
-/// Creates the parent of all containers' groups, which may then have every controller. The runtime library would create
-/// it, too, but fails if several containers start at once. On v1 there is nothing to enable.
+/// Creates the parent of all containers' groups, which may then have every controller. On v1 there is nothing to
+/// enable.
 fn make_parent(features: &HostFeatures, parent: &str) -> std::io::Result<()> {
     if !features.cgroup_v2 {
         return Ok(());
@@ -335,21 +338,13 @@ fn remove_tree(directory: &Path) {
 
 /// Takes the kernel's lock for moving processes between groups, before the runtime library needs it. The first holder
 /// waits 3 to 15 ms for an RCU grace period; those who follow soon do not. Here the wait costs nothing, because a start
-/// is still busy with other things.
+/// is still busy with other things. On v1 a start does not need the lock.
 pub(crate) fn warm_up(features: &HostFeatures) {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let own = groups.lines().find_map(|line| {
-        let (_, rest) = line.split_once(':')?;
-        let (controllers, path) = rest.split_once(':')?;
-        let root = match features.cgroup_v2 {
-            true => controllers.is_empty().then(|| PathBuf::from(ROOT)),
-            false => (controllers == "pids").then(|| Path::new(ROOT).join("pids")),
-        }?;
-        Some(root.join(path.trim_start_matches('/')).join("cgroup.procs"))
-    });
-    if let Some(file) = own {
+    if features.cgroup_v2
+        && let Some(own) = text_or_empty("/proc/self/cgroup").lines().find_map(|line| line.strip_prefix("0::/"))
+    {
         // Moves the process to the group where it is: nothing changes.
-        let _ = std::fs::write(file, "0");
+        let _ = std::fs::write(Path::new(ROOT).join(own).join("cgroup.procs"), "0");
     }
 }
 

@@ -17,7 +17,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::options::DaemonConfig;
 
 /// Filter for other crates' messages that do not help an operator.
-const QUIET: &str = "openraft=error,h2=warn,hyper=warn,tonic=warn,libcontainer=warn,libcgroups=warn,netlink_packet_route=error,netlink_proto=error";
+const QUIET: &str =
+    "openraft=error,h2=warn,hyper=warn,tonic=warn,libcontainer=warn,netlink_packet_route=error,netlink_proto=error";
 
 /// Changes the level of the running log.
 pub(super) type SetLogLevel = Box<dyn Fn(&DaemonConfig) + Send + Sync>;

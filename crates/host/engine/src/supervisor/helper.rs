@@ -123,7 +123,7 @@ fn start_init(builder: ContainerBuilder, launch: &Launch) -> Result<i32, String>
     container.pid().map(|pid| pid.as_raw()).ok_or_else(|| "the container has no process".to_owned())
 }
 
-/// Makes the settings that libcontainer leaves out. It always switches the OOM killer on, whatever the spec says.
+/// Makes the settings that libcontainer leaves out.
 fn complete_cgroup(launch: &Launch, init: Option<i32>) -> Result<(), String> {
     if !launch.device_cgroup.is_empty() {
         limit_devices(launch, init)

@@ -372,6 +372,7 @@ impl Server {
                 (stderr, child.stderr) = (Some(read), Some(write));
             }
         }
+        crate::cgroup::runtime::prepare();
         if sys::process::fork()?.is_none() {
             drop(ours);
             let _ = nix::sys::signal::SigSet::empty().thread_set_mask();
