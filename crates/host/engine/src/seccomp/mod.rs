@@ -6,6 +6,7 @@
 
 mod custom;
 mod profile;
+mod ranges;
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -72,7 +73,8 @@ fn write(directory: &Path, path: &Path, program: &[u8]) -> std::io::Result<()> {
 pub(crate) fn compile(capabilities: u64) -> std::io::Result<Vec<u8>> {
     let filter = build(capabilities).map_err(std::io::Error::other)?;
     let mut program = newer_syscalls();
-    program.extend(export(&filter)?);
+    let rules = export(&filter)?;
+    program.extend(ranges::shorten(&rules).unwrap_or(rules));
     Ok(program)
 }
 
@@ -216,6 +218,25 @@ mod tests {
 
     const ALLOW: u32 = 0x7fff_0000;
     const DEFAULT_CAPS: u64 = 0xa804_25fb;
+
+    #[test]
+    fn a_shortened_filter_decides_as_the_long_one() {
+        const I386: u32 = 0x4000_0003;
+        const ARM: u32 = 0x4000_0028;
+        const X32_BIT: u32 = 0x4000_0000;
+        for capabilities in [0, DEFAULT_CAPS, u64::MAX] {
+            let long = export(&build(capabilities).unwrap()).unwrap();
+            let short = ranges::shorten(&long).unwrap();
+            assert!(short.len() * 2 < long.len(), "{} of {} bytes", short.len(), long.len());
+            for number in (0..600).chain(X32_BIT..X32_BIT + 600).chain([u32::MAX]) {
+                for arch in [AUDIT_ARCH, I386, ARM] {
+                    for args in [0, 1, 8, 40, 0x1000_0000, u64::MAX].map(|value| [value; 6]) {
+                        assert_eq!(run(&short, arch, number, args), run(&long, arch, number, args), "{arch} {number}");
+                    }
+                }
+            }
+        }
+    }
 
     #[cfg(target_arch = "x86_64")]
     #[test]
