@@ -22,6 +22,9 @@
 //! leads to, which takes a millisecond for a thousand services; for elements it does not. That is why a few backends
 //! have twelve places: their number can change without a new rule.
 //!
+//! A large ring has spare places, and its backends keep theirs. So a change costs the kernel a rule and a few elements,
+//! however many backends there are.
+//!
 //! The second lookup makes a swap hitless. A changed element is removed and added again; a packet that looks between
 //! the two, in the old generation, finds neither, and its next lookup uses the new generation. For the same reason,
 //! places that a former rule may still read keep valid backends until the next update. Only then can another ring have
@@ -40,6 +43,8 @@ use crate::sorted::differences;
 
 /// Places of a small ring; 12 divides evenly among 2, 3, 4, 6 and 12 backends.
 const SMALL_RING: u32 = 12;
+/// Fewest backends of a large ring.
+const LARGE_RING: usize = 17;
 /// Number of rings that share a map.
 const RINGS_PER_MAP: u32 = 8;
 
@@ -93,9 +98,8 @@ impl Places {
         (self.count > 0).then(|| format!("{}-{}-{}", D::PLACES, self.count, self.index / RINGS_PER_MAP))
     }
 
-    fn numbers(self) -> Range<u32> {
-        let first = self.index % RINGS_PER_MAP * self.count;
-        first..first + self.count
+    fn first(self) -> u32 {
+        self.index % RINGS_PER_MAP * self.count
     }
 }
 
@@ -106,18 +110,30 @@ struct Entry<T> {
     /// from being favoured while a service scales.
     rotation: usize,
     places: Places,
+    /// The backends in the order of their places.
+    order: Vec<T>,
 }
 
 impl<T> Entry<T> {
+    /// Number of places that its rule reads.
+    fn used(&self) -> u32 {
+        if is_large(&self.ring) { self.order.len() as u32 } else { self.places.count }
+    }
+
     fn by(&self) -> Choice {
         if self.ring.by_client { Choice::Source } else { Choice::RoundRobin }
     }
+}
+
+fn is_large<T>(ring: &Ring<T>) -> bool {
+    ring.backends.len() >= LARGE_RING && !ring.by_client
 }
 
 /// Number of places that a ring needs.
 fn count<T>(ring: &Ring<T>) -> u32 {
     match ring.backends.len() as u32 {
         0 | 1 => 0,
+        backends if is_large(ring) => backends.next_power_of_two(),
         // A client's hash selects a position in the ring itself, so the map must have the ring's length.
         backends if ring.by_client || !SMALL_RING.is_multiple_of(backends) => backends,
         _ => SMALL_RING,
@@ -137,7 +153,7 @@ pub(crate) struct RingChanges<D: Destination> {
 
 impl<T> Default for Entry<T> {
     fn default() -> Self {
-        Self { ring: Ring::default(), rotation: 0, places: Places::NONE }
+        Self { ring: Ring::default(), rotation: 0, places: Places::NONE, order: Vec::new() }
     }
 }
 
@@ -193,11 +209,23 @@ impl<D: Destination> Rings<D> {
 
     fn entry(&mut self, before: &Entry<D::Backend>, ring: &Ring<D::Backend>) -> Entry<D::Backend> {
         let count = count(ring);
-        let stays = before.places.count == count;
+        let is_resized = is_large(ring) && ring.backends.len() != before.order.len();
+        // A ring that wavers around a power of two keeps the larger range.
+        let stays = before.places.count == count || (is_large(ring) && before.places.count == 2 * count);
         let places = if stays { before.places } else { self.reserve(count) };
-        let counts_on = before.ring.backends.is_empty() || stays && before.ring.by_client == ring.by_client;
-        let rotation = before.rotation.wrapping_add(usize::from(!counts_on));
-        Entry { ring: ring.clone(), rotation, places }
+        let keeps_rule = stays && !is_resized && before.ring.by_client == ring.by_client;
+        let rotation = before.rotation.wrapping_add(usize::from(!keeps_rule && !before.order.is_empty()));
+        let mut order = ring.backends.clone();
+        let first = rotation.checked_rem(order.len()).unwrap_or(0);
+        if stays && is_large(ring) {
+            order = in_former_places(&before.order, order);
+            if is_resized {
+                order.swap(0, first);
+            }
+        } else if !ring.by_client {
+            order.rotate_left(first);
+        }
+        Entry { ring: ring.clone(), rotation, places, order }
     }
 
     /// Reserves `count` unused places.
@@ -212,6 +240,24 @@ impl<D: Destination> Rings<D> {
     }
 }
 
+/// Orders `backends` so that as many as possible have the same position as in `former`. A weighted backend is listed
+/// several times.
+fn in_former_places<T: Copy + Ord>(former: &[T], backends: Vec<T>) -> Vec<T> {
+    let mut positions: BTreeSet<(T, usize)> = former.iter().copied().zip(0..backends.len()).collect();
+    let mut places = vec![None; backends.len()];
+    let mut others = Vec::new();
+    for backend in backends {
+        match positions.range((backend, 0)..=(backend, usize::MAX)).next().copied() {
+            Some(found @ (_, position)) => {
+                positions.remove(&found);
+                places[position] = Some(backend);
+            }
+            None => others.push(backend),
+        }
+    }
+    places.into_iter().filter_map(|place| place.or_else(|| others.pop())).collect()
+}
+
 /// Elements of one of the table's sets.
 pub(crate) fn elements<'t>(table: &'t mut Table, map: &str) -> &'t mut OrdMap<Bytes, Element> {
     &mut table.sets.get_mut(map).expect("the table was prepared").elements
@@ -221,7 +267,7 @@ pub(crate) fn elements<'t>(table: &'t mut Table, map: &str) -> &'t mut OrdMap<By
 fn empty<D: Destination>(table: &mut Table, places: Places) {
     let Some(map) = places.map::<D>() else { return };
     if let Some(set) = table.sets.get_mut(&map) {
-        set.numbered.remove(&places.numbers().start);
+        set.numbered.remove(&places.first());
         if set.numbered.is_empty() {
             table.sets.remove(&map);
         }
@@ -232,6 +278,7 @@ fn empty<D: Destination>(table: &mut Table, places: Places) {
 fn write<D: Destination>(table: &mut Table, destination: D, before: &Entry<D::Backend>, now: &Entry<D::Backend>) {
     let name = destination.chain();
     let map = now.places.map::<D>();
+    let first = now.places.first();
     let rule = match (now.ring.backends.as_slice(), &map) {
         ([], _) => {
             elements(table, &destination.chains()).remove(destination.key().as_slice());
@@ -239,24 +286,22 @@ fn write<D: Destination>(table: &mut Table, destination: D, before: &Entry<D::Ba
             empty::<D>(table, before.places);
             return;
         }
-        (_, Some(map)) => destination.to_numbered(now.by(), now.places.numbers(), map),
+        (_, Some(map)) => destination.to_numbered(now.by(), first..first + now.used(), map),
         ([only, ..], None) => destination.to_only(*only),
     };
-    let mut values: Vec<Bytes> = now.ring.backends.iter().map(|backend| D::value(*backend)).collect();
-    if !now.ring.by_client {
-        let by = now.rotation % values.len();
-        values.rotate_left(by);
-    }
+    let values: Vec<Bytes> = now.order.iter().map(|backend| D::value(*backend)).collect();
     // Rewriting them costs the kernel twice as much as the new places do, on every host while a service grows.
     let present: BTreeSet<_> = now.ring.backends.iter().collect();
     let is_stale = before.ring.backends.iter().any(|backend| !present.contains(backend));
-    for places in is_stale.then_some(before.places).into_iter().chain([now.places]) {
+    let filled = if now.places == before.places { now.used().max(before.used()) } else { now.used() };
+    for (places, count) in is_stale.then_some((before.places, before.used())).into_iter().chain([(now.places, filled)])
+    {
         if let Some(map) = places.map::<D>() {
             let set = table.sets.entry(map).or_insert_with(|| Set::map(DataType::INTEGER, D::BACKEND));
-            set.numbered.insert(places.numbers().start, Numbered { count: places.count, values: values.clone() });
+            set.numbered.insert(places.first(), Numbered { count, values: values.clone() });
         }
     }
-    let stays = now.places == before.places && now.by() == before.by() && map.is_some();
+    let stays = now.places == before.places && now.used() == before.used() && now.by() == before.by() && map.is_some();
     if !stays {
         elements(table, &destination.chains()).insert(destination.key(), Element::Verdict(Verdict::Jump(name.clone())));
         table.chains.insert(name, Arc::new(Chain::regular(vec![rule])));
@@ -413,6 +458,26 @@ mod tests {
         // A ring without places releases none when it goes.
         assert_eq!(update(&[(2, &[3, 4]), (3, &[5, 6]), (4, &[7, 8]), (5, &[9])]), [first, second, third]);
         assert_eq!(update(&[(2, &[3, 4]), (3, &[5, 6]), (4, &[7, 8])]), [first, second, third]);
+    }
+
+    #[test]
+    fn a_change_of_a_large_ring_rewrites_few_places_and_keeps_both_rules_valid() {
+        let (mut table, mut rings) = (table(), Rings::default());
+        let mut before: Vec<u8> = Vec::new();
+        for (lowest, count) in [(0, 66), (0, 67), (1, 66), (2, 66), (4, 64), (5, 63), (3, 65)] {
+            // Some backends have twice the weight.
+            let backends = Vec::from_iter((lowest..lowest + count).map(|number: u8| number - number / 10));
+            rings.update(&mut table, [(Number(7), &backends.clone().into())].into_iter(), |_| 5);
+            let rule = Number(7).to_numbered(Choice::RoundRobin, 0..count.into(), "places-128-0");
+            assert_eq!(table.chains["to-7"].rules, [rule]);
+            let mut now = values(&table, &("places-128-0".to_owned(), 0));
+            assert!(now.len() >= before.len() && now.iter().all(|backend| backends.contains(backend)));
+            assert!(now.iter().zip(&before).filter(|(now, before)| now != before).count() <= 6);
+            now.truncate(count.into());
+            before.clone_from(&now);
+            now.sort_unstable();
+            assert_eq!(now, backends);
+        }
     }
 
     #[test]
