@@ -1,5 +1,7 @@
 //! The host's memory, from `/proc/meminfo`, and this process's share of it.
 
+use std::time::{Duration, Instant};
+
 /// Installed memory in bytes; 0 if the kernel does not report it.
 pub fn total_bytes() -> u64 {
     parse(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
@@ -21,6 +23,23 @@ pub fn release_unused() {
 pub fn release_large_blocks() {
     #[cfg(target_env = "gnu")]
     crate::sys::set_heap_thresholds(2 << 20);
+}
+
+/// Keeps a long-running process as small as its live data. By default glibc has up to eight heaps for each processor,
+/// and each stays as large as it ever was. Call it before other threads start.
+pub fn stay_small() -> std::io::Result<()> {
+    const SHORTEST_PAUSE: Duration = Duration::from_secs(15);
+    /// A large heap takes long to go through, and gets a pause that is this many times as long.
+    const PAUSE_FACTOR: u32 = 200;
+    release_large_blocks();
+    #[cfg(target_env = "gnu")]
+    crate::sys::limit_arenas(4);
+    let trim = || loop {
+        let begun = Instant::now();
+        release_unused();
+        std::thread::sleep((begun.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, SHORTEST_PAUSE * 4));
+    };
+    std::thread::Builder::new().name("skep-trim".into()).spawn::<_, ()>(trim).map(drop)
 }
 
 #[cfg(test)]

@@ -49,3 +49,9 @@ pub(crate) fn set_heap_thresholds(bytes: libc::c_int) {
         unsafe { libc::mallopt(threshold, bytes) };
     }
 }
+
+#[cfg(target_env = "gnu")]
+pub(crate) fn limit_arenas(count: libc::c_int) {
+    // SAFETY: the function takes no pointer, and only sets a number under the allocator's lock.
+    unsafe { libc::mallopt(libc::M_ARENA_MAX, count) };
+}

@@ -4,11 +4,22 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use openraft::EntryPayload;
+
 use super::disk::Recovered;
 use crate::types::{Entry, LogId, Vote};
 
 /// Entries kept in memory once they are on disk.
 const KEPT_ENTRIES: usize = 512;
+/// Limit of their size together. A single one may have 1.5 MiB.
+const KEPT_BYTES: usize = 4 << 20;
+
+pub(super) fn payload_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(blob) => blob.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
 
 /// State of the log as its users see it. It is ahead of the disk by the queued writes.
 #[derive(Default)]
@@ -49,11 +60,12 @@ impl Cache {
     /// Records that write `number` and all earlier ones are on disk.
     pub(super) fn made_durable(&mut self, number: u64) {
         self.durable = self.durable.max(number);
-        while self.entries.len() > KEPT_ENTRIES {
-            match self.entries.first_key_value() {
-                Some((_, (write, _))) if *write <= self.durable => self.entries.pop_first(),
-                _ => break,
+        let mut bytes: usize = self.entries.values().map(|(_, entry)| payload_bytes(entry)).sum();
+        while self.entries.len() > KEPT_ENTRIES || bytes > KEPT_BYTES {
+            let Some(oldest) = self.entries.first_entry().filter(|oldest| oldest.get().0 <= self.durable) else {
+                break;
             };
+            bytes -= payload_bytes(&oldest.remove().1);
         }
     }
 
@@ -76,5 +88,23 @@ impl Cache {
         let first_here = self.entries.first_key_value().map_or(end, |(index, _)| *index).clamp(start, end);
         let here = self.entries.range(first_here..end).map(|(_, (_, entry))| entry.clone()).collect();
         (start..first_here, here)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Blob, EntryTerm};
+
+    #[test]
+    fn large_entries_leave_the_memory_once_they_are_on_disk() {
+        let payload = EntryPayload::Normal(Blob(vec![0; KEPT_BYTES / 4].into()));
+        let entry = |index| Entry { log_id: LogId::new(EntryTerm::new(1), index), payload: payload.clone() };
+        let mut cache = Cache::default();
+        let writes = Vec::from_iter((0..10).map(|index| cache.append(&[entry(index)])));
+        cache.made_durable(writes[1]);
+        assert_eq!(cache.read(0..10).0, 0..2);
+        cache.made_durable(writes[9]);
+        assert_eq!(cache.read(0..10).0, 0..6);
     }
 }

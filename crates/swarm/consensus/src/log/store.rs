@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::OptionalSend;
 use openraft::errors::Fatal;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
 
 use super::cache::Cache;
+use super::cache::payload_bytes;
 use super::disk::Disk;
 use super::shared::Shared;
 use super::writer::{self, Write};
@@ -154,10 +155,7 @@ impl RaftLogReader<Types> for LogStore {
         let mut entries = self.read(start..end).await?;
         let mut bytes = 0;
         let fits = entries.iter().take_while(|entry| {
-            bytes += match &entry.payload {
-                EntryPayload::Normal(blob) => blob.0.len(),
-                EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-            };
+            bytes += payload_bytes(entry);
             bytes <= REPLICATION_BYTES
         });
         let fits = fits.count().max(1);
