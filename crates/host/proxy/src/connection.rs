@@ -29,7 +29,7 @@ use crate::table::{self, LiveTable, Table};
 use crate::tls::pem;
 use crate::tls::server::{ACME_PROTOCOL, for_challenge};
 use crate::upstream::balancer::Balancer;
-use crate::wire::{MAX_HEADERS, Outbox, Wire};
+use crate::wire::{MAX_HEADERS, Wire};
 use crate::{pod_calls, request, tcp};
 
 /// Time limit for the handshake, and again for the head of the first request.
@@ -262,7 +262,8 @@ async fn http(
     builder.http2().max_header_list_size(max_header_bytes as u32);
     let (stream, outbox) = Wire::new(stream, max_header_bytes);
     // hyper would copy the large future several times.
-    let service = hyper::service::service_fn(|request| Box::pin(answer(client.clone(), outbox.clone(), request)));
+    let service =
+        hyper::service::service_fn(|request| Box::pin(request::serve(client.clone(), outbox.clone(), request)));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     // In a task of its own, the timer and the token are not polled for every request.
     let watch =
@@ -277,20 +278,6 @@ async fn http(
         ended = connection => ended.map_err(failed),
         () = idleness(client.clone(), CLOSING_TIMEOUT, CLOSING_TIMEOUT) => Ok(()),
     }
-}
-
-/// Answers a request. A retiring proxy asks an HTTP/1 client to send the next one on a new connection.
-async fn answer(
-    client: Arc<Client>,
-    outbox: Arc<Outbox>,
-    request: http::Request<hyper::body::Incoming>,
-) -> std::io::Result<http::Response<request::Recorded>> {
-    let is_last = request.version() < http::Version::HTTP_2 && client.live.load().is_retiring.load(Relaxed);
-    let mut response = request::serve(client, outbox, request).await?;
-    if is_last && response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
-        response.headers_mut().insert(http::header::CONNECTION, http::HeaderValue::from_static("close"));
-    }
-    Ok(response)
 }
 
 /// Returns when the connection has been idle for a whole period. A client that has sent only a part of a request's head

@@ -40,6 +40,8 @@ pub(crate) async fn serve(
 ) -> io::Result<http::Response<Recorded>> {
     let table = client.live.load_full();
     let config = &*table.plan.config;
+    // A retiring proxy asks an HTTP/1 client to send the next request on a new connection.
+    let is_last = request.version() < Version::HTTP_2 && table.is_retiring.load(Relaxed);
     let (request, unread) = unread::watch(request);
     let (mut head, body) = request.into_parts();
     let mut record = Recorded::begin(&client, &head);
@@ -94,6 +96,9 @@ pub(crate) async fn serve(
     }
     *response.version_mut() = Version::HTTP_11;
     unread.discard(&response);
+    if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        header::set(response.headers_mut(), CONNECTION, "close");
+    }
     Ok(response.map(|body| {
         record.body = body;
         record
