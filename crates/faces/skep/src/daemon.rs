@@ -92,13 +92,13 @@ pub(crate) fn run(flags: DaemonFlags) -> anyhow::Result<ExitCode> {
     let _pid_file = PidFile::create(&settings.options.config.pidfile)?;
     set_oom_score(settings.options.config.oom_score_adjust);
     let open_files = raise_open_files_limit().context("cannot raise the limit of open files")?;
-    skep_os::memory::release_large_blocks();
+    skep_os::memory::stay_small().context("cannot start a thread")?;
     upgrade::reap_inherited_children();
     let installer = Arc::new(settings.installer(&program, open_files));
     let main = runtime("skep", WORKER_THREADS)?;
     let beats = Beats::of_runtime(Instant::now());
     let cluster = runtime("skep-cluster", 1)?;
-    let sessions = runtime("skep-sessions", 1)?;
+    let sessions = sessions_runtime()?;
     let runtimes = Runtimes {
         main: main.handle().clone(),
         cluster: cluster.handle().clone(),
@@ -126,6 +126,14 @@ enum End {
 fn runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.thread_name(name).worker_threads(threads).enable_all().build().context("cannot start the runtime")
+}
+
+/// Its thread pauses before it waits for input. Otherwise each of a large swarm's heartbeats would wake it.
+fn sessions_runtime() -> anyhow::Result<Runtime> {
+    const PAUSE: std::time::Duration = std::time::Duration::from_millis(5);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.on_thread_park(|| std::thread::sleep(PAUSE));
+    builder.thread_name("skep-sessions").worker_threads(1).enable_all().build().context("cannot start the runtime")
 }
 
 struct Settings {

@@ -47,7 +47,7 @@ mod tests {
         let plain = task();
         let mut fenced = Task { id: TaskId::from_bits(77), ..plain.clone() };
         fenced.service_labels.insert("skep.stop-after".into(), "5s".into());
-        let tasks = [plain.clone(), fenced].map(|task| (task.id.clone(), task)).into();
+        let tasks = [plain.clone(), fenced].map(|task| (task.id.clone(), task.into())).into();
         let saved = AssignmentSet { tasks, ..AssignmentSet::default() };
         assert_eq!(until_told_again(saved).tasks.into_keys().collect::<Vec<_>>(), [plain.id]);
     }
@@ -57,7 +57,7 @@ mod tests {
         let (mut waiting, mut running) = (task(), Task { id: TaskId::from_bits(77), ..task() });
         (waiting.status.state, running.status.state) = (TaskState::Ready, TaskState::Running);
         let homed = [&waiting, &running].map(|task| (task.id.clone(), ["db".to_owned()].into())).into();
-        let tasks = [waiting, running.clone()].map(|task| (task.id.clone(), task)).into();
+        let tasks = [waiting, running.clone()].map(|task| (task.id.clone(), task.into())).into();
         let saved = AssignmentSet { tasks, homed, ..AssignmentSet::default() };
         assert_eq!(until_told_again(saved).tasks.into_keys().collect::<Vec<_>>(), [running.id]);
     }

@@ -10,6 +10,8 @@ use skep_model::assignment::AssignmentSet;
 
 /// Period of a worker's heartbeats, and of the leader's answers.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);
+/// The period in the largest swarms, whose leader answers only every second heartbeat.
+const SLOWEST_HEARTBEAT: Duration = Duration::from_millis(1800);
 /// A leader that is silent for this long is given up. This is shorter than an election, so that the worker is already
 /// searching when the next leader starts. On a link that loses packets a living leader is silent now and then.
 /// Therefore the worker waits for twice the longest recent silence that ended, up to [`SILENCE_MAX`].
@@ -133,7 +135,7 @@ struct Beat {
 impl Beat {
     /// `period`: as the leader chose it. The first heartbeat is sent now.
     fn new(period: Duration, now: Duration) -> Self {
-        Self { period: period.clamp(HEARTBEAT / 6, HEARTBEAT * 6), sent: now }
+        Self { period: period.clamp(HEARTBEAT / 6, SLOWEST_HEARTBEAT), sent: now }
     }
 
     fn sent(&mut self, now: Duration) {
@@ -183,7 +185,8 @@ impl<M: PartialEq> Hearing<M> {
     /// Records the heartbeat period that the leader chose. If it is longer than usual, the leader's answers are rarer
     /// too.
     fn every(&mut self, period: Duration) {
-        self.slack = period.saturating_sub(HEARTBEAT) * 3;
+        let unanswered = if period >= SLOWEST_HEARTBEAT { period * 3 / 2 } else { Duration::ZERO };
+        self.slack = period.saturating_sub(HEARTBEAT) * 3 + unanswered;
     }
 
     /// Records a message of any kind.

@@ -70,7 +70,7 @@ impl Worker {
         for (id, task) in &set.tasks {
             match self.machines.get(id) {
                 Some(machine) if machine.needs(task) => {
-                    self.step(id, TaskEvent::Assigned(Box::new(task.clone())), now, out);
+                    self.step(id, TaskEvent::Assigned(Box::new(Task::clone(task))), now, out);
                 }
                 Some(_) => {}
                 None => self.add(task, out),

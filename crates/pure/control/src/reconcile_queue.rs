@@ -1,10 +1,13 @@
 //! Tracks when [`tick()`](crate::tick()) has to run next, and on what.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_model::Timestamp;
 use skep_model::node::NodeState;
-use skep_store::{Event, Object};
+use skep_model::service::Service;
+use skep_model::task::TaskState;
+use skep_model::{NodeId, STACK_LABEL, ServiceId, Timestamp};
+use skep_store::{Event, Object, View};
 
 use crate::ctx::Decision;
 use crate::dirty::Dirty;
@@ -25,9 +28,13 @@ pub(crate) struct ReconcileQueue {
     all: bool,
     /// Number of decisions in a row that were refused.
     refused: u32,
-    /// In a large swarm, nodes that join or reconnect cause one decision about everything per [`PERIOD`].
+    /// In a large swarm, nodes that join, reconnect or die cause one decision about everything per [`PERIOD`].
     pub(crate) is_large: bool,
     has_postponed: bool,
+    /// Nodes of a large swarm that went down since the last decision.
+    lost: Vec<NodeId>,
+    /// Services of a large swarm whose tasks have come closer to running since then.
+    advanced: BTreeSet<ServiceId>,
 }
 
 impl Default for ReconcileQueue {
@@ -39,7 +46,16 @@ impl Default for ReconcileQueue {
 impl ReconcileQueue {
     /// For a new leader, which decides about everything.
     pub(crate) fn new() -> Self {
-        Self { dirty: Dirty::all(), wake_at: None, all: true, refused: 0, is_large: false, has_postponed: false }
+        Self {
+            dirty: Dirty::all(),
+            wake_at: None,
+            all: true,
+            refused: 0,
+            is_large: false,
+            has_postponed: false,
+            lost: Vec::new(),
+            advanced: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn mark(&mut self, events: &[Event]) {
@@ -47,9 +63,33 @@ impl ReconcileQueue {
             if self.is_large && stops_no_task(event) {
                 self.dirty.world = true;
                 self.has_postponed = true;
+            } else if self.is_large
+                && let Some(node) = lost_node(event)
+            {
+                self.lost.push(node.clone());
+                self.has_postponed = true;
+            } else if self.is_large
+                && let Some(service) = advanced_service(event)
+            {
+                self.advanced.insert(service.clone());
+                self.has_postponed = true;
             } else {
                 self.dirty.mark(event);
             }
+        }
+    }
+
+    /// Marks the services that had tasks on the lost nodes, and those that wait for their tasks. Call it before
+    /// [`take`](Self::take).
+    pub(crate) fn resolve(&mut self, view: &View) {
+        for id in std::mem::take(&mut self.advanced) {
+            if view.service(&id).is_none_or(|service| may_await_tasks(service)) {
+                self.dirty.mark_service(&id);
+            }
+        }
+        for node in self.lost.drain(..) {
+            self.dirty.world = true;
+            view.tasks_of_node(&node).for_each(|task| self.dirty.mark_service(&task.service_id));
         }
     }
 
@@ -109,6 +149,25 @@ fn stops_no_task(event: &Event) -> bool {
     }
 }
 
+fn lost_node(event: &Event) -> Option<&NodeId> {
+    let Object::Node(Some(old), Some(new)) = &event.object else { return None };
+    (old.status.state != NodeState::Down && new.status.state == NodeState::Down).then_some(&new.id)
+}
+
+/// Returns the service of a live task that was created with its node, or whose host has reported progress.
+fn advanced_service(event: &Event) -> Option<&ServiceId> {
+    let Object::Task(old, Some(new)) = &event.object else { return None };
+    let has_advanced = old.as_ref().is_none_or(|old| old.status.state < new.status.state);
+    let is_underway =
+        new.is_live() && new.desired_state == TaskState::Running && new.status.state >= TaskState::Assigned;
+    (has_advanced && is_underway).then_some(&new.service_id)
+}
+
+/// Whether an update or a deploy may go on once a task runs.
+fn may_await_tasks(service: &Service) -> bool {
+    service.update_status.is_some() || service.spec.workload.is_some() || service.spec.labels.contains_key(STACK_LABEL)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,6 +190,24 @@ mod tests {
         assert_eq!(queue.take(Timestamp::from_secs(3)), Some(Dirty::all()));
         queue.decided(&wants(None));
         assert_eq!(queue.rest(Timestamp::from_secs(3)), PERIOD);
+    }
+
+    #[test]
+    fn a_dead_node_of_a_large_swarm_makes_its_services_due_at_once_and_the_rest_later() {
+        let mut world = crate::tests::World::new(2);
+        let [hit, _] = ["hit", "spared"].map(|name| world.create(name, |_| {}));
+        world.settle();
+        world.events = Some(Vec::new());
+        world.kill(world.tasks(&hit)[0].node_id.clone().unwrap().as_str());
+        let mut queue = ReconcileQueue { is_large: true, ..ReconcileQueue::new() };
+        queue.take(Timestamp::ZERO);
+        queue.mark(&world.events.take().unwrap());
+        queue.resolve(world.view());
+        assert_eq!(
+            queue.take(Timestamp::ZERO),
+            Some(Dirty { world: true, services: [hit].into(), ..Dirty::default() })
+        );
+        assert_eq!(queue.take(Timestamp::ZERO.plus(PERIOD)), Some(Dirty::all()));
     }
 
     #[test]

@@ -143,6 +143,7 @@ impl<T> Writer<T> {
             self.gather(view, ctx);
         }
         self.reconcile.is_large = is_large(view);
+        self.reconcile.resolve(view);
         let is_overdue = ctx.now < self.checked_at || ctx.now.since(self.checked_at) >= LONGEST_PERIOD;
         // The reports of load end every wait early.
         let is_due = std::mem::take(&mut self.has_rested)

@@ -34,7 +34,7 @@ use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Ti
 #[serde(default)]
 pub struct AssignmentSet {
     /// Tasks of this node that have not reached their desired state, or that still run.
-    pub tasks: BTreeMap<TaskId, Task>,
+    pub tasks: BTreeMap<TaskId, Arc<Task>>,
     /// Networks of those tasks, and always the ingress network.
     pub networks: BTreeMap<NetworkId, Network>,
     /// All live endpoints on those networks, on any node.
@@ -244,12 +244,14 @@ fn diff_map<K: Ord + Clone, V: PartialEq + Clone>(
     put: &mut BTreeMap<K, V>,
     gone: &mut Vec<K>,
 ) {
+    let mut old = old.iter().peekable();
     for (key, value) in new {
-        if old.get(key) != Some(value) {
+        gone.extend(std::iter::from_fn(|| old.next_if(|(had, _)| *had < key)).map(|(had, _)| had.clone()));
+        if old.next_if(|(had, _)| *had == key).is_none_or(|(_, had)| had != value) {
             put.insert(key.clone(), value.clone());
         }
     }
-    gone.extend(old.keys().filter(|k| !new.contains_key(*k)).cloned());
+    gone.extend(old.map(|(had, _)| had.clone()));
 }
 
 fn apply_map<K: Ord, V>(map: &mut BTreeMap<K, V>, put: BTreeMap<K, V>, gone: &[K]) {

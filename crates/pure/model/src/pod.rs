@@ -84,6 +84,9 @@ impl TaskSpec {
 
     /// The sum of all containers' reservations. A Kubernetes pod's init containers run only beside its sidecars.
     pub fn reserved(&self) -> Resources {
+        if self.pod.is_none() && self.resources.is_none() {
+            return Resources::default();
+        }
         let of_roles = |is_counted: fn(ContainerRole) -> bool| {
             let roles =
                 std::iter::once(ContainerRole::Main).chain(self.members().iter().map(|member| member.lifecycle.role));

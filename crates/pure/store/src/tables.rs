@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use skep_model::cluster::Cluster;
 use skep_model::network::Network;
-use skep_model::node::Node;
+use skep_model::node::{Node, NodeState};
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
 use skep_model::{NetworkId, NodeId, ServiceId, TaskId};
@@ -158,6 +158,11 @@ impl View {
             }
         }
         self.hostnames.insert((folded(&node.description.hostname), node.id.clone()));
+        if node.status.state == NodeState::Down {
+            self.down_nodes.insert(node.id.clone());
+        } else {
+            self.down_nodes.remove(&node.id);
+        }
         self.highest_raft_id = self.highest_raft_id.max(node.manager.as_ref().map_or(0, |m| m.raft_id));
         for (network, address) in &node.attachments {
             self.hold(network, *address, owner.clone());
@@ -166,6 +171,7 @@ impl View {
 
     pub(crate) fn take_node(&mut self, id: &NodeId) -> Option<Arc<Node>> {
         let node = self.nodes.remove(id)?;
+        self.down_nodes.remove(id);
         self.hostnames.remove(&(folded(&node.description.hostname), id.clone()));
         for (network, address) in &node.attachments {
             self.release(network, *address, &AddressOwner::Node(id.clone()));

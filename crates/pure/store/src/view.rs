@@ -54,6 +54,7 @@ pub struct View {
     /// The secrets that hold each resource in state format 1.
     pub(crate) hidden_secrets: OrdMap<ResourceKey, OrdSet<SecretId>>,
     pub(crate) hostnames: OrdSet<(String, NodeId)>,
+    pub(crate) down_nodes: OrdSet<NodeId>,
     pub(crate) by_service: OrdMap<ServiceId, Tasks>,
     pub(crate) by_node: OrdMap<NodeId, Tasks>,
     pub(crate) waiting: Tasks,
@@ -185,6 +186,11 @@ impl View {
 
     pub fn node(&self, id: &NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(id)
+    }
+
+    /// Faster than a look at the node, since few nodes are down.
+    pub fn is_down(&self, id: &NodeId) -> bool {
+        self.down_nodes.contains(id)
     }
 
     pub fn service(&self, id: &ServiceId) -> Option<&Arc<Service>> {

@@ -123,7 +123,7 @@ impl StateFiles {
         }
         for task in set.tasks.values_mut() {
             if task.spec.containers().any(|container| container.pull_auth.is_some()) {
-                Arc::make_mut(&mut task.spec).remove_credentials();
+                Arc::make_mut(&mut Arc::make_mut(task).spec).remove_credentials();
             }
         }
         for order in set.volumes.values_mut() {

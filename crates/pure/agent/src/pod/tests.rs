@@ -67,7 +67,7 @@ impl Host {
         for _ in 0..seconds * 10 {
             self.time += STEP;
             let mut set = AssignmentSet::default();
-            set.tasks.insert(self.task.id.clone(), self.task.clone());
+            set.tasks.insert(self.task.id.clone(), self.task.clone().into());
             set.guards.extend(self.guard.map(|guard| (self.task.id.clone(), guard)));
             if !self.failing.contains("leader") {
                 self.worker.answered(self.time);

@@ -150,12 +150,12 @@ impl Host {
     }
 
     fn add(&mut self, task: Task) {
-        self.set.tasks.insert(task.id.clone(), task);
+        self.set.tasks.insert(task.id.clone(), task.into());
         self.tell();
     }
 
     fn shut_down(&mut self, name: &str) {
-        self.set.tasks.get_mut(&id(name)).unwrap().desired_state = TaskState::Shutdown;
+        std::sync::Arc::make_mut(self.set.tasks.get_mut(&id(name)).unwrap()).desired_state = TaskState::Shutdown;
     }
 
     /// Starts a new daemon, which has `saved` on its disk.
@@ -242,7 +242,7 @@ fn a_service_with_storage_waits_for_the_removed_service_of_its_name() {
 #[test]
 fn a_task_waits_for_a_container_that_the_assignments_on_disk_do_not_know() {
     let mut host = Host::with(task("stray"), None);
-    host.set.tasks = [(id("new"), task("new"))].into();
+    host.set.tasks = [(id("new"), task("new").into())].into();
     host.restart(host.set.clone());
     host.pass(60.0);
     assert_eq!(host.runs(), ["stray"], "only a manager can say that it is unwanted");
@@ -306,7 +306,7 @@ fn a_task_runs_on_unless_its_host_is_alone_and_may_stop_it() {
 #[test]
 fn the_only_writer_does_not_start_from_the_assignments_on_disk() {
     let mut host = Host::new();
-    host.set.tasks.insert(id("db"), task("db"));
+    host.set.tasks.insert(id("db"), task("db").into());
     host.set.guards.insert(id("db"), guard());
     host.restart(host.set.clone());
     host.pass(60.0);
@@ -378,7 +378,7 @@ fn a_stray_container_holds_back_its_slot_and_with_storage_its_whole_service() {
 #[test]
 fn a_task_waits_for_a_container_that_still_runs_although_the_leader_has_given_it_up() {
     let mut host = Host::with(task("old"), None);
-    host.set.tasks.get_mut(&id("old")).unwrap().status.state = TaskState::Orphaned;
+    std::sync::Arc::make_mut(host.set.tasks.get_mut(&id("old")).unwrap()).status.state = TaskState::Orphaned;
     host.add(task("new"));
     assert_eq!(host.runs(), ["old"]);
 }
@@ -387,7 +387,7 @@ fn a_task_waits_for_a_container_that_still_runs_although_the_leader_has_given_it
 fn a_task_waits_while_it_is_unknown_whether_its_predecessor_runs() {
     let mut host = Host::with(task("old"), None);
     host.shut_down("old");
-    host.set.tasks.insert(id("new"), task("new"));
+    host.set.tasks.insert(id("new"), task("new").into());
     host.can_observe = false;
     host.restart(host.set.clone());
     host.tell();
@@ -403,7 +403,7 @@ fn a_task_with_a_lease_does_not_start_from_the_assignments_on_disk() {
     let mut leased = task("db");
     leased.service_labels.insert("skep.stop-after".into(), "5s".into());
     let mut host = Host::new();
-    host.set.tasks.insert(id("db"), leased);
+    host.set.tasks.insert(id("db"), leased.into());
     host.restart(host.set.clone());
     assert_eq!(host.runs(), [""; 0]);
     host.tell();

@@ -90,7 +90,7 @@ impl<'a> Assigner<'a> {
         set.tunnel_keys.extend(anywhere::keys(self.view).map(|keys| (HOSTS_VNI, keys.clone())));
         for task in self.view.tasks_of_node(node_id) {
             if task.status.state >= TaskState::Assigned {
-                set.tasks.insert(task.id.clone(), (**task).clone());
+                set.tasks.insert(task.id.clone(), task.clone());
             }
         }
         self.orders.add(node_id, &mut set);
@@ -166,8 +166,8 @@ impl<'a> Assigner<'a> {
 
     /// Adds the secrets and configs of live tasks only: the others' containers are not created any more.
     fn add_files(&self, set: &mut AssignmentSet) {
-        let alive: Vec<_> = set.tasks.values().filter(|t| t.is_live()).cloned().collect();
-        for container in alive.iter().flat_map(|task| task.spec.containers()) {
+        let alive = set.tasks.values().filter(|task| task.is_live());
+        for container in alive.flat_map(|task| task.spec.containers()) {
             for reference in &container.secrets {
                 if let Some(secret) = self.view.secret(&reference.secret_id) {
                     set.secrets.insert(secret.id.clone(), (**secret).clone());

@@ -120,5 +120,5 @@ fn stopping(set: &AssignmentSet) -> impl Iterator<Item = &Task> {
         TaskState::Rejected => t.status.container.is_some(),
         state => !state.is_terminal(),
     };
-    set.tasks.values().filter(move |t| t.desired_state > TaskState::Running && runs(t))
+    set.tasks.values().map(|task| &**task).filter(move |t| t.desired_state > TaskState::Running && runs(t))
 }

@@ -12,20 +12,18 @@ mod tell;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
 use skep_model::images::HostImages;
 use skep_model::load::LoadReport;
 use skep_model::node::{Node, NodeDescription, NodeState, Role};
-use skep_model::task::Task;
 use skep_model::volume::HostVolumes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
 pub use self::confirm::Confirmation;
-use super::topics::{Common, Topics};
+use super::topics::{Common, Topics, echo_for};
 use super::{
     Affected, Answers, Balancers, Gossip, LiveClock, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD, Pace,
     PortProbe, RECONNECT,
@@ -44,6 +42,11 @@ const LARGE_LOOK_PERIOD: Duration = Duration::from_millis(150);
 const SETTLED_PROBE_PERIOD: Duration = Duration::from_secs(10);
 /// Limit of new probes at each check of a large swarm.
 const PROBES_PER_LOOK: usize = 160;
+
+/// Up to so many nodes get the echo of a report at once. With more, each echo would bring new endpoints along.
+const MOST_WITH_PROMPT_ECHOES: usize = 10;
+/// Of two heartbeats that are further apart, only one is answered: an answer costs as much as a heartbeat.
+const SLOW_HEARTBEATS: Duration = Duration::from_secs(2);
 
 /// A message of a node on its session.
 #[derive(Clone, Debug)]
@@ -108,10 +111,8 @@ struct Session<S> {
     address: Option<IpAddr>,
     /// The node's description, while the state format has no place for its inventory.
     unrecorded: Option<Box<NodeDescription>>,
-    /// The node's assignments, without its tasks.
+    /// Most of its tasks share their memory with the store.
     sent: AssignmentSet,
-    /// Its tasks, sorted by id. Most share their memory with the store.
-    sent_tasks: Vec<Arc<Task>>,
     sequence: u64,
     /// True if nothing was sent yet, or the node missed a message.
     needs_all: bool,
@@ -120,6 +121,8 @@ struct Session<S> {
     knows_all: bool,
     /// How much later than in a small swarm its next heartbeat may come.
     slack: Duration,
+    /// Arrival of its last heartbeat, unless that got no answer.
+    answered_at: Option<Timestamp>,
     managers: Vec<(NodeId, SocketAddr)>,
     /// The role in its certificate.
     certified: Role,
@@ -165,6 +168,8 @@ pub struct Sessions<S> {
     common: Option<Common>,
     /// Nodes whose assignments are to be computed.
     queue: VecDeque<NodeId>,
+    /// Nodes that lack only the echo of their own reports. They can wait.
+    echoes: BTreeSet<NodeId>,
     /// Index of the view of the last [`tell`](Self::tell).
     told_index: u64,
     /// True if the last check found no silent node, and none was removed since.
@@ -191,6 +196,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             topics: Topics::default(),
             common: None,
             queue: VecDeque::new(),
+            echoes: BTreeSet::new(),
             told_index: 0,
             is_calm: false,
             news: News { affected: Affected::Everybody, everywhere: true, ..News::default() },
@@ -209,9 +215,15 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// Records that the state changed.
     pub fn note(&mut self, events: &[Event]) {
         for event in events {
-            self.news.affected.note(event);
-            if self.common.is_some() {
-                self.topics.note(event);
+            if (self.common.is_some() || self.open.len() > MOST_WITH_PROMPT_ECHOES)
+                && let Some(reporter) = echo_for(event)
+            {
+                self.echoes.insert(reporter.clone());
+            } else {
+                self.news.affected.note(event);
+                if self.common.is_some() {
+                    self.topics.note(event);
+                }
             }
             self.is_calm &= !matches!(event.object, Object::Node(_, None));
             self.news.images |= concerns_orders(event) || Meters::depend_on(event);
@@ -259,12 +271,12 @@ impl<S: Clone + PartialEq> Sessions<S> {
             address: opening.address,
             unrecorded: (!view.is_migrated()).then(|| Box::new(opening.description.clone())),
             sent: AssignmentSet::default(),
-            sent_tasks: Vec::new(),
             sequence: 0,
             needs_all: true,
             is_queued: false,
             knows_all: true,
             slack,
+            answered_at: None,
             managers: managers(view),
             certified: opening.role,
             role: opening.role,
@@ -290,7 +302,11 @@ impl<S: Clone + PartialEq> Sessions<S> {
         self.liveness.heard(node, live.plus(session.slack));
         match message {
             Heard::Heartbeat(said) => {
-                self.answers.owe(node.clone(), said);
+                let pause = session.answered_at.take().map_or(Duration::ZERO, |answered_at| live.since(answered_at));
+                if pause.min(session.slack) <= SLOW_HEARTBEATS {
+                    session.answered_at = Some(live);
+                    self.answers.owe(node.clone(), said);
+                }
                 if let Some(whole) = session.unrecorded.take_if(|_| view.is_migrated()) {
                     return Some(Input::Changes(membership::ready(view, node, &whole, session.address, now)));
                 }
@@ -375,7 +391,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// returns the time until the beat for the given pause.
     pub fn rest(&mut self, view: &View, at: Duration, to_beat: impl Fn(Duration) -> Duration) -> Duration {
         let live = self.clock.now(at);
-        let is_paced = self.news.affected != Affected::Nobody || (is_large(view) && self.has_news());
+        let is_paced =
+            self.news.affected != Affected::Nobody || !self.echoes.is_empty() || (is_large(view) && self.has_news());
         let news = is_paced.then(|| self.pace.next());
         let queued = (!self.queue.is_empty()).then_some(live);
         let due = news.into_iter().chain(queued).fold(self.look_at(view), Timestamp::min).since(live);
@@ -452,6 +469,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
                 status.since = now;
                 ended.extend(self.open.remove(node_id).map(|session| session.id));
                 self.liveness.forget(node_id);
+                // Or the node would be marked as only disconnected, after this verdict.
+                self.broken.remove(node_id);
                 // The log of a large swarm may take a while, and the verdict must not be repeated meanwhile.
                 if is_large(view) {
                     self.liveness.heard(node_id, live.plus(SETTLED_PROBE_PERIOD));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use skep_model::assignment::AssignmentSet;
 use skep_model::node::Node;
 use skep_model::service::{PublishMode, Service};
+use skep_model::task::{Task, TaskState};
 use skep_model::{NetworkId, NodeId, ServiceId};
 use skep_routes::selection;
 use skep_store::{Event, Object, View};
@@ -26,6 +27,8 @@ pub(super) struct Topics {
     has_nodes: bool,
     /// Changed nodes that may be known outside their cell.
     nodes: BTreeSet<NodeId>,
+    /// Nodes that went down or came back. Others see that only in their endpoints.
+    switched: BTreeSet<NodeId>,
     cells: BTreeSet<u16>,
     networks: BTreeSet<NetworkId>,
     services: BTreeSet<ServiceId>,
@@ -64,11 +67,13 @@ impl Topics {
     fn note_for_others(&mut self, event: &Event) {
         match &event.object {
             Object::Task(old, new) => {
-                for task in [old, new].into_iter().flatten() {
-                    self.hosts.extend(task.node_id.clone());
-                    self.networks.extend(task.networks.iter().map(|attachment| attachment.network_id.clone()));
-                    self.networks.extend(task.status.addresses.keys().cloned());
-                }
+                [old, new].into_iter().flatten().for_each(|task| self.note_task(task));
+            }
+            Object::Node(Some(old), Some(new)) if differs_only_in_state(old, new) => {
+                self.everything |= Routing::depends_on(event);
+                self.has_nodes = true;
+                self.hosts.insert(new.id.clone());
+                self.switched.insert(new.id.clone());
             }
             Object::Node(old, new) => {
                 self.everything |= Routing::depends_on(event);
@@ -101,6 +106,12 @@ impl Topics {
         }
     }
 
+    fn note_task(&mut self, task: &Task) {
+        self.hosts.extend(task.node_id.clone());
+        self.networks.extend(task.networks.iter().map(|attachment| attachment.network_id.clone()));
+        self.networks.extend(task.status.addresses.keys().cloned());
+    }
+
     fn note_service(&mut self, service: &Service) {
         let mut ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         self.everything |= ports.any(|port| port.mode == PublishMode::Ingress);
@@ -114,8 +125,11 @@ impl Topics {
         }
     }
 
-    /// Adds the nodes on which the changed services have tasks. Call it before [`concern`](Self::concern).
+    /// Adds the tasks of changed services and switched nodes. Call it before [`concern`](Self::concern).
     pub(super) fn resolve(&mut self, view: &View) {
+        for node in std::mem::take(&mut self.switched) {
+            view.tasks_of_node(&node).for_each(|task| self.note_task(task));
+        }
         let tasks = self.services.iter().flat_map(|service| view.tasks_of_service(service));
         self.hosts.extend(tasks.filter_map(|task| task.node_id.clone()));
     }
@@ -138,4 +152,20 @@ impl Topics {
             || (!self.networks.is_empty() && sent.networks.keys().any(|network| self.networks.contains(network)))
             || (self.has_nodes && has_changed_peer())
     }
+}
+
+fn differs_only_in_state(old: &Node, new: &Node) -> bool {
+    let has_same_address = old.status.address == new.status.address && old.status.vtep() == new.status.vtep();
+    has_same_address && *old == Node { meta: old.meta, status: old.status.clone(), ..new.clone() }
+}
+
+/// Returns the host whose report of progress the event stores, if no other host is to learn of it.
+pub(super) fn echo_for(event: &Event) -> Option<&NodeId> {
+    let Object::Task(Some(old), Some(new)) = &event.object else { return None };
+    let has_advanced = TaskState::Assigned <= old.status.state && old.status.state < new.status.state;
+    // A host saves that a job has begun, so that it does not run it again after a power failure.
+    let is_lasting = new.is_live() && new.desired_state == TaskState::Running;
+    let mut affected = Affected::Nobody;
+    affected.note(event);
+    new.node_id.as_ref().filter(|_| has_advanced && is_lasting && matches!(affected, Affected::Nodes(_)))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use skep_model::Timestamp;
 use skep_model::service::{Service, UpdateOrder};
 use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, Task, TaskState};
-use skep_store::SlotKey;
+use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots, version_on_trial};
 use super::{ServiceReconciler, TaskStart, fence, goal, is_over, may_keep, on_lost_node};
@@ -28,12 +28,12 @@ pub(super) fn extra_grace(task: &Task) -> Duration {
 impl ServiceReconciler<'_> {
     /// Replaces every wanted task that has ended or must not stay on its node.
     pub(super) fn restart(&mut self, service: &Service) {
-        let slots = slots(self.plan.view(), &service.id);
-        for slot in slots.values() {
-            let out = |t: &&std::sync::Arc<Task>| {
-                let node = t.node_id.as_ref();
-                t.status.state.is_terminal() || node.is_some_and(|id| !may_keep(self.plan.view().node(id)))
-            };
+        let view = self.plan.view();
+        if !view.tasks_of_service(&service.id).any(|task| task.is_wanted() && is_out(view, task)) {
+            return;
+        }
+        for slot in slots(view, &service.id).values() {
+            let out = |task: &&std::sync::Arc<Task>| is_out(self.plan.view(), task);
             let gone: Vec<_> = slot.wanted().filter(|t| !has_done_its_job(service, t)).filter(out).cloned().collect();
             // Newest first: a task that has already been replaced needs no other replacement.
             for task in gone.into_iter().rev() {
@@ -166,6 +166,11 @@ impl ServiceReconciler<'_> {
             }
         }
     }
+}
+
+/// Whether a task has ended or must not stay on its node.
+fn is_out(view: &View, task: &Task) -> bool {
+    task.status.state.is_terminal() || task.node_id.as_ref().is_some_and(|id| !may_keep(view.node(id)))
 }
 
 /// Whether a job's task is completed or belongs to an earlier run, so that nothing more is wanted of it.

@@ -71,7 +71,7 @@ pub(super) fn has_lost_a_claim(view: &View, task: &Task) -> bool {
 }
 
 /// Gives a host's copy of a task the mounts that its claims are bound to.
-pub(super) fn bind(view: &View, task: &mut Task) {
+pub(super) fn bind(view: &View, task: &mut Arc<Task>) {
     if task.spec.claimed_volumes(task.slot).next().is_none() {
         return;
     }
@@ -84,5 +84,5 @@ pub(super) fn bind(view: &View, task: &mut Task) {
             claim.spec.bind(mount);
         }
     }
-    task.spec = Arc::new(spec);
+    Arc::make_mut(task).spec = Arc::new(spec);
 }

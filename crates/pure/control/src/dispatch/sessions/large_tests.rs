@@ -61,9 +61,7 @@ impl Leader {
         }
         let mut assigner = Assigner::new(&view);
         for node in view.nodes() {
-            let session = &self.sessions.open[&node.id];
-            let tasks = session.sent_tasks.iter().map(|task| (task.id.clone(), Task::clone(task)));
-            let sent = AssignmentSet { tasks: tasks.collect(), ..session.sent.clone() };
+            let sent = &self.sessions.open[&node.id].sent;
             let due = AssignmentSet { left: sent.left.clone(), ..assigner.assignments(&node.id) };
             assert_eq!(sent.diff(&due), AssignmentChange::default(), "{} was not told", node.id);
         }
@@ -161,6 +159,24 @@ fn heartbeats_become_rare_with_the_node_that_makes_the_swarm_large() {
     assert_eq!(leader.sent("n7").large_swarm_period(), Some(Duration::from_millis(900)));
     let host = leader.world.tasks(&leased)[0].node_id.clone().unwrap();
     assert_eq!(leader.sent(host.as_str()).large_swarm_period(), Some(FAST_HEARTBEAT));
+}
+
+#[test]
+fn of_the_rarest_heartbeats_every_second_is_answered() {
+    let Leader { world, mut sessions, mut at } = Leader::new(2);
+    let node = node_id("n2");
+    let mut answers = |slack_ms, pause_ms| {
+        sessions.open.get_mut(&node).unwrap().slack = Duration::from_millis(slack_ms);
+        [(); 4].map(|()| {
+            sessions.clock.rests(Duration::from_millis(pause_ms));
+            at += Duration::from_millis(pause_ms);
+            sessions.heard::<()>(world.view(), &node, &1, Heard::Heartbeat(0), (at, world.now));
+            sessions.answers(at).len()
+        })
+    };
+    assert_eq!(answers(2700, 2700), [1, 0, 1, 0]);
+    assert_eq!(answers(2700, 300), [1; 4], "a host of 0.1.0 keeps its period");
+    assert_eq!(answers(0, 2700), [1; 4], "a host with a lease was late");
 }
 
 #[test]

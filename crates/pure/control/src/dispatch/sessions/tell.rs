@@ -1,29 +1,32 @@
 //! Decides which nodes are sent their assignments next, and computes the messages.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use skep_model::node::Role;
-use skep_model::task::Task;
 use skep_store::View;
 
 use super::{Session, Sessions, Tell, managers};
 use crate::automation::Meters;
 use crate::dispatch::assign::{Affected, Assigner};
-use crate::dispatch::topics::Common;
+use crate::dispatch::topics::{Common, Topics};
 use crate::large_swarm::{self, MAX_SMALL};
 use crate::membership;
 use crate::stacks::images::ImageOrders;
+
+/// Number of nodes that get the echo of their reports in a round without other news.
+const ECHOES_PER_ROUND: usize = 32;
 
 impl<S: Clone + PartialEq> Sessions<S> {
     /// Returns false if [`tell`](Self::tell) has nothing to compute.
     pub fn has_news(&self) -> bool {
         let news = &self.news;
         let is_affected = news.affected != Affected::Nobody;
-        news.everywhere || news.applied || news.images || news.needs_all || is_affected || !self.queue.is_empty()
+        let has_waiting = !self.queue.is_empty() || !self.echoes.is_empty();
+        news.everywhere || news.applied || news.images || news.needs_all || is_affected || has_waiting
     }
 
     /// Returns messages for the nodes, in order. Nodes that can wait learn of new endpoints at the rate of
@@ -45,15 +48,16 @@ impl<S: Clone + PartialEq> Sessions<S> {
         for id in self.queue.drain(..self.queue.len().min(MAX_SMALL)) {
             let (Some(session), Some(node)) = (self.open.get_mut(&id), view.node(&id)) else { continue };
             session.is_queued = false;
+            self.echoes.remove(&id);
             let mut set = assigner.assignments(&id);
             set.left = self.balancers.left(view, &set);
             session.knows_all = large_swarm::knows_all(view, node, &set);
             session.slack = set.large_swarm_period().map_or(Duration::ZERO, large_swarm::heartbeat_slack);
             let introduced = session.introduce(&managers, membership::role_due(node));
             messages.extend(introduced.map(|message| (id.clone(), message)));
-            if let Some(message) = session.message(&mut set, port) {
+            if let Some(message) = session.message(&set, port) {
                 self.balancers.told(&id, session.sequence, &set);
-                session.remember(view, &id, set);
+                session.sent = set;
                 messages.push((id, message));
             }
         }
@@ -63,7 +67,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// Puts the nodes that the news concern into the queue.
     fn enqueue(&mut self, view: &View, at: Duration) {
         let mut news = std::mem::take(&mut self.news);
-        if self.pace.next() <= self.clock.now(at) {
+        let is_due = self.pace.next() <= self.clock.now(at);
+        if is_due {
             news.affected.hurry();
         } else if large_swarm::is_large(view) && !news.everywhere {
             // The search through all sessions is itself worth pacing.
@@ -80,6 +85,13 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let is_for_all = news.everywhere || news.affected == Affected::Everybody;
         self.told_all = (is_for_all && !self.open.is_empty()) || large_swarm::is_large(view);
         let mut narrowed = None;
+        if !is_for_all && large_swarm::is_large(view) {
+            // They name only the hosts that are told now.
+            self.topics = Topics::default();
+        }
+        let is_idle = is_due && news.affected == Affected::Nobody && self.queue.is_empty();
+        let echoes = if is_idle { ECHOES_PER_ROUND } else { usize::from(is_due) };
+        let echoes = BTreeSet::from_iter(std::iter::from_fn(|| self.echoes.pop_first()).take(echoes));
         if is_for_all {
             let mut topics = std::mem::take(&mut self.topics);
             let earlier = std::mem::replace(&mut self.common, Common::of(view));
@@ -98,6 +110,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             };
             session.is_queued = is_affected
                 || session.needs_all
+                || echoes.contains(id)
                 || released.as_ref().is_some_and(|nodes| nodes.contains(id))
                 || session.sent.images != *image_orders.of_node(id)
                 || session.sent.meters != meters.0;
@@ -111,7 +124,9 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn told(&mut self, at: Duration, took: Duration) {
         if std::mem::take(&mut self.told_all) {
             let live = self.clock.now(at);
-            self.pace.told(live, took);
+            // In a large swarm the pace holds back all news, and most concern few nodes.
+            let listeners = if self.common.is_some() { 0 } else { self.open.len() };
+            self.pace.told(live, took, listeners);
         }
     }
 }
@@ -129,27 +144,13 @@ impl<S> Session<S> {
         managers.into_iter().chain(role)
     }
 
-    /// Returns the message that leaves the node with `set`, which is the same afterwards.
-    fn message(&mut self, set: &mut AssignmentSet, data_path_port: u16) -> Option<Tell> {
+    /// Returns the message that leaves the node with `set`.
+    fn message(&mut self, set: &AssignmentSet, data_path_port: u16) -> Option<Tell> {
         let (applies_to, results_in) = (self.sequence, self.sequence + 1);
         let message = if self.needs_all {
             Tell::Complete { results_in, data_path_port, set: Box::new(set.clone()) }
         } else {
-            let tasks = std::mem::take(&mut set.tasks);
-            let mut change = self.sent.diff(set);
-            let is_sent = |task: &Task| {
-                let position = self.sent_tasks.binary_search_by(|sent| sent.id.cmp(&task.id));
-                position.is_ok_and(|position| *self.sent_tasks[position] == *task)
-            };
-            change
-                .put
-                .tasks
-                .extend(tasks.values().filter(|task| !is_sent(task)).map(|task| (task.id.clone(), task.clone())));
-            change
-                .gone
-                .tasks
-                .extend(self.sent_tasks.iter().map(|sent| sent.id.clone()).filter(|id| !tasks.contains_key(id)));
-            set.tasks = tasks;
+            let change = self.sent.diff(set);
             if change.is_empty() && self.data_path_port == data_path_port {
                 return None;
             }
@@ -158,16 +159,5 @@ impl<S> Session<S> {
         (self.sequence, self.needs_all) = (results_in, false);
         self.data_path_port = data_path_port;
         Some(message)
-    }
-
-    fn remember(&mut self, view: &View, node: &NodeId, mut set: AssignmentSet) {
-        // Both are in the order of their ids.
-        let mut stored = view.tasks_of_node(node);
-        let shared = |task: Task| match stored.find(|stored| stored.id == task.id) {
-            Some(stored) if **stored == task => stored.clone(),
-            Some(_) | None => Arc::new(task),
-        };
-        self.sent_tasks = std::mem::take(&mut set.tasks).into_values().map(shared).collect();
-        self.sent = set;
     }
 }

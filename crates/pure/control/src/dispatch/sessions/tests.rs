@@ -140,3 +140,14 @@ fn a_state_is_confirmed_once_every_connected_host_has_applied_its_message() {
     leader.world.kill("n1");
     assert!(!lags(&leader, index));
 }
+
+#[test]
+fn a_broken_session_does_not_undo_the_verdict_that_its_node_is_down() {
+    let Leader { mut world, mut sessions, at } = Leader::with_node();
+    let (node, silence) = (node_id("n1"), Duration::from_secs(4));
+    sessions.closed(&node, &1, at);
+    sessions.clock.rests(silence);
+    let due = sessions.look(world.view(), None, &BTreeMap::new(), (at + silence, world.now));
+    world.apply(due.changes);
+    assert!(world.view().is_down(&node));
+}
