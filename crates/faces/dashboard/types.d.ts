@@ -25,6 +25,7 @@ interface NodeRow {
   Disk: number;
   ReservedCpus: number;
   ReservedMemory: number;
+  UnlistedTasks: number;
   Problem: string;
   Labels: Record<string, string>;
 }

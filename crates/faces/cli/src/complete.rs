@@ -134,7 +134,7 @@ pub(crate) fn snapshots() -> ArgValueCandidates {
 pub(crate) fn tasks() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         ask(async |api| {
-            let line = api.lines("/skep/watch").await?.next_line().await?.unwrap_or_default();
+            let line = api.lines("/skep/watch?focus=").await?.next_line().await?.unwrap_or_default();
             let overview: Overview = serde_json::from_str(line.trim_start_matches("data:"))?;
             let tasks = each(&overview.tasks).map(|(_, task)| task);
             let names =

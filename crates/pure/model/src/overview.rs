@@ -37,6 +37,10 @@ pub struct Overview {
     pub stacks: Rows<StackRow>,
     /// Tasks that have not ended.
     pub tasks: Rows<TaskRow>,
+    /// Number of further such tasks that the client's focus leaves out.
+    pub unlisted_tasks: usize,
+    /// Number of the unlisted tasks that run.
+    pub unlisted_running: usize,
     /// By the id of a node or task.
     pub usage: Rows<Usage>,
     pub alerts: Rows<String>,
@@ -75,6 +79,8 @@ pub struct NodeRow {
     pub disk: u64,
     pub reserved_cpus: f64,
     pub reserved_memory: i64,
+    /// Number of its tasks that the client's focus leaves out.
+    pub unlisted_tasks: usize,
     pub labels: BTreeMap<String, String>,
     /// A sentence; empty if the node is well.
     pub problem: String,
@@ -173,6 +179,8 @@ impl Overview {
         }
         Self {
             index: self.index,
+            unlisted_tasks: self.unlisted_tasks,
+            unlisted_running: self.unlisted_running,
             nodes: rows(&self.nodes, &old.nodes),
             services: rows(&self.services, &old.services),
             stacks: rows(&self.stacks, &old.stacks),
@@ -190,6 +198,8 @@ impl Overview {
             own.retain(|_, row| row.is_some());
         }
         self.index = difference.index;
+        self.unlisted_tasks = difference.unlisted_tasks;
+        self.unlisted_running = difference.unlisted_running;
         rows(&mut self.nodes, difference.nodes);
         rows(&mut self.services, difference.services);
         rows(&mut self.stacks, difference.stacks);

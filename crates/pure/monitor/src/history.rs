@@ -42,7 +42,7 @@ impl History {
     /// dropped if none has ended.
     pub fn record(&mut self, series: &str, during: RangeInclusive<u64>, usage: Usage) {
         if self.0.len() >= MAX_SERIES && !self.0.contains_key(series) {
-            let ended = self.0.iter().filter(|(_, [hour, _])| hour.newest + 4 < during.end() / HOUR.step);
+            let ended = self.0.iter().filter(|(_, [hour, _])| hour.newest + 4 < during.start() / HOUR.step);
             let Some((first, _)) = ended.min_by_key(|(_, [hour, _])| hour.newest) else { return };
             self.0.remove(&first.clone());
         }

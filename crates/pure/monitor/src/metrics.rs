@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_control::large_swarm::is_large;
 use skep_model::NodeId;
 use skep_model::overview::PathRow;
 use skep_model::task::Task;
@@ -9,8 +10,9 @@ use skep_model::usage::{Sample, Usage};
 use skep_store::View;
 
 use crate::history::History;
+use crate::sampling::turns;
 
-/// Seconds after which a node's last sample says nothing about the present.
+/// Seconds after which a node's last sample says nothing about the present, if it is asked in every round.
 const MAX_AGE: u64 = 100;
 
 #[derive(Default)]
@@ -21,6 +23,7 @@ pub struct Metrics {
 
 struct Latest {
     at: u64,
+    expires_at: u64,
     uptime: f64,
     disk_size: u64,
     paths: Vec<PathRow>,
@@ -40,7 +43,7 @@ impl Metrics {
         let last = self
             .nodes
             .remove(node_id)
-            .filter(|last| last.uptime < sample.uptime && (last.at..last.at + MAX_AGE).contains(&now));
+            .filter(|last| last.uptime < sample.uptime && (last.at..last.expires_at).contains(&now));
         let tasks = view.tasks_of_node(node_id).filter_map(|task| {
             let containers = task.status.container_ids().filter_map(|id| sample.containers.get(id));
             let totals = containers.copied().reduce(|sum, more| sum.zip(more, |a, b| a + b))?;
@@ -54,23 +57,37 @@ impl Metrics {
             usage.insert(id, (totals, rates));
         }
         if let Some(last) = last {
+            // The history has room for a few of a large swarm's tasks, and a service's chart would sum only those.
+            sums.retain(|series, _| !is_large(view) || series == node_id.as_str());
             sums.iter().for_each(|(series, sum)| self.history.record(series, last.at..=now, *sum));
         }
         let paths = path_rows(view, sample);
         self.nodes.insert(
             node_id.clone(),
-            Latest { at: now, uptime: sample.uptime, disk_size: sample.disk_size, paths, usage },
+            Latest {
+                at: now,
+                expires_at: now + MAX_AGE * turns(view) as u64,
+                uptime: sample.uptime,
+                disk_size: sample.disk_size,
+                paths,
+                usage,
+            },
         );
     }
 
     pub fn expire(&mut self, now: u64) {
-        self.nodes.retain(|_, last| now.abs_diff(last.at) < MAX_AGE);
+        self.nodes.retain(|_, last| now.abs_diff(last.at) < last.expires_at - last.at);
         self.history.expire(now);
     }
 
     /// The rates of a node and its tasks, by id.
     pub fn current(&self, node_id: &NodeId) -> impl Iterator<Item = (&String, Usage)> {
         self.nodes.get(node_id).into_iter().flat_map(|it| &it.usage).map(|(id, (_, rates))| (id, *rates))
+    }
+
+    /// The rates of a node or of one of its tasks.
+    pub(crate) fn rates_of(&self, node_id: &NodeId, id: &str) -> Option<Usage> {
+        self.nodes.get(node_id)?.usage.get(id).map(|(_, rates)| *rates)
     }
 
     pub(crate) fn paths(&self, node_id: &NodeId) -> Vec<PathRow> {
@@ -85,8 +102,8 @@ impl Metrics {
 /// A node can report only paths to the swarm's nodes.
 fn path_rows(view: &View, sample: &Sample) -> Vec<PathRow> {
     const LONGEST_HOSTNAME: usize = 255;
-    let mut rows = Vec::from_iter(view.nodes().filter_map(|node| {
-        let path = sample.paths.peers.get(node.id.as_str())?;
+    let mut rows = Vec::from_iter(sample.paths.peers.iter().filter_map(|(id, path)| {
+        let node = view.node(&id.parse().ok()?)?;
         Some(PathRow {
             peer: node.description.hostname.clone(),
             kind: path.kind,
@@ -115,10 +132,10 @@ mod tests {
             [(100.0, 50.0, 0), (110.0, 65.0, 30), (5.0, 70.0, 60), (15.0, 71.0, 90)].map(|(uptime, cpu, now)| {
                 let sample = Sample { uptime, host: Usage { cpu, ..Usage::default() }, ..Sample::default() };
                 metrics.add(&View::default(), &node, &sample, now);
-                metrics.current(&node).next().unwrap().1.cpu
+                metrics.rates_of(&node, node.as_str()).unwrap().cpu
             });
         assert_eq!(rates, [0.0, 1.5, 0.0, 0.1]);
         metrics.expire(200);
-        assert_eq!(metrics.current(&node).count(), 0);
+        assert_eq!(metrics.rates_of(&node, node.as_str()), None);
     }
 }

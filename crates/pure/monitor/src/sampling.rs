@@ -1,11 +1,12 @@
 //! Decides whom a manager asks for samples, and when it reads and writes its history.
 //!
 //! Every manager asks every node and keeps its own history, so that a change of leader loses nothing. It fills its gaps
-//! from each other manager that it reaches anew.
+//! from each other manager that it reaches anew. In a large swarm the workers take turns.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use skep_control::large_swarm::MAX_SMALL;
 use skep_model::NodeId;
 use skep_model::node::NodeState;
 use skep_model::settings::METRICS_ENABLED;
@@ -46,6 +47,8 @@ pub struct Sampler {
     /// Time since boot at which the file was last read or written; `None` while no metrics are kept.
     saved_at: Option<Duration>,
     answering: BTreeSet<NodeId>,
+    /// Number of rounds so far.
+    rounds: usize,
 }
 
 impl Sampler {
@@ -61,10 +64,17 @@ impl Sampler {
         if file.is_some() {
             self.saved_at = Some(since_boot);
         }
-        let questions = view.nodes().filter(|node| node.status.state != NodeState::Down).map(|node| Question {
-            node_id: node.id.clone(),
-            wants_history: node.manager.is_some() && node.id != *own && !self.answering.contains(&node.id),
-        });
+        let turns = turns(view);
+        self.rounds += 1;
+        let due = view
+            .nodes()
+            .enumerate()
+            .filter(|(position, node)| node.manager.is_some() || position / MAX_SMALL == self.rounds % turns);
+        let questions =
+            due.map(|(_, node)| node).filter(|node| node.status.state != NodeState::Down).map(|node| Question {
+                node_id: node.id.clone(),
+                wants_history: node.manager.is_some() && node.id != *own && !self.answering.contains(&node.id),
+            });
         Round::Ask(file, questions.collect())
     }
 
@@ -79,6 +89,11 @@ impl Sampler {
     }
 }
 
+/// Number of rounds in which every node is asked once.
+pub(crate) fn turns(view: &View) -> usize {
+    view.nodes_len().div_ceil(MAX_SMALL).max(1)
+}
+
 #[cfg(test)]
 mod tests {
     use skep_control::membership::admit;
@@ -87,6 +102,28 @@ mod tests {
     use skep_store::{Batch, Change, Store};
 
     use super::*;
+
+    #[test]
+    fn the_workers_of_a_large_swarm_take_turns_and_keep_their_rates_meanwhile() {
+        let mut store = Store::new();
+        for number in 1..=600_u64 {
+            let id = NodeId::from_bits(number.into());
+            let joined = admit(store.read(), &id, Role::Worker, Availability::Active, "a", Timestamp::ZERO);
+            store.apply(number, 1, &Batch::new(Timestamp::ZERO, vec![joined.unwrap()])).unwrap();
+        }
+        let view = store.read();
+        let (mut sampler, mut metrics) = (Sampler::default(), crate::Metrics::default());
+        for now in (1..=6).map(|round| PERIOD * round) {
+            let round = sampler.round(Some((view, &NodeId::from_bits(1))), now);
+            let Round::Ask(_, questions) = round else { panic!("{round:?}") };
+            assert!(questions.len() <= MAX_SMALL);
+            let mut sample = skep_model::usage::Sample { uptime: now.as_secs_f64(), ..Default::default() };
+            sample.host.cpu = sample.uptime;
+            questions.iter().for_each(|question| metrics.add(view, &question.node_id, &sample, now.as_secs()));
+            metrics.expire(now.as_secs());
+        }
+        assert!(view.nodes().all(|node| metrics.rates_of(&node.id, node.id.as_str()).unwrap().cpu > 0.99));
+    }
 
     #[test]
     fn the_history_is_loaded_once_saved_now_and_then_and_filled_from_managers_that_return() {

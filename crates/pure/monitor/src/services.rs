@@ -193,14 +193,14 @@ pub fn task_name(view: &View, task: &Task) -> String {
 
 /// Whether the task is left alone on a node that is down.
 fn is_away(view: &View, task: &Task) -> bool {
-    task.is_live() && node_of(view, task).is_some_and(is_down)
+    task.is_live() && task.node_id.as_ref().is_some_and(|id| view.is_down(id))
 }
 
 /// The status that lists show for a task. One that is left alone is pending: proxies and monitors read the task list,
 /// and would send requests to its last reported state, `running`, for as long as the node is down. For the same reason
 /// a pod that cannot serve is starting again.
 pub fn shown_status<'a>(view: &View, task: &'a Task) -> Cow<'a, TaskStatus> {
-    let Some(node) = node_of(view, task).filter(|_| is_away(view, task)) else {
+    let Some(node) = is_away(view, task).then(|| node_of(view, task)).flatten() else {
         if task.status.state == TaskState::Running && task.is_wanted() && !task.can_serve() {
             return Cow::Owned(TaskStatus {
                 state: TaskState::Starting,

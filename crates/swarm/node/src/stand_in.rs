@@ -14,9 +14,10 @@ use skep_cluster::message::LogRequest;
 use skep_model::node::NodeDescription;
 use skep_model::plan::HostPlan;
 use skep_model::task::Task;
+use skep_model::usage::{Sample, Usage};
 use skep_model::{ServiceId, TaskId};
 use skep_os::locked;
-use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream};
 use tokio::sync::{mpsc, watch};
 
 use crate::agent_loop::{Executor, LogLine, LogLines, TaskContext};
@@ -191,11 +192,21 @@ impl Executor for StandIn {
         true
     }
 
-    /// Echoes everything.
+    /// Answers any GET with a sample of usage, and echoes everything else.
     async fn serve(&self, connection: DuplexStream) {
-        let (mut reader, mut writer) = tokio::io::split(connection);
+        let (reader, mut writer) = tokio::io::split(connection);
+        let mut reader = BufReader::new(reader);
+        let uptime = skep_os::clock::since_boot().as_secs_f64();
+        let totals = Usage { cpu: uptime / 100.0, ..Usage::default() };
+        let containers = locked(&self.containers).keys().map(|id| (id.clone(), totals)).collect();
+        let sample = Sample { uptime, host: totals, containers, ..Sample::default() };
         tokio::spawn(async move {
-            let _ = tokio::io::copy(&mut reader, &mut writer).await;
+            if reader.fill_buf().await.is_ok_and(|start| start.starts_with(b"GET /")) {
+                let _ =
+                    writer.write_all(format!("HTTP/1.0 200 OK\r\n\r\n{}", serde_json::json!(sample)).as_bytes()).await;
+            } else {
+                let _ = tokio::io::copy(&mut reader, &mut writer).await;
+            }
             let _ = writer.shutdown().await;
         });
     }

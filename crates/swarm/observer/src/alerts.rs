@@ -6,6 +6,7 @@ use skep_model::error::sentence;
 use skep_model::settings::Settings;
 use skep_monitor::alerts::problems;
 use skep_monitor::notices::{DEBOUNCE, MAX_REST, Notice, Notifier, debounce};
+use skep_monitor::overview::Listed;
 use skep_node::NodeError;
 use skep_os::clock::now;
 use skep_telemetry::notify::{Channel, Message};
@@ -35,7 +36,7 @@ async fn step(observer: &Observer, notifier: &mut Notifier) -> Result<Duration, 
     let node = &observer.node;
     let view = node.view()?;
     let settings = view.settings();
-    let mut present = problems(&observer.overview()?, &node.certificates_in_use(), &settings, now());
+    let mut present = problems(&observer.overview(Listed::Nothing)?, &node.certificates_in_use(), &settings, now());
     present.extend(skep_monitor::alerts::missing_certificates(node.certificates_missing()));
     let leads = node.managers().leader == node.info().node_id;
     let notices = notifier.step(&view, &present, leads, now());

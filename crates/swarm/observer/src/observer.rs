@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use skep_model::alerts::Problems;
 use skep_model::overview::Overview;
 use skep_monitor::Metrics;
+use skep_monitor::overview::{Listed, listing};
 use skep_node::{Node, NodeError};
 use skep_os::clock::now;
 use skep_os::locked;
@@ -35,11 +36,11 @@ impl Observer {
     }
 
     /// Fails on a host that is no manager.
-    pub fn overview(&self) -> Result<Overview, NodeError> {
+    pub fn overview(&self, listed: Listed) -> Result<Overview, NodeError> {
         let view = self.node.view()?;
         let leader = self.node.managers().leader;
         let alerts = self.alerts.borrow().iter().map(|(key, text)| (key.clone(), Some(text.clone()))).collect();
-        Ok(Overview { alerts, ..skep_monitor::overview::of(&view, leader.as_ref(), &locked(&self.metrics), now()) })
+        Ok(Overview { alerts, ..listing(&view, leader.as_ref(), &locked(&self.metrics), listed, now()) })
     }
 }
 

@@ -15,7 +15,7 @@ use crossterm::style::PrintStyledContent;
 use crossterm::{cursor, execute, queue, terminal};
 use futures_util::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::pages::Target;
@@ -67,7 +67,8 @@ pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
     api.0.ssh_options = vec!["ControlMaster=auto".into(), format!("ControlPath={}/ssh", shared.path().display())];
     let first = api.lines(requests::WATCH).await?;
     api.0.ssh_options.extend(["BatchMode=yes".into(), "LogLevel=QUIET".into()]);
-    tokio::spawn(requests::watch(api.clone(), first, sender.clone()));
+    let focus = watch::Sender::new(String::new());
+    tokio::spawn(requests::watch(api.clone(), first, focus.subscribe(), sender.clone()));
     let mut terminate = signal(SignalKind::terminate())?;
     let mut state = State::new(api.0.host.clone());
     let mut terminal = Terminal::enter()?;
@@ -82,6 +83,9 @@ pub(crate) async fn run(daemon: &Daemon) -> anyhow::Result<()> {
         for next in std::iter::from_fn(|| news.try_recv().ok().or_else(&mut next_row)).take(QUEUE) {
             effect = state.learn(next).or(effect);
             has_changed = true;
+        }
+        if let Some(id) = state.focus().filter(|id| *focus.borrow() != *id) {
+            focus.send_replace(id.to_owned());
         }
         if std::mem::take(&mut has_changed) {
             terminal.draw(&mut state)?;

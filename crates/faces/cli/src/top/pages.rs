@@ -243,7 +243,7 @@ fn usage_of(swarm: &Overview, id: &str) -> Usage {
 
 fn services(swarm: &Overview, stack: Option<&Target>) -> Vec<Row> {
     let mut sums = BTreeMap::<&str, Usage>::new();
-    for (id, task) in each(&swarm.tasks).filter(|(id, _)| swarm.usage.contains_key(*id)) {
+    for (id, task) in each(&swarm.tasks).filter(|(id, _)| swarm.unlisted_tasks == 0 && swarm.usage.contains_key(*id)) {
         let sum = sums.entry(&task.service).or_default();
         *sum = sum.zip(usage_of(swarm, id), |a, b| a + b);
     }
@@ -297,9 +297,11 @@ fn tasks(swarm: &Overview, of: Option<&Target>) -> Vec<Row> {
 }
 
 fn nodes(swarm: &Overview) -> Vec<Row> {
+    let mut listed = BTreeMap::<&str, usize>::new();
+    each(&swarm.tasks).for_each(|(_, task)| *listed.entry(&task.node).or_default() += 1);
     let rows = each(&swarm.nodes).map(|(id, it)| {
         let usage = usage_of(swarm, id);
-        let tasks = each(&swarm.tasks).filter(|(_, task)| task.node == *id).count().to_string();
+        let tasks = (listed.get(id.as_str()).unwrap_or(&0) + it.unlisted_tasks).to_string();
         let role = if it.leader { "leader" } else { &it.role };
         let size = it.memory as f64;
         let cpu = percent(usage.cpu, it.cpus);

@@ -15,6 +15,7 @@ use skep_api::swarm::Swarm;
 use skep_model::overview::LogLine;
 use tokio::io::{AsyncBufRead, Lines};
 use tokio::sync::mpsc::Sender;
+use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 
 use super::details;
@@ -24,7 +25,7 @@ use crate::api::{Api, escaped};
 use crate::volume::{self, Sacrifice, backups, runs};
 use crate::{schedule, service, swarm, tunnel};
 
-pub(super) const WATCH: &str = "/skep/watch";
+pub(super) const WATCH: &str = "/skep/watch?focus=";
 /// The daemon sends a message every 10 seconds.
 const SILENCE: Duration = Duration::from_secs(30);
 /// sshd refuses more than ten sessions at once.
@@ -35,13 +36,30 @@ fn failure(error: anyhow::Error) -> News {
 }
 
 /// Follows the first connection, and makes a new one whenever the last has ended.
-pub(super) async fn watch(api: Api, first: Lines<impl AsyncBufRead + Unpin>, news: Sender<News>) {
-    follow(first, &news).await;
-    while news.send(News::Disconnected).await.is_ok() {
-        sleep(Duration::from_secs(2)).await;
-        if let Ok(Ok(lines)) = timeout(SILENCE, api.lines(WATCH)).await {
-            follow(lines, &news).await;
+pub(super) async fn watch(
+    api: Api,
+    first: Lines<impl AsyncBufRead + Unpin>,
+    mut focus: Receiver<String>,
+    news: Sender<News>,
+) {
+    let mut first = Some(first);
+    loop {
+        let path = format!("{WATCH}{}", *focus.borrow_and_update());
+        let connection = async {
+            if let Some(lines) = first.take() {
+                follow(lines, &news).await;
+            } else if let Ok(Ok(lines)) = timeout(SILENCE, api.lines(&path)).await {
+                follow(lines, &news).await;
+            }
+        };
+        tokio::select! {
+            () = connection => {}
+            Ok(()) = focus.changed() => continue,
         }
+        if news.send(News::Disconnected).await.is_err() {
+            return;
+        }
+        sleep(Duration::from_secs(2)).await;
     }
 }
 

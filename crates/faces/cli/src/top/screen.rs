@@ -80,13 +80,16 @@ fn summary(State { swarm, host, is_connected, .. }: &State) -> String {
         return format!(" DISCONNECTED, trying again   {host}");
     }
     let ready = each(&swarm.nodes).filter(|(_, it)| it.state == "ready").count();
-    let running = each(&swarm.tasks).filter(|(_, it)| it.state == "running").count();
-    let (nodes, tasks, alerts) = (swarm.nodes.len(), swarm.tasks.len(), swarm.alerts.len());
+    let running = each(&swarm.tasks).filter(|(_, it)| it.state == "running").count() + swarm.unlisted_running;
+    let (nodes, tasks, alerts) = (swarm.nodes.len(), swarm.tasks.len() + swarm.unlisted_tasks, swarm.alerts.len());
     format!(" nodes {ready}/{nodes}   tasks {running}/{tasks}   alerts {alerts}   {host}")
 }
 
 /// The last notice, or the progress or problem of the selection.
 fn remark(State { swarm, place, notice, .. }: &State) -> &str {
+    if place.page == Page::Tasks(None) && swarm.unlisted_tasks > 0 && notice.is_empty() {
+        return "There are too many tasks to list. Enter on a service or node shows its own.";
+    }
     let id = &place.selected.id;
     let of_service = || {
         let service = swarm.services.get(id)?.as_ref()?;

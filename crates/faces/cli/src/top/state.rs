@@ -113,6 +113,12 @@ impl State {
         None
     }
 
+    /// The node or service whose tasks are shown, if the swarm has too many to list all.
+    pub(super) fn focus(&self) -> Option<&str> {
+        let Page::Tasks(Some(of)) = &self.place.page else { return None };
+        (self.swarm.unlisted_tasks > 0).then_some(&of.id)
+    }
+
     /// A log stands still while the user has scrolled up.
     pub(super) fn takes_rows(&self) -> bool {
         !self.place.page.is_log() || self.place.position == usize::MAX

@@ -1,7 +1,7 @@
 // The swarm as `/skep/watch` reports it. Pages read it directly, and each message redraws them.
 import { identify, stream } from "./api.js";
 import { byName } from "./format.js";
-import { redraw } from "./html.js";
+import { redraw, url } from "./html.js";
 
 /** The manager sends a message every 10 seconds. */
 const SILENCE_MS = 25_000;
@@ -20,6 +20,9 @@ export const swarm = {
   /** Zero until the first message. */
   Index: 0,
   connected: false,
+  /** Tasks that the manager leaves out because there are too many, and those of them that run. */
+  UnlistedTasks: 0,
+  UnlistedRunning: 0,
   /** @type {Map<string, NodeRow>} */
   Nodes: new Map(),
   /** @type {Map<string, StackRow>} */
@@ -64,29 +67,48 @@ export function used(field, ...objects) {
   return values.length ? values.reduce((a, b) => a + b) : Number.NaN;
 }
 
-/** @param {Json} message */
-function apply(message) {
+/** @type {(message: Json, isWhole: boolean) => void} */
+function apply(message, isWhole) {
   for (const table of TABLES) {
-    if (!swarm.connected) swarm[table].clear();
+    if (isWhole) swarm[table].clear();
     for (const [id, row] of Object.entries(message[table])) {
       if (row === null) swarm[table].delete(id);
       else swarm[table].set(id, table === "Alerts" ? row : { id, ...row });
     }
   }
-  Object.assign(swarm, { Index: message.Index, connected: true });
+  const { Index, UnlistedTasks, UnlistedRunning } = message;
+  Object.assign(swarm, { Index, UnlistedTasks, UnlistedRunning, connected: true });
   redraw();
 }
 
-/** @param {AbortSignal} signal */
+/** The object of the present page. Its tasks are listed however many the swarm has. */
+const focus = () => location.hash.split("/")[2] ?? "";
+
+/**
+ * Follows one connection. Returns true if it was closed because the page needs other tasks.
+ * @param {AbortSignal} signal
+ */
 async function follow(signal) {
-  const silence = new AbortController();
-  const arm = () => setTimeout(() => silence.abort(), SILENCE_MS);
+  const end = new AbortController();
+  const asked = focus();
+  const isOutdated = () => swarm.UnlistedTasks > 0 && focus() !== asked;
+  const checkFocus = () => isOutdated() && end.abort();
+  addEventListener("hashchange", checkFocus, { signal: end.signal });
+  const arm = () => setTimeout(() => end.abort(), SILENCE_MS);
   let timer = arm();
-  for await (const messages of stream("/skep/watch", AbortSignal.any([signal, silence.signal]))) {
-    clearTimeout(timer);
-    timer = arm();
-    messages.forEach(apply);
+  let count = 0;
+  try {
+    for await (const messages of stream(url`/skep/watch?focus=${asked}`, AbortSignal.any([signal, end.signal]))) {
+      clearTimeout(timer);
+      timer = arm();
+      for (const message of messages) apply(message, count++ === 0);
+      checkFocus();
+    }
+  } catch {
+    // The caller connects again.
   }
+  end.abort();
+  return isOutdated();
 }
 
 /**
@@ -95,7 +117,7 @@ async function follow(signal) {
  */
 export async function watch(signal) {
   while (!signal.aborted) {
-    await follow(signal).catch(() => {});
+    if ((await follow(signal)) && !signal.aborted) continue;
     swarm.connected = false;
     redraw();
     // The stream also ends with the session, and when the role changes.

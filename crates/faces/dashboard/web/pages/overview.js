@@ -11,6 +11,7 @@ import { newStackLink, noStacks } from "../stacks/new.js";
 const MAX_TILES = 200;
 /** In a larger swarm, tiles have only names. */
 const MAX_DETAILED_TASKS = 100;
+const MAX_NODES = 256;
 const MAX_PROBLEMS = 5;
 const MAX_STACKS = 6;
 /** @type {Tone[]} */
@@ -19,6 +20,9 @@ const WORST_FIRST = ["bad", "warning", "busy", "good", "idle"];
 /** @param {PageProps} props */
 export function Overview({ path: [marked = ""] }) {
   const tasksOf = tasksBy("Node");
+  const shown = nodes();
+  if (shown.length > MAX_NODES) shown.sort((a, b) => Number(!a.Problem) - Number(!b.Problem));
+  const hidden = shown.splice(MAX_NODES).length;
   const highlight = html`
     <select aria-label="Highlight" value=${marked} onChange=${toValue((id) => location.replace(url`#/overview/${id}`))}>
       <option value="">Highlight a service</option>
@@ -31,9 +35,10 @@ export function Overview({ path: [marked = ""] }) {
     ${swarm.Stacks.size > 0 && html`<h2>Stacks</h2><div class="grid">${stackCards()}</div>`}
     <div class="row"><h2>Nodes</h2><span class="end">${swarm.Services.size > 0 && highlight}</span></div>
     <div class="grid">
-      ${nodes().map((node) => card(node, tasksOf(node.id), marked))}
+      ${shown.map((node) => card(node, tasksOf(node.id), marked))}
       ${tasksOf("").length > 0 && waiting}
-    </div>`;
+    </div>
+    ${hidden > 0 && link("#/nodes", count(hidden, "more node"))}`;
 }
 
 /** @type {(a: { Health: Health }, b: { Health: Health }) => number} */
@@ -58,13 +63,14 @@ function totals() {
   /** @type {(total: number, well: number, state: string, tone: Tone) => Content} */
   const share = (total, well, state, tone) =>
     html`<small class=${well === total ? "good" : tone}>${well} ${state}${well < total && `, ${total - well} not`}</small>`;
-  const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length;
+  const running = [...swarm.Tasks.values()].filter((task) => task.State === "running").length + swarm.UnlistedRunning;
+  const tasks = swarm.Tasks.size + swarm.UnlistedTasks;
   const ready = nodes().filter((node) => node.State === "ready").length;
   return html`
     <div class="totals">
       ${card("Stacks", "Layers", swarm.Stacks.size, states(stacks()))}
       ${card("Services", "Boxes", swarm.Services.size, states(services()))}
-      ${card("Tasks", "Box", swarm.Tasks.size, share(swarm.Tasks.size, running, "running", "warning"))}
+      ${card("Tasks", "Box", tasks, share(tasks, running, "running", "warning"))}
       ${card("Nodes", "Server", swarm.Nodes.size, share(swarm.Nodes.size, ready, "ready", "bad"))}
     </div>`;
 }
@@ -110,6 +116,7 @@ function card(node, tasks, marked) {
       </div>
       <div class="row">${Object.entries(shares).map(([name, share]) => meter(share, `${name} ${percent(share)}`))}</div>
       ${tiles(tasks, marked)}
+      ${node.UnlistedTasks > 0 && link(url`#/nodes/${node.id}`, count(node.UnlistedTasks + tasks.length, "task"))}
     </section>`;
 }
 

@@ -99,9 +99,10 @@ export function TaskHistory({ service }) {
 
 /** @param {PageProps} props */
 export function Tasks({ path: [id, view] }) {
+  const note = html`<p class="note">${swarm.UnlistedTasks} tasks are listed only on the pages of their services and nodes.</p>`;
   return id
     ? html`<${Task} key=${id} id=${id} view=${view} />`
-    : [heading("Tasks"), taskTable([...swarm.Tasks.values()])];
+    : [heading("Tasks"), swarm.UnlistedTasks > 0 && note, taskTable([...swarm.Tasks.values()])];
 }
 
 /** @param {string} task */

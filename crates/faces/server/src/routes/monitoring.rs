@@ -11,6 +11,7 @@ use skep_api::monitoring::{Alert, Chart, Delivery, ScrapeLabels, ScrapeTarget};
 use skep_model::error::sentence;
 use skep_model::overview::Overview;
 use skep_model::usage::Sample;
+use skep_monitor::overview::Listed;
 use skep_monitor::series_of;
 use skep_observer::{HISTORY_PATH, SAMPLE_PATH, seconds};
 use skep_os::locked;
@@ -35,6 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         get("/skep/watch", Need::Read, watch).manual(
             doc("Sends the overview of the swarm, then the rows that change, at least every 10 s.")
+                .query("focus", "An id, a stack or nothing. Of over 5,000 tasks, lists its own and unready ones.")
                 .streams::<Overview>("text/event-stream"),
         ),
         get("/skep/usage", Need::Read, usage).manual(
@@ -64,15 +66,15 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 /// Server-sent events, each an [`Overview`].
-async fn watch(State(state): State<ServerState>) -> Result<Response> {
+async fn watch(State(state): State<ServerState>, query: Params) -> Result<Response> {
     state.node().view()?;
     let (sender, messages) = mpsc::channel(1);
-    tokio::spawn(feed(state.clone(), sender));
+    tokio::spawn(feed(state.clone(), query.all("focus").first().cloned(), sender));
     Ok(streamed("text/event-stream", ReceiverStream::new(messages), state.stop()))
 }
 
 /// Sends the overview and then its differences. A slow client gets fewer and larger differences.
-async fn feed(state: ServerState, sender: mpsc::Sender<Bytes>) {
+async fn feed(state: ServerState, focus: Option<String>, sender: mpsc::Sender<Bytes>) {
     let observer = state.observer();
     let mut changes = state.node().changes();
     let mut sampled = observer.sampled.subscribe();
@@ -80,7 +82,7 @@ async fn feed(state: ServerState, sender: mpsc::Sender<Bytes>) {
     let mut sent = Overview::default();
     while let Ok(place) = sender.reserve().await {
         let begun = Instant::now();
-        let Ok(overview) = observer.overview() else { return };
+        let Ok(overview) = observer.overview(focus.as_deref().map_or(Listed::All, Listed::Focus)) else { return };
         let Ok(message) = serde_json::to_string(&overview.since(&sent)) else {
             return tracing::error!("cannot encode the overview of the swarm");
         };
