@@ -57,7 +57,7 @@ mod world;
 use std::fmt;
 
 pub use automation_run::run_automation;
-pub use run::{Options, Outcome, run};
+pub use run::{Options, Outcome, run, run_large};
 pub use script::play;
 pub use stack_run::run_stacks;
 pub use workload_run::run_workloads;

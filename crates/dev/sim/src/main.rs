@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep_sim::{LogKind, Options, Outcome, Tally, run, run_automation, run_stacks, run_workloads};
+use skep_sim::{LogKind, Options, Outcome, Tally, run, run_automation, run_large, run_stacks, run_workloads};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", about = "Run the control plane through simulated bad days")]
@@ -40,6 +40,9 @@ struct Arguments {
     /// Roll out, scale and delete Kubernetes workloads, instead of the usual requests
     #[arg(long, conflicts_with_all = ["play", "stacks", "automation"])]
     workloads: bool,
+    /// Add so many dead nodes that the rules of a large swarm apply
+    #[arg(long, conflicts_with_all = ["play", "stacks", "automation", "workloads"])]
+    large: bool,
 }
 
 impl Arguments {
@@ -52,6 +55,8 @@ impl Arguments {
             run_automation(options)
         } else if self.workloads {
             run_workloads(options)
+        } else if self.large {
+            run_large(options)
         } else {
             run(options)
         }
@@ -61,8 +66,9 @@ impl Arguments {
         let stacks = if self.stacks { " --stacks" } else { "" };
         let automation = if self.automation { " --automation" } else { "" };
         let workloads = if self.workloads { " --workloads" } else { "" };
+        let large = if self.large { " --large" } else { "" };
         let model = if self.model { " --model" } else { "" };
-        format!("cargo xtask sim{stacks}{automation}{workloads} --seed {seed} --trace{model}")
+        format!("cargo xtask sim{stacks}{automation}{workloads}{large} --seed {seed} --trace{model}")
     }
 }
 

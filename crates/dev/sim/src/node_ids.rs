@@ -1,8 +1,9 @@
 //! Ids of the hosts' nodes. They differ each time that a host joins, and tell which host it is.
 
-use skep_model::NodeId;
-use skep_model::node::Node;
-use skep_store::View;
+use skep_control::membership::admit;
+use skep_model::node::{Availability, Node, NodeState, NodeStatus, Role};
+use skep_model::{NodeId, Timestamp};
+use skep_store::{Change, View};
 
 use crate::HostId;
 
@@ -22,4 +23,13 @@ pub(crate) fn host_of(id: &NodeId) -> HostId {
 /// Returns the host's newest node in a view.
 pub(crate) fn node_of(view: &View, host: HostId) -> Option<&Node> {
     view.nodes().map(|node| &**node).filter(|node| host_of(&node.id) == host).max_by_key(|node| &node.id)
+}
+
+/// Returns the changes that add a node which belongs to no host and is down.
+pub(crate) fn dead_node(number: u32) -> impl Iterator<Item = Change> {
+    let node_id = node_id(HostId(HOSTS as usize - 1), number);
+    let name = format!("dead{number}");
+    let added = admit(&View::default(), &node_id, Role::Worker, Availability::Drain, &name, Timestamp::ZERO);
+    let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
+    added.into_iter().chain([Change::SetNodeStatus { node_id, status }])
 }

@@ -47,6 +47,15 @@ pub struct Outcome {
 
 /// Runs one seed to its end.
 pub fn run(options: Options) -> Outcome {
+    run_among(options, 0)
+}
+
+/// Runs one seed under the rules of a large swarm (ADR 0042). Only the usual few of its nodes have hosts.
+pub fn run_large(options: Options) -> Outcome {
+    run_among(options, skep_control::large_swarm::MAX_SMALL)
+}
+
+fn run_among(options: Options, dead_nodes: usize) -> Outcome {
     let mut dice = Dice::new(options.seed ^ 0x5eed);
     let managers = *dice.pick(&[1, 3, 3, 3, 5]).unwrap_or(&3);
     let agents = dice.below(4);
@@ -58,7 +67,7 @@ pub fn run(options: Options) -> Outcome {
         log: options.log,
         has_chores: options.seed % 3 == 2,
     };
-    let mut world = World::new(&setup);
+    let mut world = World::with_dead_nodes(&setup, dead_nodes);
     world.run_for(Duration::from_secs(2));
     let has_volumes = !options.seed.is_multiple_of(3);
     storm(&mut world, &mut dice, has_volumes, has_volumes && options.seed.is_multiple_of(2));

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use skep_sim::{LogKind, Options, run};
+use skep_sim::{LogKind, Options, run, run_large};
 
 fn every(seeds: Range<u64>, log: LogKind) {
     let model = if log == LogKind::Model { " --model" } else { "" };
@@ -38,6 +38,14 @@ seeds! {
     model_80_to_94: Model 80..95;
     model_95_to_109: Model 95..110;
     model_110_to_124: Model 110..125;
+}
+
+#[test]
+fn the_invariants_hold_under_the_rules_of_a_large_swarm() {
+    for seed in 0..3 {
+        let outcome = run_large(Options { seed, log: LogKind::Model, trace: false });
+        assert_eq!(outcome.violation, None, "replay: cargo xtask sim --large --seed {seed} --trace --model");
+    }
 }
 
 #[test]

@@ -162,6 +162,11 @@ pub(crate) struct Setup {
 
 impl World {
     pub(crate) fn new(setup: &Setup) -> Self {
+        Self::with_dead_nodes(setup, 0)
+    }
+
+    /// The swarm also has so many nodes without a host, which stay down.
+    pub(crate) fn with_dead_nodes(setup: &Setup, dead_nodes: usize) -> Self {
         let mut dice = Dice::new(setup.seed);
         let fates = Fates {
             wire: dice.fork(),
@@ -171,7 +176,8 @@ impl World {
             faults: dice.fork(),
         };
         let count = setup.managers + setup.agents;
-        let (first, fate, mut quartz) = (found(setup, count), dice.fork(), dice.fork());
+        let (mut first, fate, mut quartz) = (found(setup, count), dice.fork(), dice.fork());
+        first.changes.extend((0..).take(dead_nodes).flat_map(crate::node_ids::dead_node));
         let hosts: Vec<Host> = (0..count)
             .map(HostId)
             .map(|host| Host::new(host, node_id(host, 0), setup.managers, quartz.below(RATES_PPM) as u32))

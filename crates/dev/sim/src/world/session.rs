@@ -35,6 +35,7 @@ struct Open {
     manager: HostId,
     /// Time of the next planned check.
     wakes: Duration,
+    heartbeat_period: Duration,
 }
 
 impl Line {
@@ -60,13 +61,14 @@ impl World {
     /// Asks the managers that are due for a session.
     pub(crate) fn seek(&mut self, host: HostId) {
         let (now, known) = (self.now, self.hosts[host.0].known_managers.clone());
+        let period = self.heartbeat_period(host);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };
         let line = &mut daemon.agent.line;
         if line.open.is_some() {
             return;
         }
         let last = line.last;
-        let search = line.search.get_or_insert_with(|| Search::new(last, now));
+        let search = line.search.get_or_insert_with(|| Search::new(last, now).with_heartbeat_period(period));
         search.know(known, now, &mut || self.dice.wire.number() as u32);
         let (due, next) = (search.due(now), search.next(now));
         let life = self.hosts[host.0].life;
@@ -108,7 +110,7 @@ impl World {
         let Some(manager) = line.asking.remove(&stream) else { return };
         line.search = None;
         line.images = None;
-        line.open = Some(Open { stream, manager, wakes: now });
+        line.open = Some(Open { stream, manager, wakes: now, heartbeat_period: HEARTBEAT });
         line.session.begin(manager, HEARTBEAT, now);
         for other in std::mem::take(&mut line.asking).into_keys() {
             self.agent_closes(other);
@@ -136,7 +138,8 @@ impl World {
     pub(crate) fn beat(&mut self, host: HostId, stream: u64) {
         let now = self.now;
         let Some(line) = self.line(host).filter(|l| l.open_stream() == Some(stream)) else { return };
-        let Some(open) = &line.open else { return };
+        // A change of the period has planned another check.
+        let Some(open) = line.open.as_ref().filter(|open| open.wakes <= now) else { return };
         match line.session.due(open.wakes, now) {
             Due::Lost => return self.line_ended(host, true),
             Due::Heartbeat => self.send_heartbeat(host),
@@ -152,6 +155,21 @@ impl World {
         open.wakes = line.session.wakes_at(now, |heartbeat| heartbeat);
         let (at, stream) = (open.wakes, open.stream);
         self.at(at, Event::Beat { host, life, stream });
+    }
+
+    fn heartbeat_period(&self, host: HostId) -> Duration {
+        self.hosts[host.0].saved.as_ref().and_then(|set| set.large_swarm_period()).unwrap_or(HEARTBEAT)
+    }
+
+    /// Takes over the period of the host's assignments.
+    fn follow_period(&mut self, host: HostId) {
+        let (now, period) = (self.now, self.heartbeat_period(host));
+        let Some(line) = self.line(host) else { return };
+        let Some(open) = line.open.as_mut().filter(|open| open.heartbeat_period != period) else { return };
+        open.heartbeat_period = period;
+        line.session.set_period(period, now);
+        self.send_heartbeat(host);
+        self.plan_check(host);
     }
 
     fn send_heartbeat(&mut self, host: HostId) {
@@ -243,6 +261,7 @@ impl World {
                 line.session.complete(results_in);
                 *self.hosts[host.0].change_assignments(now) = Some(*set);
                 self.take_assignments(host, true);
+                self.follow_period(host);
                 self.send_up(id, Up::Said(Heard::Applied(results_in)));
                 self.report_images(host, id);
             }
@@ -254,6 +273,7 @@ impl World {
                     set.apply(*change);
                 }
                 self.take_assignments(host, true);
+                self.follow_period(host);
                 self.send_up(id, Up::Said(Heard::Applied(results_in)));
                 self.report_images(host, id);
             }
