@@ -1,6 +1,6 @@
 //! Client for a daemon's socket, with one keep-alive connection, and functions that poll over it.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -30,10 +30,20 @@ impl Api {
 
     /// Returns a response with its head, unparsed: this unoptimised program parses a long list slowly.
     pub(super) fn text(&self, path: &str) -> anyhow::Result<String> {
+        Ok(std::io::read_to_string(self.get(path)?)?)
+    }
+
+    /// Waits for the first of a route's server-sent events.
+    pub(super) fn await_event(&self, path: &str) -> anyhow::Result<()> {
+        let mut lines = BufReader::new(self.get(path)?).lines().map_while(Result::ok);
+        lines.find(|line| line.starts_with("data:")).map(drop).with_context(|| format!("GET {path}: no event"))
+    }
+
+    fn get(&self, path: &str) -> anyhow::Result<UnixStream> {
         let mut stream = UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET /v1.41{path} HTTP/1.0\r\nHost: skep\r\n\r\n")?;
-        Ok(std::io::read_to_string(stream)?)
+        Ok(stream)
     }
 
     pub(super) fn tasks(&mut self, service: &str) -> anyhow::Result<Vec<Value>> {

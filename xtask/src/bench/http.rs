@@ -23,13 +23,18 @@ const PROXIES: [(&str, &str); 5] = [
     ("haproxy", "^haproxy "),
 ];
 
+/// Turns of each proxy in a round. They are short, so that the machine's speed changes little between two proxies.
+const TURNS: usize = 7;
+/// Positions of nginx and haproxy in [`PROXIES`].
+const FASTEST: [usize; 2] = [3, 4];
+
 /// Name, number of requests, and client.
 const LOADS: [(&str, u32, &str); 5] = [
-    ("small", 60_000, "h2load -n $N -c 32 --h1 http://localhost:$HTTP/"),
-    ("100 KB", 10_000, "h2load -n $N -c 32 --h1 http://localhost:$HTTP/large"),
-    ("TLS, kept", 40_000, "h2load -n $N -c 32 --h1 https://localhost:$HTTPS/"),
-    ("TLS, handshakes", 2_000, "OPENSSL_CONF=/run/client.cnf ab -n $N -c 8 https://localhost:$HTTPS/"),
-    ("HTTP/2", 40_000, "h2load -n $N -c 4 -m 8 https://localhost:$HTTPS/"),
+    ("small", 10_000, "h2load -n $N -c 32 --h1 http://localhost:$HTTP/"),
+    ("100 KB", 3_000, "h2load -n $N -c 32 --h1 http://localhost:$HTTP/large"),
+    ("TLS, kept", 8_000, "h2load -n $N -c 32 --h1 https://localhost:$HTTPS/"),
+    ("TLS, handshakes", 300, "OPENSSL_CONF=/run/client.cnf ab -n $N -c 8 https://localhost:$HTTPS/"),
+    ("HTTP/2", 8_000, "h2load -n $N -c 4 -m 8 https://localhost:$HTTPS/"),
 ];
 
 pub(super) fn measure(skep: &Path, busybox: &ImageTar, rounds: usize, out: &mut Figures) -> anyhow::Result<()> {
@@ -39,13 +44,19 @@ pub(super) fn measure(skep: &Path, busybox: &ImageTar, rounds: usize, out: &mut 
         &format!("docker import {} busybox\n{}", busybox.0.display(), include_str!("http/setup.sh")),
     )?;
     let mut rates: BTreeMap<_, Vec<f64>> = BTreeMap::new();
-    for load in LOADS.repeat(rounds) {
-        for proxy in 0..PROXIES.len() {
+    for (turn, load) in (0..rounds * TURNS).flat_map(|turn| LOADS.map(|load| (turn, load))) {
+        // The others take three times as long, and one turn shows that.
+        for proxy in (0..PROXIES.len()).filter(|proxy| turn % TURNS == 1 || *proxy == 0 || FASTEST.contains(proxy)) {
             rates.entry((load.0, proxy)).or_default().push(rate(&lab, proxy, load)?);
         }
     }
     println!("\nrequests per CPU-second{}", PROXIES.map(|(name, _)| format!("{name:>10}")).concat());
     for (name, ..) in LOADS {
+        let [of_nginx, of_haproxy] = FASTEST.map(|peer| {
+            let turns = rates[&(name, 0)].iter().zip(&rates[&(name, peer)]);
+            median(&Vec::from_iter(turns.map(|(ours, theirs)| ours / theirs)))
+        });
+        out.entry(format!("http {name} to the best peer")).or_default().push(of_nginx.min(of_haproxy));
         out.entry(format!("http {name} per CPU-second")).or_default().push(median(&rates[&(name, 0)]));
         println!(
             "{name:<23}{}",
@@ -66,11 +77,17 @@ fn sum(lab: &Lab<'_>, proxy: usize, file: &str, program: &str) -> anyhow::Result
 }
 
 fn rate(lab: &Lab<'_>, proxy: usize, (_, requests, client): (&str, u32, &str)) -> anyhow::Result<f64> {
-    let seconds = || sum(lab, proxy, "stat", "{ sum += ($14 + $15) / 100 }");
+    let seconds = || sum(lab, proxy, "task/*/schedstat", "{ sum += $1 / 1e9 }");
     let (before, variables) = (seconds()?, format!("N={requests} HTTP={} HTTPS={}", 80 + proxy, 443 + proxy));
     let all_answered = r#"grep -E "codes: $N 2xx|HTML transferred: +$((N * 2)) ""#;
     lab.shell(Path::new("/"), &format!("{variables}; {client} | {all_answered}"))?;
     Ok(f64::from(requests) / (seconds()? - before))
+}
+
+/// skep's rate of small answers as a share of nginx's, which takes out changes of the machine's speed.
+fn speed_beside_nginx(lab: &Lab<'_>) -> anyhow::Result<f64> {
+    let ratios = (0..TURNS).map(|_| Ok(rate(lab, 0, LOADS[0])? / rate(lab, FASTEST[0], LOADS[0])?));
+    Ok(median(&ratios.collect::<anyhow::Result<Vec<f64>>>()?))
 }
 
 fn service(name: &str, replicas: u32, labels: Value) -> Value {
@@ -87,7 +104,7 @@ fn many_routes(lab: &Lab<'_>, rounds: usize, out: &mut Figures) -> anyhow::Resul
     let (mut api, memory) = (lab.api(0)?, || sum(lab, 0, "status", "/^RssAnon/ { sum += $2 / 1024 }"));
     let memory_before = memory()?;
     for _ in 0..rounds {
-        let few = rate(lab, 0, LOADS[0])?;
+        let few = speed_beside_nginx(lab)?;
         for group in 0..100 {
             let routers = (0..100)
                 .map(|n| (format!("traefik.http.routers.r{group}-{n}.rule"), format!("Host(`{n}.{group}.test`)")));
@@ -95,8 +112,7 @@ fn many_routes(lab: &Lab<'_>, rounds: usize, out: &mut Figures) -> anyhow::Resul
             api.create(&service(&format!("many{group}"), 0, routers.chain([server]).collect()))?;
         }
         api.until(|_| Ok(lab.shell(Path::new("/"), "curl -f -H 'Host: 99.99.test' localhost").is_ok()))?;
-        // The first run may overlap the last compilation.
-        let many = rate(lab, 0, LOADS[0]).and_then(|_| rate(lab, 0, LOADS[0]))?;
+        let many = speed_beside_nginx(lab)?;
         out.entry("http_10000_routes_speed_ratio".into()).or_default().push(many / few);
         out.entry("http_10000_routes_more_mib".into()).or_insert(vec![memory()? - memory_before]);
         lab.shell(Path::new("/"), "docker service rm $(seq -f many%g 0 99)")?;

@@ -20,7 +20,7 @@ pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
     for (managers, workers, swarm) in [(1, 1, "small_swarm"), (3, 0, "three_managers")] {
         let lab = Lab::up(skep, "idle", None, managers, workers)?;
         let mut api = lab.api(0)?;
-        let id = api.create(&spec(4, None))?;
+        let id = api.create(&published(4, None))?;
         api.await_running(&id, 4, |_| true)?;
         std::thread::sleep(SETTLES);
         let before = lab.hosts.iter().map(Work::of).collect::<anyhow::Result<Vec<_>>>()?;
@@ -50,7 +50,7 @@ fn elsewhere(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
     let ms_at_rest = (before.ms - at_rest.ms) / SETTLES.as_secs_f64();
     let mut api = lab.api(0)?;
     let begun = Instant::now();
-    let id = api.create(&spec(ELSEWHERE, Some(&host.name)))?;
+    let id = api.create(&published(ELSEWHERE, Some(&host.name)))?;
     api.await_running(&id, usize::try_from(ELSEWHERE)?, |_| true)?;
     let seconds = begun.elapsed().as_secs_f64();
     std::thread::sleep(Duration::from_secs(1));
@@ -61,7 +61,7 @@ fn elsewhere(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn spec(replicas: u64, not_on: Option<&str>) -> Value {
+pub(super) fn published(replicas: u64, not_on: Option<&str>) -> Value {
     let constraints: Vec<String> = not_on.iter().map(|host| format!("node.hostname!={host}")).collect();
     json!({
         "Name": "web",

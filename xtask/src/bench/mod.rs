@@ -13,6 +13,8 @@ mod dashboard;
 mod deploy;
 mod drops;
 mod engine;
+mod growth;
+mod hosts;
 mod http;
 mod idle;
 mod kubernetes;
@@ -63,17 +65,21 @@ enum Part {
     Volumes,
     /// kubectl on one host, beside a real Kubernetes; docs/kubernetes/performance.md lists what the peer needs
     Kubernetes,
+    /// Labs of many hosts: their start, and the cost of a published task to all of them; skep only
+    Hosts,
     /// Thousands of workers without containers on three managers; skep only, needs 12 GB of memory
     Scale,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,
+    /// Memory, files, kernel objects and disk under deploys, backups and faults; skep only, takes twice --minutes
+    Growth,
     /// Live nodes reported as down, on an idle network and under packet loss; takes twice --minutes
     Soak,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Parts to measure [default: all except the soak]
+    /// Parts to measure [default: all except growth and soak]
     #[arg(value_enum)]
     parts: Vec<Part>,
     /// Numbers of replicas to create and remove
@@ -96,7 +102,7 @@ pub(crate) struct Options {
     /// of each
     #[arg(long, default_value_t = 20)]
     kills: usize,
-    /// Length of each half of the soak
+    /// Length of each half of the growth and soak parts
     #[arg(long, default_value_t = 10)]
     minutes: u64,
     /// Rounds of the network part
@@ -117,6 +123,9 @@ pub(crate) struct Options {
     /// Number of pods that the kubernetes part lists
     #[arg(long, default_value_t = 5000)]
     listed_pods: u64,
+    /// Numbers of hosts in the hosts part
+    #[arg(long, value_delimiter = ',', default_value = "5,50,200")]
+    hosts: Vec<usize>,
     /// Numbers of workers in the scale part. Each gets 30 tasks
     #[arg(long, default_value = "500,5000", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(50..=20_000))]
     workers: Vec<u32>,
@@ -136,7 +145,9 @@ type Figures = BTreeMap<String, Vec<f64>>;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let mut parts = Part::value_variants().to_vec();
-    parts.retain(|part| if options.parts.is_empty() { *part != Part::Soak } else { options.parts.contains(part) });
+    parts.retain(|part| {
+        if options.parts.is_empty() { ![Part::Growth, Part::Soak].contains(part) } else { options.parts.contains(part) }
+    });
     if parts == [Part::Scheduler] {
         return scheduler::measure();
     }
@@ -249,8 +260,10 @@ impl Run<'_> {
                     kubernetes::measure(skep, options, tar, ours)?;
                 }
             }
+            Part::Hosts => options.hosts.iter().try_for_each(|hosts| hosts::measure(skep, *hosts, ours))?,
             Part::Scale => options.workers.iter().try_for_each(|workers| scale::measure(skep, *workers, ours))?,
             Part::Scheduler => scheduler::measure()?,
+            Part::Growth => growth::measure(skep, tar, options.minutes * 2, ours)?,
             Part::Soak => soak::measure(skep, options.minutes, ours)?,
         }
         Ok(())

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::Figures;
 use super::api::{Api, filter};
 use super::cluster::time_without_writes;
-use super::idle::Work;
+use super::idle::{Work, published};
 use super::lab::Lab;
 
 const MANAGERS: usize = 3;
@@ -24,7 +24,9 @@ const REPLICAS: u32 = 100;
 const WORKERS_PER_PROCESS: u32 = 2500;
 const LIVING: Crowd = Crowd { host: 3, subnet: Ipv4Addr::new(10, 93, 0, 0) };
 const DOOMED: Crowd = Crowd { host: 4, subnet: Ipv4Addr::new(10, 94, 0, 0) };
-const REST: Duration = Duration::from_secs(20);
+const SETTLES: Duration = Duration::from_secs(20);
+/// It includes a round of samples.
+const REST: Duration = Duration::from_mins(1);
 const DEADLINE: Duration = Duration::from_mins(5);
 
 /// The workers on one lab host. They have the addresses of a /16.
@@ -50,30 +52,40 @@ pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::R
     put("join_s", begun.elapsed().as_secs_f64());
 
     let begun = Instant::now();
+    api.create(&published(3, None))?;
     create(&mut api, "base", workers * (TASKS_PER_WORKER - TIMED_PER_WORKER))?;
     put("first_28_tasks_per_worker_s", begun.elapsed().as_secs_f64());
     let begun = Instant::now();
     create(&mut api, "more", workers * TIMED_PER_WORKER)?;
     put("last_2_tasks_per_worker_s", begun.elapsed().as_secs_f64());
 
-    std::thread::sleep(REST);
+    std::thread::sleep(SETTLES);
     let leader = &lab.hosts[lab.leader(0)?];
     let before = Work::of(leader)?;
     std::thread::sleep(REST);
     let at_rest = Work::of(leader)?;
     put("leader_at_rest_core_percent", (at_rest.ms - before.ms) / REST.as_secs_f64() / 10.0);
     put("leader_mib", at_rest.heap_kib / 1024.0);
-    for (name, path) in [("nodes", "/nodes"), ("services", "/services?status=true"), ("tasks", "/tasks")] {
+    for (name, path) in
+        [("nodes", "/nodes"), ("services", "/services?status=true"), ("tasks", "/tasks"), ("metrics", "/metrics")]
+    {
         let begun = Instant::now();
-        api.text(path)?;
+        ensure!(api.text(path)?.starts_with("HTTP/1.0 200"), "GET {path} failed");
         put(&format!("list_{name}_s"), begun.elapsed().as_secs_f64());
     }
+
+    let begun = Instant::now();
+    api.await_event("/skep/watch?focus=")?;
+    put("first_overview_s", begun.elapsed().as_secs_f64());
+    let begun = Instant::now();
+    run_on(&lab, 0, &format!("'{}' swarm backup - >/dev/null", skep.display()))?;
+    put("backup_s", begun.elapsed().as_secs_f64());
 
     let begun = Instant::now();
     lab.run("kill", &[&lab.hosts[DOOMED.host].name])?;
     poll("the dead workers are down", || Ok(count_nodes(&api, "worker-10-94-", "down")? == doomed))?;
     put("tenth_killed_until_down_s", begun.elapsed().as_secs_f64());
-    poll("their tasks run elsewhere", || all_run(&api, ""))?;
+    poll("their tasks run elsewhere", || Ok(all_run(&api, "more")? && all_run(&api, "base")?))?;
     put("tenth_killed_until_tasks_run_s", begun.elapsed().as_secs_f64());
 
     let (leader, begun) = (lab.leader(0)?, Instant::now());
@@ -96,8 +108,6 @@ fn prepare(lab: &Lab) -> anyhow::Result<()> {
             run_on(lab, manager, &format!("ip route add {subnet}/16 via {}", host.address))?;
         }
     }
-    // These workers have no usage to report.
-    lab.api(0)?.call("POST", "/skep/settings", Some(&json!({ "metrics.enabled": "false" })))?;
     let script = "for node in $(docker node ls -q); do docker node update --availability drain $node; done
         echo y | docker network rm ingress
         docker network create --driver overlay --ingress --subnet 10.200.0.0/16 ingress";
