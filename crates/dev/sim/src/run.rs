@@ -65,7 +65,8 @@ fn run_among(options: Options, dead_nodes: usize) -> Outcome {
         agents: agents.max(2usize.saturating_sub(managers)),
         trace: options.trace.then_some(Detail::Step),
         log: options.log,
-        has_chores: options.seed % 3 == 2,
+        // Every node takes an address on a network with routes, and those of the users are small.
+        has_chores: options.seed % 3 == 2 && dead_nodes == 0,
     };
     let mut world = World::with_dead_nodes(&setup, dead_nodes);
     world.run_for(Duration::from_secs(2));

@@ -177,6 +177,12 @@ impl World {
         };
         let count = setup.managers + setup.agents;
         let (mut first, fate, mut quartz) = (found(setup, count), dice.fork(), dice.fork());
+        // The default ingress network has too few addresses for them.
+        if dead_nodes > 0
+            && let [_, Change::CreateNetwork(ingress), ..] = &mut first.changes[..]
+        {
+            ingress.spec.subnet = "10.100.0.0/22".parse().ok();
+        }
         first.changes.extend((0..).take(dead_nodes).flat_map(crate::node_ids::dead_node));
         let hosts: Vec<Host> = (0..count)
             .map(HostId)
