@@ -116,7 +116,7 @@ function card(node, tasks, marked) {
       </div>
       <div class="row">${Object.entries(shares).map(([name, share]) => meter(share, `${name} ${percent(share)}`))}</div>
       ${tiles(tasks, marked)}
-      ${node.UnlistedTasks > 0 && link(url`#/nodes/${node.id}`, count(node.UnlistedTasks + tasks.length, "task"))}
+      ${node.UnlistedTasks > 0 && link(url`#/nodes/${node.id}/tasks`, count(node.UnlistedTasks + tasks.length, "task"))}
     </section>`;
 }
 

@@ -100,9 +100,10 @@ export function TaskHistory({ service }) {
 /** @param {PageProps} props */
 export function Tasks({ path: [id, view] }) {
   const note = html`<p class="note">${swarm.UnlistedTasks} tasks are listed only on the pages of their services and nodes.</p>`;
+  const listed = (swarm.Tasks.size > 0 || swarm.UnlistedTasks === 0) && taskTable([...swarm.Tasks.values()]);
   return id
     ? html`<${Task} key=${id} id=${id} view=${view} />`
-    : [heading("Tasks"), swarm.UnlistedTasks > 0 && note, taskTable([...swarm.Tasks.values()])];
+    : [heading("Tasks"), swarm.UnlistedTasks > 0 && note, listed];
 }
 
 /** @param {string} task */
