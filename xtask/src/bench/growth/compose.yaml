@@ -4,8 +4,8 @@ services:
     build:
       dockerfile_inline: |
         FROM busybox
-        RUN echo round ${ROUND} >/tmp/index.html
-    command: [busybox, httpd, -f, -h, /tmp]
+        RUN echo round ${ROUND} >/index.html
+    command: [busybox, httpd, -f, -h, /]
     init: true
     restart: always
     healthcheck: {test: [CMD, busybox, wget, -qO-, "http://127.0.0.1"], interval: 5s}
