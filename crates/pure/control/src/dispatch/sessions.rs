@@ -43,9 +43,9 @@ const SETTLED_PROBE_PERIOD: Duration = Duration::from_secs(10);
 /// Limit of new probes at each check of a large swarm.
 const PROBES_PER_LOOK: usize = 160;
 
-/// Up to so many nodes get the echo of a report at once. With more, each echo would bring new endpoints along.
+/// Most nodes that get the echo of a report at once. With more, each echo would bring new endpoints along.
 const MOST_WITH_PROMPT_ECHOES: usize = 10;
-/// Of two heartbeats that are further apart, only one is answered: an answer costs as much as a heartbeat.
+/// Pause between heartbeats above which only every second is answered. An answer costs as much as a heartbeat.
 const SLOW_HEARTBEATS: Duration = Duration::from_secs(2);
 
 /// A message of a node on its session.

@@ -12,8 +12,7 @@ use openraft::errors::Fatal;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{mpsc, oneshot};
 
-use super::cache::Cache;
-use super::cache::payload_bytes;
+use super::cache::{Cache, payload_bytes};
 use super::disk::Disk;
 use super::shared::Shared;
 use super::writer::{self, Write};
