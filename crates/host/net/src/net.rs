@@ -428,6 +428,7 @@ impl Net {
     /// Closes resolvers and held ports. Containers and their namespaces stay.
     #[boxed]
     pub async fn close(&self) {
+        self.host.dataplane.close().await;
         self.host.close().await;
     }
 }

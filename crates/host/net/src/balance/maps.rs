@@ -21,13 +21,16 @@ use skep_model::plan::Ring;
 
 use super::rings::Destination;
 use super::{note_use, refusal};
-use crate::nft::expr::Choice;
+use crate::nft::expr::{Choice, Expr, QueueModule, Verdict};
+use crate::nft::queue::Queue;
 use crate::nft::{Address, Bytes, Chain, ChainType, DataType, Element, Hook, HookPoint, Ownership, Rule, Set, Table};
 
 const PREFIX: &str = "net-";
 /// The base chains with their priorities.
 const PASSES: [(&str, i32); 2] = [("first", -98), ("second", -97)];
 const MIN_CAPACITY: u32 = 256;
+/// Before connection tracking (`NF_IP_PRI_RAW`), which would take each held datagram for a new connection.
+const HOLD_PRIORITY: i32 = -300;
 
 /// A destination that can be looked up in a map.
 pub(crate) trait Keyed: Destination {
@@ -92,6 +95,24 @@ impl<A: Address> Maps<A> {
         Some(&mut group.places)
     }
 
+    pub(crate) fn elements(&self) -> usize {
+        self.vips.elements.len() + self.groups.values().map(|group| group.places.elements.len()).sum::<usize>()
+    }
+
+    /// Adds a chain that queues all packets that could need the maps. Without a module, the chain is empty.
+    pub(crate) fn add_hold(&self, part: &mut Table, module: Option<QueueModule>) {
+        let ends = [self.vips.elements.get_min(), self.vips.elements.get_max()];
+        let rules = match (module, ends.map(|end| A::from_bytes(&end?.0))) {
+            (Some(module), [Some(first), Some(last)]) => vec![
+                Rule::new().tcp_acknowledges().verdict(Verdict::Accept),
+                Rule::new().destination_between(first, last).with([Expr::Queue(module, Queue::NUMBER)]),
+            ],
+            _ => Vec::new(),
+        };
+        let hook = Hook::new(ChainType::Filter, HookPoint::Output, HOLD_PRIORITY);
+        part.chain(format!("{PREFIX}{}-hold", self.vni), Chain::base(hook, rules));
+    }
+
     /// Returns the sets and chains, for [`write()`].
     pub(crate) fn part(&mut self) -> Table {
         self.groups.retain(|_, group| !group.places.elements.is_empty());
@@ -122,7 +143,7 @@ fn add_set(part: &mut Table, name: &str, set: &mut Set) -> String {
 }
 
 /// Replaces the parts of networks in a container's table. It shares their elements, so their number does not matter.
-pub(crate) fn write<'a>(table: &mut Table, parts: impl Iterator<Item = &'a Table>) {
+pub(crate) fn write(table: &mut Table, parts: impl Iterator<Item = Table>) {
     let Table { sets, chains, .. } = table.clone();
     for (name, _) in sets.range(PREFIX.to_owned()..).take_while(|(name, _)| name.starts_with(PREFIX)) {
         table.sets.remove(name);
@@ -131,7 +152,7 @@ pub(crate) fn write<'a>(table: &mut Table, parts: impl Iterator<Item = &'a Table
         table.chains.remove(name);
     }
     for part in parts {
-        table.sets.extend(part.sets.clone());
-        table.chains.extend(part.chains.clone());
+        table.sets.extend(part.sets);
+        table.chains.extend(part.chains);
     }
 }

@@ -11,6 +11,7 @@ use skep_model::network::mac_of;
 use skep_model::{ContainerId, NetworkId};
 
 use super::container::Container;
+use super::first_use::Stage;
 use super::{Attached, Attachment, Connection, DataplaneError, State, tracked};
 use crate::balance::Changed;
 use crate::ingress;
@@ -18,9 +19,14 @@ use crate::overlay::Endpoint;
 
 impl State {
     pub(super) fn connect(&mut self, attachment: &Attachment) -> Result<Attached, DataplaneError> {
+        let Attachment { container_id, network_id, .. } = attachment;
+        let is_new = self.containers.get(container_id).is_none_or(|known| !known.connections.contains_key(network_id));
         let attached = self.attach(attachment)?;
+        if is_new {
+            self.defer_maps(container_id, network_id);
+        }
         let action = format!("balance the services of network {}", attached.network_name);
-        self.update_rules(&attachment.container_id, action).map(|()| attached)
+        self.update_rules(container_id, action).map(|()| attached)
     }
 
     /// Connects one container to several overlays, and returns the failures.
@@ -97,7 +103,8 @@ impl State {
                 entry.insert(opened.map_err(|error| kernel("balance the services of", io::Error::other(error)))?)
             }
         };
-        let connection = Connection { address: attachment.address, ifname: attachment.ifname.clone() };
+        let maps = container.connections.get(id).map_or(Stage::Complete, |known| known.maps);
+        let connection = Connection { address: attachment.address, ifname: attachment.ifname.clone(), maps };
         container.connections.insert(id.clone(), connection);
         Ok(attached)
     }

@@ -9,6 +9,7 @@ use skep_model::network::mac_of;
 use skep_model::plan::{HostPlan, IngressPlan, OverlayPlan};
 use skep_model::{ContainerId, NetworkId};
 
+use super::first_use::Hold;
 use super::ipv6::Ipv6Rules;
 use super::large_networks::LargeNetworks;
 use super::pod_rules::PodRules;
@@ -29,6 +30,9 @@ const EGRESS_PREFIX: &str = "skep-mesh-";
 pub(super) struct Container {
     pub(super) namespace: Namespace,
     pub(super) connections: BTreeMap<NetworkId, Connection>,
+    /// An earlier daemon has left rules, so the container may be using its services.
+    pub(super) is_adopted: bool,
+    pub(super) hold: Option<Hold>,
     nft: NftSocket,
     balancers: Balancers<Ipv4Addr>,
     policy: Policy<Ipv4Addr>,
@@ -76,12 +80,15 @@ impl Container {
         Balancers::<Ipv4Addr>::prepare(&mut wanted);
         let seed = id.as_str().bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(usize::from(byte)));
         let mut balancers = Balancers::new(seed);
-        for earlier in nft.tables(Family::Ip, TABLE_PREFIX)? {
-            balancers.learn_used(&mut nft, &earlier)?;
+        let earlier_tables = nft.tables(Family::Ip, TABLE_PREFIX)?;
+        for earlier in &earlier_tables {
+            balancers.learn_used(&mut nft, earlier)?;
         }
         Ok(Self {
             namespace,
             connections: BTreeMap::new(),
+            is_adopted: !earlier_tables.is_empty(),
+            hold: None,
             nft,
             balancers,
             policy: Policy::default(),
@@ -148,7 +155,7 @@ impl Container {
             if let Some(network) = network {
                 chained.extend(used.iter().filter_map(|vip| Some((*vip, overlay.balancers.get(vip)?))));
                 changed.include(&network.ipv4.changed);
-                parts.push(&network.ipv4.part);
+                parts.push(network.ipv4.part(connection.maps));
             } else {
                 chained.extend(entries(&overlay.balancers));
             }

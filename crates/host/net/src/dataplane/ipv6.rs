@@ -78,7 +78,8 @@ impl Ipv6Rules {
         }
         let wanted = rings.iter().map(|(vip, ring)| (*vip, ring)).collect();
         let mut changed = self.balancers.update(&mut self.wanted, &wanted);
-        maps::write(&mut self.wanted, connections.keys().filter_map(shared).map(|network| &network.part));
+        let parts = connections.iter().filter_map(|(id, connection)| Some(shared(id)?.part(connection.maps)));
+        maps::write(&mut self.wanted, parts);
         for network in connections.keys().filter_map(shared) {
             self.balancers.remember(&network.changed.dropped);
             changed.include(&network.changed);

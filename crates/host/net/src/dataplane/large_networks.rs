@@ -9,9 +9,10 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use skep_model::NetworkId;
 use skep_model::plan::{HostPlan, OverlayPlan, Ring};
 
+use super::first_use::Stage;
 use crate::balance::maps::Maps;
 use crate::balance::{Changed, Vip};
-use crate::nft::{Address, Table};
+use crate::nft::{Address, Ownership, Table};
 use crate::sorted::{differences, entries};
 
 /// The most VIPs and ports of Services that a network can have and not be large. Their chains take about 2 ms.
@@ -31,7 +32,7 @@ pub(super) struct LargeNetwork {
 #[derive(Debug)]
 pub(super) struct Shared<A> {
     maps: Maps<A>,
-    pub(super) part: Table,
+    part: Table,
     /// Changes of the plan that is being applied.
     pub(super) changed: Changed<A>,
 }
@@ -68,6 +69,11 @@ impl LargeNetworks {
 }
 
 impl LargeNetwork {
+    /// Number of elements that each container's maps have.
+    pub(super) fn elements(&self) -> usize {
+        self.ipv4.maps.elements() + self.ipv6.as_ref().map_or(0, |ipv6| ipv6.maps.elements())
+    }
+
     fn follow(&mut self, before: &OverlayPlan, now: &OverlayPlan) {
         for (port, had, has) in differences(entries(&before.pods.ports), entries(&now.pods.ports)) {
             let [had, has] = [had, has].map(|ring| ring.cloned().unwrap_or_default());
@@ -85,6 +91,17 @@ impl<A: Address> Shared<A> {
     fn new(vni: u32) -> Self {
         let mut maps = Maps::new(vni);
         Self { part: maps.part(), maps, changed: Changed::default() }
+    }
+
+    /// The sets and chains for a container at this stage.
+    pub(super) fn part(&self, stage: Stage) -> Table {
+        let (mut part, module) = match stage {
+            Stage::Held(module) => (Table::new(A::FAMILY, "", Ownership::Ours), Some(module)),
+            Stage::Released => (self.part.clone(), None),
+            Stage::Complete => return self.part.clone(),
+        };
+        self.maps.add_hold(&mut part, module);
+        part
     }
 
     /// `of` maps an address of the plan to this IP version.

@@ -16,6 +16,7 @@
 mod apply;
 mod connect;
 mod container;
+mod first_use;
 mod ipv6;
 mod large_networks;
 mod overlays;
@@ -31,7 +32,7 @@ use std::error::Error;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use skep_model::anywhere::{HostPaths, hosts_network_id};
@@ -51,6 +52,7 @@ use crate::ingress::Mesh;
 use crate::ingress::rules::SourceMode;
 use crate::link::Namespace;
 use crate::local_address::LocalAddress;
+use crate::nft::expr::QueueModule;
 use crate::overlay::{MemberFilter, Overlay, Underlay};
 use crate::relay::Relay;
 use crate::tunnel::TunnelHandle;
@@ -129,26 +131,30 @@ impl Dataplane {
         // A locked manager applies no plan, but must still find out whether other hosts answer.
         let left = Namespace::open(&overlay_path(&config.exec_root, &hosts_network_id())).ok();
         let (publisher, hosts_network) = watch::channel(left.map(|namespace| namespace.fd().clone()));
-        let state = State {
-            hosts_network: publisher,
-            relay: relay.clone(),
-            tunnel: TunnelHandle::new(&config.host, config.companions.as_ref()),
-            config,
-            local_address: local_address.clone(),
-            underlay: Underlay::default(),
-            plan: Arc::default(),
-            first_apply: true,
-            probed: false,
-            failures: Vec::new(),
-            overlays: BTreeMap::new(),
-            failed_overlays: BTreeMap::new(),
-            is_tunnel_open: false,
-            member_filter: None,
-            containers: BTreeMap::new(),
-            large: LargeNetworks::default(),
-            mesh: None,
-        };
-        Self { state: Arc::new(Mutex::new(state)), local_address, relay, hosts_network }
+        let state = Arc::new_cyclic(|this| {
+            Mutex::new(State {
+                this: this.clone(),
+                queue_modules: first_use::MODULES,
+                hosts_network: publisher,
+                relay: relay.clone(),
+                tunnel: TunnelHandle::new(&config.host, config.companions.as_ref()),
+                config,
+                local_address: local_address.clone(),
+                underlay: Underlay::default(),
+                plan: Arc::default(),
+                first_apply: true,
+                probed: false,
+                failures: Vec::new(),
+                overlays: BTreeMap::new(),
+                failed_overlays: BTreeMap::new(),
+                is_tunnel_open: false,
+                member_filter: None,
+                containers: BTreeMap::new(),
+                large: LargeNetworks::default(),
+                mesh: None,
+            })
+        });
+        Self { state, local_address, relay, hosts_network }
     }
 
     /// Brings the kernel in line with `plan`. Idempotent. The first call after a start adopts what an earlier daemon
@@ -216,6 +222,11 @@ impl Dataplane {
         locked(&self.state).tunnel.paths()
     }
 
+    /// Writes the rules that were left for their first use, so that containers can do without this daemon.
+    pub(crate) async fn close(&self) {
+        self.blocking(State::release_all).await;
+    }
+
     pub(crate) async fn end_tunnel(&self) {
         self.blocking(|state| state.tunnel.end()).await;
     }
@@ -233,6 +244,10 @@ impl Dataplane {
 }
 
 struct State {
+    /// For the threads of [`first_use`].
+    this: Weak<Mutex<State>>,
+    /// Modules that the kernel has not refused.
+    queue_modules: &'static [QueueModule],
     config: DataplaneConfig,
     local_address: LocalAddress,
     /// The local address and VXLAN port, as found when the overlays were last brought in line.
@@ -264,6 +279,8 @@ struct State {
 struct Connection {
     address: Ipv4Addr,
     ifname: String,
+    /// Matters only on a large network.
+    maps: first_use::Stage,
 }
 
 impl ApplyReport {

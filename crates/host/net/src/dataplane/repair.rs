@@ -65,7 +65,7 @@ impl State {
     fn reattach_containers(&mut self, report: &mut ApplyReport) {
         for (id, container) in &mut self.containers {
             let before = report.changes;
-            for (network_id, Connection { address, ifname }) in &container.connections {
+            for (network_id, Connection { address, ifname, .. }) in &container.connections {
                 let Some(overlay) = self.overlays.get(network_id) else { continue };
                 let namespace = &container.namespace;
                 let address = *address;

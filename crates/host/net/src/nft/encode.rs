@@ -6,7 +6,7 @@
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::expr::{Expr, RejectWith, Rule, SetRef, Verdict};
+use super::expr::{Expr, QueueModule, RejectWith, Rule, SetRef, Verdict};
 use super::wire::{NLM_F_APPEND, NLM_F_CREATE, Writer};
 use super::{
     Bytes, Chain, ChainType, DataType, Element, Family, HookPoint, Numbered, Ownership, Place, Set, Table, user_data,
@@ -528,6 +528,13 @@ fn write_expression(writer: &mut Writer, expression: &Expr, family: Family, set_
         }
         // NFTA_MASQ_FLAGS, NF_NAT_RANGE_PROTO_RANDOM
         Expr::MasqueradeRandom => writer.number(1, 4),
+        Expr::Queue(QueueModule::Native, number) => writer.attribute(1, &number.to_be_bytes()),
+        Expr::Queue(QueueModule::Iptables, number) => {
+            // NFTA_TARGET_NAME, _REV and _INFO, which is padded to eight bytes.
+            writer.text(1, "NFQUEUE");
+            writer.number(2, 0);
+            writer.attribute(3, &[number.to_ne_bytes().as_slice(), &[0; 6]].concat());
+        }
         Expr::Masquerade | Expr::Notrack | Expr::Counter => {}
     }
     writer.close(data);
@@ -551,5 +558,7 @@ fn name_of(expression: &Expr) -> &'static str {
         Expr::Reject(_) => "reject",
         Expr::Notrack => "notrack",
         Expr::Counter => "counter",
+        Expr::Queue(QueueModule::Native, _) => "queue",
+        Expr::Queue(QueueModule::Iptables, _) => "target",
     }
 }

@@ -218,6 +218,17 @@ pub enum Expr {
     /// Keeps the packet out of connection tracking. Works only at priorities before it.
     Notrack,
     Counter,
+    /// `queue to <number>`: the packet waits for the verdict of a program.
+    Queue(QueueModule, u16),
+}
+
+/// Kernel modules that let a rule queue packets. A kernel may have either.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueModule {
+    /// `nft_queue`
+    Native,
+    /// `xt_NFQUEUE`, through `nft_compat`
+    Iptables,
 }
 
 /// Method of choosing a backend for a new connection.
@@ -423,8 +434,19 @@ impl Rule {
     }
 
     /// `ip daddr <first>-<last>`
-    pub fn destination_between(self, first: Ipv4Addr, last: Ipv4Addr) -> Self {
-        self.between(daddr(), &first.octets(), &last.octets())
+    pub fn destination_between<A: Address>(self, first: A, last: A) -> Self {
+        self.between(destination_address::<A>(), &first.bytes(), &last.bytes())
+    }
+
+    /// `tcp flags ack`: every segment but the one that opens a connection.
+    pub fn tcp_acknowledges(self) -> Self {
+        const FLAGS_OFFSET: u32 = 13;
+        const ACK: u8 = 0x10;
+        self.l4proto(libc::IPPROTO_TCP as u8).with([
+            Expr::Payload { base: PayloadBase::Transport, offset: FLAGS_OFFSET, length: 1, to: R },
+            Expr::Bitwise { from: R, to: R, mask: vec![ACK], xor: vec![0] },
+            Expr::Cmp { from: R, compare: Compare::NotEqual, value: vec![0] },
+        ])
     }
 
     /// `th dport <first>-<last>`

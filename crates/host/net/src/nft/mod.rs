@@ -14,6 +14,7 @@ pub mod address;
 pub mod edit;
 pub mod encode;
 pub mod expr;
+pub(crate) mod queue;
 pub mod read;
 mod replace;
 pub mod socket;

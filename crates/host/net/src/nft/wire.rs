@@ -57,6 +57,11 @@ impl Writer {
         self.raw_begin((subsystem << 8) | message, NLM_F_REQUEST | flags, family, 0);
     }
 
+    /// Like [`Self::begin_in`], for one of the subsystem's numbered resources.
+    pub(crate) fn begin_for(&mut self, subsystem: u16, resource: u16, message: u16, flags: u16) {
+        self.raw_begin((subsystem << 8) | message, NLM_F_REQUEST | flags, 0, resource);
+    }
+
     fn raw_begin(&mut self, message: u16, flags: u16, family: u8, resource: u16) {
         self.start = self.bytes.len();
         self.bytes.extend([0; 4]);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use skep_model::network::DualStack;
 use skep_model::plan::{Backend, HostPlan, Ring, ServicePort};
@@ -55,6 +56,84 @@ fn answers(client: &Task, (address, port): (IpAddr, u16)) -> Vec<u8> {
     (0..40).map(|_| ask(&client.namespace, address, port).unwrap()[..2].parse().unwrap()).collect()
 }
 
+fn ruleset(task: &Task) -> String {
+    let list = || std::process::Command::new("nft").args(["list", "ruleset"]).output();
+    let listed = task.namespace.run(list).unwrap().expect("nft is installed");
+    assert!(listed.status.success(), "{listed:?}");
+    String::from_utf8_lossy(&listed.stdout).into_owned()
+}
+
+/// A host whose two servers have their maps, and whose next containers start without.
+fn among_a_thousand_services(world: &World) -> (Host, HostPlan, [Server; 2]) {
+    let host = world.host(1, SourceMode::Preserve);
+    world.apply(&host, &plan_with(&host, 0, &[]));
+    let servers = serve(world, &host);
+    let plan = plan_with(&host, 1000, &[11, 12]);
+    world.apply(&host, &plan);
+    (host, plan, servers)
+}
+
+#[test]
+fn a_container_starts_without_large_maps_and_gets_them_even_if_it_is_silent() {
+    let world = World::new();
+    let (a, _, _servers) = among_a_thousand_services(&world);
+    let client = world.task(&a, 20);
+    let backend = on_overlay(99).to_string();
+    let busy = a.dataplane.state.lock().unwrap();
+    assert!(!ruleset(&client).contains(&backend));
+    drop(busy);
+    let deadline = Instant::now() + Duration::from_mins(1);
+    while a.dataplane.state.lock().unwrap().containers[&client.id].hold.is_some() {
+        assert!(Instant::now() < deadline, "the maps were not written");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let rules = ruleset(&client);
+    assert!(rules.contains(&backend) && !rules.contains("-hold"));
+}
+
+#[test]
+fn the_first_packets_wait_for_the_maps_and_none_is_lost() {
+    const BURST: usize = 20;
+    let world = World::new();
+    let (a, _, _servers) = among_a_thousand_services(&world);
+    for (last, (address, port)) in (20..).zip(destinations()) {
+        ask(&world.task(&a, last + 10).namespace, address, port).unwrap();
+        let client = world.task(&a, last).namespace;
+        let socket = if address.is_ipv6() { udp_socket6(&client) } else { udp_socket(&client) };
+        socket.connect((address, port)).unwrap();
+        let busy = a.dataplane.state.lock().unwrap();
+        (0..BURST).for_each(|_| _ = socket.send(b"?").unwrap());
+        drop(busy);
+        let mut backends = [[0; 2]; BURST];
+        for backend in &mut backends {
+            socket.recv(backend).unwrap();
+        }
+        assert_eq!(BTreeSet::from(backends).len(), 1, "{address}");
+    }
+}
+
+#[test]
+fn deferred_maps_are_written_by_a_daemon_that_stops_or_else_by_the_next() {
+    let world = World::new();
+    let (a, plan, _servers) = among_a_thousand_services(&world);
+    let early = world.task(&a, 20);
+    let _server = Server::start(&early.namespace, 80, "early");
+    let a = a.restarted();
+    let socket = udp_socket(&early.namespace);
+    // It is lost, and must not leave a tracked connection that leads nowhere.
+    let _ = socket.send_to(b"?", (VIP, 80));
+    world.apply(&a, &plan);
+    ask(&world.task(&a, 21).namespace, early.address, 80).unwrap();
+    world.connect(&a, &early);
+    assert!(!ruleset(&early).contains("-hold"));
+    ask_udp_with(&socket, VIP, 80).unwrap();
+
+    let last = world.task(&a, 22);
+    world.block_on(a.dataplane.close());
+    let _a = a.restarted();
+    ask(&last.namespace, VIP, 80).unwrap();
+}
+
 #[test]
 fn a_container_has_as_many_rules_with_a_thousand_services_as_with_a_hundred() {
     let world = World::new();
@@ -63,10 +142,9 @@ fn a_container_has_as_many_rules_with_a_thousand_services_as_with_a_hundred() {
         let mut plan = plan_with(&a, others, &[11]);
         overlay_of(&mut plan).balancers.values_mut().last().unwrap().by_client = true;
         world.apply(&a, &plan);
-        let list = || std::process::Command::new("nft").args(["list", "ruleset"]).output();
-        let listed = world.task(&a, last).namespace.run(list).unwrap().expect("nft is installed");
-        assert!(listed.status.success(), "{listed:?}");
-        String::from_utf8_lossy(&listed.stdout).matches("dnat ").count()
+        let task = world.task(&a, last);
+        world.block_on(a.dataplane.close());
+        ruleset(&task).matches("dnat ").count()
     });
     assert!(rules[0] > 0);
     assert_eq!(rules[0], rules[1]);
@@ -77,7 +155,7 @@ fn a_large_network_balances_without_a_daemon_and_takes_turns_once_a_service_is_u
     for without in ["", "all"] {
         let world = World::new();
         let a = world.host_without(1, SourceMode::Preserve, without);
-        let plan = plan_with(&a, 100, &[11, 12]);
+        let plan = plan_with(&a, 70, &[11, 12]);
         world.apply(&a, &plan);
         let _servers = serve(&world, &a);
         let [client, other] = [20, 21].map(|last| world.task(&a, last));
@@ -109,7 +187,7 @@ fn a_large_network_balances_without_a_daemon_and_takes_turns_once_a_service_is_u
 fn a_client_with_affinity_keeps_its_backend_when_it_gets_a_chain() {
     let world = World::new();
     let a = world.host(1, SourceMode::Preserve);
-    let mut plan = plan_with(&a, 100, &[11, 12, 12, 11, 12]);
+    let mut plan = plan_with(&a, 70, &[11, 12, 12, 11, 12]);
     overlay_of(&mut plan).balancers.values_mut().for_each(|ring| ring.by_client = true);
     overlay_of(&mut plan).pods.ports.values_mut().for_each(|ring| ring.by_client = true);
     world.apply(&a, &plan);
@@ -127,17 +205,17 @@ fn a_client_with_affinity_keeps_its_backend_when_it_gets_a_chain() {
 fn on_a_large_network_datagrams_leave_a_removed_backend_and_an_empty_service_refuses() {
     let world = World::new();
     let a = world.host(1, SourceMode::Preserve);
-    world.apply(&a, &plan_with(&a, 100, &[]));
+    world.apply(&a, &plan_with(&a, 70, &[]));
     let _servers = serve(&world, &a);
     for (last, (address, port)) in (20..).zip(destinations()) {
         let client = world.task(&a, last).namespace;
         let socket = if address.is_ipv6() { udp_socket6(&client) } else { udp_socket(&client) };
         for backend in [11, 12] {
-            world.apply(&a, &plan_with(&a, 100, &[backend]));
+            world.apply(&a, &plan_with(&a, 70, &[backend]));
             assert_eq!(ask_udp_with(&socket, address, port).unwrap()[..2], backend.to_string(), "{address}");
         }
         assert_eq!(ask(&client, SERVICE, 80).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-        world.apply(&a, &plan_with(&a, 100, &[]));
+        world.apply(&a, &plan_with(&a, 70, &[]));
         assert_eq!(ask(&client, address, port).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     }
 }
