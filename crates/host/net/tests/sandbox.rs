@@ -439,7 +439,7 @@ fn a_task_with_its_predecessors_address_waits_for_the_plan_that_knows_its_name()
                 subnet: Some("10.0.1.0/24".parse().unwrap()),
                 mtu: 1450,
                 local: [address].into(),
-                zone: Zone { addresses: [(address, vec![task.to_owned()])].into(), ..Zone::default() },
+                zone: Zone { addresses: [(address, vec![task.to_owned()])].into_iter().collect(), ..Zone::default() },
                 ..OverlayPlan::default()
             };
             let overlays = [(id.clone(), front)].into();
@@ -466,7 +466,7 @@ fn tasks_on_overlays_have_names_and_a_way_out() {
         let address = Ipv4Addr::new(10, 0, 1, 3);
         let zone = Zone {
             network_name: "front".to_owned(),
-            names: [("web".to_owned(), vec![Ipv4Addr::new(10, 0, 1, 2)])].into(),
+            names: [("web".to_owned(), vec![Ipv4Addr::new(10, 0, 1, 2)])].into_iter().collect(),
             ..Zone::default()
         };
         let front = OverlayPlan {

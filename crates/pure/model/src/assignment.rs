@@ -24,10 +24,14 @@ use crate::pod_setup::PodInput;
 use crate::proxy::RoutedService;
 use crate::secret::{Config, Secret};
 use crate::service::PortConfig;
+use crate::shared_map::{self, SharedMap};
 use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
 use crate::volume::VolumeOrder;
 use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
+
+pub type Endpoints = SharedMap<(NetworkId, TaskId), Arc<EndpointRecord>>;
+pub type Services = SharedMap<ServiceId, Arc<ServiceRecord>>;
 
 /// Everything sent to one node, keyed so that two sets can be compared.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,9 +42,11 @@ pub struct AssignmentSet {
     /// Networks of those tasks, and always the ingress network.
     pub networks: BTreeMap<NetworkId, Network>,
     /// All live endpoints on those networks, on any node.
-    pub endpoints: BTreeMap<(NetworkId, TaskId), EndpointRecord>,
+    #[serde(with = "shared_map")]
+    pub endpoints: Endpoints,
     /// Services that are on those networks or publish a port.
-    pub services: BTreeMap<ServiceId, ServiceRecord>,
+    #[serde(with = "shared_map")]
+    pub services: Services,
     /// Addresses and mesh index of every node. In a large swarm only of those that this one deals with.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// Only in a large swarm: the period of this node's heartbeats. At most one entry.
@@ -261,6 +267,28 @@ fn apply_map<K: Ord, V>(map: &mut BTreeMap<K, V>, put: BTreeMap<K, V>, gone: &[K
     map.extend(put);
 }
 
+/// Returns the new or changed entries, and the removed keys.
+fn diff_shared<K: Ord + Clone, V: PartialEq + Clone>(
+    old: &SharedMap<K, V>,
+    new: &SharedMap<K, V>,
+) -> (SharedMap<K, V>, Vec<K>) {
+    let (mut put, mut gone) = (SharedMap::new(), Vec::new());
+    for (key, _, value) in shared_map::differences(old, new) {
+        match value {
+            Some(value) => _ = put.insert(key.clone(), value.clone()),
+            None => gone.push(key.clone()),
+        }
+    }
+    (put, gone)
+}
+
+fn apply_shared<K: Ord + Clone, V: Clone>(map: &mut SharedMap<K, V>, put: SharedMap<K, V>, gone: &[K]) {
+    for key in gone {
+        map.remove(key);
+    }
+    map.extend(put);
+}
+
 /// Returns the added and the removed members.
 fn diff_set(old: &BTreeSet<TaskId>, new: &BTreeSet<TaskId>) -> (BTreeSet<TaskId>, Vec<TaskId>) {
     (new.difference(old).cloned().collect(), old.difference(new).cloned().collect())
@@ -277,8 +305,7 @@ macro_rules! each_table {
     ($do:ident) => {
         $do!(tasks);
         $do!(networks);
-        $do!(endpoints);
-        $do!(services);
+
         $do!(nodes);
         $do!(heartbeats);
         $do!(tunnel_hosts);
@@ -333,6 +360,8 @@ impl AssignmentSet {
             };
         }
         each_table!(table);
+        (change.put.endpoints, change.gone.endpoints) = diff_shared(&self.endpoints, &new.endpoints);
+        (change.put.services, change.gone.services) = diff_shared(&self.services, &new.services);
         (change.put.left, change.gone.left) = diff_set(&self.left, &new.left);
         (change.put.start_first, change.gone.start_first) = diff_set(&self.start_first, &new.start_first);
         change
@@ -345,6 +374,8 @@ impl AssignmentSet {
             };
         }
         each_table!(table);
+        apply_shared(&mut self.endpoints, change.put.endpoints, &change.gone.endpoints);
+        apply_shared(&mut self.services, change.put.services, &change.gone.services);
         apply_set(&mut self.left, change.put.left, &change.gone.left);
         apply_set(&mut self.start_first, change.put.start_first, &change.gone.start_first);
     }

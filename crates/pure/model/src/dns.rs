@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use crate::shared_map::SharedMap;
+
 /// A container's query. Names are in lower case, without the trailing dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
@@ -48,11 +50,11 @@ pub struct Zone {
     pub internal: bool,
     /// Name in lower case -> addresses. Names are services (VIP or tasks' addresses), `tasks.<service>`, containers and
     /// aliases.
-    pub names: BTreeMap<String, Vec<Ipv4Addr>>,
+    pub names: SharedMap<String, Vec<Ipv4Addr>>,
     /// Address -> names, for PTR.
-    pub addresses: BTreeMap<Ipv4Addr, Vec<String>>,
+    pub addresses: SharedMap<Ipv4Addr, Vec<String>>,
     /// IPv4 address -> IPv6 address of the same endpoint; empty on a network without IPv6.
-    pub ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
+    pub ipv6: SharedMap<Ipv4Addr, Ipv6Addr>,
     /// Names of the endpoints without IPv4, by address. `names` has them, too, with no address.
     pub ipv6_only: BTreeMap<Ipv6Addr, Vec<String>>,
     /// Present on the network of Kubernetes' pods.
@@ -71,7 +73,7 @@ pub struct ClusterZone {
 impl Zone {
     /// Adds the names that another view of the same network has.
     pub fn merge(&mut self, other: &Self) {
-        fn add<K: Ord + Clone, V: PartialEq + Clone>(to: &mut BTreeMap<K, Vec<V>>, from: &BTreeMap<K, Vec<V>>) {
+        fn add<K: Ord + Clone, V: PartialEq + Clone>(to: &mut SharedMap<K, Vec<V>>, from: &SharedMap<K, Vec<V>>) {
             for (key, values) in from {
                 let known = to.entry(key.clone()).or_default();
                 let new: Vec<V> = values.iter().filter(|value| !known.contains(value)).cloned().collect();
@@ -80,6 +82,6 @@ impl Zone {
         }
         add(&mut self.names, &other.names);
         add(&mut self.addresses, &other.addresses);
-        self.ipv6.extend(&other.ipv6);
+        self.ipv6.extend(other.ipv6.clone());
     }
 }

@@ -37,6 +37,7 @@ pub mod node;
 pub mod node_selection;
 pub mod secret;
 pub mod service;
+pub mod shared_map;
 pub mod shipped;
 pub mod stack;
 mod stop_after;

@@ -14,6 +14,7 @@ mod address;
 pub mod apply;
 mod automation;
 mod blobs;
+mod checkpoint;
 mod derived;
 mod documents;
 mod hidden_secrets;
@@ -40,6 +41,7 @@ mod tests;
 
 pub use address::{AddressOwner, Addresses};
 pub use change::{Batch, Change, Guard, NewTask, ObjectKey, Request};
+pub use checkpoint::Checkpoint;
 pub use codec::CodecError;
 pub use event::{Action, Event, Object, ObjectKind};
 pub use format::{Format, Needs, Reader};

@@ -10,7 +10,7 @@ use skep_model::kubernetes::services::{CLUSTER_DOMAIN, ClusterPort, ResolvedServ
 
 /// The names of the last plan, with the Services that they were made from. Most plans change no name.
 #[derive(Default)]
-pub struct ClusterNames {
+pub(super) struct ClusterNames {
     services: BTreeMap<String, Arc<ResolvedService>>,
     zone: Arc<ClusterZone>,
 }

@@ -1,11 +1,13 @@
-use skep_model::Timestamp;
-use skep_model::assignment::NodeRecord;
+use std::sync::Arc;
+
+use skep_model::assignment::{EndpointRecord, NodeRecord, ServiceRecord};
 use skep_model::network::{
-    Attachment, ENCRYPTED_OVERLAY_MTU, MTU_OPTION, NetworkAllocation, NetworkKeys, NetworkSpec, OVERLAY_MTU,
+    Attachment, ENCRYPTED_OVERLAY_MTU, MTU_OPTION, Network, NetworkAllocation, NetworkKeys, NetworkSpec, OVERLAY_MTU,
 };
 use skep_model::secret::SecretBytes;
 use skep_model::service::{PortConfig, Protocol};
 use skep_model::traffic::Traffic;
+use skep_model::{ServiceId, Timestamp};
 
 use super::*;
 
@@ -44,16 +46,16 @@ fn set() -> AssignmentSet {
     let vips = [("ing", "10.0.0.10"), ("back", "10.0.1.10")].map(|(n, a)| (n.parse().unwrap(), address(a)));
     set.services.insert(
         "web".parse().unwrap(),
-        ServiceRecord { name: "Web".into(), virtual_ips: vips.into(), ports, traffic: Traffic::default() },
+        Arc::new(ServiceRecord { name: "Web".into(), virtual_ips: vips.into(), ports, traffic: Traffic::default() }),
     );
     set.services.insert(
         "dns".parse().unwrap(),
-        ServiceRecord {
+        Arc::new(ServiceRecord {
             name: "dns".into(),
             virtual_ips: BTreeMap::new(),
             ports: Vec::new(),
             traffic: Traffic::default(),
-        },
+        }),
     );
     for (service, task, node, on, text, serving) in [
         ("web", "w1", "n1", "back", "10.0.1.21", true),
@@ -73,7 +75,7 @@ fn set() -> AssignmentSet {
             aliases: if service == "web" { vec!["front".into()] } else { Vec::new() },
             serving,
         };
-        set.endpoints.insert((on.parse().unwrap(), task.parse().unwrap()), record);
+        set.endpoints.insert((on.parse().unwrap(), task.parse().unwrap()), Arc::new(record));
     }
     set
 }
@@ -164,7 +166,7 @@ fn a_published_port_is_reserved_on_every_host_even_without_backends() {
 /// Rule for port 8080 on a host, after a change to the settings of `web`.
 fn port_at(node: &str, ask: impl Fn(&mut Traffic)) -> MeshPort {
     let mut set = set();
-    ask(&mut set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap().traffic);
+    ask(&mut Arc::make_mut(set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap()).traffic);
     plan(&set, &node.parse().unwrap(), 4789).ingress.unwrap().ports.remove(&(Protocol::Tcp, 8080)).unwrap()
 }
 
@@ -172,7 +174,8 @@ fn port_at(node: &str, ask: impl Fn(&mut Traffic)) -> MeshPort {
 fn a_port_with_an_address_is_only_on_the_loopback() {
     assert!(!port_at("n1", |_| ()).loopback_only);
     let mut set = set();
-    set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap().ports[0].host_ip = Some([127, 0, 0, 1].into());
+    Arc::make_mut(set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap()).ports[0].host_ip =
+        Some([127, 0, 0, 1].into());
     let ingress = plan(&set, &"n1".parse().unwrap(), 4789).ingress.unwrap();
     assert!(ingress.ports[&(Protocol::Tcp, 8080)].loopback_only);
 }
@@ -204,7 +207,7 @@ fn a_service_that_names_its_clients_is_protected_on_every_network() {
         plan.overlays[&network.parse::<NetworkId>().unwrap()].guards.clone()
     };
     assert_eq!(guards(&set, "back"), []);
-    let web = set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap();
+    let web = Arc::make_mut(set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap());
     web.traffic.allow_from = allow(&["dns", "nobody-yet"]);
     let addresses = |list: &[&str]| list.iter().map(|text| address(text)).collect();
     let tasks = ["10.0.1.21", "10.0.1.22", "10.0.1.23"];
@@ -223,7 +226,7 @@ fn a_service_that_names_its_clients_is_protected_on_every_network() {
 
     set.endpoints.remove(&("back".parse().unwrap(), "d2".parse().unwrap()));
     assert_eq!(guards(&set, "back"), [Guard { clients: addresses(&["10.0.1.31"]), ..expected }]);
-    set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap().traffic.allow_from = allow(&[]);
+    Arc::make_mut(set.services.get_mut(&"web".parse::<ServiceId>().unwrap()).unwrap()).traffic.allow_from = allow(&[]);
     assert_eq!(guards(&set, "back"), [Guard { tasks: addresses(&tasks), ..Guard::default() }]);
 }
 
@@ -271,4 +274,64 @@ fn on_a_network_with_ipv6_every_ipv4_address_has_an_ipv6_address() {
     assert_eq!(ipv6("10.0.1.22").as_deref(), Some("fd00:b::16"), "a task's");
     let mesh = &plan.overlays[&"ing".parse().unwrap()];
     assert!(mesh.dual_stack.is_none() && mesh.zone.ipv6.is_empty());
+}
+
+/// Makes the change that this number stands for. Names collide, and addresses pass from one holder to the next.
+fn change(set: &mut AssignmentSet, mut number: u64) {
+    let mut pick = |choices: u8| {
+        let picked = number % u64::from(choices);
+        number /= u64::from(choices);
+        picked as u8
+    };
+    let [name, alias] = [pick(4), pick(4)].map(|picked| ["Web", "web", "dns", "db"][usize::from(picked)].to_owned());
+    let on: NetworkId = ["back", "ing"][usize::from(pick(2))].parse().unwrap();
+    let service_id: ServiceId = format!("s{}", pick(4)).parse().unwrap();
+    let (node_id, task) = (node(1 + pick(2)).0, format!("t{}", pick(60)));
+    let address = Ipv4Addr::new(10, 0, 1, 100 + pick(50));
+    let containers = &mut set.networks.get_mut(&on).unwrap().attachments;
+    match pick(16) {
+        0 => _ = set.services.remove(&service_id),
+        1 | 2 => {
+            let vip = Ipv4Addr::new(10, 0, 1, 200 + pick(3));
+            set.services = set
+                .services
+                .clone()
+                .into_iter()
+                .filter(|(_, other)| other.virtual_ips.get(&on) != Some(&vip))
+                .collect();
+            let virtual_ips = (pick(3) > 0).then_some((on, vip)).into_iter().collect();
+            let record = ServiceRecord { name, virtual_ips, ports: Vec::new(), traffic: Traffic::default() };
+            set.services.insert(service_id, Arc::new(record));
+        }
+        3 => {
+            _ = containers
+                .insert(task.parse().unwrap(), Attachment { node_id, address: Some(address), names: vec![name] })
+        }
+        4 => _ = containers.pop_first(),
+        5 if pick(8) == 0 => set.nodes.get_mut(&node_id).unwrap().weight = 1 + pick(2),
+        5..=8 => _ = set.endpoints.remove(&(on, task.parse().unwrap())),
+        _ => {
+            let holder = set.endpoints.iter().find(|(_, other)| other.address == address).map(|(key, _)| key.clone());
+            holder.iter().for_each(|key| _ = set.endpoints.remove(key));
+            let (aliases, serving) = (Vec::from_iter((pick(9) == 0).then_some(alias)), pick(3) > 0);
+            let task_name = format!("{service_id}.{task}");
+            let record = EndpointRecord { service_id, node_id, address, task_name, hostname: name, aliases, serving };
+            set.endpoints.insert((on, task.parse().unwrap()), Arc::new(record));
+        }
+    }
+}
+
+#[test]
+fn a_plan_made_from_the_last_one_equals_one_made_anew() {
+    let (mut sent, mut received, mut cache) = (set(), set(), PlanCache::default());
+    let allocation = sent.networks.values_mut().next().unwrap().allocation.as_mut().unwrap();
+    allocation.gateway6 = Some("fd00::1/64".parse().unwrap());
+    let own = node(1).0;
+    for round in 0..1500_u32 {
+        for step in 0..=round % 3 {
+            change(&mut sent, ring::fnv(format!("{round}.{step}.change").bytes()) >> 16);
+        }
+        received.apply(received.diff(&sent));
+        assert_eq!(next_plan(&received, &own, 4789, &mut cache), plan(&sent, &own, 4789), "round {round}");
+    }
 }

@@ -74,7 +74,7 @@ fn addresses_resolve_to_names_with_their_network() {
 fn names_also_resolve_to_ipv6_addresses() {
     let mut ipv6 = zone("six", false, &[("web", &[2]), ("db", &[4, 5]), ("none", &[])]);
     let of = |last: u8| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, u16::from(last));
-    ipv6.ipv6 = [2, 4, 5].map(|last| (Ipv4Addr::new(10, 0, 1, last), of(last))).into();
+    ipv6.ipv6 = [2, 4, 5].map(|last| (Ipv4Addr::new(10, 0, 1, last), of(last))).into_iter().collect();
     let zones = [zone("four", false, &[("web", &[9]), ("old", &[8])]), ipv6];
     let zones: Vec<&Zone> = zones.iter().collect();
     let asked = |name: &str| answer(&zones, &Question::Aaaa(name.to_owned()));

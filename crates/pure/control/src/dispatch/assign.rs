@@ -5,22 +5,21 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_model::anywhere::{HOSTS_VNI, TunnelHost, TunnelKeys};
-use skep_model::assignment::{AssignmentSet, EndpointRecord, NodeRecord, ServiceRecord};
+use skep_model::assignment::{AssignmentSet, NodeRecord};
 use skep_model::node::{Node, NodeState};
-use skep_model::proxy::EAST_WEST_LABEL;
 use skep_model::secret::Secret;
-use skep_model::service::{NetworkAttachmentConfig, PublishMode, Service};
+use skep_model::service::{NetworkAttachmentConfig, Service};
 use skep_model::task::{Task, TaskState};
-use skep_model::template::{Context, NodeFacts, expand};
-use skep_model::traffic::{Traffic, weight};
+use skep_model::traffic::weight;
 use skep_model::volume::Volume;
-use skep_model::{NetworkId, NodeId, STACK_LABEL, ServiceId, TaskId};
+use skep_model::{NetworkId, NodeId};
 use skep_routes::selection;
-use skep_store::{AddressOwner, Event, Object, View};
+use skep_store::{Event, Object, View};
 
 use super::guards::{add_guards, may_change_guards};
 use super::pod_inputs::{self, PodInputs};
 use super::proxy_secrets;
+use super::records::{Records, has_hostname, traffic};
 use crate::anywhere;
 use crate::automation::Meters;
 use crate::large_swarm;
@@ -41,11 +40,9 @@ pub struct Assigner<'a> {
     /// Computed for the first node that needs it.
     all_nodes: Option<BTreeMap<NodeId, NodeRecord>>,
     tunnel_hosts: BTreeMap<NodeId, TunnelHost>,
-    endpoints: BTreeMap<NetworkId, Vec<(TaskId, EndpointRecord)>>,
+    records: Records,
     /// Networks of a node's containers that do not belong to tasks.
     attached: BTreeMap<NodeId, BTreeSet<NetworkId>>,
-    /// Services with a published port or on a network.
-    services: Vec<(ServiceId, ServiceRecord, BTreeSet<NetworkId>)>,
     routing: Arc<Routing>,
     proxy_secrets: Vec<Secret>,
     orders: Orders<'a>,
@@ -54,16 +51,11 @@ pub struct Assigner<'a> {
 
 impl<'a> Assigner<'a> {
     pub fn new(view: &'a View) -> Self {
-        let has_address = |service: &Service| {
-            let endpoint = service.endpoint.as_ref();
-            !service.spec.networks().is_empty()
-                || endpoint.is_some_and(|own| !own.ports.is_empty() || !own.virtual_ips.is_empty())
-        };
-        let services = view
-            .services()
-            .filter(|service| has_address(service))
-            .map(|service| service_record(view, service))
-            .collect();
+        Self::with(view, Records::of(view))
+    }
+
+    /// The records must have followed this view.
+    pub(super) fn with(view: &'a View, records: Records) -> Self {
         let mut attached: BTreeMap<NodeId, BTreeSet<NetworkId>> = BTreeMap::new();
         for network in view.networks() {
             for attachment in network.attachments.values() {
@@ -74,9 +66,8 @@ impl<'a> Assigner<'a> {
             view,
             all_nodes: None,
             tunnel_hosts: anywhere::hosts(view),
-            endpoints: BTreeMap::new(),
+            records,
             attached,
-            services,
             routing: Routing::of(view),
             proxy_secrets: proxy_secrets::all(view),
             orders: Orders::new(view),
@@ -98,7 +89,7 @@ impl<'a> Assigner<'a> {
         set.meters.clone_from(&Meters::of(self.view).0);
         add_guards(self.view, &mut set);
         self.add_networks(node_id, &mut set);
-        self.add_services(&mut set);
+        self.records.add(&mut set);
         pod_network::assign(self.view, node_id, &mut set);
         self.add_files(&mut set);
         self.pod_inputs.add(self.view, node_id, &mut set);
@@ -119,7 +110,7 @@ impl<'a> Assigner<'a> {
         set.heartbeats.extend(period.map(|period| (node_id.clone(), period)));
     }
 
-    fn add_networks(&mut self, node_id: &NodeId, set: &mut AssignmentSet) {
+    fn add_networks(&self, node_id: &NodeId, set: &mut AssignmentSet) {
         let used = || set.tasks.values().filter(|t| !t.status.state.is_terminal());
         let mut wanted: BTreeSet<NetworkId> = used().flat_map(|t| &t.networks).map(|n| n.network_id.clone()).collect();
         wanted.extend(used().flat_map(|t| node_local(self.view, &t.spec.networks)));
@@ -129,18 +120,6 @@ impl<'a> Assigner<'a> {
         for id in wanted {
             let Some(network) = self.view.network(&id) else { continue };
             set.networks.insert(id.clone(), (**network).clone());
-            let view = self.view;
-            let records = self.endpoints.entry(id.clone()).or_insert_with(|| endpoints(view, &id));
-            set.endpoints.extend(records.iter().map(|(task, record)| ((id.clone(), task.clone()), record.clone())));
-        }
-    }
-
-    fn add_services(&self, set: &mut AssignmentSet) {
-        for (id, record, networks) in &self.services {
-            let published = record.ports.iter().any(|p| p.mode == PublishMode::Ingress);
-            if published || networks.iter().any(|n| set.networks.contains_key(n)) {
-                set.services.insert(id.clone(), record.clone());
-            }
         }
     }
 
@@ -197,108 +176,10 @@ fn node_record(node: &Node, ingress: Option<&NetworkId>) -> Option<NodeRecord> {
     })
 }
 
-fn service_record(view: &View, service: &Service) -> (ServiceId, ServiceRecord, BTreeSet<NetworkId>) {
-    let endpoint = service.endpoint.as_ref();
-    let record = ServiceRecord {
-        name: service.spec.name.clone(),
-        virtual_ips: endpoint
-            .iter()
-            .flat_map(|e| &e.virtual_ips)
-            .map(|vip| (vip.network_id.clone(), vip.ip()))
-            .collect(),
-        ports: endpoint.map(|e| e.ports.clone()).unwrap_or_default(),
-        traffic: traffic(service),
-    };
-    let targets = service.spec.networks().iter().filter_map(|n| view.find_network(&n.target).ok());
-    let mut networks: BTreeSet<_> = targets.map(|n| n.id.clone()).collect();
-    networks.extend(record.virtual_ips.keys().cloned());
-    (service.id.clone(), record, networks)
-}
-
-/// Traffic options from the service's labels. Services of the same stack may be named as in the stack's file.
-fn traffic(service: &Service) -> Traffic {
-    let mut traffic = Traffic::of(&service.spec.labels);
-    // Only proxies connect to such a service. Hosts of the first release have none, and so let nobody in.
-    if service.spec.labels.contains_key(EAST_WEST_LABEL) {
-        traffic.allow_from = Some(BTreeSet::new());
-    }
-    if let (Some(names), Some(stack)) = (&mut traffic.allow_from, service.spec.labels.get(STACK_LABEL)) {
-        let full: Vec<String> = names.iter().map(|name| format!("{stack}_{name}")).collect();
-        names.extend(full);
-    }
-    traffic
-}
-
 /// Those of the named networks that each host creates for itself.
 fn node_local<'a>(view: &'a View, named: &'a [NetworkAttachmentConfig]) -> impl Iterator<Item = NetworkId> + 'a {
     let networks = named.iter().filter_map(|n| view.network(&n.target.parse().ok()?));
     networks.filter(|network| network.spec.is_node_local()).map(|network| network.id.clone())
-}
-
-/// All endpoints on a network whose tasks have not ended, on any node.
-fn endpoints(view: &View, network: &NetworkId) -> Vec<(TaskId, EndpointRecord)> {
-    if view.network(network).is_some_and(|n| n.spec.is_node_local()) {
-        return reported(view, network);
-    }
-    let holders = view.addresses(network).into_iter().flat_map(|a| a.iter());
-    let records = holders.filter_map(|(address, owner)| {
-        let AddressOwner::Task(id) = owner else { return None };
-        endpoint(view, view.task(id)?, network, address)
-    });
-    records.collect()
-}
-
-/// Endpoints on a network that each host creates for itself, with the addresses that the hosts reported.
-fn reported(view: &View, network: &NetworkId) -> Vec<(TaskId, EndpointRecord)> {
-    let alive = view.tasks().filter(|task| !task.status.state.is_terminal());
-    alive
-        .filter_map(|task| {
-            let address = task.status.addresses.get(network)?;
-            endpoint(view, task, network, *address)
-        })
-        .collect()
-}
-
-fn endpoint(view: &View, task: &Task, network: &NetworkId, address: Ipv4Addr) -> Option<(TaskId, EndpointRecord)> {
-    let node_id = task.node_id.clone()?;
-    let given = task.networks.iter().find(|n| n.network_id == *network).map(|n| &n.aliases);
-    let asked = || task.spec.networks.iter().find(|n| n.target == network.as_str()).map(|n| &n.aliases);
-    let record = EndpointRecord {
-        service_id: task.service_id.clone(),
-        address,
-        task_name: task.name(),
-        hostname: hostname(view, task).unwrap_or_default(),
-        aliases: given.or_else(asked).cloned().unwrap_or_default(),
-        serving: is_serving(view, task),
-        node_id,
-    };
-    Some((task.id.clone(), record))
-}
-
-/// Whether the task's hostname is a DNS name. It is one before the task is healthy, because the members of a cluster
-/// must find each other to become healthy. It passes to the replacement when the task is asked to stop.
-fn has_hostname(task: &Task) -> bool {
-    task.is_live() && !task.spec.container.hostname.is_empty() && task.identity().is_none()
-}
-
-fn hostname(view: &View, task: &Task) -> Option<String> {
-    let node = view.node(task.node_id.as_ref().filter(|_| has_hostname(task))?)?;
-    let host = &node.description;
-    let facts = NodeFacts {
-        node_id: node.id.clone(),
-        hostname: host.hostname.clone(),
-        os: host.os.clone(),
-        architecture: host.architecture.clone(),
-    };
-    expand(&task.spec.container.hostname, &Context::of(task, &facts)).ok()
-}
-
-/// Whether a task may receive new connections: it runs (with a health check that means it is healthy), it should not
-/// stop, and its host is not down.
-fn is_serving(view: &View, task: &Task) -> bool {
-    task.can_serve()
-        && task.is_wanted()
-        && task.node_id.as_ref().and_then(|id| view.node(id)).is_some_and(|n| n.status.state != NodeState::Down)
 }
 
 /// Nodes whose assignments may have changed by some events.

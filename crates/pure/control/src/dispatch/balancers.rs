@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_model::assignment::AssignmentSet;
+use skep_model::assignment::{AssignmentSet, Endpoints};
 use skep_model::node::NodeState;
+use skep_model::shared_map::differences;
 use skep_model::task::{Task, TaskState};
-use skep_model::{NodeId, TaskId};
+use skep_model::{NetworkId, NodeId, TaskId};
 use skep_store::View;
 
 use crate::large_swarm::is_large;
@@ -28,10 +29,19 @@ pub struct Balancers {
 struct Host {
     /// Last message that the host has applied; 0 if none in this session.
     applied: u64,
-    /// Tasks that it may balance over according to the last message.
-    serving: BTreeSet<TaskId>,
+    /// Its endpoints according to the last message.
+    endpoints: Endpoints,
+    /// The networks of those.
+    networks: BTreeSet<NetworkId>,
     /// Tasks that it must no longer balance over -> first message that said so. Confirmed ones are removed.
     dropped: BTreeMap<TaskId, u64>,
+}
+
+impl Host {
+    fn may_balance_over(&self, task: &TaskId) -> bool {
+        let mut own = self.networks.iter().filter_map(|network| self.endpoints.get(&(network.clone(), task.clone())));
+        own.any(|endpoint| endpoint.serving)
+    }
 }
 
 impl Balancers {
@@ -50,12 +60,13 @@ impl Balancers {
     /// Records that message `sequence` was sent, which leaves the host with the assignments `set`.
     pub fn told(&mut self, node: &NodeId, sequence: u64, set: &AssignmentSet) {
         let Some(host) = self.hosts.get_mut(node) else { return };
-        let serving: BTreeSet<TaskId> =
-            set.endpoints.iter().filter(|(_, e)| e.serving).map(|((_, task), _)| task.clone()).collect();
-        for task in host.serving.difference(&serving) {
-            host.dropped.insert(task.clone(), sequence);
+        let before = std::mem::replace(&mut host.endpoints, set.endpoints.clone());
+        host.networks = set.networks.keys().cloned().collect();
+        for ((_, task), old, _) in differences(&before, &set.endpoints) {
+            if old.is_some_and(|endpoint| endpoint.serving) && !host.may_balance_over(task) {
+                host.dropped.insert(task.clone(), sequence);
+            }
         }
-        host.serving = serving;
         let waiting =
             BTreeSet::from_iter(stopping(set).map(|task| task.id.clone()).filter(|id| !set.left.contains(id)));
         if waiting.is_empty() {
@@ -107,7 +118,7 @@ impl Balancers {
 
     fn has_left(&self, view: &View, task: &TaskId) -> bool {
         let without =
-            |host: &Host| host.applied > 0 && !host.serving.contains(task) && !host.dropped.contains_key(task);
+            |host: &Host| host.applied > 0 && !host.may_balance_over(task) && !host.dropped.contains_key(task);
         view.nodes()
             .filter(|node| node.status.state != NodeState::Down)
             .all(|node| self.hosts.get(&node.id).is_some_and(without))

@@ -10,6 +10,7 @@ mod liveness;
 mod pace;
 mod pod_inputs;
 mod proxy_secrets;
+mod records;
 mod sessions;
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,7 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
 pub use self::confirm::Confirmation;
+use super::records::Records;
 use super::topics::{Common, Topics, echo_for};
 use super::{
     Affected, Answers, Balancers, Gossip, LiveClock, Liveness, LivenessTimeouts, PROBE_AFTER, PROBE_PERIOD, Pace,
@@ -159,6 +160,7 @@ pub struct Sessions<S> {
     /// Nodes whose session broke, and when.
     broken: BTreeMap<NodeId, Timestamp>,
     balancers: Balancers,
+    records: Records,
     pace: Pace,
     /// Whether the last messages were for all nodes.
     told_all: bool,
@@ -191,6 +193,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             probed: BTreeMap::new(),
             broken: BTreeMap::new(),
             balancers: Balancers::default(),
+            records: Records::default(),
             pace: Pace::default(),
             told_all: false,
             topics: Topics::default(),

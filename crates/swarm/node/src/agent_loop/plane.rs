@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_agent::dataplane::{ClusterNames, next_plan};
+use skep_agent::dataplane::{PlanCache, next_plan};
 use skep_model::NodeId;
 use skep_model::assignment::AssignmentSet;
 use tokio::sync::watch;
@@ -34,14 +34,14 @@ pub(crate) async fn run(
     let saver = save(files, assignments.clone(), cancel.clone());
     let applier = async {
         let mut applied = None;
-        let mut names = ClusterNames::default();
+        let mut cache = PlanCache::default();
         // An earlier daemon may have left a proxy.
         let mut had_routes = true;
         let mut is_routed = true;
         loop {
             let current = assignments.borrow_and_update().clone();
             if let Some(current) = current {
-                let plan = next_plan(&current.set, &node_id, current.facts.data_path_port, &mut names);
+                let plan = next_plan(&current.set, &node_id, current.facts.data_path_port, &mut cache);
                 let plan = Arc::new(plan);
                 if applied.as_ref() != Some(&plan) {
                     applied = executor.apply(&plan).await.then_some(plan);

@@ -43,7 +43,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
         }
         let managers = managers(view);
         let port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
-        let mut assigner = Assigner::new(view);
+        self.records.follow(view);
+        let mut assigner = Assigner::with(view, self.records.clone());
         let mut messages = Vec::new();
         for id in self.queue.drain(..self.queue.len().min(MAX_SMALL)) {
             let (Some(session), Some(node)) = (self.open.get_mut(&id), view.node(&id)) else { continue };
