@@ -50,9 +50,17 @@ impl Read for BodyReader {
                 None => return Ok(0),
             }
         }
-        let n = buffer.len().min(self.chunk.len());
-        self.chunk.copy_to_slice(&mut buffer[..n]);
-        Ok(n)
+        // A full buffer means fewer and larger writes for the caller.
+        let mut filled = 0;
+        loop {
+            let length = self.chunk.len().min(buffer.len() - filled);
+            self.chunk.copy_to_slice(&mut buffer[filled..][..length]);
+            filled += length;
+            match (filled < buffer.len()).then(|| self.chunks.try_recv()) {
+                Some(Ok(chunk)) => self.chunk = chunk?,
+                Some(Err(_)) | None => return Ok(filled),
+            }
+        }
     }
 }
 

@@ -96,7 +96,7 @@ impl io::Write for Chunks {
 }
 
 fn compress_chunks<T>(output: File, produce: impl FnOnce(SyncSender<Vec<u8>>) -> T) -> io::Result<T> {
-    const CHUNKS_AHEAD: usize = 8;
+    const CHUNKS_AHEAD: usize = 32;
     let (copies, chunks) = sync_channel::<Vec<u8>>(CHUNKS_AHEAD);
     std::thread::scope(|scope| {
         let compressing = scope.spawn(move || {
