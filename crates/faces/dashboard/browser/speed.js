@@ -3,6 +3,9 @@ import { address, browser, page, sh, signIn } from "./browser.js";
 
 const TASKS = Number(process.argv[2]);
 const ROUNDS = 5;
+const CHANGES = 40;
+/** Longer than the pause between two messages of a watch. */
+const PAUSE_MS = 300;
 
 /**
  * Returns the time of the first frame that has so many of these elements.
@@ -35,13 +38,19 @@ await drawn(".tile", TASKS);
 const chromium = await page.context().newCDPSession(page);
 for (let round = 1; round <= ROUNDS; round++) {
   await chromium.send("Network.clearBrowserCache");
-  let begun = Date.now();
+  const begun = Date.now();
   await page.reload({ waitUntil: "commit" });
   console.log("first_picture_ms", (await drawn(".tile", TASKS)) - begun);
   console.log("picture_frames_per_s", await framesPerSecond());
-  begun = Date.now();
-  sh(`docker node update --availability pause node${round}`);
-  console.log("change_shown_ms", (await drawn(".node .badge + .badge", round)) - begun);
+}
+// A change takes two to four frames, so its median needs many samples.
+for (let round = 1; round <= CHANGES; round++) {
+  await page.waitForTimeout(PAUSE_MS);
+  const paused = round % 2;
+  const begun = Date.now();
+  sh(`docker node update --availability ${paused ? "pause" : "active"} node1`);
+  console.log("change_written_ms", Date.now() - begun);
+  console.log("change_shown_ms", (await drawn(".node .badge + .badge", paused)) - begun);
 }
 if (process.env.SKEP_SCREENSHOTS) await page.screenshot({ path: `${process.env.SKEP_SCREENSHOTS}/large.png` });
 await page.goto(`${address}/#/tasks`);

@@ -124,18 +124,18 @@ function card(node, tasks, marked) {
 const tiles = (tasks, marked) => html`<${Tiles} tasks=${tasks} marked=${marked} />`;
 
 /**
- * Tiles without usage are not drawn again for each round of samples, which would make scrolling stutter.
+ * Tiles without usage are drawn again only if one of their tasks has changed. Otherwise scrolling would stutter.
  * @param {{ tasks: TaskRow[], marked: string }} props
  */
 function Tiles({ tasks, marked }) {
   const isDetailed = swarm.Tasks.size <= MAX_DETAILED_TASKS;
-  return useMemo(() => drawTiles(tasks, marked, isDetailed), [isDetailed ? tasks : swarm.Index, marked]);
+  return useMemo(() => drawTiles(tasks, marked, isDetailed), [marked, isDetailed && tasks, ...tasks]);
 }
 
 /** @type {(tasks: TaskRow[], marked: string, isDetailed: boolean) => Content} */
 function drawTiles(tasks, marked, isDetailed) {
   const drawn = tasks
-    .sort(byName)
+    .toSorted(byName)
     .slice(0, MAX_TILES)
     .map(({ id, Name, Service, State, Image, Outdated }) => {
       const classes = `tile ${State === "running" && !Outdated ? "" : "waiting"} ${marked && (Service === marked ? "marked" : "faded")}`;
