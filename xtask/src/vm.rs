@@ -26,8 +26,8 @@ pub(crate) struct Options {
     /// restart
     #[arg(long, requires = "package")]
     swarm: bool,
-    /// Test only `skep swarm upgrade`, by package and by program
-    #[arg(long, conflicts_with = "package")]
+    /// Test only `skep swarm upgrade`; with --package, only its upgrade from the released programs
+    #[arg(long, conflicts_with = "swarm")]
     upgrade: bool,
     /// Directory for the hosts' disks, 3 GiB per release [default: vm in the target folder]
     #[arg(long, value_name = "DIR")]
@@ -74,7 +74,8 @@ fn ask_hosts(options: &Options, scripts: &Path, folder: &Path, check: &str) -> a
     let mut wrong = Vec::new();
     for (index, suite) in options.suites.iter().enumerate() {
         println!("{suite}:");
-        if options.package.is_none() && call(scripts, "check-upgrade", folder, &[suite]).is_err() {
+        let upgrade = if options.package.is_some() { "check-released" } else { "check-upgrade" };
+        if call(scripts, upgrade, folder, &[suite]).is_err() {
             wrong.push(format!("{suite} (upgrade)"));
         }
         if options.upgrade {
@@ -85,6 +86,10 @@ fn ask_hosts(options: &Options, scripts: &Path, folder: &Path, check: &str) -> a
         call(scripts, "vm", folder, &["up", &host, &number, suite])?;
         if call(scripts, check, folder, &[&host, suite]).is_err() {
             wrong.push(suite.clone());
+        }
+        if !options.keep {
+            call(scripts, "vm", folder, &["cut", &host])?;
+            forget(scripts, folder, &host)?;
         }
     }
     Ok(wrong)
