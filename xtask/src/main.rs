@@ -23,7 +23,7 @@ enum Command {
     /// Check dependencies between crates, what pure crates may use, the width of prose and stray files
     Tidy,
     /// Measure the same operations on skep and, if dockerd is installed, on dockerd; print the ratios
-    Bench(bench::Options),
+    Bench(Box<bench::Options>),
     /// Write docs/conformance.md from the claims in the end-to-end tests
     Conformance {
         /// Fail instead of writing if the file is out of date

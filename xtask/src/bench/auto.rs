@@ -12,10 +12,10 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use skep_e2e::load::{Load, get};
 
-use super::Figures;
 use super::idle::Work;
 use super::lab::Lab;
 use super::services::ImageTar;
+use super::{Figures, Size};
 
 const WAKES: usize = 5;
 /// Requests that reach a sleeping service at once.
@@ -23,7 +23,7 @@ const CROWD: usize = 100;
 const CANARIES: usize = 3;
 /// Target of requests in flight for each task.
 const TARGET: usize = 5;
-const SCHEDULES: u64 = 1000;
+const SCHEDULES: usize = 1000;
 /// The schedules are spread over this many seconds, because one machine cannot start all containers in one.
 const SPREAD: u64 = 100;
 /// Time in which all schedules are written, before the first is due.
@@ -37,8 +37,8 @@ pub(super) fn measure_traffic(skep: &Path, busybox: &ImageTar, out: &mut Figures
     canaries(&Lab::up(skep, "auto", None, 3, 1)?, busybox, &mut recorder(out))
 }
 
-pub(super) fn measure_schedules(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
-    schedules(&Lab::up(skep, "auto", None, 1, 2)?, &mut recorder(out))
+pub(super) fn measure_schedules(skep: &Path, size: Size, out: &mut Figures) -> anyhow::Result<()> {
+    schedules(&Lab::up(skep, "auto", None, 1, 2)?, size.of(SCHEDULES) as u64, &mut recorder(out))
 }
 
 fn recorder(out: &mut Figures) -> impl FnMut(&str, f64) {
@@ -164,7 +164,7 @@ fn sometimes_delete(proxy: SocketAddr) -> std::io::Result<()> {
     if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(std::io::Error::other(answer)) }
 }
 
-fn schedules(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()> {
+fn schedules(lab: &Lab<'_>, count: u64, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<()> {
     let mut api = lab.api(0)?;
     at_rest(lab, "no", REST / 2, put)?;
     let job = |number: u64, due: u64| {
@@ -174,7 +174,7 @@ fn schedules(lab: &Lab<'_>, put: &mut impl FnMut(&str, f64)) -> anyhow::Result<(
 
     let first = seconds()? + LEAD;
     let ids: Vec<String> =
-        (0..SCHEDULES).map(|number| api.create(&job(number, first + number % SPREAD))).collect::<Result<_, _>>()?;
+        (0..count).map(|number| api.create(&job(number, first + number % SPREAD))).collect::<Result<_, _>>()?;
     sleep_until(first, Duration::from_secs(SPREAD) + SETTLES)?;
     put("1000_schedules_in_100_s_latest_end_s", latest_end(lab, &ids)?);
     at_rest(lab, "1000", REST, put)?;

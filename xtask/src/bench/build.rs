@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use super::lab::Lab;
-use super::{Figures, ImageTar};
+use super::{Figures, ImageTar, Size};
 
 const ROUNDS: usize = 5;
 
@@ -12,7 +12,9 @@ const ROUNDS: usize = 5;
 const CONTEXTS: &str = r"mkdir small ten many; echo text >small/f
     printf 'FROM busybox\nWORKDIR /w\nCOPY . .\nRUN true\n' | tee many/Dockerfile >small/Dockerfile
     (echo FROM busybox; seq -f 'RUN echo %g >>/file' 10) >ten/Dockerfile
-    for i in $(seq 50); do mkdir many/$i; head -c 1650000 /dev/urandom | base64 -w0 | split -b 22000 - many/$i/; done
+    for i in $(seq $folders); do
+        mkdir many/$i; head -c 1650000 /dev/urandom | base64 -w0 | split -b 22000 - many/$i/
+    done
     docker buildx build -t small small; docker buildx build -t many many";
 
 const STEPS: [(&str, &str, &str); 6] = [
@@ -24,14 +26,21 @@ const STEPS: [(&str, &str, &str); 6] = [
     ("5000_files_new_mtimes", "touch many/*/*", "docker buildx build -t many many"),
 ];
 
-pub(super) fn measure(skep: &Path, daemon: Option<&str>, busybox: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn measure(
+    skep: &Path,
+    daemon: Option<&str>,
+    busybox: &ImageTar,
+    size: Size,
+    out: &mut Figures,
+) -> anyhow::Result<()> {
     let (lab, folder) = (Lab::up(skep, "build", daemon, 1, 0)?, tempfile::tempdir_in("/var/tmp")?);
-    lab.shell(folder.path(), &format!("docker import {} busybox; {CONTEXTS}", busybox.0.display()))?;
+    let folders = size.of(50);
+    lab.shell(folder.path(), &format!("docker import {} busybox; folders={folders}; {CONTEXTS}", busybox.0.display()))?;
     lab.time(folder.path(), "build", &STEPS.repeat(ROUNDS), out)
 }
 
 /// Builds images of random bytes on the first node, and starts each on all nodes.
-pub(super) fn spread(skep: &Path, busybox: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn spread(skep: &Path, busybox: &ImageTar, size: Size, out: &mut Figures) -> anyhow::Result<()> {
     let three = [("10mb", 8, 0), ("500mb", 500, 0), ("500mb_1mib_changed", 500, 1)];
     for (nodes, images) in [(3, &three[..]), (20, &[("50mb", 48, 0)])] {
         let lab = Lab::up(skep, "spread", None, 1, nodes - 1)?;
@@ -41,8 +50,8 @@ pub(super) fn spread(skep: &Path, busybox: &ImageTar, out: &mut Figures) -> anyh
         };
         shell(format!("docker import {} busybox", busybox.0.display()))?;
         for (name, megabytes, more) in images {
-            let steps =
-                format!("RUN head -c {megabytes}000000 /dev/urandom >/a\nRUN head -c {} /dev/urandom >/b", more << 20);
+            let (bytes, changed) = (size.of(megabytes * 1_000_000), size.of(more << 20));
+            let steps = format!("RUN head -c {bytes} /dev/urandom >/a\nRUN head -c {changed} /dev/urandom >/b");
             shell(format!("echo 'FROM busybox\n{steps}' | docker build -t app -; sync"))?;
             let (mut api, before, begun) = (lab.api(0)?, sent()?, Instant::now());
             shell(format!("docker service create -d --name {name} --mode global app sleep 999"))?;

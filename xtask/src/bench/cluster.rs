@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::lab::Lab;
 use super::services::{ImageTar, give_image, spec};
-use super::{Figures, median};
+use super::{Figures, Size, median};
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 2;
 const WRITES: usize = 3_000;
 const WRITERS: usize = 24;
 const READS: usize = 300;
-const MANY_TASKS: u64 = 10_000;
+const MANY_TASKS: usize = 10_000;
 
 pub(super) fn measure(
     skep: &Path,
@@ -174,13 +174,14 @@ fn kill_worker(lab: &Lab, round: usize) -> anyhow::Result<f64> {
 
 /// Kills the daemon of a manager with many tasks in its state, and measures the time until it lists services and
 /// accepts a write.
-pub(super) fn restart(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn restart(skep: &Path, size: Size, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "bench", None, 1, 0)?;
     let mut api = lab.api(0)?;
-    let mut many = spec("many", MANY_TASKS, &[]);
+    let tasks = size.of(MANY_TASKS);
+    let mut many = spec("many", tasks as u64, &[]);
     many["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.labels.nowhere == true"] });
     let id = api.create(&many)?;
-    api.until(|api| Ok(api.tasks(&id)?.len() as u64 == MANY_TASKS))?;
+    api.until(|api| Ok(api.tasks(&id)?.len() == tasks))?;
     for round in 0..3 {
         let begun = Instant::now();
         lab.run("exec", &[&lab.hosts[0].name, "--", "sh", "-c", "kill -9 $(cat /run/skep.pid)"])?;
@@ -196,7 +197,7 @@ pub(super) fn restart(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
             }
         }
         out.entry("restart_10000_tasks_s".into()).or_default().push(begun.elapsed().as_secs_f64());
-        if lab.api(0)?.tasks(&id)?.len() as u64 != MANY_TASKS {
+        if lab.api(0)?.tasks(&id)?.len() != tasks {
             bail!("tasks were lost in a restart");
         }
     }

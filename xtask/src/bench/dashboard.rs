@@ -8,21 +8,23 @@ use anyhow::ensure;
 use serde_json::json;
 use skep_e2e::Following;
 
-use super::Figures;
 use super::idle::Work;
 use super::lab::Lab;
+use super::{Figures, Size};
 
+const HOSTS: usize = 50;
 const SERVICES: usize = 50;
 const REPLICAS: usize = 20;
 /// A multiple of the period of samples.
 const LENGTH: Duration = Duration::from_secs(60);
 
-pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
-    let lab = Lab::up(skep, "dashboard", None, 3, 47)?;
+pub(super) fn measure(skep: &Path, size: Size, out: &mut Figures) -> anyhow::Result<()> {
+    let lab = Lab::up(skep, "dashboard", None, 3, size.of(HOSTS) - 3)?;
+    let services = size.of(SERVICES);
     let mut api = lab.api(0)?;
     let set_metrics = |on: &str| lab.api(0)?.call("POST", "/skep/settings", Some(&json!({ "metrics.enabled": on })));
     set_metrics("false")?;
-    for number in 0..SERVICES {
+    for number in 0..services {
         let template = json!({ "ContainerSpec": { "Image": "skep/whoami:latest" } });
         let mode = json!({ "Replicated": { "Replicas": REPLICAS } });
         let spec = json!({ "Name": format!("web{number}"), "TaskTemplate": template, "Mode": mode });
@@ -37,7 +39,7 @@ pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
     lab.api(0)?.call("POST", "/skep/accounts", Some(&account))?;
     let mut node = Command::new("node");
     node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/faces/dashboard/browser/speed.js"))
-        .arg((SERVICES * REPLICAS).to_string());
+        .arg((services * REPLICAS).to_string());
     let output = node.env("SKEP", skep).env("DOCKER_HOST", format!("unix://{}", lab.hosts[0].socket)).output()?;
     ensure!(output.status.success(), "speed.js: {}", String::from_utf8_lossy(&output.stderr));
     for (name, value) in String::from_utf8(output.stdout)?.lines().filter_map(|line| line.split_once(' ')) {

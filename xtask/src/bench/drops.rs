@@ -14,7 +14,7 @@ use skep_e2e::load::{Load, get};
 
 use super::api::Api;
 use super::lab::Lab;
-use super::{Figures, median};
+use super::{Figures, Size, median};
 
 const CLIENTS: usize = 16;
 const PACE: Duration = Duration::from_millis(16);
@@ -35,7 +35,7 @@ fn spec(replicas: u64, env: &str, order: &str) -> Value {
     })
 }
 
-pub(super) fn measure(skep: &Path, (prefix, port, request): Way, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn measure(skep: &Path, (prefix, port, request): Way, size: Size, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "drops", None, 1, 2)?;
     let mut api = lab.api(0)?;
     let nodes = api.call("GET", "/nodes", None)?;
@@ -47,7 +47,8 @@ pub(super) fn measure(skep: &Path, (prefix, port, request): Way, out: &mut Figur
     let id = api.create(&spec(6, "V=1", "stop-first"))?;
     api.await_running(&id, 6, |_| true)?;
     api.until(|_| Ok(hosts.iter().all(|host| get(*host).is_ok())))?;
-    let load = Load::start(CLIENTS, PACE, &hosts, request);
+    let pace = PACE * 100 / size.of(100) as u32;
+    let load = Load::start(CLIENTS, pace, &hosts, request);
     let mut note = |what: &str, begun: Instant| {
         // Count requests that are still under way.
         std::thread::sleep(Duration::from_secs(2));

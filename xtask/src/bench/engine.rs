@@ -6,13 +6,14 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 
 use super::lab::Lab;
-use super::{Figures, ImageTar};
+use super::{Figures, ImageTar, Size};
 
 /// Twenty files of 50 MB, of which zstd and gzip save about a quarter; all in one file; and 50,000 small ones.
+/// `$0` is the percentage of that size.
 const FILES: &str = "mkdir parts small
-    for i in $(seq 20); do head -c 37500000 /dev/urandom | base64 -w0 >parts/$i; done
+    for i in $(seq 20); do head -c $((375000 * $0)) /dev/urandom | base64 -w0 >parts/$i; done
     cat parts/* >large; tar -cf parts.tar parts
-    head -c 5000000 large | split -b 100 -a 4 - small/";
+    head -c $((50000 * $0)) large | split -b 100 -a 4 - small/";
 
 const LAYERED_IMAGE: &str = "docker rm -f box; docker rmi flat; test ! -e image.tar || exit 0
     docker tag busybox localhost:5000/layers
@@ -42,7 +43,7 @@ const STEPS: [(&str, &str, &str); 12] = [
     (
         "log_1gb_written",
         "",
-        "docker run -d --name log busybox sh -c 'yes $(seq 70) | head -c 1000000000'; docker wait log",
+        "docker run -d --name log busybox sh -c 'yes $(seq 70) | head -c $0' $(stat -c %s large); docker wait log",
     ),
     ("log_1gb_read", "", "docker logs log"),
     ("cp_1gb_in", "docker rm log", "docker cp large box:/"),
@@ -54,10 +55,12 @@ const STEPS: [(&str, &str, &str); 12] = [
     ("pull_1gb_20_layers", REGISTRY, "docker pull localhost:5000/layers"),
 ];
 
-pub(super) fn files(busybox: &ImageTar) -> anyhow::Result<tempfile::TempDir> {
+pub(super) fn files(busybox: &ImageTar, size: Size) -> anyhow::Result<tempfile::TempDir> {
     let folder = tempfile::tempdir_in("/var/tmp")?;
     std::fs::copy(&busybox.0, folder.path().join("busybox.tar"))?;
-    ensure!(Command::new("sh").args(["-ec", FILES]).current_dir(&folder).status()?.success(), "cannot make the files");
+    let percent = size.of(100).to_string();
+    let made = Command::new("sh").args(["-ec", FILES, &percent]).current_dir(&folder).status()?;
+    ensure!(made.success(), "cannot make the files");
     Ok(folder)
 }
 

@@ -12,7 +12,7 @@ use skep_e2e::kept;
 use skep_e2e::load::{Load, get};
 
 use super::lab::Lab;
-use super::{Figures, ImageTar, median};
+use super::{Figures, ImageTar, Size, median};
 
 /// Name, and the pattern of its command line. Their ports follow each other from 80 and from 443.
 const PROXIES: [(&str, &str); 5] = [
@@ -37,7 +37,13 @@ const LOADS: [(&str, u32, &str); 5] = [
     ("HTTP/2", 8_000, "h2load -n $N -c 4 -m 8 https://localhost:$HTTPS/"),
 ];
 
-pub(super) fn measure(skep: &Path, busybox: &ImageTar, rounds: usize, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn measure(
+    skep: &Path,
+    busybox: &ImageTar,
+    rounds: usize,
+    size: Size,
+    out: &mut Figures,
+) -> anyhow::Result<()> {
     let (folder, lab) = (tempfile::tempdir_in("/var/tmp")?, Lab::up(skep, "http", None, 1, 0)?);
     lab.shell(
         folder.path(),
@@ -64,7 +70,7 @@ pub(super) fn measure(skep: &Path, busybox: &ImageTar, rounds: usize, out: &mut 
                 .concat()
         );
     }
-    many_routes(&lab, rounds, out)?;
+    many_routes(&lab, rounds, size.of(100), out)?;
     drop(lab);
     changes(skep, out)
 }
@@ -99,19 +105,19 @@ fn service(name: &str, replicas: u32, labels: Value) -> Value {
     })
 }
 
-/// 10,000 host names on 100 services. The memory is that of a manager.
-fn many_routes(lab: &Lab<'_>, rounds: usize, out: &mut Figures) -> anyhow::Result<()> {
+/// Host names on 100 services. The memory is that of a manager.
+fn many_routes(lab: &Lab<'_>, rounds: usize, names_per_service: usize, out: &mut Figures) -> anyhow::Result<()> {
     let (mut api, memory) = (lab.api(0)?, || sum(lab, 0, "status", "/^RssAnon/ { sum += $2 / 1024 }"));
     let memory_before = memory()?;
     for _ in 0..rounds {
         let few = speed_beside_nginx(lab)?;
         for group in 0..100 {
-            let routers = (0..100)
+            let routers = (0..names_per_service)
                 .map(|n| (format!("traefik.http.routers.r{group}-{n}.rule"), format!("Host(`{n}.{group}.test`)")));
             let server = (format!("traefik.http.services.s{group}.loadbalancer.server.url"), "http://web".to_owned());
             api.create(&service(&format!("many{group}"), 0, routers.chain([server]).collect()))?;
         }
-        api.until(|_| Ok(lab.shell(Path::new("/"), "curl -f -H 'Host: 99.99.test' localhost").is_ok()))?;
+        api.until(|_| Ok(lab.shell(Path::new("/"), "curl -f -H 'Host: 0.99.test' localhost").is_ok()))?;
         let many = speed_beside_nginx(lab)?;
         out.entry("http_10000_routes_speed_ratio".into()).or_default().push(many / few);
         out.entry("http_10000_routes_more_mib".into()).or_insert(vec![memory()? - memory_before]);

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde_json::{Value, json};
 
-use super::Figures;
 use super::lab::{Host, Lab};
+use super::{Figures, Size};
 
 /// Time after the last change in which delayed writes are done and all nodes are told.
 const SETTLES: Duration = Duration::from_secs(10);
 const LENGTH: Duration = Duration::from_secs(60);
 const HOSTS: usize = 50;
-const ELSEWHERE: u64 = 200;
+const ELSEWHERE: usize = 200;
 
-pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
+pub(super) fn measure(skep: &Path, size: Size, out: &mut Figures) -> anyhow::Result<()> {
     for (managers, workers, swarm) in [(1, 1, "small_swarm"), (3, 0, "three_managers")] {
         let lab = Lab::up(skep, "idle", None, managers, workers)?;
         let mut api = lab.api(0)?;
@@ -36,12 +36,12 @@ pub(super) fn measure(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
             put("kib_written", (work.written - before.written) / 1024.0);
         }
     }
-    elsewhere(skep, out)
+    elsewhere(skep, size.of(HOSTS), size.of(ELSEWHERE), out)
 }
 
 /// The last host runs no task of the service, so it only has to learn where the tasks are.
-fn elsewhere(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
-    let lab = Lab::up(skep, "idle", None, 1, HOSTS - 1)?;
+fn elsewhere(skep: &Path, hosts: usize, tasks: usize, out: &mut Figures) -> anyhow::Result<()> {
+    let lab = Lab::up(skep, "idle", None, 1, hosts - 1)?;
     let host = lab.hosts.last().context("the lab has no hosts")?;
     std::thread::sleep(SETTLES);
     let at_rest = Work::of(host)?;
@@ -50,14 +50,14 @@ fn elsewhere(skep: &Path, out: &mut Figures) -> anyhow::Result<()> {
     let ms_at_rest = (before.ms - at_rest.ms) / SETTLES.as_secs_f64();
     let mut api = lab.api(0)?;
     let begun = Instant::now();
-    let id = api.create(&published(ELSEWHERE, Some(&host.name)))?;
-    api.await_running(&id, usize::try_from(ELSEWHERE)?, |_| true)?;
+    let id = api.create(&published(tasks as u64, Some(&host.name)))?;
+    api.await_running(&id, tasks, |_| true)?;
     let seconds = begun.elapsed().as_secs_f64();
     std::thread::sleep(Duration::from_secs(1));
     let ms = Work::of(host)?.ms - before.ms - ms_at_rest * begun.elapsed().as_secs_f64();
     let mut put = |what: &str, value: f64| out.entry(format!("elsewhere_{what}")).or_default().push(value);
     put("s_to_200_published_replicas_on_50_hosts", seconds);
-    put("ms_of_a_core_per_task", ms / ELSEWHERE as f64);
+    put("ms_of_a_core_per_task", ms / tasks as f64);
     Ok(())
 }
 

@@ -71,6 +71,11 @@ impl<'a> Lab<'a> {
         Ok(String::from_utf8(output.stdout)?)
     }
 
+    /// Runs a script on one host.
+    pub(super) fn run_on(&self, host: usize, script: &str) -> anyhow::Result<()> {
+        self.run("exec", &[&self.hosts[host].name, "--", "sh", "-ec", script]).map(drop)
+    }
+
     /// Runs a script in a folder on the first host.
     pub(super) fn shell(&self, folder: &Path, script: &str) -> anyhow::Result<()> {
         let script = format!("cd \"$0\"; exec >/dev/null\n{script}");

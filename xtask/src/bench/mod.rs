@@ -9,6 +9,7 @@ mod auto;
 mod backups;
 mod build;
 mod cluster;
+mod crowd;
 mod dashboard;
 mod deploy;
 mod drops;
@@ -21,10 +22,12 @@ mod kubernetes;
 mod lab;
 mod network;
 mod overlays;
+mod plots;
 mod scale;
 mod scheduler;
 mod services;
 mod soak;
+mod start;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -67,6 +70,8 @@ enum Part {
     Kubernetes,
     /// Labs of many hosts: their start, and the cost of a published task to all of them; skep only
     Hosts,
+    /// The start of a container on a network with many services; skep only
+    Start,
     /// Thousands of workers without containers on three managers; skep only, needs 12 GB of memory
     Scale,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
@@ -77,13 +82,13 @@ enum Part {
     Soak,
 }
 
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 pub(crate) struct Options {
     /// Parts to measure [default: all except growth and soak]
     #[arg(value_enum)]
     parts: Vec<Part>,
     /// Numbers of replicas to create and remove
-    #[arg(long, default_value = "1,10,50", value_delimiter = ',')]
+    #[arg(long, default_value = "1,5,10,50", value_delimiter = ',')]
     sizes: Vec<u64>,
     /// Numbers of services in the projects of the deploy part
     #[arg(long, default_value = "10,100", value_delimiter = ',')]
@@ -124,11 +129,20 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 5000)]
     listed_pods: u64,
     /// Numbers of hosts in the hosts part
-    #[arg(long, value_delimiter = ',', default_value = "5,50,200")]
+    #[arg(long, value_delimiter = ',', default_value = "5,20,50,200")]
     hosts: Vec<usize>,
     /// Numbers of workers in the scale part. Each gets 30 tasks
-    #[arg(long, default_value = "500,5000", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(50..=20_000))]
+    #[arg(long, default_value = "500,2000,5000", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(50..=20_000))]
     workers: Vec<u32>,
+    /// Numbers of services on the network in the start part
+    #[arg(long, value_delimiter = ',', default_value = "10,100,300,1000,3000")]
+    neighbours: Vec<u32>,
+    /// Size of the parts that measure only one: their bytes, files, hosts, tasks, routes, schedules or clients
+    #[arg(long, value_enum, default_value = "full")]
+    size: Size,
+    /// Draw the plots of the hosts, start and scale parts into this folder; needs gnuplot
+    #[arg(long, value_name = "DIR")]
+    plots: Option<PathBuf>,
     /// In the auto part, leave out the schedules and the hosts behind NAT, which take most of its time
     #[arg(long)]
     short: bool,
@@ -140,10 +154,40 @@ pub(crate) struct Options {
     against: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Size {
+    Full,
+    /// Figures keep the names that they have at the full size
+    Tenth,
+}
+
+impl Size {
+    fn of(self, full: usize) -> usize {
+        match self {
+            Self::Full => full,
+            Self::Tenth => full.div_ceil(10),
+        }
+    }
+}
+
+impl Options {
+    fn at_their_size(&self) -> Self {
+        let mut sized = self.clone();
+        for amount in [&mut sized.containers, &mut sized.volume_mib, &mut sized.volume_files, &mut sized.listed_pods] {
+            *amount = self.size.of(*amount as usize) as u64;
+        }
+        sized
+    }
+}
+
 /// Metric -> value of each round.
 type Figures = BTreeMap<String, Vec<f64>>;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
+    let options = &options.at_their_size();
+    if options.size == Size::Tenth {
+        println!("All sizes are a tenth of what the names of the figures say.");
+    }
     let mut parts = Part::value_variants().to_vec();
     parts.retain(|part| {
         if options.parts.is_empty() { ![Part::Growth, Part::Soak].contains(part) } else { options.parts.contains(part) }
@@ -152,8 +196,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         return scheduler::measure();
     }
     let (skep, tar) = (skep_binary()?, ImageTar::make()?);
-    let (mut ours, mut theirs) = (Figures::new(), Figures::new());
     if let Some(other) = &options.against {
+        let (mut ours, mut theirs) = (Figures::new(), Figures::new());
         let run = |skep| Run { skep, peer: None, rounds: 1, options, tar: &tar };
         // The scheduler is measured in this checkout's tests, not in a program.
         for part in parts.into_iter().filter(|part| *part != Part::Scheduler) {
@@ -172,8 +216,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let is_installed = |peer: &&str| Command::new(peer).arg("--version").output().is_ok_and(|o| o.status.success());
     let peer = Some(options.peer.as_str()).filter(|_| !options.alone).filter(is_installed);
     let run = Run { skep: &skep, peer, rounds: options.rounds, options, tar: &tar };
-    parts.iter().try_for_each(|part| run.measure(*part, &mut ours, &mut theirs))?;
-    print(&ours, &theirs, if parts.contains(&Part::Kubernetes) { "peer" } else { "dockerd" });
+    for part in parts.iter().copied() {
+        let (mut ours, mut theirs) = (Figures::new(), Figures::new());
+        run.measure(part, &mut ours, &mut theirs)?;
+        print(&ours, &theirs, if part == Part::Kubernetes { "peer" } else { "dockerd" });
+        options.plots.iter().try_for_each(|folder| plots::draw(&ours, folder))?;
+    }
     if peer.is_none() && parts != [Part::Kubernetes] {
         println!("\n{} is not installed or not wanted: no peer in this run", options.peer);
     }
@@ -192,10 +240,11 @@ struct Run<'a> {
 impl Run<'_> {
     fn measure(&self, part: Part, ours: &mut Figures, theirs: &mut Figures) -> anyhow::Result<()> {
         let Self { skep, peer, rounds, options, tar } = *self;
+        let size = options.size;
         match part {
             Part::Engine => {
                 engine::inside(skep, tar, ours)?;
-                let files = engine::files(tar)?;
+                let files = engine::files(tar, size)?;
                 for _ in 0..rounds {
                     engine::measure(skep, None, files.path(), ours)?;
                     if peer.is_some() {
@@ -204,11 +253,11 @@ impl Run<'_> {
                 }
             }
             Part::Build => {
-                build::measure(skep, None, tar, ours)?;
+                build::measure(skep, None, tar, size, ours)?;
                 if peer.is_some() {
-                    build::measure(skep, peer, tar, theirs)?;
+                    build::measure(skep, peer, tar, size, theirs)?;
                 }
-                build::spread(skep, tar, ours)?;
+                build::spread(skep, tar, size, ours)?;
             }
             Part::Services => {
                 for _ in 0..rounds {
@@ -228,24 +277,24 @@ impl Run<'_> {
             }
             Part::Cluster => {
                 cluster::measure(skep, "bench", None, options.kills, tar, ours)?;
-                cluster::restart(skep, ours)?;
+                cluster::restart(skep, size, ours)?;
                 if peer.is_some() {
                     cluster::measure(skep, "peer", peer, options.kills.min(3), tar, theirs)?;
                 }
             }
-            Part::Drops => drops::WAYS.into_iter().try_for_each(|way| drops::measure(skep, way, ours))?,
-            Part::Http => http::measure(skep, tar, rounds, ours)?,
+            Part::Drops => drops::WAYS.into_iter().try_for_each(|way| drops::measure(skep, way, size, ours))?,
+            Part::Http => http::measure(skep, tar, rounds, size, ours)?,
             Part::Overlays => overlays::measure(skep, tar, ours).and_then(|()| anywhere::measure(skep, tar, ours))?,
             Part::Network => network::measure(skep, options, tar, ours)?,
             Part::Auto => {
                 auto::measure_traffic(skep, tar, ours)?;
                 if !options.short {
-                    auto::measure_schedules(skep, ours)?;
+                    auto::measure_schedules(skep, size, ours)?;
                     anywhere::measure(skep, tar, ours)?;
                 }
             }
-            Part::Idle => idle::measure(skep, ours)?,
-            Part::Dashboard => dashboard::measure(skep, ours)?,
+            Part::Idle => idle::measure(skep, size, ours)?,
+            Part::Dashboard => dashboard::measure(skep, size, ours)?,
             Part::Volumes => {
                 for _ in 0..rounds {
                     volumes::measure(skep, options, tar, ours)?;
@@ -261,6 +310,7 @@ impl Run<'_> {
                 }
             }
             Part::Hosts => options.hosts.iter().try_for_each(|hosts| hosts::measure(skep, *hosts, ours))?,
+            Part::Start => start::measure(skep, &options.neighbours, tar, ours)?,
             Part::Scale => options.workers.iter().try_for_each(|workers| scale::measure(skep, *workers, ours))?,
             Part::Scheduler => scheduler::measure()?,
             Part::Growth => growth::measure(skep, tar, options.minutes * 2, ours)?,

@@ -12,28 +12,21 @@ use serde_json::{Value, json};
 use super::Figures;
 use super::api::{Api, filter};
 use super::cluster::time_without_writes;
+use super::crowd::Crowd;
 use super::idle::{Work, published};
 use super::lab::Lab;
 
 const MANAGERS: usize = 3;
-const TASKS_PER_WORKER: u32 = 30;
+pub(super) const TASKS_PER_WORKER: u32 = 30;
 /// Number of each worker's tasks that are created last and timed.
 const TIMED_PER_WORKER: u32 = 2;
 const REPLICAS: u32 = 100;
-/// Each worker has up to five open files.
-const WORKERS_PER_PROCESS: u32 = 2500;
 const LIVING: Crowd = Crowd { host: 3, subnet: Ipv4Addr::new(10, 93, 0, 0) };
 const DOOMED: Crowd = Crowd { host: 4, subnet: Ipv4Addr::new(10, 94, 0, 0) };
 const SETTLES: Duration = Duration::from_secs(20);
 /// It includes a round of samples.
 const REST: Duration = Duration::from_mins(1);
 const DEADLINE: Duration = Duration::from_mins(5);
-
-/// The workers on one lab host. They have the addresses of a /16.
-struct Crowd {
-    host: usize,
-    subnet: Ipv4Addr,
-}
 
 pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "scale", None, MANAGERS, 2)?;
@@ -78,7 +71,7 @@ pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::R
     api.await_event("/skep/watch?focus=")?;
     put("first_overview_s", begun.elapsed().as_secs_f64());
     let begun = Instant::now();
-    run_on(&lab, 0, &format!("'{}' swarm backup - >/dev/null", skep.display()))?;
+    lab.run_on(0, &format!("'{}' swarm backup - >/dev/null", skep.display()))?;
     put("backup_s", begun.elapsed().as_secs_f64());
 
     let begun = Instant::now();
@@ -100,43 +93,15 @@ pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::R
 
 /// Takes the workers' hosts out of the swarm, keeps tasks off the managers, and makes the ingress network large enough.
 fn prepare(lab: &Lab) -> anyhow::Result<()> {
-    for crowd in [LIVING, DOOMED] {
-        let (host, subnet) = (&lab.hosts[crowd.host], crowd.subnet);
-        run_on(lab, crowd.host, &format!("docker swarm leave; ip route add local {subnet}/16 dev lo"))?;
-        run_on(lab, 0, &format!("docker node rm --force {}", host.name))?;
-        for manager in 0..MANAGERS {
-            run_on(lab, manager, &format!("ip route add {subnet}/16 via {}", host.address))?;
-        }
-    }
+    [LIVING, DOOMED].iter().try_for_each(|crowd| crowd.prepare(lab, MANAGERS))?;
     let script = "for node in $(docker node ls -q); do docker node update --availability drain $node; done
         echo y | docker network rm ingress
         docker network create --driver overlay --ingress --subnet 10.200.0.0/16 ingress";
-    run_on(lab, 0, script)
-}
-
-fn run_on(lab: &Lab, host: usize, script: &str) -> anyhow::Result<()> {
-    lab.run("exec", &[&lab.hosts[host].name, "--", "sh", "-ec", script]).map(drop)
-}
-
-impl Crowd {
-    /// The processes end with their lab host. Their files are in memory, since each worker would have its own disk.
-    fn start(&self, lab: &Lab, workers: u32) -> anyhow::Result<()> {
-        let swarm = lab.api(0)?.call("GET", "/swarm", None)?;
-        let token = swarm["JoinTokens"]["Worker"].as_str().context("the swarm has no join token")?;
-        let (skep, manager) = (lab.skep.display(), &lab.hosts[0].address);
-        run_on(lab, self.host, "mount -t tmpfs workers /mnt")?;
-        for begun in (0..workers).step_by(WORKERS_PER_PROCESS as usize) {
-            let first = Ipv4Addr::from_bits(self.subnet.to_bits() + 1 + begun);
-            let count = WORKERS_PER_PROCESS.min(workers - begun);
-            let flags = format!("--manager {manager} --token {token} --first {first} --count {count} --folder /mnt");
-            run_on(lab, self.host, &format!("'{skep}' bench-workers {flags} </dev/null >>/mnt/log 2>&1 &"))?;
-        }
-        Ok(())
-    }
+    lab.run_on(0, script)
 }
 
 /// Waits for a condition, and spends at most a fifth of the time asking.
-fn poll(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+pub(super) fn poll(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let deadline = Instant::now() + DEADLINE;
     loop {
         let asked = Instant::now();
