@@ -47,7 +47,7 @@ const NEWS_TIMES: u8 = 6;
 const SUSPECT_FOR: Duration = Duration::from_secs(2);
 /// Time for which a member that is down is remembered under its last identity.
 const REMEMBERED: Duration = Duration::from_secs(600);
-/// Probe number for missed nodes. foca's own probes count from one and never reach it.
+/// Probe number for missed nodes. If one of foca's own probes has it, too, the next only comes early.
 const QUESTION: ProbeNumber = ProbeNumber::MAX;
 /// Interval at which gossip contacts nodes that it does not reach, [`CALLS`] at a time.
 const CALL_PERIOD: Duration = Duration::from_secs(1);
@@ -277,10 +277,11 @@ impl Swim {
         }
     }
 
-    /// Nodes that gossip does not reach: all of them at first, later those that were away.
+    /// Nodes that gossip does not reach: all of them at first, later those that were away or are suspected.
     fn unreached(&self) -> impl Iterator<Item = MemberId> {
         let own = &self.foca.identity().node;
-        let reached: BTreeSet<&NodeId> = self.foca.iter_members().map(|m| &m.id().node).collect();
+        let alive = self.foca.iter_members().filter(|member| member.state() == State::Alive);
+        let reached: BTreeSet<&NodeId> = alive.map(|member| &member.id().node).collect();
         let missing = self.nodes.iter().filter(move |(id, _)| *id != own && !reached.contains(id));
         missing.map(|(id, address)| MemberId { node: id.clone(), address: *address, life: 0 })
     }
@@ -289,9 +290,22 @@ impl Swim {
         let mut missing: Vec<MemberId> = self.unreached().collect();
         for _ in 0..CALLS.min(missing.len()) {
             let chosen = missing.swap_remove(rand::random_range(0..missing.len()));
+            self.questions.extend(self.reminder(&chosen.node));
             let called = self.foca.announce(chosen, &mut self.runtime);
             self.after(called);
         }
+    }
+
+    /// Returns a datagram that tells a suspect of the suspicion, which only it can refute. The first news may have been
+    /// lost in a partition, and foca drops a suspicion's timer when this member rejoins.
+    fn reminder(&self, node: &NodeId) -> Option<(Ipv4Addr, Bytes)> {
+        let suspect = self.foca.iter_members().find(|member| member.id().node == *node)?;
+        let (src, dst) = (self.foca.identity().clone(), suspect.id().clone());
+        let (mut plain, updates) = (Vec::new(), 1);
+        encode(&Header { src, src_incarnation: 0, dst, message: Message::Gossip }, &mut plain).ok()?;
+        plain.put_u16(updates);
+        encode(suspect, &mut plain).ok()?;
+        Some((suspect.id().address, plain.into()))
     }
 
     /// Sets the nodes that the leader on this host misses. Other members are asked whether they reach them.
@@ -454,6 +468,21 @@ mod tests {
         assert!((33..=39).contains(&members.woken), "woken {} times a minute", members.woken);
         assert!((66..=78).contains(&members.datagrams), "{} datagrams a minute", members.datagrams);
         assert_eq!(members.reached(0), [id(1), id(2)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_member_stays_suspected_after_a_partition() {
+        let mut members = Members::new(3).await;
+        for round in 0..300 {
+            let alone = round % 3;
+            (0..3).for_each(|other| members.cut(alone, other));
+            members.live(Duration::from_millis(2000 + 10 * round as u64)).await;
+            members.cut.clear();
+            members.live(Duration::from_secs(20)).await;
+            for member in 0..3 {
+                assert_eq!(members.reached(member).len(), 2, "round {round}, member {member}");
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]
