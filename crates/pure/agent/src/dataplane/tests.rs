@@ -335,3 +335,27 @@ fn a_plan_made_from_the_last_one_equals_one_made_anew() {
         assert_eq!(next_plan(&received, &own, 4789, &mut cache), plan(&sent, &own, 4789), "round {round}");
     }
 }
+
+#[test]
+fn a_task_that_ends_leaves_the_names_of_other_services_untouched() {
+    let (mut set, mut cache, back) = (set(), PlanCache::default(), "back".parse::<NetworkId>().unwrap());
+    let mut names = |set: &AssignmentSet| {
+        let plan = next_plan(set, &node(1).0, 4789, &mut cache);
+        let names = &plan.overlays[&back].zone.names;
+        (names["tasks.web"].as_ptr(), names["tasks.dns"].len())
+    };
+    let (memory, tasks) = names(&set);
+    set.endpoints.remove(&(back.clone(), "d2".parse().unwrap()));
+    assert_eq!(names(&set), (memory, tasks - 1));
+}
+
+#[test]
+fn a_service_name_wins_over_a_hostname_while_the_service_exists() {
+    let (mut set, mut cache, back) = (set(), PlanCache::default(), "back".parse::<NetworkId>().unwrap());
+    let mut web =
+        |set: &AssignmentSet| next_plan(set, &node(1).0, 4789, &mut cache).overlays[&back].zone.names["web"].clone();
+    Arc::make_mut(set.endpoints.get_mut(&(back.clone(), "d1".parse().unwrap())).unwrap()).hostname = "WEB".into();
+    assert_eq!(web(&set), [address("10.0.1.10")]);
+    set.services.remove(&"web".parse::<ServiceId>().unwrap());
+    assert_eq!(web(&set), [address("10.0.1.31")]);
+}
