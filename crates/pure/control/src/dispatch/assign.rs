@@ -16,6 +16,7 @@ use skep_model::{NetworkId, NodeId};
 use skep_routes::selection;
 use skep_store::{Event, Object, View};
 
+use super::absences::Absences;
 use super::guards::{add_guards, may_change_guards};
 use super::pod_inputs::{self, PodInputs};
 use super::proxy_secrets;
@@ -41,6 +42,8 @@ pub struct Assigner<'a> {
     all_nodes: Option<BTreeMap<NodeId, NodeRecord>>,
     tunnel_hosts: BTreeMap<NodeId, TunnelHost>,
     records: Records,
+    /// Without them, the times in the view are believed.
+    absences: Option<&'a Absences>,
     /// Networks of a node's containers that do not belong to tasks.
     attached: BTreeMap<NodeId, BTreeSet<NetworkId>>,
     routing: Arc<Routing>,
@@ -51,11 +54,11 @@ pub struct Assigner<'a> {
 
 impl<'a> Assigner<'a> {
     pub fn new(view: &'a View) -> Self {
-        Self::with(view, Records::of(view))
+        Self::with(view, Records::of(view), None)
     }
 
     /// The records must have followed this view.
-    pub(super) fn with(view: &'a View, records: Records) -> Self {
+    pub(super) fn with(view: &'a View, records: Records, absences: Option<&'a Absences>) -> Self {
         let mut attached: BTreeMap<NodeId, BTreeSet<NetworkId>> = BTreeMap::new();
         for network in view.networks() {
             for attachment in network.attachments.values() {
@@ -67,6 +70,7 @@ impl<'a> Assigner<'a> {
             all_nodes: None,
             tunnel_hosts: anywhere::hosts(view),
             records,
+            absences,
             attached,
             routing: Routing::of(view),
             proxy_secrets: proxy_secrets::all(view),
@@ -87,7 +91,7 @@ impl<'a> Assigner<'a> {
         self.orders.add(node_id, &mut set);
         set.images.clone_from(ImageOrders::of(self.view).of_node(node_id));
         set.meters.clone_from(&Meters::of(self.view).0);
-        add_guards(self.view, &mut set);
+        add_guards(self.view, self.absences, &mut set);
         self.add_networks(node_id, &mut set);
         self.records.add(&mut set);
         pod_network::assign(self.view, node_id, &mut set);

@@ -11,17 +11,18 @@ use skep_model::task::{Task, TaskSpec, TaskState};
 use skep_model::{Labels, NodeId};
 use skep_store::{Event, Object, SlotKey, View};
 
+use super::absences::Absences;
 use crate::claim::{Claim, predecessors, starts_first};
 use crate::fit::may_move;
 
 /// Adds the guards of the tasks in `set`, and names those that may start beside an earlier task.
-pub(super) fn add_guards(view: &View, set: &mut AssignmentSet) {
+pub(super) fn add_guards(view: &View, absences: Option<&Absences>, set: &mut AssignmentSet) {
     for task in set.tasks.values().filter(|task| !task.status.state.is_terminal()) {
         let Some(service) = view.service(&task.service_id) else { continue };
         if starts_first(service) {
             set.start_first.insert(task.id.clone());
         }
-        if let Some(guard) = guard(view, service, task) {
+        if let Some(guard) = guard(view, absences, service, task) {
             set.guards.insert(task.id.clone(), guard);
         }
     }
@@ -59,7 +60,7 @@ fn may_have_claim(template: &TaskSpec, labels: &Labels) -> bool {
     written_by(template).next().is_some() || labels.contains_key(FAILOVER_DELAY_LABEL)
 }
 
-fn guard(view: &View, service: &Service, task: &Task) -> Option<Guard> {
+fn guard(view: &View, absences: Option<&Absences>, service: &Service, task: &Task) -> Option<Guard> {
     let Claim { delay, is_shared } = Claim::of(view, service, task)?;
     let (node, key) = (task.node_id.as_ref()?, SlotKey::of(task)?);
     let runs_elsewhere =
@@ -73,7 +74,7 @@ fn guard(view: &View, service: &Service, task: &Task) -> Option<Guard> {
             && can_tell_isolation(view, node)
             && may_move(view, service, task),
         is_replaced: !task.is_wanted() && !starts_first(service) && has_successor(),
-        predecessor: predecessor(view, service, task, &key),
+        predecessor: predecessor(view, absences, service, task, &key),
     })
 }
 
@@ -85,7 +86,7 @@ pub(crate) fn can_tell_isolation(view: &View, node: &NodeId) -> bool {
 
 /// The earlier task on another node that the host must wait for, if its volume turns out to be shared. The leader waits
 /// for the others itself.
-fn predecessor(view: &View, service: &Service, task: &Task, key: &SlotKey) -> Predecessor {
+fn predecessor(view: &View, absences: Option<&Absences>, service: &Service, task: &Task, key: &SlotKey) -> Predecessor {
     if task.status.state > TaskState::Ready {
         return Predecessor::Ended;
     }
@@ -98,8 +99,10 @@ fn predecessor(view: &View, service: &Service, task: &Task, key: &SlotKey) -> Pr
             (_, Some(node)) if node.status.state == NodeState::Down => node.status.since,
             (_, _) => return Some(Predecessor::Stopping),
         };
-        // A later task of the slot need not wait again. Twice the delay, because two leaders' clocks may differ.
-        (task.meta.created_at < since.plus(claim.delay * 2)).then_some(Predecessor::Away(since))
+        // A later task of the slot need not wait again. Twice the delay, because clocks may differ.
+        let is_later = task.meta.created_at >= since.plus(claim.delay * 2);
+        let is_over = is_later && absences.is_none_or(|absences| absences.of(node) >= claim.delay);
+        (!is_over).then_some(Predecessor::Away(since))
     };
     predecessors(view, service, key).into_iter().filter_map(|old| state(old)).max().unwrap_or_default()
 }

@@ -1,5 +1,6 @@
 //! The leader's side of sessions: assignments for each node, liveness, and key rotation.
 
+mod absences;
 mod answers;
 mod assign;
 mod balancers;

@@ -23,6 +23,7 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
 pub use self::confirm::Confirmation;
+use super::absences::Absences;
 use super::records::Records;
 use super::topics::{Common, Topics, echo_for};
 use super::{
@@ -161,6 +162,7 @@ pub struct Sessions<S> {
     broken: BTreeMap<NodeId, Timestamp>,
     balancers: Balancers,
     records: Records,
+    absences: Absences,
     pace: Pace,
     /// Whether the last messages were for all nodes.
     told_all: bool,
@@ -194,6 +196,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             broken: BTreeMap::new(),
             balancers: Balancers::default(),
             records: Records::default(),
+            absences: Absences::default(),
             pace: Pace::default(),
             told_all: false,
             topics: Topics::default(),

@@ -40,7 +40,7 @@ pub(super) fn stopped(plan: &mut Plan, service: &Service, tasks: &[Arc<Task>]) {
         if removing || (unwanted && task.node_id.is_none()) || (unwanted && task.status.state < TaskState::Assigned) {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
         } else if unwanted && !task.status.state.is_terminal() {
-            orphan(plan, task);
+            orphan(plan, task, lingers);
         }
     }
 }
@@ -85,11 +85,11 @@ fn is_past(task: &Task) -> bool {
 }
 
 /// Gives up a task whose node was removed or has been down for too long: nobody will report about it.
-fn orphan(plan: &mut Plan, task: &Task) {
+fn orphan(plan: &mut Plan, task: &Task, needed_until: Option<Timestamp>) {
     if !on_lost_node(plan.view(), task) {
         return;
     }
-    let due = given_up_at(plan.view(), task);
+    let due = given_up_at(plan.view(), task, needed_until);
     if due > plan.now() {
         plan.wake(due);
         return;
@@ -104,7 +104,8 @@ fn orphan(plan: &mut Plan, task: &Task) {
     plan.push(Change::SetTaskState { task_id: task.id.clone(), status });
 }
 
-fn given_up_at(view: &View, task: &Task) -> Timestamp {
+/// A clock that jumps ahead must not cut short the wait of the slot's next task.
+fn given_up_at(view: &View, task: &Task, needed_until: Option<Timestamp>) -> Timestamp {
     let node = task.node_id.as_ref().and_then(|id| view.node(id));
-    node.map_or(Timestamp::ZERO, |n| n.status.since.plus(ORPHAN_AFTER))
+    node.map_or(Timestamp::ZERO, |n| n.status.since.plus(ORPHAN_AFTER).max(needed_until.unwrap_or(Timestamp::ZERO)))
 }

@@ -12,7 +12,7 @@ use skep_model::{NodeId, ServiceId};
 use skep_store::Change;
 
 use super::{World, node_id, replicas};
-use crate::dispatch::assignments;
+use crate::dispatch::{LivenessTimeouts, Opening, Sessions, Tell, assignments};
 use crate::membership;
 
 fn secs(seconds: u64) -> Duration {
@@ -315,6 +315,45 @@ fn a_returning_host_learns_that_its_writer_was_replaced() {
     assert!(!guard_of(&world, &old).unwrap().is_replaced);
     seconds_until_replaced(&mut world, &old);
     assert!(guard_of(&world, &old).unwrap().is_replaced);
+}
+
+/// Found by the simulator.
+#[test]
+fn a_clock_that_jumps_a_day_does_not_end_the_delay_that_a_host_keeps() {
+    let (mut world, _, old) = swarm_with(volume);
+    world.has_shared_volumes = true;
+    world.cut_off(node_of(&old).as_str());
+    let is_given_up = |world: &World| world.view().task(&old.id).unwrap().status.state == TaskState::Orphaned;
+    world.now = world.now.plus(Duration::from_hours(25));
+    (world.steady_since, world.forgetful) = (world.now, true);
+    world.pass(secs(1));
+    assert!(!is_given_up(&world), "the next task's host would stop waiting");
+    world.pass(secs(120));
+    assert!(is_given_up(&world));
+}
+
+#[test]
+fn a_task_made_after_a_jump_of_the_clock_waits_until_the_delay_has_really_passed() {
+    let (mut world, db, old) = swarm_with(volume);
+    world.has_shared_volumes = true;
+    world.cut_off(node_of(&old).as_str());
+    let down_at = world.now;
+    world.now = world.now.plus(secs(3600));
+    world.update(&db, |spec| spec.task.force_update += 1);
+    while world.lead() {}
+    let view = world.view();
+    let later = view.tasks_of_service(&db).find(|task| task.meta.created_at > down_at).unwrap();
+    let node = view.node(&node_of(later)).unwrap();
+    let mut sessions = Sessions::new(LivenessTimeouts::default(), secs(1), Duration::ZERO);
+    let told = [1, 2, 120].map(|at| {
+        let opening = Opening { description: &node.description, address: None, role: node.role };
+        sessions.opened(view, &node.id, at, opening, (secs(at), world.now));
+        let Some((_, Tell::Complete { set, .. })) = sessions.tell(view, secs(at)).pop() else {
+            panic!("no assignments")
+        };
+        set.guards[&later.id].predecessor
+    });
+    assert_eq!(told, [Predecessor::Away(down_at), Predecessor::Away(down_at), Predecessor::Ended]);
 }
 
 #[test]

@@ -37,6 +37,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             return Vec::new();
         }
 
+        self.absences.follow(view, at);
         self.enqueue(view, at);
         if self.queue.is_empty() {
             return Vec::new();
@@ -44,7 +45,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let managers = managers(view);
         let port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
         self.records.follow(view);
-        let mut assigner = Assigner::with(view, self.records.clone());
+        let mut assigner = Assigner::with(view, self.records.clone(), Some(&self.absences));
         let mut messages = Vec::new();
         for id in self.queue.drain(..self.queue.len().min(MAX_SMALL)) {
             let (Some(session), Some(node)) = (self.open.get_mut(&id), view.node(&id)) else { continue };
