@@ -58,6 +58,15 @@ impl World {
         self.after(OPERATOR, Event::Join { host });
     }
 
+    /// A worker that was away while all its managers were demoted finds no other. Its operator lets it join again.
+    pub(crate) fn rescue_if_stranded(&mut self, host: HostId) {
+        let is_worker = |host: &HostId| self.hosts[host.0].role == Role::Worker && !self.hosts[host.0].has_log;
+        let there = &self.hosts[host.0];
+        if is_worker(&host) && there.known_managers.iter().all(is_worker) {
+            self.after(OPERATOR, Event::Leave { host, life: there.life });
+        }
+    }
+
     /// Asks any manager for a certificate, as another node.
     pub(crate) fn join(&mut self, host: HostId) {
         let managers: Vec<HostId> =

@@ -60,6 +60,7 @@ impl World {
 
     /// Asks the managers that are due for a session.
     pub(crate) fn seek(&mut self, host: HostId) {
+        self.rescue_if_stranded(host);
         let (now, known) = (self.now, self.hosts[host.0].known_managers.clone());
         let period = self.heartbeat_period(host);
         let Some(daemon) = &mut self.hosts[host.0].daemon else { return };

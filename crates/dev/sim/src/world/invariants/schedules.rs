@@ -13,6 +13,7 @@ use skep_store::View;
 
 use super::{Holds, Invariant, Settled};
 use crate::world::care::PERIOD;
+use crate::world::storage::MOST_SLOTS;
 use crate::world::volumes::{CopyEvent, local_volumes};
 
 #[derive(Default)]
@@ -76,7 +77,9 @@ fn scheduled(view: &View) -> BTreeSet<String> {
     let wanting = view.services().filter(|service| is_for_all || has(service, SCHEDULE_LABEL));
     let mut names: BTreeSet<String> = wanting.flat_map(|service| volumes_of(view, service)).collect();
     for service in view.services().filter(|service| has(service, HOOK_LABEL)) {
-        names = &names - &volumes_of(view, service);
+        // Its hook also counts while it has no replica, and another service uses the volume.
+        let hooked = (1..=MOST_SLOTS).flat_map(|slot| local_volumes(&service.spec.task.container, Some(slot)));
+        names = &names - &hooked.collect();
     }
     names.retain(|name| is_at_home(view, name));
     names.extend(is_for_all.then(|| SWARM_STATE.to_owned()));
