@@ -16,7 +16,7 @@ use skep_model::{NodeId, ServiceId, TaskId};
 use super::names::{Claim, Names};
 use super::ring::{self, Candidate, fnv};
 
-/// What a network's members are derived from.
+/// The inputs from which a network's members are derived.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) set: &'a AssignmentSet,
@@ -48,7 +48,7 @@ struct Seen {
 #[derive(Default, PartialEq)]
 struct Basis {
     allocation: Option<NetworkAllocation>,
-    /// Those other than 1.
+    /// The nodes' weights other than 1.
     weights: Vec<(NodeId, u8)>,
     canaries: Vec<TaskId>,
 }
