@@ -4,13 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::ensure;
 use serde_json::json;
 use skep_e2e::Following;
 
 use super::idle::Work;
 use super::lab::Lab;
-use super::{Figures, Size};
+use super::{Figures, Size, viewers};
 
 const HOSTS: usize = 50;
 const SERVICES: usize = 50;
@@ -35,16 +34,8 @@ pub(super) fn measure(skep: &Path, size: Size, out: &mut Figures) -> anyhow::Res
     set_metrics("true")?;
     cost(&lab, "2_on", out)?;
 
-    let account = json!({ "Name": "ada", "Role": "admin", "Password": "correct-horse" });
-    lab.api(0)?.call("POST", "/skep/accounts", Some(&account))?;
-    let mut node = Command::new("node");
-    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/faces/dashboard/browser/speed.js"))
-        .arg((services * REPLICAS).to_string());
-    let output = node.env("SKEP", skep).env("DOCKER_HOST", format!("unix://{}", lab.hosts[0].socket)).output()?;
-    ensure!(output.status.success(), "speed.js: {}", String::from_utf8_lossy(&output.stderr));
-    for (name, value) in String::from_utf8(output.stdout)?.lines().filter_map(|line| line.split_once(' ')) {
-        out.entry(format!("dashboard_{name}")).or_default().push(value.parse()?);
-    }
+    let put = |name: &str, value| out.entry(format!("dashboard_{name}")).or_default().push(value);
+    viewers::in_browser(&lab, "speed.js", services * REPLICAS, put)?;
     let mut curl = Command::new("curl");
     curl.args(["-so", "/dev/null", "--unix-socket", &lab.hosts[0].socket, "http://skep/skep/watch"]);
     let _watch = Following::start(curl);

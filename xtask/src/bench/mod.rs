@@ -28,6 +28,7 @@ mod scheduler;
 mod services;
 mod soak;
 mod start;
+mod viewers;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -72,7 +73,8 @@ enum Part {
     Hosts,
     /// The start of a container on a network with many services; skep only
     Start,
-    /// Thousands of workers without containers on three managers; skep only, needs 12 GB of memory
+    /// Thousands of workers without containers on three managers; skep only, needs 12 GB of memory and what ./test
+    /// installs
     Scale,
     /// The scheduler alone: tasks placed in memory, compared with swarmkit's recorded times
     Scheduler,

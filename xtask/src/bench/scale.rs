@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::Figures;
 use super::api::{Api, filter};
 use super::cluster::time_without_writes;
 use super::crowd::Crowd;
 use super::idle::{Work, published};
 use super::lab::Lab;
+use super::{Figures, viewers};
 
 const MANAGERS: usize = 3;
 pub(super) const TASKS_PER_WORKER: u32 = 30;
@@ -70,6 +70,9 @@ pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::R
     let begun = Instant::now();
     api.await_event("/skep/watch?focus=")?;
     put("first_overview_s", begun.elapsed().as_secs_f64());
+    let nodes = workers as usize + MANAGERS;
+    viewers::in_browser(&lab, "large-swarm.js", nodes, &mut put)?;
+    viewers::in_terminal(&lab, nodes, REPLICAS, &mut put)?;
     let begun = Instant::now();
     lab.run_on(0, &format!("'{}' swarm backup - >/dev/null", skep.display()))?;
     put("backup_s", begun.elapsed().as_secs_f64());
