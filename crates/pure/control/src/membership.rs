@@ -217,14 +217,14 @@ pub fn changes_roles(events: &[Event]) -> bool {
 pub struct Members {
     pub own: u64,
     pub all: BTreeSet<u64>,
-    /// Members that are joining and are not on a node's object yet.
+    /// Members that are joining. No step concerns them until that has ended.
     pub joining: BTreeSet<u64>,
 }
 
 /// The steps that are due, in order. Decide again after each step.
 pub fn role_steps(view: &View, members: &Members, can_remove: impl Fn(u64) -> bool) -> Vec<RoleStep> {
     let demotions = view.nodes().filter(|node| node.spec.role == Role::Worker).filter_map(|node| {
-        let raft_id = node.manager.as_ref()?.raft_id;
+        let raft_id = Some(node.manager.as_ref()?.raft_id).filter(|id| !members.joining.contains(id))?;
         Some(if !can_remove(raft_id) {
             RoleStep::Keep(node.id.clone())
         } else if raft_id == members.own {
@@ -258,7 +258,16 @@ pub fn demoted(node_id: &NodeId) -> Vec<Change> {
     ]
 }
 
-/// Records that a node has joined consensus.
+/// Records a learner as a manager. `None` if its node was demoted or removed in the meantime.
+///
+/// The learner may vote only after this is written. Without the record, a demotion would make the node delete its log
+/// at once ([`role_due`]), and a quorum that needs it would be lost for good.
+pub fn seat(view: &View, node_id: &NodeId, manager: ManagerInfo, now: Timestamp) -> Option<Batch> {
+    let node = view.node(node_id).filter(|node| node.spec.role == Role::Manager)?;
+    Some(Batch::new(now, joined(node, manager)).if_version(ObjectKey::Node(node_id.clone()), node.meta.version))
+}
+
+/// The changes of [`seat`].
 pub fn joined(node: &Node, manager: ManagerInfo) -> Vec<Change> {
     let mut changes = vec![Change::SetNodeManager { node_id: node.id.clone(), manager: Some(manager) }];
     if node.role != Role::Manager {

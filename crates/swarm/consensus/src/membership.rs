@@ -122,7 +122,17 @@ impl Consensus {
         }
     }
 
-    async fn wait_caught_up(&self, raft_id: u64) -> Result<(), Error> {
+    /// Returns true if a manager's promotion is complete and committed.
+    pub fn is_promoted(&self, raft_id: u64) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let now = metrics.borrow_watched();
+        // During a change there are two sets of voters, and the first is the old one.
+        let voters = now.committed_membership_config.membership().get_joint_config();
+        voters.first().is_some_and(|voters| voters.contains(&raft_id))
+    }
+
+    /// Waits until a learner has the entries that the leader has now.
+    pub async fn wait_caught_up(&self, raft_id: u64) -> Result<(), Error> {
         // End of the leader's log at the time of the call. Normal replication covers later entries.
         let goal = self.inner.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         let deadline = Instant::now() + self.inner.config.timing.propose_timeout;

@@ -274,7 +274,7 @@ impl Member {
     /// Returns true if the other managers list this one at its address. Its own log is no proof: a manager that was
     /// removed while it was cut off never learns of it.
     fn is_announced(&self, manager: &Manager) -> bool {
-        manager.votes() && self.managers.borrow().contains(&as_remote(manager))
+        manager.is_promoted() && self.managers.borrow().contains(&as_remote(manager))
     }
 
     /// Adds this manager to the list if it leads. The list on disk may be from before its promotion, and no other

@@ -82,8 +82,10 @@ pub(crate) enum Disk {
 /// A change of the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Move {
-    /// Adds a member, as a learner until it has the log.
+    /// Adds a learner, and waits until it has the log.
     Join(HostId, u64),
+    /// Makes a learner a voter.
+    Promote(HostId, u64),
     Remove(u64),
     HandOver(u64),
 }
@@ -115,6 +117,10 @@ pub(crate) trait Log {
     /// Returns true if this manager is a voter according to its own log.
     fn votes(&self, host: HostId) -> bool {
         self.members(host).contains(&(self.raft_id(host), true))
+    }
+    /// Returns true if it votes, and its log also shows that its promotion is complete.
+    fn is_promoted(&self, host: HostId) -> bool {
+        self.votes(host)
     }
     /// Returns the Raft id of the host's current or last log.
     fn raft_id(&self, host: HostId) -> u64;

@@ -285,7 +285,7 @@ impl ModelLog {
             return out.push(answer(Err("it does not lead")));
         }
         let ready = match change {
-            Move::Join(joiner, _) => self.members[joiner.0].up && net.reaches(host, joiner),
+            Move::Join(joiner, _) | Move::Promote(joiner, _) => self.members[joiner.0].up && net.reaches(host, joiner),
             Move::Remove(_) | Move::HandOver(_) => true,
         };
         if !ready || !self.has_quorum(host, net) {
@@ -295,7 +295,9 @@ impl ModelLog {
             return self.plan(STEP, Due::Change { host, ticket, change, since });
         }
         match change {
-            Move::Join(_, id) => {
+            // The model has no learners: every host with a log receives it.
+            Move::Join(..) => {}
+            Move::Promote(_, id) => {
                 self.voters.insert(id);
             }
             // A member that is gone already is no error.

@@ -245,9 +245,10 @@ impl Log for RaftLog {
         let task = self.runtime.spawn(async move {
             let outcome = match change {
                 Move::Join(_, id) => match consensus.add_learner(Peer { raft_id: id, address: id.to_string() }).await {
-                    Ok(()) => consensus.promote(id).await,
+                    Ok(()) => consensus.wait_caught_up(id).await,
                     Err(error) => Err(error),
                 },
+                Move::Promote(_, id) => consensus.promote(id).await,
                 Move::Remove(id) => consensus.remove(id).await,
                 Move::HandOver(id) => consensus.transfer_leader(id).await,
             };
@@ -261,6 +262,10 @@ impl Log for RaftLog {
     fn members(&self, host: HostId) -> Vec<(u64, bool)> {
         let members = self.open(host).map(|c| c.members()).unwrap_or_default();
         members.into_iter().map(|m| (m.peer.raft_id, m.role == MemberRole::Voter)).collect()
+    }
+
+    fn is_promoted(&self, host: HostId) -> bool {
+        self.votes(host) && self.open(host).is_some_and(|consensus| consensus.is_promoted(self.raft_id(host)))
     }
 
     fn raft_id(&self, host: HostId) -> u64 {

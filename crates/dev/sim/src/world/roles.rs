@@ -1,5 +1,5 @@
 //! Changes of managers: promotions, demotions and their unfinished steps, on the leader (after `manager/roles.rs`) and
-//! on the node concerned (after `member.rs`). Consensus changes first, and the node's object second.
+//! on the node concerned (after `member.rs`). A manager votes only while its node's object says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,11 @@ enum Step {
     /// Removes the old Raft id of a host that joins with a new one.
     Leave(HostId, u64),
     Join(HostId, u64),
-    Write(Option<HostId>),
+    /// Records a learner on its node's object.
+    Seat(HostId, u64),
+    Promote(HostId, u64),
+    /// Nothing follows it.
+    Last,
 }
 
 /// The leader's changes of the members.
@@ -41,8 +45,8 @@ pub(crate) struct Roster {
 impl Roster {
     fn joining(&self) -> BTreeSet<u64> {
         let id = |step: &Step| match step {
-            Step::Join(_, id) | Step::Leave(_, id) => Some(*id),
-            Step::Remove(_) | Step::Write(_) => None,
+            Step::Join(_, id) | Step::Leave(_, id) | Step::Seat(_, id) | Step::Promote(_, id) => Some(*id),
+            Step::Remove(_) | Step::Last => None,
         };
         self.steps.values().filter_map(id).collect()
     }
@@ -74,14 +78,14 @@ impl World {
         match steps.into_iter().find(|step| !matches!(step, RoleStep::Keep(_))) {
             Some(RoleStep::HandOver(_)) => {
                 if let Some(heir) = self.heir(host) {
-                    self.move_members(host, Move::HandOver(heir), Step::Write(None));
+                    self.move_members(host, Move::HandOver(heir), Step::Last);
                 }
             }
             Some(RoleStep::Remove(raft_id, changes)) => {
                 self.move_members(host, Move::Remove(raft_id), Step::Remove(changes));
             }
             Some(RoleStep::Unseat { node_id, version }) => {
-                self.write_roles(host, term, membership::unseat(node_id, version, clock), None);
+                self.write_roles(host, term, membership::unseat(node_id, version, clock), Step::Last);
             }
             Some(RoleStep::Keep(_)) | None => {}
         }
@@ -114,11 +118,11 @@ impl World {
         }
     }
 
-    fn write_roles(&mut self, host: HostId, term: u64, batch: Batch, joiner: Option<HostId>) {
+    fn write_roles(&mut self, host: HostId, term: u64, batch: Batch, step: Step) {
         let ticket = self.log.propose(host, Some(term), batch.in_term(term));
         self.asked.insert(ticket, Asker::Roster { host });
         if let Some(leader) = self.leader(host) {
-            leader.roster.steps.insert(ticket, Step::Write(joiner));
+            leader.roster.steps.insert(ticket, step);
         }
     }
 
@@ -139,20 +143,23 @@ impl World {
                 return self.move_members(host, Move::Join(joiner, raft_id), Step::Join(joiner, raft_id));
             }
             Step::Join(joiner, raft_id) => {
-                let Some(node) = view.node(&self.hosts[joiner.0].node_id) else { return };
-                let batch = Batch::new(clock, membership::joined(node, manager_info(joiner, raft_id)));
-                return self.write_roles(host, term, batch, Some(joiner));
+                let node_id = &self.hosts[joiner.0].node_id;
+                let Some(batch) = membership::seat(&view, node_id, manager_info(joiner, raft_id), clock) else {
+                    return;
+                };
+                return self.write_roles(host, term, batch, Step::Seat(joiner, raft_id));
             }
-            Step::Remove(_) | Step::Write(_) => return,
+            Step::Promote(joiner, _) => return self.tell(Detail::Story, format!("{joiner} is a manager")),
+            Step::Remove(_) | Step::Seat(..) | Step::Last => return,
         };
-        self.write_roles(host, term, Batch::new(clock, changes), None);
+        self.write_roles(host, term, Batch::new(clock, changes), Step::Last);
     }
 
     pub(crate) fn roster_wrote(&mut self, host: HostId, ticket: Ticket, outcome: &Result<u64, Failure>) {
         let Some(leader) = self.leader(host) else { return };
-        let Some(Step::Write(Some(joiner))) = leader.roster.steps.remove(&ticket) else { return };
+        let Some(Step::Seat(joiner, raft_id)) = leader.roster.steps.remove(&ticket) else { return };
         if outcome.is_ok() {
-            self.tell(Detail::Story, format!("{joiner} is a manager"));
+            self.move_members(host, Move::Promote(joiner, raft_id), Step::Promote(joiner, raft_id));
         }
     }
 
@@ -163,8 +170,7 @@ impl World {
         if node.spec.role != Role::Manager {
             return;
         }
-        let Some(leader) = self.leader(host).filter(|l| !l.roster.joining().contains(&raft_id)) else { return };
-        if leader.roster.steps.values().any(|s| matches!(s, Step::Write(Some(asked)) if *asked == joiner)) {
+        if self.leader(host).is_none_or(|leader| leader.roster.joining().contains(&raft_id)) {
             return;
         }
         match node.manager.as_ref().map(|m| m.raft_id).filter(|id| *id != raft_id) {
@@ -215,7 +221,7 @@ impl World {
         let Some(daemon) = &mut there.daemon else { return };
         let manager = match there.has_log {
             false => ManagerState::Absent,
-            true if there.known_managers.contains(&host) && self.log.votes(host) => ManagerState::Voting,
+            true if there.known_managers.contains(&host) && self.log.is_promoted(host) => ManagerState::Voting,
             true => ManagerState::Outside,
         };
         let state = RoleState { wanted: daemon.wanted_role, certified: there.role, manager, root_changed: false };

@@ -30,7 +30,7 @@ impl Node {
         let known = known.nodes().filter_map(|node| Some((node.id.clone(), node.manager.as_ref()?.raft_id)));
         Managers {
             leader: manager.leader_node().map(|node| node.id.clone()),
-            reached: known.map(|(id, raft_id)| (id, manager.roster().reachability(raft_id))).collect(),
+            reached: known.map(|(id, raft_id)| (id, manager.roster().listed_reachability(raft_id))).collect(),
         }
     }
 }

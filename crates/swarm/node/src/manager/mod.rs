@@ -263,6 +263,11 @@ impl Manager {
         self.consensus.members().iter().any(own)
     }
 
+    /// Returns true if it votes, and its log also shows that its promotion is complete.
+    pub(crate) fn is_promoted(&self) -> bool {
+        self.votes() && self.consensus.is_promoted(self.config.raft_id)
+    }
+
     /// Asks the leader, through any of the given managers, to add this manager to consensus. A repeated call updates
     /// its address. Returns false if its certificate has to be renewed first.
     pub(crate) async fn join_consensus(&self, managers: &[String]) -> Result<bool> {

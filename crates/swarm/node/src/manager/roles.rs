@@ -1,9 +1,8 @@
 //! Joins, leaves and demotions of managers, which only the leader carries out.
 //!
-//! A node's object has the wanted role, consensus has the voters, and this module makes them agree. It changes
-//! consensus first and the object second, so that a former manager never counts for the quorum. If it is interrupted
-//! between the two, the next leader finishes. Promotion needs nothing here: the node learns its new role, gets a
-//! certificate for it and asks to join.
+//! A node's object has the wanted role, consensus has the voters, and this module makes them agree. A manager votes only
+//! while its object says so: it is recorded before it gets its vote, and loses its vote before the record goes. After
+//! an interruption, the next leader finishes a demotion, and a promoted node asks to join again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -14,7 +13,7 @@ use skep_control::membership::{self, Members, RoleStep};
 use skep_model::NodeId;
 use skep_model::node::{ManagerInfo, Reachability, Role};
 use skep_os::locked;
-use skep_store::{Batch, Change};
+use skep_store::{Batch, Change, View};
 use tokio_util::sync::CancellationToken;
 
 use super::formats::Formats;
@@ -47,7 +46,7 @@ pub(crate) enum RoleError {
 pub(crate) struct Roster {
     consensus: Consensus,
     peers: Arc<PeerPool>,
-    /// Managers that are joining: already members of consensus, but not yet in any node's object.
+    /// Managers that are joining: members of consensus that do not vote yet.
     joining: Mutex<BTreeSet<u64>>,
 }
 
@@ -84,10 +83,25 @@ impl Roster {
             self.consensus.remove(old).await?;
         }
         self.consensus.add_learner(Peer { raft_id: peer.raft_id, address: peer.address.to_string() }).await?;
+        // A host that the leader cannot reach is never listed as a manager.
+        self.consensus.wait_caught_up(peer.raft_id).await?;
+        self.seat(leadership.term, node_id, &peer).await?;
         self.consensus.promote(peer.raft_id).await?;
-        self.write(leadership.term, membership::joined(node, peer)).await?;
         tracing::info!(node.id = %node_id, "manager joined");
         Ok(())
+    }
+
+    /// Tries again at once if the node's object has changed, which its new session often does at this time.
+    async fn seat(&self, term: u64, node_id: &NodeId, peer: &ManagerInfo) -> Result<(), RoleError> {
+        let version = |view: &View| view.node(node_id).map(|node| node.meta.version);
+        loop {
+            let view = self.consensus.view();
+            let batch = membership::seat(&view, node_id, peer.clone(), now()).ok_or(RoleError::Unwanted)?;
+            match self.consensus.propose_as_leader(term, batch).await {
+                Err(ProposeError::Refused(_)) if version(&self.consensus.view()) != version(&view) => {}
+                written => return Ok(written.map(drop)?),
+            }
+        }
     }
 
     /// Removes a manager that leaves from consensus. Its object keeps the role, as in Docker.
@@ -119,6 +133,15 @@ impl Roster {
     /// Reachability as seen from this manager.
     pub(crate) fn reachability(&self, raft_id: u64) -> Reachability {
         if raft_id == self.consensus.raft_id() { Reachability::Reachable } else { self.peers.reachability(raft_id) }
+    }
+
+    /// Reachability as users see it. They take "reachable" to mean that another manager may fail, so a manager that
+    /// does not vote yet is unknown.
+    pub(crate) fn listed_reachability(&self, raft_id: u64) -> Reachability {
+        match self.reachability(raft_id) {
+            Reachability::Reachable if !self.consensus.is_promoted(raft_id) => Reachability::Unknown,
+            reachability => reachability,
+        }
     }
 
     /// Transfers leadership to the voter with the newest log. Does nothing if this manager does not lead.

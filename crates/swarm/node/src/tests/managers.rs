@@ -258,12 +258,29 @@ async fn a_manager_that_crashed_while_it_joined_counts_for_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_demotion_during_a_promotion_cannot_cost_the_quorum() {
+    let hosts = cluster(1).await;
+    let id = hosts[1].node.info().node_id.unwrap();
+    let consensus = hosts[0].node.inner.manager().unwrap().consensus().clone();
+    set_role(&hosts[0].node, id.as_str(), Role::Manager).await.unwrap();
+    let promoted = async {
+        while consensus.members().iter().filter(|member| member.role == MemberRole::Voter).count() < 2 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), promoted).await.unwrap();
+    assert!(consensus.view().node(&id).unwrap().manager.is_some(), "a demotion would make a voter delete its log");
+    set_role(&hosts[0].node, id.as_str(), Role::Worker).await.unwrap();
+    eventually("node2 is a worker again", 20, || votes(&hosts[0]) == 1 && hosts[1].node.inner.manager().is_err()).await;
+    hosts[0].node.service_create(service("web", 1)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_cut_short_is_finished_by_the_daemon_that_comes_after() {
     let mut hosts = cluster(1).await;
     let id = hosts[1].node.info().node_id.unwrap();
     set_role(&hosts[0].node, id.as_str(), Role::Manager).await.unwrap();
-    // The new manager votes but is not recorded as a manager yet. From this short moment on, there is no quorum without
-    // it.
+    // From the moment in which the new manager votes, there is no quorum without it.
     let consensus = hosts[0].node.inner.manager().unwrap().consensus().clone();
     let voting = || consensus.members().iter().filter(|m| m.role == MemberRole::Voter).count();
     let promoted = async {
