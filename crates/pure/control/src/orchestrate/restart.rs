@@ -68,9 +68,9 @@ impl ServiceReconciler<'_> {
         };
         let view = self.plan.view();
         // A new task may be displaced while the old one beside which it was started still runs. The old one does not
-        // replace it.
+        // replace it. Nor does one of an old template that finds no node, as after a rollback.
         let is_new = |t: &Task| t.spec_version == service.spec_version;
-        let outdated = |t: &Task| is_new(old) && !old.status.state.is_terminal() && !is_new(t);
+        let outdated = |t: &Task| is_new(old) && !is_new(t) && (!old.status.state.is_terminal() || t.node_id.is_none());
         let on_trial = version_on_trial(view, &service.id);
         let taken = view
             .tasks_of_slot(&service.id, &slot.key)

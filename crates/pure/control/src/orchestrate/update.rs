@@ -131,7 +131,12 @@ impl ServiceReconciler<'_> {
                 continue;
             }
             let new = live.iter().rposition(|t| is_new(t) && runs(t));
-            let Some(kept) = new.or_else(|| live.iter().rposition(|t| runs(t))) else { continue };
+            let Some(kept) = new.or_else(|| live.iter().rposition(|t| runs(t))) else {
+                // Of those that wait for a replacement, the newest is enough.
+                let leaving = Vec::from_iter(live.iter().filter(|t| t.is_ready() && !on_lost_node(view, t)));
+                leaving.iter().rev().skip(1).for_each(|task| self.desire(&task.id, TaskState::Shutdown));
+                continue;
+            };
             let until = if new.is_some() { live.len() } else { kept };
             let others = live[..until].iter().filter(|t| t.id != live[kept].id);
             let others: Vec<_> = others.map(|t| t.id.clone()).collect();

@@ -331,3 +331,32 @@ fn an_update_that_cannot_be_rolled_back_is_paused_with_the_reason() {
     assert_eq!(state, UpdateState::Paused, "{message}");
     assert!(message.ends_with("; what the previous spec needs is not there any more"), "{message}");
 }
+
+#[test]
+fn one_task_of_a_slot_is_left_when_all_nodes_are_drained_during_an_update() {
+    let (mut world, web) = web(2, UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
+    until_two_run(&mut world, &web, "new");
+    world.availability("n1", Availability::Drain);
+    world.availability("n2", Availability::Drain);
+    world.pass(secs(60));
+    assert_eq!([running(&world, &web, "ok"), running(&world, &web, "new")], [1, 1]);
+}
+
+#[test]
+fn an_old_task_without_a_node_does_not_keep_a_failed_new_one_from_being_restarted() {
+    let config = UpdateConfig { failure_action: FailureAction::Continue, ..UpdateConfig::default() };
+    let (mut world, web) = web(1, config);
+    let nowhere = Placement { constraints: vec!["node.hostname==nowhere".into()], ..Placement::default() };
+    world.update(&web, |spec| spec.task.placement = Some(nowhere));
+    world.pass(secs(1));
+    world.update(&web, |spec| {
+        spec.task.placement = None;
+        spec.task.container.image = "gone".into();
+        spec.update = Some(UpdateConfig { order: UpdateOrder::StartFirst, ..config });
+    });
+    world.pass(secs(1));
+    world.missing.clear();
+    world.pass(secs(60));
+    assert_eq!(running(&world, &web, "gone"), 1);
+    assert_eq!(world.tasks(&web).iter().filter(|task| task.is_wanted()).count(), 1);
+}
