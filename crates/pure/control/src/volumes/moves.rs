@@ -109,6 +109,8 @@ fn note_failure(volume: &mut Record, cause: MoveCause, reason: &str, now: Timest
             Some(now.plus(FIRST_RETRY.saturating_mul(4_u32.saturating_pow(earlier_attempts)).min(LONGEST_RETRY)))
         }
     };
-    let attempts = earlier_attempts.saturating_add(1);
+    // A user's failed requests must not lengthen the delays of a drain.
+    let attempts =
+        if cause == MoveCause::Request { earlier_attempts.max(1) } else { earlier_attempts.saturating_add(1) };
     volume.status.failure = Some(MoveFailure { at: now, reason: reason.to_owned(), attempts, retry_at });
 }

@@ -13,7 +13,7 @@ use skep_model::volume::{
 };
 use skep_store::View;
 
-use super::record::{Record, report};
+use super::record::{Record, is_lost, report};
 use super::uses::{Uses, tasks_on, volumes_of};
 use super::{claims, job_orders};
 
@@ -152,11 +152,13 @@ fn standby_source<'a>(view: &'a View, standby: &'a Standby) -> Option<&'a NodeId
 }
 
 /// A node that has the home's own marker is a clone if the home is up. Otherwise it is the home, which has joined again
-/// under a new id and is about to be recognised.
+/// under a new id and is about to be recognised. So may be one without a marker, whose disk is mounted late.
 fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
     let has = |marker: &Marker| report(view, node).is_some_and(|report| report.has(&record.name, marker));
+    let has_no_marker = report(view, node).is_none_or(|report| report.marker(&record.name).is_none());
     match record.home() {
         Some((_, marker)) if has(&marker) && !record.is_at_hand(view) => marker.epoch.saturating_sub(1),
+        Some((home, marker)) if has_no_marker && is_lost(view, home) => marker.epoch.saturating_sub(1),
         Some(_) | None => record.status.last_epoch,
     }
 }

@@ -42,7 +42,7 @@ pub(in crate::volumes) fn choose(
         // A node that has failed may fail again, so each attempt tries the next.
         let attempts = volumes.iter().filter_map(|volume| Some(volume.status.failure.as_ref()?.attempts)).max();
         let mut nodes = destinations.ranked(&group.slots());
-        nodes.retain(|node| report(view, node).is_some());
+        nodes.retain(|node| report(view, node).is_some() && !would_strand(view, group, volumes, node));
         // The standby would have to make way, and leave the volume without one during the move.
         nodes.sort_by_key(|node| volumes.iter().filter_map(Record::standby).any(|(standby, _)| standby == node));
         return match nodes.into_iter().cycle().nth(attempts.unwrap_or(0) as usize % 1024) {
@@ -62,6 +62,7 @@ pub(in crate::volumes) fn choose(
         None if !view.node(to).is_some_and(|node| can_keep(group)(node)) => {
             Verdict::Impossible(format!("{target} is drained, or does not meet the constraints of its services"))
         }
+        None if would_strand(view, group, volumes, to) => Verdict::Impossible(format!("{target} is paused")),
         None => Verdict::Move(to.clone(), if requested.is_some() { MoveCause::Request } else { MoveCause::Companion }),
     }
 }
@@ -86,6 +87,13 @@ pub(in crate::volumes) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool 
             && fits(node)
             && !waiting.iter().any(|pod| is_closed_to_pod(node, pod))
     }
+}
+
+/// Whether a move would stop the group's tasks for a paused node, which starts no others. A group that has data there
+/// depends on that node anyway.
+pub(super) fn would_strand(view: &View, group: &Group<'_>, volumes: &[Record], to: &NodeId) -> bool {
+    let is_paused = view.node(to).is_some_and(|node| node.spec.availability == Availability::Pause);
+    is_paused && !group.slots().is_empty() && volumes.iter().all(|volume| volume.status.home.node() != Some(to))
 }
 
 /// Returns `None` if the volume's home can send it.

@@ -7,7 +7,7 @@ use skep_model::volume::{ArrivalState, Home, Move, MoveCause, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use super::destination::{best_home, can_keep};
+use super::destination::{best_home, can_keep, would_strand};
 use super::{cancel, fail};
 use crate::plan::Plan;
 use crate::volumes::orders::stop_within;
@@ -100,7 +100,9 @@ fn is_outdated(view: &View, group: &Group<'_>, volumes: &[Record], moving: &Move
         (MoveCause::Companion, None) => !volumes.iter().any(|volume| volume.status.home.node() == Some(to)),
         (MoveCause::Drain | MoveCause::Constraint, None) => best_home(view, group, volumes).is_some(),
     };
-    is_needless || volumes.iter().any(is_left_behind) || !view.node(to).is_some_and(|node| can_keep(group)(node))
+    let target_fits =
+        view.node(to).is_some_and(|node| can_keep(group)(node)) && !would_strand(view, group, volumes, to);
+    is_needless || volumes.iter().any(is_left_behind) || !target_fits
 }
 
 /// Whether the group's tasks may be stopped now. A running job is not interrupted. The slots of a service pause one at
@@ -115,6 +117,7 @@ fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>)
     if group.uses.iter().any(|used| is_job(used) && has_task(used, TaskState::Assigned)) {
         return false;
     }
+    let stops_a_task = group.uses.iter().any(|used| has_task(used, TaskState::Assigned));
     for sibling in group.uses.iter().flat_map(|used| uses.of_service(&used.service.id)) {
         let others = sibling.mounts.iter().filter(|mount| !group.names.contains(&mount.name));
         for status in others.filter_map(|mount| records.get(&mount.name)).map(|record| &record.status) {
@@ -125,6 +128,7 @@ fn may_pause(plan: &mut Plan, uses: &Uses, records: &Records, group: &Group<'_>)
             // Another leader's clock may have been ahead.
             let is_running_out = |until: &Timestamp| *until > plan.now() && until.since(plan.now()) <= START_AWAITED;
             if let Some(until) = awaited_until.filter(is_running_out)
+                && stops_a_task
                 && !has_task(sibling, TaskState::Running)
             {
                 plan.wake(until);

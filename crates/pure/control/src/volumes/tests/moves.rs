@@ -56,6 +56,63 @@ fn a_drain_without_another_node_stops_the_task() {
 }
 
 #[test]
+fn a_target_that_is_paused_during_the_copy_gives_way_to_another() {
+    let mut world = swarm(3);
+    let db = world.database("db", "data", |_| {});
+    drain(&mut world, "n1");
+    assert_eq!(world.status("data").moving.unwrap().to, node_id("n2"));
+    world.availability("n2", Availability::Pause);
+    world.settle();
+    assert_eq!((world.spread(&db), world.tasks(&db).len()), ("n1:1".into(), 1));
+    world.copy();
+    world.copy();
+    assert_eq!(world.spread(&db), "n3:1");
+}
+
+#[test]
+fn slots_that_do_not_run_move_without_waiting_for_the_start_of_others() {
+    let mut world = swarm(2);
+    world.availability("n2", Availability::Drain);
+    world.database("etcd", "etcd-{{.Task.Slot}}", |spec| replicas(spec, 2));
+    drain(&mut world, "n1");
+    assert_eq!(world.containers(), 0);
+    world.missing.insert("ok".into());
+    world.availability("n2", Availability::Active);
+    world.settle();
+    (0..3).for_each(|_| world.copy());
+    assert_eq!([world.home("etcd-1"), world.home("etcd-2")], ["n2", "n2"]);
+}
+
+#[test]
+fn failed_requests_do_not_lengthen_the_delays_of_a_drain() {
+    let mut world = swarm(2);
+    world.database("db", "data", |_| {});
+    world.disk("n2").is_full = true;
+    drain(&mut world, "n1");
+    world.copy();
+    for _ in 0..3 {
+        world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+        world.copy();
+    }
+    world.pass(SECOND * 5);
+    world.copy();
+    assert_eq!(world.status("data").failure.unwrap().retry_at, Some(world.now.plus(SECOND * 20)));
+}
+
+#[test]
+fn a_host_that_joins_again_and_mounts_its_data_late_is_the_home_again() {
+    let (mut world, db) = moved();
+    world.kill("n2");
+    world.settle();
+    // n1 stands for that host: its old copy makes the leader send it an order.
+    let data = world.disk("n2").report.volumes["data"].clone();
+    world.disk("n1").report.volumes.insert("data".into(), data);
+    world.work();
+    world.pass(SECOND * 120);
+    assert_eq!([world.home("data"), world.spread(&db)], ["n1", "n1:1"]);
+}
+
+#[test]
 fn a_drain_that_is_taken_back_ends_the_move() {
     let mut world = swarm(2);
     let db = world.database("db", "data", |_| {});
