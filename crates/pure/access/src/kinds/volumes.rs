@@ -75,6 +75,13 @@ pub(crate) fn promote(request: &Request<'_>, name: &str, node: &str, key: Option
     if matches!(&origin, Origin::SetAside(key) if is_doomed(key)) {
         return Err(refuse(format!("{host} is removing that copy")));
     }
+    // The host may have renamed the copy for the first order already, and would not find it for a second.
+    if let Home::Node { node: home, origin: Some(ordered @ Origin::SetAside(key)), .. } = &volume.status.home
+        && *home == node.id
+        && *ordered == origin
+    {
+        return Err(refuse(format!("the copy {key} is becoming the volume's data already")));
+    }
     let given_up = match &volume.status.home {
         Home::Node { node: home, .. } if *home != node.id && !is_up(view, home) => format!(
             "Everything that was written on {0} and is not in this copy is given up. If {0} returns, its data is set \

@@ -245,6 +245,7 @@ fn a_copy_is_either_promoted_or_deleted() {
     swarm.lose("n1");
     swarm.refuses(&promote("n2", Some("a")), "is removing that copy");
     swarm.ask(ADMIN, &promote("n2", Some("b"))).unwrap();
+    swarm.refuses(&promote("n2", Some("b")), "the copy b is becoming the volume's data already");
     swarm.refuses(&discard("n2", None), "the copy b is becoming the volume's data");
     let told = swarm.ask(ADMIN, &discard("n2", Some("c"))).unwrap().reply.warnings.join(" ");
     assert!(told.contains("may be the last of its data"), "{told}");
