@@ -80,8 +80,8 @@ impl Node {
 
     /// Returns `None` unless this host leads the swarm.
     pub fn view_as_leader(&self) -> Option<skep_store::View> {
-        let view = self.view().ok()?;
-        (self.managers().leader? == self.info().node_id?).then_some(view)
+        let leads = self.inner.manager().ok()?.consensus().leadership().borrow().is_leader;
+        self.view().ok().filter(|_| leads)
     }
 
     /// Writes what a loop of this manager has found out. Nobody asked for it, so it has no line in the audit log.
