@@ -38,6 +38,10 @@ impl Drop for Unit<'_> {
             eprintln!("{}", std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default());
         }
         for hierarchy in hierarchies() {
+            // A group with processes cannot be removed. These end with the lab.
+            for pid in self.processes() {
+                let _ = std::fs::write(hierarchy.join("cgroup.procs"), pid);
+            }
             let _ = std::fs::remove_dir(hierarchy.join(&self.group));
         }
     }

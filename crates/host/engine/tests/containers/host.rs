@@ -165,13 +165,22 @@ impl Drop for Host {
             let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
         }
         let _ = std::fs::remove_dir_all(&self.folder);
+        let deadline = std::time::Instant::now() + Duration::from_secs(2);
         for hierarchy in std::fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
             let parent = hierarchy.path().join(self.cgroup_parent());
             for child in std::fs::read_dir(&parent).into_iter().flatten().flatten() {
-                let _ = std::fs::remove_dir(child.path());
+                remove_group(&child.path(), deadline);
             }
-            let _ = std::fs::remove_dir(parent);
+            remove_group(&parent, deadline);
         }
+    }
+}
+
+/// A group is busy until its killed processes have ended.
+fn remove_group(group: &std::path::Path, deadline: std::time::Instant) {
+    let is_busy = |error: std::io::Error| error.kind() == std::io::ErrorKind::ResourceBusy;
+    while std::fs::remove_dir(group).is_err_and(is_busy) && std::time::Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
