@@ -101,16 +101,32 @@ impl<M: Clone + Ord> Search<M> {
         self.asked.values().filter_map(|asked| asked.due).min().unwrap_or(now + ASK_AGAIN_LAST)
     }
 
+    /// Postpones the questions to all but the leader in a large swarm. Each costs a handshake, and followers that are
+    /// busy with thousands of those cost the leader its quorum.
+    fn spare_followers(&mut self, leader: &M, now: Duration, draw: Draw<'_>) {
+        if self.spread.is_zero() {
+            return;
+        }
+        let mut next = now + self.spread + self.random_pause(draw);
+        let followers = self.asked.iter_mut().filter(|(manager, _)| *manager != leader);
+        for due in followers.filter_map(|(_, asked)| asked.due.as_mut()) {
+            *due = next;
+            next += DISTANT_OPEN_DEADLINE;
+        }
+    }
+
     pub fn answered(&mut self, manager: M, answer: Unopened<M>, now: Duration, draw: Draw<'_>) {
         let pause = if now.saturating_sub(self.began) < EAGER_FOR { ASK_AGAIN } else { ASK_AGAIN_LAST };
         let pause = pause.mul_f64(0.5 + f64::from(draw()) / f64::from(u32::MAX) / 2.0) + self.random_pause(draw);
         if let Some(asked) = self.asked.get_mut(&manager) {
-            asked.due = Some(now + pause);
+            // In a large swarm it may have failed because too many asked.
             asked.failed |= answer == Unopened::Failed;
+            asked.due = Some(now + pause + if answer == Unopened::Failed { self.spread / 2 } else { Duration::ZERO });
         }
         // A follower may not have noticed yet that the leader is unreachable. So its word does not make a leader that
         // failed be asked sooner.
         if let Unopened::Elsewhere(Some(leader)) = answer {
+            self.spare_followers(&leader, now, draw);
             let asked = self.asked.entry(leader).or_insert(Asked { due: Some(now), failed: false });
             if asked.due.is_some() && !asked.failed {
                 asked.due = Some(now);
@@ -135,6 +151,23 @@ mod tests {
         assert_eq!(search.due(search.next(at(0))), ["c"], "b has not answered yet");
         assert_eq!(search.next(at(150)), at(350));
         assert_eq!(search.due(at(350)), ["a"]);
+    }
+
+    #[test]
+    fn a_worker_of_a_large_swarm_asks_rarely_while_the_leader_is_too_busy_to_answer() {
+        let middle: Draw<'_> = &mut || u32::MAX / 2;
+        let mut search = Search::new(Some(("a", true)), at(0)).with_heartbeat_period(at(2_700));
+        search.know(["a", "b", "c"], at(0), middle);
+        let (mut now, mut asked) = (at(0), String::new());
+        while now < at(60_000) {
+            for manager in search.due(now) {
+                let answer = if manager == "a" { Unopened::Failed } else { Unopened::Elsewhere(Some("a")) };
+                search.answered(manager, answer, now, middle);
+                asked += manager;
+            }
+            now = search.next(now);
+        }
+        assert_eq!(asked, "baaba");
     }
 
     #[test]

@@ -74,6 +74,7 @@ pub struct Writer<T> {
     term: u64,
     reconcile: ReconcileQueue,
     inbox: Vec<Input<T>>,
+    reports: Vec<TaskReport>,
     /// The latest report of each host that is not in the log yet. Before the migration none can be written.
     volumes: BTreeMap<NodeId, Box<HostVolumes>>,
     images: BTreeMap<NodeId, Box<HostImages>>,
@@ -82,6 +83,8 @@ pub struct Writer<T> {
     has_rested: bool,
     /// True if the last step was a pause between two decisions.
     is_pausing: bool,
+    /// True if the last batch was part of a decision.
+    wrote_decision: bool,
     decided_at: Timestamp,
     /// Time of the last decision about everything.
     checked_at: Timestamp,
@@ -101,11 +104,13 @@ impl<T> Writer<T> {
             term,
             reconcile: ReconcileQueue::new(),
             inbox,
+            reports: Vec::new(),
             volumes: BTreeMap::new(),
             images: BTreeMap::new(),
             loads: Loads::default(),
             has_rested: false,
             is_pausing: false,
+            wrote_decision: false,
             decided_at: Timestamp::ZERO,
             checked_at: Timestamp::ZERO,
             checked_index: 0,
@@ -141,6 +146,9 @@ impl<T> Writer<T> {
         }
         if self.queue.is_empty() {
             self.gather(view, ctx);
+        } else if self.wrote_decision && is_large(view) {
+            // A decision about all tasks takes many seconds to write, and a worker waits only four for its session.
+            self.put_sessions_first(ctx.now);
         }
         self.reconcile.is_large = is_large(view);
         self.reconcile.resolve(view);
@@ -176,12 +184,13 @@ impl<T> Writer<T> {
         // Only needed if the changes may have to be written one by one.
         let changes = if kind == Kind::Together { batch.changes.clone() } else { Vec::new() };
         self.in_flight = Some((kind, changes));
+        self.wrote_decision = kind == Kind::Decision;
         Some(Step::Write(batch))
     }
 
-    fn gather(&mut self, view: &View, ctx: &Ctx) {
+    /// Empties the inbox. The changes of sessions go to the front of the queue, and reports are kept for later.
+    fn put_sessions_first(&mut self, now: Timestamp) {
         let mut changes = Vec::new();
-        let mut reports: Vec<TaskReport> = Vec::new();
         for input in self.inbox.drain(..) {
             match input {
                 Input::Changes(more) => changes.extend(more),
@@ -189,13 +198,20 @@ impl<T> Writer<T> {
                     changes.extend(more);
                     self.waiting.push(waits);
                 }
-                Input::Reports(more) => reports.extend(more),
+                Input::Reports(more) => self.reports.extend(more),
                 Input::Volumes(node, volumes) => drop(self.volumes.insert(node, volumes)),
                 Input::Load(node, report) => self.loads.report(node, report),
                 Input::Images(node, report) => drop(self.images.insert(node, report)),
             }
         }
-        self.queue.extend(split(changes, ctx.now, self.term).into_iter().map(|batch| (Kind::Together, batch)));
+        for batch in split(changes, now, self.term).into_iter().rev() {
+            self.queue.push_front((Kind::Together, batch));
+        }
+    }
+
+    fn gather(&mut self, view: &View, ctx: &Ctx) {
+        self.put_sessions_first(ctx.now);
+        let mut reports = std::mem::take(&mut self.reports);
         if view.is_migrated() {
             let reported = std::mem::take(&mut self.volumes).into_iter();
             let changes = reported.filter_map(|(node, volumes)| volumes::record_report(view, &node, *volumes));
@@ -262,6 +278,8 @@ mod tests {
 
     use super::*;
     use crate::ctx::SeededIds;
+    use crate::large_swarm::MAX_SMALL;
+    use crate::tests::{World, replicas};
 
     fn remove(task: &str) -> Change {
         Change::RemoveTask { task_id: task.parse().unwrap() }
@@ -309,6 +327,21 @@ mod tests {
         });
         let count = |change: &Change| if let Change::SetTaskStatus(reports) = change { reports.len() } else { 0 };
         assert_eq!(batches.iter().flatten().map(count).sum::<usize>(), 5000);
+    }
+
+    #[test]
+    fn new_sessions_and_a_long_decision_take_turns_in_a_large_swarm() {
+        let mut world = World::new(1);
+        (2..=MAX_SMALL + 1).for_each(|number| world.join(&format!("n{number}")));
+        world.create("web", |spec| replicas(spec, 2 * MAX_CHANGES_PER_BATCH as u64));
+        let mut ctx = Ctx { now: world.now, steady_since: Timestamp::ZERO, ids: &mut SeededIds(1) };
+        let mut writer = Writer::new(3);
+        let answered = ["a", "b", "c", "d"].map(|session| {
+            assert!(matches!(writer.next(world.view(), &mut ctx), Some(Step::Write(_))));
+            writer.input(Input::Opened(vec![remove(session)], session));
+            writer.wrote(true, world.now).done.concat()
+        });
+        assert_eq!(answered, ["", "a", "", "bc"]);
     }
 
     #[test]

@@ -30,6 +30,8 @@ const CONTRADICTION: Duration = Duration::from_secs(2);
 
 /// Time in which the workers of a large swarm find a new leader. They come one after the other.
 const LARGE_SWARM_SEARCH: Duration = Duration::from_secs(30);
+/// Limit of that time while more of them keep arriving, as at an overloaded leader.
+const LONGEST_SEARCH: Duration = Duration::from_mins(5);
 
 /// How often [`Liveness::expire`] is called while a node is silent.
 pub const CHECK_PERIOD: Duration = Duration::from_millis(50);
@@ -106,6 +108,8 @@ struct NodeHealth {
 #[derive(Clone, Debug)]
 pub struct Liveness {
     began: Timestamp,
+    /// When a node was last heard for the first time in this term.
+    last_arrival: Timestamp,
     nodes: BTreeMap<NodeId, NodeHealth>,
     timeouts: LivenessTimeouts,
 }
@@ -120,7 +124,7 @@ impl Liveness {
     }
 
     pub fn with(began: Timestamp, timeouts: LivenessTimeouts) -> Self {
-        Self { began, nodes: BTreeMap::new(), timeouts }
+        Self { began, last_arrival: began, nodes: BTreeMap::new(), timeouts }
     }
 
     /// Records a sign of life, such as a heartbeat or a report. For a node with rare heartbeats, `now` is later by
@@ -132,6 +136,8 @@ impl Liveness {
                 health.gaps.pop_front();
             }
             health.gaps.push_back(now.since(before));
+        } else {
+            self.last_arrival = now;
         }
         health.heard = Some(now);
         (health.probe, health.unanswered, health.restarts) = (None, 0, false);
@@ -202,14 +208,18 @@ impl Liveness {
 
     /// Whether a node of a large swarm may still be on its way to this leader.
     pub fn is_searching(&self, view: &View, node: &NodeId, now: Timestamp) -> bool {
-        let is_early = is_large(view) && now.since(self.began) < LARGE_SWARM_SEARCH;
+        let is_early = is_large(view) && now < self.end_of_search();
         is_early && self.nodes.get(node).is_none_or(|health| health.heard.is_none())
+    }
+
+    fn end_of_search(&self) -> Timestamp {
+        self.last_arrival.clamp(self.began.plus(LARGE_SWARM_SEARCH), self.began.plus(LONGEST_SEARCH))
     }
 
     /// A large swarm has no gossip, and its leader is often the one that is late. So only probes shorten the wait.
     fn deadline_in_large_swarm(&self, node: &NodeId, are_many_silent: bool) -> Timestamp {
         let health = self.nodes.get(node);
-        let since = health.and_then(|health| health.heard).unwrap_or(self.began.plus(LARGE_SWARM_SEARCH));
+        let since = health.and_then(|health| health.heard).unwrap_or(self.end_of_search());
         let restarts = health.is_some_and(|health| health.restarts);
         since.plus(match health.and_then(|health| health.probe) {
             _ if are_many_silent => self.timeouts.restart,

@@ -202,3 +202,15 @@ fn a_leader_that_hears_nobody_waits_and_probes_few_hosts_at_a_time() {
     }
     assert!(view.nodes().all(|node| leader.sessions.liveness.has_probe_result(&node.id)));
 }
+
+#[test]
+fn a_new_leader_waits_for_workers_while_others_still_arrive() {
+    let world = Leader::new(NODES).world;
+    let at = |seconds| world.now.plus(Duration::from_secs(seconds));
+    let mut liveness = Liveness::with(at(0), LivenessTimeouts::default());
+    liveness.heard(&node_id("n1"), at(55));
+    let down = |liveness: &Liveness, seconds| liveness.expire(world.view(), at(seconds)).0.len();
+    assert_eq!([down(&liveness, 84), down(&liveness, 85)], [0, NODES]);
+    liveness.heard(&node_id("n2"), at(329));
+    assert_eq!(down(&liveness, 330), NODES - 1, "but not for ever");
+}
