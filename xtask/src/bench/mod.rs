@@ -30,6 +30,7 @@ mod soak;
 mod start;
 mod viewers;
 mod volumes;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

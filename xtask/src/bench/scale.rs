@@ -14,6 +14,7 @@ use super::cluster::time_without_writes;
 use super::crowd::Crowd;
 use super::idle::{Work, published};
 use super::lab::Lab;
+use super::wait::poll;
 use super::{Figures, viewers};
 
 const MANAGERS: usize = 3;
@@ -26,7 +27,6 @@ const DOOMED: Crowd = Crowd { host: 4, subnet: Ipv4Addr::new(10, 94, 0, 0) };
 const SETTLES: Duration = Duration::from_secs(20);
 /// It includes a round of samples.
 const REST: Duration = Duration::from_mins(1);
-const DEADLINE: Duration = Duration::from_mins(5);
 
 pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "scale", None, MANAGERS, 2)?;
@@ -101,19 +101,6 @@ fn prepare(lab: &Lab) -> anyhow::Result<()> {
         echo y | docker network rm ingress
         docker network create --driver overlay --ingress --subnet 10.200.0.0/16 ingress";
     lab.run_on(0, script)
-}
-
-/// Waits for a condition, and spends at most a fifth of the time asking.
-pub(super) fn poll(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let asked = Instant::now();
-        if holds()? {
-            return Ok(());
-        }
-        ensure!(asked < deadline, "not within {DEADLINE:?}: {what}");
-        std::thread::sleep((asked.elapsed() * 4).max(Duration::from_millis(50)));
-    }
 }
 
 fn count_nodes(api: &Api, prefix: &str, state: &str) -> anyhow::Result<u32> {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::crowd::Crowd;
 use super::lab::Lab;
-use super::scale::poll;
+use super::wait::poll;
 use super::{Figures, ImageTar};
 
 const WORKER: usize = 1;

@@ -9,7 +9,7 @@ use serde_json::json;
 use skep_e2e::Following;
 
 use super::lab::Lab;
-use super::scale::poll;
+use super::wait::poll;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/faces/dashboard/browser");
 

@@ -132,6 +132,7 @@ impl Consensus {
     }
 
     /// Waits until a learner has the entries that the leader has now.
+    #[boxed]
     pub async fn wait_caught_up(&self, raft_id: u64) -> Result<(), Error> {
         // End of the leader's log at the time of the call. Normal replication covers later entries.
         let goal = self.inner.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);

@@ -1,8 +1,8 @@
 //! Joins, leaves and demotions of managers, which only the leader carries out.
 //!
-//! A node's object has the wanted role, consensus has the voters, and this module makes them agree. A manager votes only
-//! while its object says so: it is recorded before it gets its vote, and loses its vote before the record goes. After
-//! an interruption, the next leader finishes a demotion, and a promoted node asks to join again.
+//! A node's object has the wanted role, consensus has the voters, and this module makes them agree. A manager votes
+//! only while its object says so: it is recorded before it gets its vote, and loses its vote before the record goes.
+//! After an interruption, the next leader finishes a demotion, and a promoted node asks to join again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
