@@ -119,8 +119,8 @@ impl<M: Clone + Ord> Search<M> {
         let pause = if now.saturating_sub(self.began) < EAGER_FOR { ASK_AGAIN } else { ASK_AGAIN_LAST };
         let pause = pause.mul_f64(0.5 + f64::from(draw()) / f64::from(u32::MAX) / 2.0) + self.random_pause(draw);
         if let Some(asked) = self.asked.get_mut(&manager) {
-            // In a large swarm it may have failed because too many asked.
             asked.failed |= answer == Unopened::Failed;
+            // A manager of a large swarm may have failed because too many asked it.
             asked.due = Some(now + pause + if answer == Unopened::Failed { self.spread / 2 } else { Duration::ZERO });
         }
         // A follower may not have noticed yet that the leader is unreachable. So its word does not make a leader that

@@ -132,7 +132,7 @@ impl ServiceReconciler<'_> {
             }
             let new = live.iter().rposition(|t| is_new(t) && runs(t));
             let Some(kept) = new.or_else(|| live.iter().rposition(|t| runs(t))) else {
-                // Of those that wait for a replacement, the newest is enough.
+                // The slot keeps only its newest running task until a replacement runs.
                 let leaving = Vec::from_iter(live.iter().filter(|t| t.is_ready() && !on_lost_node(view, t)));
                 leaving.iter().rev().skip(1).for_each(|task| self.desire(&task.id, TaskState::Shutdown));
                 continue;

@@ -152,7 +152,7 @@ fn standby_source<'a>(view: &'a View, standby: &'a Standby) -> Option<&'a NodeId
 }
 
 /// A node that has the home's own marker is a clone if the home is up. Otherwise it is the home, which has joined again
-/// under a new id and is about to be recognised. So may be one without a marker, whose disk is mounted late.
+/// under a new id and is about to be recognised. The home has no marker yet if its disk is mounted late.
 fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
     let has = |marker: &Marker| report(view, node).is_some_and(|report| report.has(&record.name, marker));
     let has_no_marker = report(view, node).is_none_or(|report| report.marker(&record.name).is_none());

@@ -280,7 +280,7 @@ async fn a_promotion_cut_short_is_finished_by_the_daemon_that_comes_after() {
     let mut hosts = cluster(1).await;
     let id = hosts[1].node.info().node_id.unwrap();
     set_role(&hosts[0].node, id.as_str(), Role::Manager).await.unwrap();
-    // From the moment in which the new manager votes, there is no quorum without it.
+    // The quorum needs the new manager as soon as it votes.
     let consensus = hosts[0].node.inner.manager().unwrap().consensus().clone();
     let voting = || consensus.members().iter().filter(|m| m.role == MemberRole::Voter).count();
     let promoted = async {
