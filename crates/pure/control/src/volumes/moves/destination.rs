@@ -62,7 +62,9 @@ pub(in crate::volumes) fn choose(
         None if !view.node(to).is_some_and(|node| can_keep(group)(node)) => {
             Verdict::Impossible(format!("{target} is drained, or does not meet the constraints of its services"))
         }
-        None if would_strand(view, group, volumes, to) => Verdict::Impossible(format!("{target} is paused")),
+        None if would_strand(view, group, volumes, to) => {
+            Verdict::Impossible(format!("{target} is paused; make it active"))
+        }
         None => Verdict::Move(to.clone(), if requested.is_some() { MoveCause::Request } else { MoveCause::Companion }),
     }
 }
