@@ -122,9 +122,25 @@ impl Consensus {
         }
     }
 
+    /// Calls `signal` at once, and after every change of the members, their roles or the leader, until consensus stops.
+    pub async fn follow_roles(&self, signal: impl Fn()) {
+        let mut metrics = self.inner.raft.server_metrics();
+        signal();
+        while metrics.changed().await.is_ok() {
+            signal();
+        }
+    }
+
+    /// Returns true if a manager votes in the newest known membership.
+    pub fn is_voter(&self, raft_id: u64) -> bool {
+        let metrics = self.inner.raft.server_metrics();
+        let now = metrics.borrow_watched();
+        now.membership_config.membership().voter_ids().any(|voter| voter == raft_id)
+    }
+
     /// Returns true if a manager's promotion is complete and committed.
     pub fn is_promoted(&self, raft_id: u64) -> bool {
-        let metrics = self.inner.raft.metrics();
+        let metrics = self.inner.raft.server_metrics();
         let now = metrics.borrow_watched();
         // During a change there are two sets of voters, and the first is the old one.
         let voters = now.committed_membership_config.membership().get_joint_config();

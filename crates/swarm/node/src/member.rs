@@ -290,6 +290,7 @@ impl Member {
 
     fn set_manager(&self, manager: Option<Arc<Manager>>) {
         *self.manager.write().unwrap_or_else(PoisonError::into_inner) = manager;
+        self.events.changed.send_replace(());
     }
 
     fn with_state<T>(&self, f: impl FnOnce(&mut SavedState) -> T) -> T {

@@ -72,7 +72,7 @@ fn wanted(node: &Node) -> Option<(u16, Basis)> {
     let view = node.view().ok()?;
     let number = skep_access::kubernetes_port(&view.settings())?;
     let info = node.info();
-    // A demoted manager has a View for a moment longer, but gets no signal when that ends.
+    // A demoted manager has a View for a moment longer.
     let is_manager = view.node(info.node_id.as_ref()?)?.spec.role == Role::Manager;
     is_manager.then(|| (number, Basis::of(&view, info.node_addr)))
 }

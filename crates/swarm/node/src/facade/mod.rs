@@ -97,7 +97,7 @@ impl Node {
         self.inner.events.subscribe(from)
     }
 
-    /// Signals every change of this manager's view, of the leader, and of the managers' reachability.
+    /// Signals every change of this manager's view, of the leader, and of the managers' roles and reachability.
     pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.inner.events.changed.subscribe()
     }

@@ -38,7 +38,7 @@ use skep_cluster::gossip::Gossip;
 use skep_cluster::message::JoinRaft;
 use skep_cluster::transport::{Connection, LiveTls, pack, serve_diverting};
 use skep_cluster::{NodeError, Result};
-use skep_consensus::{Consensus, Member, MemberRole, Notice, Peer};
+use skep_consensus::{Consensus, Notice, Peer};
 use skep_model::NodeId;
 use skep_model::node::{ManagerInfo, Node, Reachability};
 use skep_os::locked;
@@ -127,6 +127,8 @@ impl Manager {
         tasks.spawn(lead(consensus.clone(), roster.clone(), manager.config.clone(), sender, cancel.clone()));
         tasks.spawn(peers::ping_all(peers, consensus.clone(), cancel.clone()));
         tasks.spawn(lock::follow(consensus.clone(), manager.config.certificates.clone(), cancel.clone()));
+        let signal = signal_roles(consensus.clone(), manager.config.events.clone());
+        tasks.spawn(cancel.clone().run_until_cancelled_owned(signal));
         tasks.spawn(publish(consensus, roster, manager.peers.clone(), manager.config.events.clone(), cancel.clone()));
         let routers = [rpc::router(&manager), rpc::router(&manager)];
         tasks.spawn(serve_diverting(listener, manager.config.tls.clone(), routers, rpc::diversion(&manager), cancel));
@@ -259,8 +261,7 @@ impl Manager {
 
     /// Returns true if this manager is a voter according to its own log.
     pub(crate) fn votes(&self) -> bool {
-        let own = |member: &Member| member.peer.raft_id == self.config.raft_id && member.role == MemberRole::Voter;
-        self.consensus.members().iter().any(own)
+        self.consensus.is_voter(self.config.raft_id)
     }
 
     /// Returns true if it votes, and its log also shows that its promotion is complete.
@@ -352,6 +353,11 @@ async fn lead(
     if let Some((_, leader)) = leading {
         leader.stop().await;
     }
+}
+
+/// Wakes the readers of [`crate::Node::changes`]. A promotion ends in consensus, with no change of the view.
+async fn signal_roles(consensus: Consensus, log: Arc<EventLog>) {
+    consensus.follow_roles(|| log.changed.send_replace(())).await;
 }
 
 /// Delay before events report a new leader or a change of reachability, so that brief changes are not reported.

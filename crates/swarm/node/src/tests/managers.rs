@@ -60,6 +60,21 @@ async fn a_promoted_worker_answers_as_a_manager_and_writes_through_it_take_effec
     assert_eq!((hosts[1].node.info().managers, hosts[1].node.info().nodes), (Some(2), Some(2)));
 }
 
+/// The port of the Kubernetes API and the dashboard wait for this signal, and have no timer.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_promotion_and_of_a_demotion_is_signalled() {
+    let hosts = cluster(1).await;
+    let node = &hosts[1].node;
+    for role in [Role::Manager, Role::Worker].repeat(3) {
+        let mut changes = node.changes();
+        set_role(&hosts[0].node, "node2", role).await.unwrap();
+        while node.inner.manager().is_ok_and(|manager| manager.is_promoted()) != (role == Role::Manager) {
+            tokio::time::timeout(Duration::from_secs(20), changes.changed()).await.expect("a signal").unwrap();
+        }
+        eventually("its certificate has the role", 20, || node.info().role == role).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_is_demoted_through_itself_and_through_another() {
     let hosts = managers(3).await;
