@@ -53,6 +53,7 @@ pub(crate) struct Inner {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) incoming: wire::Incoming,
     pub(crate) transport: Arc<dyn Transport>,
+    quorum_grace: watch::Sender<Duration>,
     log: LogStore,
     too_new: Arc<OnceLock<String>>,
     tasks: TaskTracker,
@@ -83,7 +84,15 @@ impl Consensus {
 
         let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
         let (sender, leadership) = watch::channel(Leadership::default());
-        tasks.spawn(leadership::watch(config.raft_id, config.timing.clone(), raft.clone(), sender, cancel.clone()));
+        let (quorum_grace, grace) = watch::channel(Duration::ZERO);
+        tasks.spawn(leadership::watch(
+            config.raft_id,
+            config.timing.clone(),
+            raft.clone(),
+            sender,
+            grace,
+            cancel.clone(),
+        ));
         let heard = Heard::now();
         tasks.spawn(patience::watch(
             config.raft_id,
@@ -94,7 +103,19 @@ impl Consensus {
         ));
         tasks.close();
         let incoming = wire::Incoming::new(heard);
-        let inner = Inner { config, raft, published, leadership, incoming, transport, log, too_new, tasks, cancel };
+        let inner = Inner {
+            config,
+            raft,
+            published,
+            leadership,
+            incoming,
+            transport,
+            quorum_grace,
+            log,
+            too_new,
+            tasks,
+            cancel,
+        };
         let consensus = Self { inner: Arc::new(inner) };
         // This returns once the core has started. From then on, the members are those of the log.
         consensus.has_state().await?;
@@ -140,11 +161,12 @@ impl Consensus {
     pub async fn propose_as_leader(&self, term: u64, batch: Batch) -> Result<Applied, ProposeError> {
         self.may_write(batch.needs()).map_err(ProposeError::Refused)?;
         let payload = encode(&batch.in_term(term))?;
+        let is_over = |now: &Leadership| now.current_reign().is_none() || now.term != term;
         let mut leadership = self.leadership();
         tokio::select! {
             biased;
             outcome = self.propose_encoded(payload, Some(term)) => outcome,
-            _ = leadership.wait_for(|now| !now.is_leader || now.term != term) => Err(ProposeError::TermOver { wanted: term }),
+            _ = leadership.wait_for(is_over) => Err(ProposeError::TermOver { wanted: term }),
         }
     }
 
@@ -173,8 +195,8 @@ impl Consensus {
                 return Err(ProposeError::NotLeader { leader: Some(leader) });
             }
             // Nothing was appended, for a reason that passes: this leader was just elected (LeaseExpired) or hands
-            // over, or an election is running.
-            if Instant::now() >= patience {
+            // over, or an election is running. A leader's own proposal waits for as long as its reign lasts.
+            if term.is_none() && Instant::now() >= patience {
                 return Err(ProposeError::NoLeader);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -242,8 +264,13 @@ impl Consensus {
         self.inner.published.subscribe()
     }
 
-    /// Returns the current leadership. A leader's loop must start when `is_leader` becomes true, and end when it
-    /// becomes false or `term` changes.
+    /// Lets a reign outlast the loss of its quorum by `grace`, unless a later term begins. Meanwhile the leader's
+    /// proposals wait, and it must tell nodes nothing: another manager may lead already. The default is zero.
+    pub fn set_quorum_grace(&self, grace: Duration) {
+        self.inner.quorum_grace.send_replace(grace);
+    }
+
+    /// Returns the current leadership. A leader's loop must start and end with [`Leadership::current_reign`].
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }

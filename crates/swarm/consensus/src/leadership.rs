@@ -22,6 +22,7 @@ pub(crate) async fn watch(
     timing: Timing,
     raft: Raft,
     sender: watch::Sender<Leadership>,
+    quorum_grace: watch::Receiver<Duration>,
     cancel: CancellationToken,
 ) {
     let (mut metrics, mut answers) = (raft.server_metrics(), raft.data_metrics());
@@ -35,7 +36,7 @@ pub(crate) async fn watch(
                 let node = now.membership_config.membership().get_node(&id)?;
                 Some(Peer { raft_id: id, address: node.addr.clone() })
             });
-            Leadership { term: now.vote.leader_id.term, leader, is_leader: false, reign }
+            Leadership { term: now.vote.leader_id.term, leader, is_leader: false, awaits_quorum: false, reign }
         };
         let elected = known.leader.as_ref().is_some_and(|leader| leader.raft_id == raft_id);
         if !elected || confirmed_term != Some(known.term) {
@@ -48,10 +49,12 @@ pub(crate) async fn watch(
         let silence = quorum_silence(raft_id, &raft).unwrap_or_else(|| elected_at.elapsed());
         let shows_itself = !elected || shows_itself(silence, &timing);
         // No follower starts an election earlier than this after its last answer.
-        if silence >= timing.quorum_lost() {
+        let has_quorum = silence < timing.quorum_lost();
+        if silence >= timing.quorum_lost() + *quorum_grace.borrow() {
             confirmed_term = None;
         }
-        let is_leader = confirmed_term.is_some();
+        let is_leader = confirmed_term.is_some() && has_quorum;
+        let awaits_quorum = confirmed_term.is_some() && !has_quorum;
         let mut look_at = None;
         let mut awaits_answers = false;
         if elected && has_others(raft_id, &raft) {
@@ -88,7 +91,7 @@ pub(crate) async fn watch(
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let shown = Leadership { is_leader, ..known.clone() };
+        let shown = Leadership { is_leader, awaits_quorum, ..known.clone() };
         sender.send_if_modified(|current| {
             let changed = *current != shown;
             if changed {
@@ -102,11 +105,11 @@ pub(crate) async fn watch(
             () = cancel.cancelled() => break,
             changed = metrics.changed() => if changed.is_err() { break },
             () = confirm => (confirmed_term, reign) = (Some(known.term), reign + 1),
-            changed = answers.changed(), if awaits_answers => if changed.is_err() { break },
+            changed = answers.changed(), if awaits_answers || awaits_quorum => if changed.is_err() { break },
             () = tokio::time::sleep_until(look_at.unwrap_or(now)), if look_at.is_some() => {}
         }
     }
-    sender.send_modify(|current| current.is_leader = false);
+    sender.send_modify(|current| (current.is_leader, current.awaits_quorum) = (false, false));
 }
 
 /// Returns true if there are other members.

@@ -349,6 +349,39 @@ fn a_leader_that_leads_on_knows_what_it_proposed_before() {
 }
 
 #[test]
+fn a_reign_outlasts_its_quorum_only_for_the_grace() {
+    simulate(async {
+        let net = Net::new(1);
+        let managers = three(&net).await;
+        let one = &managers[0];
+        let before = leads(one).await;
+        let mut leadership = one.leadership();
+        one.set_quorum_grace(Duration::from_secs(4));
+        for (silent_ms, goes_on) in [(300, true), (2_500, true), (4_500, false)] {
+            // Nobody can be elected in the meantime.
+            let ways = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
+            ways.iter().for_each(|(from, to)| net.cut(*from, *to));
+            let decide = |when: &str| one.propose_as_leader(before.term, create(&format!("{when} {silent_ms}")));
+            let heal = async {
+                tokio::time::sleep(Duration::from_millis(silent_ms)).await;
+                net.heal();
+                net.cut(2, 3);
+                net.cut(3, 2);
+            };
+            let (early, (late, ())) = tokio::join!(decide("before"), async {
+                assert!(leadership.wait_for(|now| !now.is_leader).await.unwrap().awaits_quorum);
+                tokio::join!(decide("during"), heal)
+            });
+            assert_eq!([early.is_ok(), late.is_ok()], [goes_on; 2], "{silent_ms} ms: {early:?}, {late:?}");
+            assert_eq!(leadership.borrow().current_reign() == before.current_reign(), goes_on);
+            if goes_on {
+                leads(one).await;
+            }
+        }
+    });
+}
+
+#[test]
 fn one_way_cuts_do_not_make_terms_grow() {
     simulate(async {
         let net = Net::new(1);

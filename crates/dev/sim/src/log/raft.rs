@@ -156,7 +156,7 @@ async fn live(link: Link, host: HostId, config: Config) {
             changed = leadership.changed() => {
                 drain(&link, host, &mut events);
                 let now = leadership.borrow_and_update().clone();
-                let leads = now.is_leader.then_some((now.term, now.reign));
+                let leads = now.current_reign();
                 if led != leads {
                     if let Some((term, _)) = led {
                         link.tell(LogEvent::Leads { host, term, leads: false });

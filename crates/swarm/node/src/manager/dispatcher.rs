@@ -214,6 +214,9 @@ fn patience(timing: &Timing) -> LivenessTimeouts {
 const MANY_TASKS: usize = 100;
 /// Pause after each round in a large swarm, so that the next one serves many messages.
 const LARGE_SWARM_PAUSE: Duration = Duration::from_millis(20);
+/// Time for which the sessions of a large swarm stay open without a quorum. The usual cause is a busy manager, and the
+/// return of thousands of workers would make it busier.
+const QUORUM_GRACE: Duration = Duration::from_secs(4);
 
 impl DispatcherTask {
     pub(super) async fn run(
@@ -227,6 +230,7 @@ impl DispatcherTask {
     ) {
         formats.forget_nodes();
         let mut events = consensus.events();
+        let mut leadership = consensus.leadership();
         let mut state = State {
             nodes: Sessions::new(patience(&timing), timing.heartbeat_period, Duration::ZERO),
             confirmations: Confirmations::new(consensus.view().index()),
@@ -262,6 +266,13 @@ impl DispatcherTask {
                 },
                 () = tokio::time::sleep_until(now + rest) => {}
             }
+            let is_large = large_swarm::is_large(&state.consensus.view());
+            state.consensus.set_quorum_grace(if is_large { QUORUM_GRACE } else { Duration::ZERO });
+            // Without a quorum another manager may lead, so no answer may renew a lease.
+            if cancel.run_until_cancelled(leadership.wait_for(|now| now.is_leader)).await.is_none_or(|led| led.is_err())
+            {
+                return;
+            }
             // Take everything else that is ready, so that one look at the state serves all of it.
             while let Ok(command) = self.commands.try_recv() {
                 state.command(command).await;
@@ -271,9 +282,7 @@ impl DispatcherTask {
             }
             // A small swarm saves a wakeup by doing both at once.
             let has_answered = state.answer();
-            if (has_answered && !large_swarm::is_large(&state.consensus.view()))
-                || state.nodes.is_look_due(&state.consensus.view(), state.began.elapsed())
-            {
+            if (has_answered && !is_large) || state.nodes.is_look_due(&state.consensus.view(), state.began.elapsed()) {
                 state.look().await;
             }
             state.pending.retain(&state.streams);
@@ -284,7 +293,7 @@ impl DispatcherTask {
                 state.dispatch();
             }
             state.confirmations.answer(&state.nodes, &state.consensus.view());
-            if large_swarm::is_large(&state.consensus.view()) {
+            if is_large {
                 tokio::time::sleep(LARGE_SWARM_PAUSE).await;
             }
         }

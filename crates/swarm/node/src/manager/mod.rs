@@ -184,7 +184,8 @@ impl Manager {
     }
 
     pub(crate) fn dispatcher(&self) -> Option<Dispatcher> {
-        self.dispatcher.borrow().clone()
+        let is_leader = self.consensus.leadership().borrow().is_leader;
+        self.dispatcher.borrow().clone().filter(|_| is_leader)
     }
 
     pub(crate) fn leader(&self) -> Option<Peer> {
@@ -328,8 +329,7 @@ async fn lead(
     let mut leadership = consensus.leadership();
     let mut leading: Option<((u64, u64), Leader)> = None;
     loop {
-        let now = leadership.borrow_and_update().clone();
-        let reign = now.is_leader.then_some((now.term, now.reign));
+        let reign = leadership.borrow_and_update().current_reign();
         if leading.as_ref().map(|(reign, _)| *reign) != reign {
             dispatcher.send_replace(None);
             if let Some(((term, _), leader)) = leading.take() {
