@@ -23,6 +23,8 @@ const STOP_DEADLINE: Duration = Duration::from_secs(60);
 /// Longer than a join waits for busy managers.
 const API_TIMEOUT: Duration = Duration::from_mins(5);
 const CLUSTER_PORT: u16 = 2377;
+/// The hosts share this machine's processors equally. Beside hundreds that join, the manager would hardly run.
+const JOINS_AT_ONCE: usize = 10;
 /// Last octets that no host has.
 const SPARE_OCTETS: std::ops::RangeInclusive<u8> = 201..=253;
 
@@ -340,7 +342,8 @@ impl Lab {
         let (managers, workers): (Vec<_>, Vec<_>) = self.file.hosts[1..].iter().partition(|h| h.role == Role::Manager);
         managers.into_iter().try_for_each(&join)?;
         std::thread::scope(|scope| {
-            let joins: Vec<_> = workers.into_iter().map(|host| scope.spawn(|| join(host))).collect();
+            let queues = workers.chunks(workers.len().div_ceil(JOINS_AT_ONCE).max(1));
+            let joins: Vec<_> = queues.map(|hosts| scope.spawn(|| hosts.iter().copied().try_for_each(&join))).collect();
             joins.into_iter().try_for_each(|j| j.join().unwrap_or(Err(LabError::Size)))
         })
     }

@@ -24,6 +24,8 @@ use crate::state::{HostFile, LabFile, Loss};
 use crate::{LabError, Result, file};
 
 const NETNS_FOLDER: &str = "/run/netns";
+/// Every host asks for every other, and this machine hands each request to all: 200 hosts cause 8 million packets.
+const MAX_HOSTS_WITH_ARP: usize = 50;
 
 /// `/run/netns/skep-<lab>-<node>`, where `ip netns exec` finds the host.
 pub(crate) fn netns_path(lab: &str, node: &str) -> PathBuf {
@@ -166,14 +168,30 @@ pub(crate) fn connect(
         let host_end = index_of(&handle, &far_end).await?;
         let attach = LinkUnspec::new_with_index(switch_end).controller(bridge).up().build();
         handle.link().set(attach).execute().await.map_err(netlink("cannot attach a link to the switch"))?;
-        // The MAC follows from the address, so that the ARP tables of other hosts stay right when a host starts again.
-        let [.., subnet, number] = address.octets();
-        let mac = vec![2, 0x5b, 0, 0, subnet, number];
+        let mac = mac_of(address).to_vec();
         let send =
             LinkUnspec::new_with_index(host_end).name(name).address(mac).setns_by_fd(target_file.as_raw_fd()).build();
         handle.link().set(send).execute().await.map_err(netlink("cannot move a link to its host"))
     })?;
     configure(target, name, address, gateway)
+}
+
+/// The MAC follows from the address, so that the ARP tables of other hosts stay right when a host starts again.
+fn mac_of(address: Ipv4Addr) -> [u8; 6] {
+    let [.., subnet, number] = address.octets();
+    [2, 0x5b, 0, 0, subnet, number]
+}
+
+/// Gives a host permanent ARP entries for all others.
+fn add_neighbours(lab: &LabFile, host: &HostFile) -> Result<()> {
+    with_netlink(Some(&netns_path(&lab.name, &host.name)), async |handle: Handle| {
+        let index = index_of(&handle, "eth0").await?;
+        for address in lab.hosts.iter().filter(|other| other.name != host.name).map(|other| lab.address(other)) {
+            let entry = handle.neighbours().add(index, address.into()).link_layer_address(&mac_of(address));
+            entry.replace().execute().await.map_err(netlink(format!("cannot add an ARP entry for {address}")))?;
+        }
+        Ok(())
+    })
 }
 
 /// Brings a link up with an address, and with a default route through `gateway`.
@@ -238,7 +256,8 @@ pub(crate) fn connect_host(lab: &LabFile, host: &HostFile) -> Result<()> {
         if !lab.routers.is_empty() || lab.hosts.iter().any(|other| other.is_behind_nat) {
             confine(&path)?;
         }
-        return connect(&lab.name, &host.name, &path, "eth0", lab.address(host), Some(lab.machine_address()));
+        connect(&lab.name, &host.name, &path, "eth0", lab.address(host), Some(lab.machine_address()))?;
+        return if lab.hosts.len() > MAX_HOSTS_WITH_ARP { add_neighbours(lab, host) } else { Ok(()) };
     };
     let router = router_path(&lab.name, &host.name);
     drop_netns(&router);
