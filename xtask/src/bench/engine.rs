@@ -43,7 +43,9 @@ const STEPS: [(&str, &str, &str); 12] = [
     (
         "log_1gb_written",
         "",
-        "docker run -d --name log busybox sh -c 'yes $(seq 70) | head -c $0' $(stat -c %s large); docker wait log",
+        // By default skep would keep only the last 100 MB, and so have less to read than the peer.
+        "docker run -d --name log --log-opt max-size=10g busybox sh -c 'yes $(seq 70) | head -c $0' $(stat -c %s large)
+        docker wait log",
     ),
     ("log_1gb_read", "", "docker logs log"),
     ("cp_1gb_in", "docker rm log", "docker cp large box:/"),
