@@ -28,7 +28,7 @@ fn runs_have_a_history_with_output_and_exit_code_and_a_failure_is_an_alert() {
     assert_eq!(swarm.sh("skep schedule run bad").code, 3);
     swarm.says("skep schedule logs bad 1", "oops");
     swarm.soon("skep alert ls", "Service bad: Run 1 failed");
-    swarm.says("docker events --since 10m --until 0s --filter type=automation", "Run 1 failed");
+    swarm.soon("docker events --since 10m --until 0s --filter type=automation", "Run 1 failed");
 
     swarm.sh(&format!("{CREATE} --name slow -l 'skep.cron=@every 2s' -l skep.cron.timeout=5s busybox sleep 100")).ok();
     swarm.soon("skep schedule history slow", "run 1 had not ended");

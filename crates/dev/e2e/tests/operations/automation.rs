@@ -17,6 +17,8 @@ fn a_run_shows_in_commands_events_and_metrics() {
     shell.says("skep service explain report", "Automation, schedule (@yearly)");
 
     let events = "docker events --since 0 --until 0s -f type=automation -f service=report";
+    // The CLI rounds `--until` down to a whole second, which leaves out the newest events.
+    shell.soon(events, "report");
     assert_eq!(shell.sh(&format!("{events} --format {{{{.Actor.Attributes.name}}}} | uniq")).ok(), "report");
 
     shell.sh("skep quota set shop --cpus 2.5").ok();
