@@ -72,7 +72,7 @@ impl Plot {
         let mut script = format!(
             "set terminal svg size {width},{height} font 'sans-serif,12' noenhanced background 'white'
             set output '{against}.svg'; set multiplot layout 1,{columns}
-            unset key; set grid; set border 3; set tics nomirror; set rmargin 4
+            unset key; set grid; set border 3; set tics nomirror; set rmargin 6
             set xlabel '{against}'; set format x '%.0f'; set xtics rotate by -30\n"
         );
         for (cost, title) in self.panels {

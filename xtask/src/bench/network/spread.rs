@@ -87,14 +87,15 @@ pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut 
     let network = json!({ "Name": "spread", "Driver": "overlay", "Attachable": true, "IPAM": { "Config": [{ "Subnet": "10.60.0.0/22" }] } });
     api.call("POST", "/networks/create", Some(&network))?;
     // At least one task per host, because the faults remove some.
-    let replicas = (options.containers * HOSTS).div_ceil(SERVICES).max(HOSTS);
+    let services = SERVICES.min(options.containers).max(1);
+    let replicas = (options.containers * HOSTS).div_ceil(services).max(HOSTS);
     let ids: Vec<String> =
-        (0..SERVICES).map(|number| api.create(&service(number, replicas))).collect::<anyhow::Result<_>>()?;
+        (0..services).map(|number| api.create(&service(number, replicas))).collect::<anyhow::Result<_>>()?;
     for id in &ids {
         api.await_running(id, usize::try_from(replicas)?, |_| true)?;
     }
     let mut put = |name: &str, value: f64| out.entry(format!("network_{name}")).or_default().push(value);
-    put("spread_containers_a_host", (replicas * SERVICES) as f64 / HOSTS as f64);
+    put("spread_containers_a_host", (replicas * services) as f64 / HOSTS as f64);
     let places: Vec<Namespace> = (0..lab.hosts.len()).map(|host| place(&lab, host)).collect::<anyhow::Result<_>>()?;
     let everywhere: Vec<&Namespace> = places.iter().collect();
     let id = &ids[0];
