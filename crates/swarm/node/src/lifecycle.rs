@@ -24,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::address;
 use crate::agent_loop::{EngineExecutor, Executor};
-use crate::audit::AuditLog;
 use crate::backups::Backups;
 use crate::config::NodeConfig;
 use crate::disk::DiskKeeper;
@@ -32,7 +31,7 @@ use crate::events::EventLog;
 use crate::images::ImageKeeper;
 use crate::info::{LocalState, SwarmInfo};
 use crate::lifecycle::locked::Locked;
-use crate::manager::{Manager, ManagerConfig, listen, new_raft_id};
+use crate::manager::{Manager, ManagerConfig, NodeParts, listen, new_raft_id};
 use crate::member::Member;
 use crate::proxy::HostProxy;
 use crate::sandboxes::{CurrentMember, NetSandboxes};
@@ -302,23 +301,9 @@ impl Inner {
         tls: &LiveTls,
         certificates: &CertificateFiles,
     ) -> Result<ManagerConfig> {
-        address::reach_locally(tls, state.advertise, state.listen);
-        Ok(ManagerConfig {
-            node_id: state.node_id.clone(),
-            raft_dir: StateFiles::new(&self.config.swarm_dir()).raft_dir(),
-            raft_id,
-            storage_key: certificates.log_key()?,
-            certificates: certificates.clone(),
-            advertise: state.advertise,
-            tls: tls.clone(),
-            timing: self.config.timing,
-            runtimes: self.config.runtimes.clone(),
-            format: self.config.format,
-            events: self.events.clone(),
-            audit: AuditLog::new(&self.config.data_root),
-            gossip: self.gossip.clone(),
-            proxy: self.executor.proxy(),
-        })
+        let proxy = self.executor.proxy();
+        let node = NodeParts { config: &self.config, certificates, events: &self.events, gossip: &self.gossip, proxy };
+        ManagerConfig::new(node, state, raft_id, tls)
     }
 
     /// Removes the files of a failed attempt.

@@ -52,14 +52,24 @@ use tonic::Request;
 
 use crate::audit::AuditLog;
 use crate::clock::now;
-use crate::config::Timing;
+use crate::config::{NodeConfig, Timing};
 use crate::events::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
 use crate::proxy::HostProxy;
 use crate::runtimes::{Runtimes, spawning_on};
+use crate::state::{SavedState, StateFiles};
 use calls::Calls;
 use formats::Formats;
 use leader::Leader;
 use peers::PeerPool;
+
+/// The parts of a node that its manager uses, too.
+pub(crate) struct NodeParts<'a> {
+    pub(crate) config: &'a NodeConfig,
+    pub(crate) certificates: &'a CertificateFiles,
+    pub(crate) events: &'a Arc<EventLog>,
+    pub(crate) gossip: &'a Gossip,
+    pub(crate) proxy: Option<Arc<HostProxy>>,
+}
 
 #[derive(Clone)]
 pub(crate) struct ManagerConfig {
@@ -81,6 +91,27 @@ pub(crate) struct ManagerConfig {
 }
 
 impl ManagerConfig {
+    pub(crate) fn new(node: NodeParts<'_>, state: &SavedState, raft_id: u64, tls: &LiveTls) -> Result<Self> {
+        let NodeParts { config, certificates, events, gossip, proxy } = node;
+        crate::address::reach_locally(tls, state.advertise, state.listen);
+        Ok(Self {
+            node_id: state.node_id.clone(),
+            raft_dir: StateFiles::new(&config.swarm_dir()).raft_dir(),
+            raft_id,
+            storage_key: certificates.log_key()?,
+            certificates: certificates.clone(),
+            advertise: state.advertise,
+            tls: tls.clone(),
+            timing: config.timing,
+            runtimes: config.runtimes.clone(),
+            format: config.format,
+            events: events.clone(),
+            audit: AuditLog::new(&config.data_root),
+            gossip: gossip.clone(),
+            proxy,
+        })
+    }
+
     pub(crate) fn log(&self) -> skep_consensus::Config {
         let address = self.advertise.to_string();
         let log = skep_consensus::Config::new(&self.raft_dir, self.raft_id, address, self.storage_key);

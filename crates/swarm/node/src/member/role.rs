@@ -10,8 +10,7 @@ use skep_model::node::Role;
 use tokio::sync::watch;
 
 use super::Member;
-use crate::audit::AuditLog;
-use crate::manager::{Manager, ManagerConfig};
+use crate::manager::{Manager, ManagerConfig, NodeParts};
 
 const RENEW_RETRY: Duration = Duration::from_secs(5);
 /// Delay before consensus restarts after it ended on this host; long enough to limit the load if it keeps failing.
@@ -188,26 +187,17 @@ impl Member {
             // Otherwise the next start would replace an address behind NAT with one that no other host reaches.
             state.advertise_given |= is_behind_nat;
         }
-        crate::address::reach_locally(&self.tls, state.advertise, state.listen);
         self.state_files.save(&state)?;
         self.with_state(|own| *own = state.clone());
         let listener = crate::manager::listen(state.listen).await?;
-        let config = ManagerConfig {
-            node_id: state.node_id.clone(),
-            raft_dir: self.state_files.raft_dir(),
-            raft_id,
-            storage_key: self.certificates.log_key()?,
-            certificates: self.certificates.clone(),
-            advertise: state.advertise,
-            tls: self.tls.clone(),
-            timing: self.config.timing,
-            runtimes: self.config.runtimes.clone(),
-            format: self.config.format,
-            events: self.events.clone(),
-            audit: AuditLog::new(&self.config.data_root),
-            gossip: self.gossip.clone(),
+        let node = NodeParts {
+            config: &self.config,
+            certificates: &self.certificates,
+            events: &self.events,
+            gossip: &self.gossip,
             proxy: self.executor.proxy(),
         };
+        let config = ManagerConfig::new(node, &state, raft_id, &self.tls)?;
         let manager = Manager::start(config, listener).await?;
         self.set_manager(Some(manager));
         Ok(())
