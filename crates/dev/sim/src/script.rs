@@ -4,6 +4,7 @@
 //! managers 3                     first, the number of managers and of other nodes
 //! agents 2
 //! model                          also first: the model of the log, which is faster than the real consensus
+//! large                          also first: so many dead nodes that the rules of a large swarm apply
 //! create web replicas=3 image=ok:1 port=8080 parallelism=1
 //! create db stop-after=3s        a service whose task never runs twice
 //! create db storage=nfs on=n4    a pinned service with storage: local, nfs, external or bind
@@ -31,6 +32,7 @@
 use std::time::Duration;
 
 use skep_access::Selection;
+use skep_control::large_swarm::MAX_SMALL;
 use skep_model::node::{Availability, Role};
 use skep_model::service::{EndpointSpec, Mode, PortConfig, UpdateConfig};
 use skep_model::validate::STOP_AFTER_LABEL;
@@ -60,6 +62,7 @@ pub fn play(text: &str) -> Result<String, String> {
     let mut out: Vec<String> = head.map(str::to_owned).collect();
     let (mut managers, mut agents, mut world) = (3, 0, None);
     let mut log = LogKind::Consensus;
+    let mut dead_nodes = 0;
     for line in text.lines().filter_map(|line| line.strip_prefix("> ")) {
         out.push(format!("> {line}"));
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -67,8 +70,9 @@ pub fn play(text: &str) -> Result<String, String> {
             ["managers", count] => managers = number(count)?,
             ["agents", count] => agents = number(count)?,
             ["model"] => log = LogKind::Model,
+            ["large"] => dead_nodes = MAX_SMALL,
             _ => {
-                let world = world.get_or_insert_with(|| begin(managers, agents, log));
+                let world = world.get_or_insert_with(|| begin(managers, agents, log, dead_nodes));
                 act(world, &words).map_err(|why| format!("{line}: {why}"))?;
                 out.append(&mut world.trace.take_lines());
                 if let Some(violation) = &world.violation {
@@ -80,8 +84,9 @@ pub fn play(text: &str) -> Result<String, String> {
     Ok(out.join("\n") + "\n")
 }
 
-fn begin(managers: usize, agents: usize, log: LogKind) -> World {
-    World::new(&Setup { seed: 1, managers, agents, trace: Some(Detail::Story), log, has_chores: false })
+fn begin(managers: usize, agents: usize, log: LogKind, dead_nodes: usize) -> World {
+    let setup = Setup { seed: 1, managers, agents, trace: Some(Detail::Story), log, has_chores: false };
+    World::with_dead_nodes(&setup, dead_nodes)
 }
 
 fn number<T: std::str::FromStr>(word: &str) -> Result<T, String> {

@@ -56,3 +56,14 @@ fn a_daemon_that_restarts_in_order_keeps_its_tasks() {
     let story = away("crash");
     assert!(story.contains("n4 is down") && story.contains("#2 is made"), "{story}");
 }
+
+#[test]
+fn only_the_leader_of_a_large_swarm_outlasts_a_second_without_its_followers() {
+    let story = |size: &str| {
+        let script = format!("> managers 3\n> agents 2\n{size}> run 2s\n> freeze n2 1s\n> freeze n3 1s\n> run 3s\n");
+        skep_sim::play(&script).expect("every invariant holds")
+    };
+    let (small, large) = (story(""), story("> large\n"));
+    assert!(small.contains("n1 no longer leads"), "{small}");
+    assert!(large.contains("n1 leads") && !large.contains("no longer leads"), "{large}");
+}

@@ -24,6 +24,12 @@ pub fn is_large(view: &View) -> bool {
     view.nodes_len() > MAX_SMALL
 }
 
+/// Time for which the leader's sessions stay open without a quorum. In a large swarm the usual cause is a busy manager,
+/// and the return of thousands of workers would make it busier.
+pub fn quorum_grace(view: &View) -> Duration {
+    if is_large(view) { Duration::from_secs(4) } else { Duration::ZERO }
+}
+
 /// The period of most workers' heartbeats, or `None` in a small swarm. Up to 5,400 nodes, the leader gets less than
 /// 2,000 heartbeats per second.
 pub fn heartbeat_period(view: &View) -> Option<Duration> {

@@ -106,6 +106,12 @@ pub(crate) trait Log {
     fn view(&self, host: HostId) -> View;
     /// Returns the leader as this manager knows it.
     fn leader(&self, host: HostId) -> Option<HostId>;
+    /// Sets the time for which this manager's reign outlasts its quorum. The model ends every reign at once.
+    fn set_quorum_grace(&mut self, _: HostId, _: Duration) {}
+    /// Returns true while its reign goes on without a quorum.
+    fn awaits_quorum(&self, _: HostId) -> bool {
+        false
+    }
     /// Proposes a batch; with a term, as its leader. [`LogEvent::Proposed`] follows, unless the manager crashes before.
     fn propose(&mut self, host: HostId, term: Option<u64>, batch: Batch) -> Ticket;
     /// Advances the time to `until`, or to the next event. Returns the new time.

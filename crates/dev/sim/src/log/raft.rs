@@ -211,6 +211,16 @@ impl Log for RaftLog {
         leadership.borrow().leader.as_ref().map(|peer| host_of(peer.raft_id))
     }
 
+    fn set_quorum_grace(&mut self, host: HostId, grace: Duration) {
+        if let Some(consensus) = self.open(host) {
+            consensus.set_quorum_grace(grace);
+        }
+    }
+
+    fn awaits_quorum(&self, host: HostId) -> bool {
+        self.open(host).is_some_and(|consensus| consensus.leadership().borrow().awaits_quorum)
+    }
+
     fn propose(&mut self, host: HostId, term: Option<u64>, batch: Batch) -> Ticket {
         self.tickets += 1;
         let (ticket, link) = (self.tickets, self.link.clone());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_control::dispatch::{CHECK_PERIOD, Gossip, Opening, PortProbe, managers};
+use skep_control::large_swarm;
 use skep_model::node::{LEFT_THE_SWARM, Role};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
@@ -107,6 +108,10 @@ impl World {
             return;
         }
         let (view, times) = (self.log.view(host), self.times(host));
+        self.log.set_quorum_grace(host, large_swarm::quorum_grace(&view));
+        if self.log.awaits_quorum(host) {
+            return self.after(CHECK_PERIOD, Event::CheckNodes { host, reign });
+        }
         let Some(leader) = self.leader(host) else { return };
         let answers = leader.sessions.answers(times.0).into_iter();
         let answers: Vec<_> = answers.filter_map(|(id, said)| Some((*leader.sessions.id(&id)?, said))).collect();
@@ -174,6 +179,9 @@ impl World {
 
     /// Sends every node its changes.
     pub(crate) fn dispatch(&mut self, host: HostId) {
+        if self.log.awaits_quorum(host) {
+            return;
+        }
         let (now, view) = (self.now, self.log.view(host));
         let Some(leader) = self.leader(host) else { return };
         let messages = leader.sessions.tell(&view, now).into_iter();

@@ -122,7 +122,10 @@ impl World {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let (from, to) = stream.ends(way);
         let lost = self.net.loses(from, to, &mut self.dice.wire);
+        // A leader that waits for its quorum reads nothing, so that no answer renews a lease.
+        let is_unread = matches!(way, Way::Up) && self.log.awaits_quorum(to);
         if lost
+            || is_unread
             || !self.net.is_open(from, to)
             || !self.hosts[to.0].has_power
             || self.hosts[to.0].frozen_until > self.now

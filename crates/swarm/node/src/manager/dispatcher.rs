@@ -214,9 +214,6 @@ fn patience(timing: &Timing) -> LivenessTimeouts {
 const MANY_TASKS: usize = 100;
 /// Pause after each round in a large swarm, so that the next one serves many messages.
 const LARGE_SWARM_PAUSE: Duration = Duration::from_millis(20);
-/// Time for which the sessions of a large swarm stay open without a quorum. The usual cause is a busy manager, and the
-/// return of thousands of workers would make it busier.
-const QUORUM_GRACE: Duration = Duration::from_secs(4);
 
 impl DispatcherTask {
     pub(super) async fn run(
@@ -267,7 +264,7 @@ impl DispatcherTask {
                 () = tokio::time::sleep_until(now + rest) => {}
             }
             let is_large = large_swarm::is_large(&state.consensus.view());
-            state.consensus.set_quorum_grace(if is_large { QUORUM_GRACE } else { Duration::ZERO });
+            state.consensus.set_quorum_grace(large_swarm::quorum_grace(&state.consensus.view()));
             // Without a quorum another manager may lead, so no answer may renew a lease.
             if cancel.run_until_cancelled(leadership.wait_for(|now| now.is_leader)).await.is_none_or(|led| led.is_err())
             {
