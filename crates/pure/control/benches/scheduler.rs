@@ -1,13 +1,15 @@
 //! Measures how long it takes to place many tasks on many nodes, from a store with waiting tasks to one in which all
 //! are assigned, without consensus. `cargo xtask bench scheduler` runs it and compares with swarmkit's recorded times.
 //!
+//! Then a tenth of the nodes goes down, and it measures the decision that replaces their tasks.
+//!
 //! Prints one line of JSON per case.
 
 use std::time::{Duration, Instant};
 
 use skep_control::{Ctx, Dirty, SeededIds, membership, tick};
 use skep_model::cluster::Cluster;
-use skep_model::node::{Availability, NodeDescription, Role};
+use skep_model::node::{Availability, NodeDescription, NodeState, Role};
 use skep_model::service::{Mode, Service, ServiceSpec};
 use skep_model::task::{ResourceRequirements, Resources, TaskState};
 use skep_model::{ClusterId, MAX_CHANGES_PER_BATCH, NodeId, ServiceId, TaskId, Timestamp};
@@ -71,6 +73,29 @@ impl World {
         world
     }
 
+    /// Decides and applies the decision. Returns the time of the first, and of both together.
+    fn lead(&mut self, dirty: &Dirty) -> (Duration, Duration) {
+        let started = Instant::now();
+        let mut ctx = Ctx { now: self.now, steady_since: Timestamp::ZERO, ids: &mut self.ids };
+        let decision = tick(&self.store.view(), dirty, &mut ctx);
+        let decided = started.elapsed();
+        self.apply(decision.changes);
+        (decided, started.elapsed())
+    }
+
+    fn lose_a_tenth_of_the_nodes(&mut self) {
+        let view = self.store.view();
+        let lost = view.nodes().step_by(10).filter_map(|node| membership::down(&view, &node.id, "lost", self.now));
+        self.apply(lost.collect());
+    }
+
+    /// Number of tasks that are assigned to a node that is up.
+    fn placed(&self) -> usize {
+        let view = self.store.read();
+        let up = view.nodes().filter(|node| node.status.state == NodeState::Ready);
+        up.flat_map(|node| view.tasks_of_node(&node.id)).filter(|task| task.status.state == TaskState::Assigned).count()
+    }
+
     fn service(&mut self, number: usize, tasks: u64) {
         let id = ServiceId::from_bits(self.id());
         let mut spec = ServiceSpec { name: format!("service{number}"), ..ServiceSpec::default() };
@@ -109,24 +134,23 @@ fn main() {
     for (nodes, services, tasks, theirs) in CASES {
         let (nodes, services) = if smoke { (10, 2) } else { (nodes, services) };
         let mut world = World::new(nodes, services, tasks);
-        let started = Instant::now();
-        let view = world.store.view();
-        let decision = tick(
-            &view,
-            &Dirty::default(),
-            &mut Ctx { now: world.now, steady_since: Timestamp::ZERO, ids: &mut world.ids },
-        );
-        let decided = started.elapsed();
-        world.apply(decision.changes);
-        let took = started.elapsed();
         let all = usize::try_from(tasks).expect("few") * services;
-        assert_eq!(world.store.read().tasks().filter(|t| t.status.state == TaskState::Assigned).count(), all);
-        println!(
-            "{{\"nodes\":{nodes},\"services\":{services},\"tasks\":{all},\"decided_ms\":{},\"ms\":{},\"swarmkit_ms\":{}}}",
-            decided.as_millis(),
-            took.as_millis(),
-            theirs.as_millis()
-        );
+        let (decided, took) = world.lead(&Dirty::default());
+        assert_eq!(world.placed(), all);
+        // The first check of everything also gives each node its addresses, which is no part of a failover.
+        world.lead(&Dirty::all());
+        world.lose_a_tenth_of_the_nodes();
+        let (again_decided, again) = world.lead(&Dirty::all());
+        assert_eq!(world.placed(), all);
+        let times = [
+            ("decided", decided),
+            ("placed", took),
+            ("swarmkit", theirs),
+            ("again_decided", again_decided),
+            ("again_placed", again),
+        ];
+        let times = times.map(|(name, time)| format!("\"{name}_ms\":{}", time.as_millis())).join(",");
+        println!("{{\"nodes\":{nodes},\"services\":{services},\"tasks\":{all},{times}}}");
         if smoke {
             return;
         }

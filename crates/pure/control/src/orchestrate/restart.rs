@@ -72,10 +72,13 @@ impl ServiceReconciler<'_> {
         let is_new = |t: &Task| t.spec_version == service.spec_version;
         let outdated = |t: &Task| is_new(old) && !is_new(t) && (!old.status.state.is_terminal() || t.node_id.is_none());
         let on_trial = version_on_trial(view, &service.id);
-        let taken = view
-            .tasks_of_slot(&service.id, &slot.key)
-            .filter(|t| t.id != old.id && t.is_live() && !outdated(t) && Some(t.spec_version) != on_trial)
-            .any(|t| t.node_id.as_ref().is_none_or(|id| may_keep(view.node(id))));
+        let is_taken_now = || {
+            view.tasks_of_slot(&service.id, &slot.key)
+                .filter(|t| t.id != old.id && t.is_live() && !outdated(t) && Some(t.spec_version) != on_trial)
+                .any(|t| t.node_id.as_ref().is_none_or(|id| may_keep(view.node(id))))
+        };
+        // That search reads all tasks of the service, so it is left out for a task that is alone in its slot.
+        let taken = slot.wanted().any(|t| t.id != old.id) && is_taken_now();
         // A job's task that was given up with its node may have completed, which is reported only now.
         let complete = service.spec.mode.is_job()
             && slot
