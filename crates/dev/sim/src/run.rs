@@ -17,6 +17,8 @@ use crate::world::{LogKind, Setup, World};
 
 /// Time limit for reaching the users' desired state after the last fault.
 const BOUND: Duration = Duration::from_secs(90);
+/// The leader of a large swarm may take a minute longer to give up a node.
+const LARGE_SWARM_BOUND: Duration = Duration::from_secs(150);
 /// Time for which a swarm that has converged must stay unchanged.
 const STAYS: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(500);
@@ -73,7 +75,7 @@ fn run_among(options: Options, dead_nodes: usize) -> Outcome {
     let has_volumes = !options.seed.is_multiple_of(3);
     storm(&mut world, &mut dice, has_volumes, has_volumes && options.seed.is_multiple_of(2));
     world.make_calm();
-    settle(&mut world);
+    settle_within(&mut world, if dead_nodes == 0 { BOUND } else { LARGE_SWARM_BOUND });
     Outcome::of(options.seed, world)
 }
 

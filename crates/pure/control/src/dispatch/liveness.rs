@@ -201,6 +201,12 @@ impl Liveness {
         self.nodes.values().filter_map(|health| health.heard).filter(|heard| now.since(*heard) >= PROBE_AFTER).count()
     }
 
+    /// Whether every node that can go down was heard in this term, so that [`overdue`](Self::overdue) covers it.
+    pub fn has_heard_all(&self, view: &View) -> bool {
+        let was_heard = |node: &Node| self.nodes.get(&node.id).is_some_and(|health| health.heard.is_some());
+        view.nodes().all(|node| was_heard(node) || !self.is_watched(view, node))
+    }
+
     /// Whether probes have shown something since the node was last heard.
     pub fn has_probe_result(&self, node: &NodeId) -> bool {
         self.nodes.get(node).is_some_and(|health| health.probe.is_some())

@@ -176,7 +176,8 @@ pub struct Sessions<S> {
     echoes: BTreeSet<NodeId>,
     /// Index of the view of the last [`tell`](Self::tell).
     told_index: u64,
-    /// True if the last check found no silent node, and none was removed since.
+    /// True if every node that can fail was heard in this term, and none has left since the last check. Then only an
+    /// overdue heartbeat or a broken session calls for a check of all nodes.
     is_calm: bool,
 }
 
@@ -374,6 +375,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
     pub fn left(&mut self, view: &View, node: &NodeId, why: &str, now: Timestamp) -> Option<Change> {
         self.open.remove(node);
         self.liveness.forget(node);
+        self.is_calm = false;
         membership::down(view, node, why, now)
     }
 
@@ -453,7 +455,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         };
         let silent: Vec<&Node> = view.nodes().map(|node| &**node).filter(|node| is_silent(node)).collect();
         let missed = silent.iter().map(|node| node.id.clone()).collect();
-        self.is_calm = silent.iter().all(|node| node.status.address.is_none());
+        self.is_calm = self.liveness.has_heard_all(view);
         let mut probes = Vec::new();
         for node in silent.into_iter().filter(|node| !self.liveness.is_searching(view, &node.id, live)) {
             if is_large(view) && probes.len() == PROBES_PER_LOOK {

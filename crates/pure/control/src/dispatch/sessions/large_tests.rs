@@ -188,6 +188,30 @@ fn a_silent_worker_is_down_soon_only_if_its_host_does_not_answer() {
 }
 
 #[test]
+fn a_node_that_died_with_the_old_leader_is_down_although_all_others_are_punctual() {
+    let mut leader = Leader::new(NODES);
+    let dead = node_id("n8");
+    leader.sessions = Sessions::new(LivenessTimeouts::default(), FAST_HEARTBEAT, leader.at);
+    let view = leader.world.store.view();
+    for node in view.nodes().filter(|node| node.id != dead) {
+        let opening = Opening { description: &node.description, address: node.status.address, role: node.role };
+        leader.sessions.opened(&view, &node.id, 1, opening, (leader.at, leader.world.now));
+    }
+    assert_eq!(leader.pass(Duration::from_secs(29), &dead, PortProbe::Unanswered), BTreeSet::new());
+    assert_eq!(leader.pass(Duration::from_secs(4), &dead, PortProbe::Unanswered), BTreeSet::from([dead]));
+}
+
+#[test]
+fn a_node_whose_farewell_did_not_reach_the_log_is_down_later() {
+    let mut leader = Leader::new(NODES);
+    let gone = node_id("n8");
+    assert_eq!(leader.pass(Duration::from_millis(150), &gone, PortProbe::Refused), BTreeSet::new());
+    let unwritten = leader.sessions.left(leader.world.view(), &gone, "left", leader.world.now);
+    assert!(unwritten.is_some());
+    assert_eq!(leader.pass(Duration::from_secs(35), &gone, PortProbe::Refused), BTreeSet::from([gone]));
+}
+
+#[test]
 fn a_leader_that_hears_nobody_waits_and_probes_few_hosts_at_a_time() {
     let mut leader = Leader::new(NODES);
     let view = leader.world.store.view();
