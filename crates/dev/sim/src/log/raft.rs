@@ -134,6 +134,15 @@ impl RaftLog {
     }
 }
 
+/// An open manager holds the shared state through its wire, so that neither would be freed: 7 MB for each seed.
+impl Drop for RaftLog {
+    fn drop(&mut self) {
+        let _runtime = self.runtime.enter();
+        let open: Vec<Consensus> = self.link.lock().open.iter_mut().filter_map(Option::take).collect();
+        drop(open);
+    }
+}
+
 /// Opens a manager and forwards its events.
 async fn live(link: Link, host: HostId, config: Config) {
     let wire = Wire { link: link.clone(), from: host };
@@ -434,5 +443,20 @@ impl Transport for Wire {
     /// Empty, because all simulated hosts run this program.
     fn readers(&self, _: &View) -> Vec<Reader> {
         Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_log_that_is_dropped_frees_its_managers() {
+        let log = RaftLog::new(3, 3, Dice::new(1), Batch::new(Timestamp::ZERO, Vec::new())).unwrap();
+        let shared = Arc::downgrade(&log.link.shared);
+        drop(log);
+        assert_eq!(shared.strong_count(), 0);
     }
 }
