@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skep_model::NodeId;
 use skep_model::node::{Availability, Node, NodeState};
-use skep_model::service::Service;
+use skep_model::service::{Service, UpdateState};
 use skep_model::task::{Task, TaskSpec};
 use skep_model::volume::{Home, HostVolumes, Origin, Volume};
 use skep_store::View;
@@ -66,8 +66,24 @@ pub(super) fn takes(node: &Node, template: &TaskSpec) -> bool {
 /// Returns the number of the service's slots that cannot run because of their volumes.
 pub(super) fn without_a_place(view: &View, service: &Service) -> usize {
     let has_none = |task: &Task| places(view, task).is_some_and(|nodes| nodes.is_empty());
-    let tasks = view.tasks_of_service(&service.id).filter(|task| task.is_wanted() && has_none(task));
+    let waits = |task: &Task| has_none(task) || waits_for_a_paused_update(view, service, task);
+    let tasks = view.tasks_of_service(&service.id).filter(|task| task.is_wanted() && waits(task));
     tasks.filter_map(|task| task.slot).collect::<BTreeSet<_>>().len()
+}
+
+/// Whether only an earlier template keeps the task from its volume's home. Data moves by the present template, and a
+/// paused update replaces no task.
+fn waits_for_a_paused_update(view: &View, service: &Service, task: &Task) -> bool {
+    let state = service.update_status.as_ref().map(|status| status.state);
+    let is_paused = matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused));
+    let takes_only_the_present = |name: &String| {
+        let Some(Home::Node { node, .. }) = view.get::<Volume>(name).map(|volume| &volume.status.home) else {
+            return false;
+        };
+        view.node(node).is_some_and(|home| takes(home, &service.spec.task) && !takes(home, &task.spec))
+    };
+    let is_unplaced = task.node_id.is_none();
+    is_paused && is_unplaced && local_volumes(&task.spec.container, task.slot).iter().any(takes_only_the_present)
 }
 
 /// Returns the nodes that take all tasks that are joined with this one by volumes, if all of those volumes can get

@@ -142,6 +142,27 @@ fn a_changed_constraint_moves_the_slots_one_at_a_time_before_they_are_updated() 
 }
 
 #[test]
+fn a_slot_with_a_withdrawn_constraint_keeps_its_data_and_runs_when_the_paused_update_goes_on() {
+    let mut world = swarm(3);
+    let etcd = world.database("etcd", "etcd-{{.Task.Slot}}", |spec| replicas(spec, 2));
+    let home = world.home("etcd-2");
+    world.kill(&home);
+    world.update(&etcd, |spec| constrain(spec, &format!("node.hostname!={home}")));
+    world.pass(SECOND);
+    world.come_up(&home);
+    world.missing.insert("ok".into());
+    world.update(&etcd, |spec| constrain(spec, "node.hostname!=n9"));
+    world.pass(SECOND);
+    world.missing.clear();
+    world.pass(SECOND * 3600);
+    assert_eq!(world.view().service(&etcd).unwrap().update_status.as_ref().unwrap().state, UpdateState::Paused);
+    assert_eq!((world.running(&etcd).len(), world.status("etcd-2").moving), (1, None));
+    world.update(&etcd, |_| {});
+    world.pass(SECOND * 60);
+    assert_eq!((world.running(&etcd).len(), world.home("etcd-2")), (2, home));
+}
+
+#[test]
 fn a_slot_that_has_moved_and_does_not_run_yet_holds_up_the_next_for_a_minute() {
     let mut world = swarm(2);
     let etcd = world.database("etcd", "etcd-{{.Task.Slot}}", |spec| {
