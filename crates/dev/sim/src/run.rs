@@ -22,6 +22,8 @@ const LARGE_SWARM_BOUND: Duration = Duration::from_secs(150);
 /// Time for which a swarm that has converged must stay unchanged.
 const STAYS: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(500);
+/// Time in which followers apply what the leader has applied, on a healthy network.
+const CATCH_UP: Duration = Duration::from_millis(10);
 
 /// Settings of a run.
 #[derive(Clone, Copy, Debug)]
@@ -172,6 +174,10 @@ pub(crate) fn settle_within(world: &mut World, bound: Duration) {
     let mut since = None;
     while world.violation.is_none() {
         world.run_for(LOOK);
+        // Periodic writes, such as checks of an image, may be in step with this loop.
+        if is_a_manager_behind(world) {
+            world.run_for(CATCH_UP);
+        }
         match world.settled() {
             Ok(()) if since.is_some_and(|at| world.now - at >= STAYS) => return,
             Ok(()) => {
@@ -184,4 +190,9 @@ pub(crate) fn settle_within(world: &mut World, bound: Duration) {
             Err(_) => since = None,
         }
     }
+}
+
+fn is_a_manager_behind(world: &World) -> bool {
+    let applied = Vec::from_iter(world.all_managers().into_iter().map(|host| world.log.view(host).index()));
+    applied.iter().min() != applied.iter().max()
 }

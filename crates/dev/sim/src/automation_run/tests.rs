@@ -309,6 +309,12 @@ fn automation_keeps_its_limits_in_storms_and_comes_to_rest() {
 }
 
 #[test]
+fn a_swarm_counts_as_settled_although_each_check_of_an_image_is_a_write() {
+    // In this seed, every such write is on its way to the followers just when the managers are compared.
+    assert_eq!(run_automation(Options { seed: 46, log: LogKind::Consensus, trace: false }).violation, None);
+}
+
+#[test]
 fn the_invariant_finds_a_repeated_due_time_a_wrong_count_a_wrong_eviction_and_a_written_spec() {
     type Edit = fn(&mut AutomationRecord, &mut ServiceSpec);
     let cases: [(Edit, &str); 4] = [
