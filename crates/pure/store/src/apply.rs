@@ -39,9 +39,15 @@ impl Store {
             self.view.requests.check(request)?;
         }
         self.view.check(term, &batch.guard)?;
-        let mut entry = Entry { view: self.view.clone(), index, at: batch.at, events: Vec::new(), template: None };
-        for change in &batch.changes {
-            entry.change(change)?;
+        // A decision applies thousands of single changes. Beside a clone, each would copy a path in every table.
+        let is_in_place = matches!(batch.changes.as_slice(), [change] if tasks::checks_before_it_writes(change));
+        let view = if is_in_place { std::mem::take(&mut self.view) } else { self.view.clone() };
+        let mut entry = Entry { view, index, at: batch.at, events: Vec::new(), template: None };
+        if let Err(refused) = batch.changes.iter().try_for_each(|change| entry.change(change)) {
+            if is_in_place {
+                self.view = entry.view;
+            }
+            return Err(refused);
         }
         if let Some(request) = &batch.request {
             entry.view.requests.remember(request, index);

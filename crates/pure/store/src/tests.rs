@@ -213,6 +213,41 @@ fn a_batch_is_applied_whole_or_not_at_all() {
 }
 
 #[test]
+fn a_refused_task_leaves_the_state_as_it_was() {
+    let mut log = Log::new();
+    log.ok(vec![create("s1", "web", |_| {}), Change::CreateTask(Box::new(new_task("t1", "s1", 1)))]);
+    let before = log.store.view();
+    let restart = NewTask { restart: true, ..new_task("t2", "s1", 1) };
+    let refused = [
+        NewTask { id: "t1".parse().unwrap(), ..restart.clone() },
+        NewTask { service_id: "gone".parse().unwrap(), ..restart.clone() },
+        NewTask { spec_version: 9, ..restart.clone() },
+        NewTask { node_id: "gone".parse().ok(), ..restart.clone() },
+        NewTask { node_id: None, state: TaskState::Assigned, ..restart },
+    ];
+    let unknown = Change::AllocateTask { task_id: "gone".parse().unwrap(), networks: Vec::new() };
+    for change in refused.into_iter().map(|task| Change::CreateTask(Box::new(task))).chain([unknown]) {
+        log.changes(vec![change.clone()]).unwrap_err();
+        assert_eq!(log.store.view(), before, "{change:?}");
+    }
+}
+
+#[test]
+fn a_later_task_shares_the_memory_of_its_template_unless_the_credentials_have_changed() {
+    let mut log = Log::new();
+    log.ok(vec![create("s1", "web", |_| {})]);
+    let template_of_new = |log: &mut Log, id: &str| {
+        log.ok(vec![Change::CreateTask(Box::new(new_task(id, "s1", 1)))]);
+        log.store.read().find_task(id).unwrap().spec.clone()
+    };
+    assert!(std::sync::Arc::ptr_eq(&template_of_new(&mut log, "t1"), &template_of_new(&mut log, "t2")));
+    let mut spec = service("s1", "web").spec;
+    spec.task.container.pull_auth = Some(SecretBytes(b"token".to_vec()));
+    log.ok(vec![Change::SetServiceSpec { service_id: "s1".parse().unwrap(), spec: Box::new(spec) }]);
+    assert!(template_of_new(&mut log, "t3").container.pull_auth.is_some());
+}
+
+#[test]
 fn only_a_new_template_raises_the_spec_version_and_a_rollback_brings_the_old_one_back() {
     let mut log = Log::new();
     log.ok(vec![create("s1", "web", |_| {})]);

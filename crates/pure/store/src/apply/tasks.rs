@@ -9,10 +9,22 @@ use skep_model::task::{NetworkAttachment, Task, TaskSpec, TaskState, TaskStatus}
 use skep_model::{Meta, NodeId, TaskId, Timestamp};
 
 use super::{Done, Entry};
-use crate::change::NewTask;
+use crate::change::{Change, NewTask};
 use crate::event::Object;
 use crate::refused::Refused;
 use crate::restart::SlotKey;
+
+/// Number of a service's tasks that are searched for a template that a new task can share.
+const SIBLINGS_SEARCHED: usize = 16;
+
+/// Whether a refusal of this change leaves the view untouched. Addresses are claimed one after the other.
+pub(super) fn checks_before_it_writes(change: &Change) -> bool {
+    match change {
+        Change::CreateTask(new) => new.networks.is_empty(),
+        Change::AllocateTask { networks, .. } => networks.is_empty(),
+        other => matches!(other, Change::SetTaskDesired { .. } | Change::RemoveTask { .. }),
+    }
+}
 
 impl Entry {
     pub(super) fn create_task(&mut self, new: &NewTask) -> Done {
@@ -38,6 +50,7 @@ impl Entry {
         }
         self.claim_all(&new.id, &new.networks)?;
         let template = self.template(&service);
+        // No refusal may follow: see `checks_before_it_writes`.
         let mut task = task_of(&service, template, new, self.created());
         if let Some(run) = self.view.timetable(&service.id).and_then(|timetable| timetable.last_started()) {
             task.job_iteration = new.job_iteration.or(run.iteration);
@@ -65,7 +78,10 @@ impl Entry {
         if spec.networks.is_empty() {
             spec.networks.clone_from(&service.spec.networks);
         }
-        let template = Arc::new(spec);
+        // Otherwise a swarm whose tasks are replaced one by one would end with a copy for each.
+        let mut siblings = self.view.tasks_of_service(&service.id).take(SIBLINGS_SEARCHED);
+        let twin = siblings.find(|task| task.spec_version == service.spec_version && *task.spec == spec);
+        let template = twin.map_or_else(|| Arc::new(spec), |twin| twin.spec.clone());
         self.template = Some((service.clone(), template.clone()));
         template
     }
