@@ -211,8 +211,16 @@ fn unfit_home(view: &View, task: &Task, home: &NodeId, name: &str) -> Option<Str
     let node = view.node(home)?;
     let home = &node.description.hostname;
     let status = view.get::<Volume>(name)?.status;
+    let fits_present_template =
+        view.service(&task.service_id).is_some_and(|service| fits_statically(&service.spec.task)(node));
     let state = match node.spec.availability {
         Availability::Drain => "is drained",
+        _ if !fits_statically(&task.spec)(node) && fits_present_template => {
+            return Some(format!(
+                "the volume {name} is on {home}, which this task's earlier constraints exclude; if the service's \
+                 update is paused, update it again"
+            ));
+        }
         _ if !fits_statically(&task.spec)(node) => "does not meet the service's constraints",
         _ if is_closed_to_pod(node, &task.spec) => "is cordoned or tainted",
         Availability::Pause => return Some(format!("the volume {name} is on {home}, which is paused; make it active")),

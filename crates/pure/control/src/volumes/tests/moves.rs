@@ -157,6 +157,8 @@ fn a_slot_with_a_withdrawn_constraint_keeps_its_data_and_runs_when_the_paused_up
     world.pass(SECOND * 3600);
     assert_eq!(world.view().service(&etcd).unwrap().update_status.as_ref().unwrap().state, UpdateState::Paused);
     assert_eq!((world.running(&etcd).len(), world.status("etcd-2").moving), (1, None));
+    let reason = &world.view().waiting_tasks().next().unwrap().status.error;
+    assert!(reason.contains("earlier constraints exclude; if the service's update is paused"), "{reason}");
     world.update(&etcd, |_| {});
     world.pass(SECOND * 60);
     assert_eq!((world.running(&etcd).len(), world.home("etcd-2")), (2, home));
