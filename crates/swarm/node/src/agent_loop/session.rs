@@ -3,6 +3,7 @@
 //! A bidirectional stream carries heartbeats, reports and assignments. If it breaks or falls silent (`agent::session`
 //! decides when), the node asks all managers at once. Meanwhile, tasks keep running.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,8 @@ pub(crate) const REMOVED: &str =
 /// Interval for checking whether this host still matches the description that the leader has (swarmkit's
 /// `nodeUpdatePeriod`).
 const DESCRIBE_PERIOD: Duration = Duration::from_secs(20);
+/// Time without a session after which the log has the failure of each manager, once.
+const LONG_SEARCH: Duration = Duration::from_mins(1);
 
 /// The last complete assignments.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,6 +170,7 @@ impl SessionLoop {
         let mut search = Search::new(last, Duration::ZERO).with_heartbeat_period(period);
         let mut answers = FuturesUnordered::new();
         let mut warned = false;
+        let mut reported = BTreeSet::new();
         loop {
             let known: Vec<String> = self.managers.borrow().iter().map(|m| m.addr.clone()).collect();
             search.know(known, begun.elapsed(), &mut rand::random::<u32>);
@@ -193,6 +197,14 @@ impl SessionLoop {
                     search::Unopened::Failed
                 }
                 Err(Unopened::Failed(reason)) => {
+                    if begun.elapsed() >= LONG_SEARCH && reported.insert(address.clone()) {
+                        tracing::warn!(
+                            manager = address,
+                            reason,
+                            "this node has had no session for a minute; check that the manager runs, is reachable, \
+                             and was not demoted"
+                        );
+                    }
                     tracing::debug!(manager = address, reason, "no session");
                     search::Unopened::Failed
                 }
