@@ -115,14 +115,26 @@ fn patience(timing: &Timing, late: Duration, broken: Duration) -> Option<Duratio
 pub(crate) async fn watch(raft_id: u64, timing: Timing, raft: Raft, heard: Heard, cancel: CancellationToken) {
     let mut metrics = raft.server_metrics();
     let mut lateness = Worst::new(MACHINE_MEMORY);
+    let mut was_delayed = false;
     loop {
         let leads = metrics.borrow_watched().current_leader == Some(raft_id);
         let now = Instant::now();
         let late_at = heard.late_at(&timing, now);
         if !leads && late_at.is_none() {
             let (silence, broken) = heard.silence(now);
-            let needed = patience(&timing, lateness.lately(now), broken);
-            raft.runtime_config().elect(needed.is_none_or(|needed| silence >= needed));
+            let late = lateness.lately(now);
+            let timeout = patience(&timing, late, broken).filter(|needed| silence < *needed);
+            raft.runtime_config().elect(timeout.is_none());
+            let delaying = timeout.filter(|_| silence >= timing.election_max);
+            if let Some(timeout) = delaying.filter(|_| !was_delayed) {
+                tracing::info!(
+                    timeout_ms = timeout.as_millis(),
+                    own_delay_ms = late.as_millis(),
+                    earlier_silence_ms = broken.as_millis(),
+                    "the leader is silent; the election waits longer, because this host or the leader was slow lately"
+                );
+            }
+            was_delayed = delaying.is_some();
         }
         raft.runtime_config().tick(!leads && late_at.is_none());
         let due = late_at.unwrap_or(now + timing.repeat / 2);

@@ -8,7 +8,7 @@ mod pending;
 mod session;
 mod silence;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,6 +194,8 @@ struct State {
     streams: BTreeMap<NodeId, Session>,
     /// True if some session may lack the current root, issuer or gossip key.
     introduce: bool,
+    /// True if the last check found a silent node. Otherwise the next is usually short.
+    misses_nodes: bool,
     probing: TaskTracker,
     pending: PendingRequests,
     confirmations: Confirmations,
@@ -240,6 +242,7 @@ impl DispatcherTask {
             began: Instant::now(),
             streams: BTreeMap::new(),
             introduce: false,
+            misses_nodes: false,
             probing: TaskTracker::new(),
             pending: PendingRequests::default(),
         };
@@ -432,6 +435,7 @@ impl State {
     }
 
     fn end(&mut self, sessions: &[SessionId]) {
+        let sessions = BTreeSet::from_iter(sessions);
         if !sessions.is_empty() {
             self.streams.retain(|_, session| !sessions.contains(&session.id));
         }

@@ -7,6 +7,7 @@ use skep_cluster::gossip;
 use skep_cluster::message::Down;
 use skep_cluster::transport::HostsNetwork;
 use skep_control::dispatch::{due_keys, managers, rotate_tunnel_keys};
+use skep_control::large_swarm::is_large;
 use skep_model::node::NodeState;
 use skep_store::Change;
 
@@ -14,6 +15,7 @@ use super::Input;
 use super::{Command, State};
 use crate::clock::now;
 use crate::manager::new_network_key;
+use crate::runtimes::computing;
 
 /// Limit of simultaneous probes, unless the swarm has more nodes.
 const MAX_PROBES: usize = 256;
@@ -35,7 +37,11 @@ impl State {
         let (at, raft_id) = (self.began.elapsed(), self.consensus.raft_id());
         let mut managers = managers(&view).into_iter().filter_map(|(id, _)| view.node(&id));
         let own = managers.find(|node| node.manager.as_ref().is_some_and(|m| m.raft_id == raft_id));
-        let due = self.nodes.look(&view, own.map(|node| node.id.clone()), &self.gossip.says(), (at, now()));
+        let mut look = || self.nodes.look(&view, own.map(|node| node.id.clone()), &self.gossip.says(), (at, now()));
+        // A check of thousands of nodes would delay the heartbeats of consensus. Followers would then expect such
+        // silences, and take longer to replace this leader.
+        let due = if self.misses_nodes && is_large(&view) { computing(look) } else { look() };
+        self.misses_nodes = !due.missed.is_empty();
         self.end(&due.ended);
         self.gossip.miss(due.missed);
         for (node_id, address) in
