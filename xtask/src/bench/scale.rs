@@ -88,10 +88,10 @@ pub(super) fn measure(skep: &Path, workers: u32, out: &mut Figures) -> anyhow::R
     put("leader_killed_no_write_s", time_without_writes(&lab, leader, 0)?);
     let api = lab.api((leader + 1) % MANAGERS)?;
     poll("the new leader misses the workers", || Ok(count_nodes(&api, "worker-", "unknown")? > 0))?;
-    poll("the workers are back", || Ok(count_nodes(&api, "worker-", "ready")? == workers - doomed))?;
-    put("leader_killed_until_all_ready_s", begun.elapsed().as_secs_f64());
     poll("the dead leader is down", || Ok(count_nodes(&api, &lab.hosts[leader].name, "down")? == 1))?;
     put("leader_killed_until_it_is_down_s", begun.elapsed().as_secs_f64());
+    poll("the workers are back", || Ok(count_nodes(&api, "worker-", "ready")? == workers - doomed))?;
+    put("leader_killed_until_all_ready_s", begun.elapsed().as_secs_f64());
     put("living_called_down", living_called_down(&lab, (leader + 1) % MANAGERS)? as f64);
     Ok(())
 }

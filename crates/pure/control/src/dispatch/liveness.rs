@@ -212,10 +212,10 @@ impl Liveness {
         self.nodes.get(node).is_some_and(|health| health.probe.is_some())
     }
 
-    /// Whether a node of a large swarm may still be on its way to this leader.
-    pub fn is_searching(&self, view: &View, node: &NodeId, now: Timestamp) -> bool {
-        let is_early = is_large(view) && now < self.end_of_search();
-        is_early && self.nodes.get(node).is_none_or(|health| health.heard.is_none())
+    /// Whether a worker of a large swarm may still be on its way to this leader. Managers come at once.
+    pub fn is_searching(&self, view: &View, node: &Node, now: Timestamp) -> bool {
+        let is_early = is_large(view) && node.manager.is_none() && now < self.end_of_search();
+        is_early && self.nodes.get(&node.id).is_none_or(|health| health.heard.is_none())
     }
 
     fn end_of_search(&self) -> Timestamp {
@@ -223,11 +223,15 @@ impl Liveness {
     }
 
     /// A large swarm has no gossip, and its leader is often the one that is late. So only probes shorten the wait.
-    fn deadline_in_large_swarm(&self, node: &NodeId, are_many_silent: bool) -> Timestamp {
-        let health = self.nodes.get(node);
-        let since = health.and_then(|health| health.heard).unwrap_or(self.end_of_search());
+    fn deadline_in_large_swarm(&self, node: &Node, are_many_silent: bool) -> Timestamp {
+        let health = self.nodes.get(&node.id);
+        let probe = health.and_then(|health| health.probe);
+        // Usually the old leader. Its tasks get requests until it is down.
+        let is_dead_manager = node.manager.is_some() && probe == Some(PortProbe::Unanswered);
+        let expected_by = if is_dead_manager { self.began.plus(self.timeouts.late) } else { self.end_of_search() };
+        let since = health.and_then(|health| health.heard).unwrap_or(expected_by);
         let restarts = health.is_some_and(|health| health.restarts);
-        since.plus(match health.and_then(|health| health.probe) {
+        since.plus(match probe {
             _ if are_many_silent => self.timeouts.restart,
             Some(PortProbe::Unanswered) => self.timeouts.dead,
             Some(PortProbe::Refused) if !restarts => self.timeouts.late,
@@ -285,7 +289,7 @@ impl Liveness {
         let are_many_silent = self.overdue(now) > view.nodes_len() / 4;
         for node in view.nodes().filter(|node| self.is_watched(view, node)) {
             let mut waits_for = if is_large(view) {
-                self.deadline_in_large_swarm(&node.id, are_many_silent)
+                self.deadline_in_large_swarm(node, are_many_silent)
             } else {
                 self.deadline(&node.id)
             };

@@ -457,7 +457,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let missed = silent.iter().map(|node| node.id.clone()).collect();
         self.is_calm = self.liveness.has_heard_all(view);
         let mut probes = Vec::new();
-        for node in silent.into_iter().filter(|node| !self.liveness.is_searching(view, &node.id, live)) {
+        for node in silent.into_iter().filter(|node| !self.liveness.is_searching(view, node, live)) {
             if is_large(view) && probes.len() == PROBES_PER_LOOK {
                 break;
             }

@@ -1,7 +1,7 @@
 //! Sessions in a large swarm.
 
 use skep_model::ServiceId;
-use skep_model::node::{Availability, BUILDER_LABEL};
+use skep_model::node::{Availability, BUILDER_LABEL, ManagerInfo};
 use skep_model::service::{EndpointSpec, PortConfig, ServiceSpec};
 
 use super::*;
@@ -78,6 +78,16 @@ impl Leader {
             replicas(spec, 20);
             join(spec, "back");
         })
+    }
+
+    /// Makes this a new leader, which all nodes but one find at once.
+    fn begin_term_without(&mut self, absent: &NodeId) {
+        self.sessions = Sessions::new(LivenessTimeouts::default(), FAST_HEARTBEAT, self.at);
+        let view = self.world.store.view();
+        for node in view.nodes().filter(|node| node.id != *absent) {
+            let opening = Opening { description: &node.description, address: node.status.address, role: node.role };
+            self.sessions.opened(&view, &node.id, 1, opening, (self.at, self.world.now));
+        }
     }
 
     /// Lets time pass in which only `silent` sends no heartbeats. Returns the nodes that are called down.
@@ -191,14 +201,25 @@ fn a_silent_worker_is_down_soon_only_if_its_host_does_not_answer() {
 fn a_node_that_died_with_the_old_leader_is_down_although_all_others_are_punctual() {
     let mut leader = Leader::new(NODES);
     let dead = node_id("n8");
-    leader.sessions = Sessions::new(LivenessTimeouts::default(), FAST_HEARTBEAT, leader.at);
-    let view = leader.world.store.view();
-    for node in view.nodes().filter(|node| node.id != dead) {
-        let opening = Opening { description: &node.description, address: node.status.address, role: node.role };
-        leader.sessions.opened(&view, &node.id, 1, opening, (leader.at, leader.world.now));
-    }
+    leader.begin_term_without(&dead);
     assert_eq!(leader.pass(Duration::from_secs(29), &dead, PortProbe::Unanswered), BTreeSet::new());
     assert_eq!(leader.pass(Duration::from_secs(4), &dead, PortProbe::Unanswered), BTreeSet::from([dead]));
+}
+
+#[test]
+fn the_old_leader_is_down_within_four_seconds_only_if_its_host_does_not_answer() {
+    let mut leader = Leader::new(NODES);
+    let old = node_id("n8");
+    let manager = Some(ManagerInfo { raft_id: 8, address: ([192, 168, 0, 8], 2377).into() });
+    leader.world.apply(vec![Change::SetNodeManager { node_id: old.clone(), manager }]);
+    // Its daemon restarts, or hangs.
+    for probe in [PortProbe::Refused, PortProbe::Open] {
+        leader.begin_term_without(&old);
+        assert_eq!(leader.pass(Duration::from_secs(29), &old, probe), BTreeSet::new());
+    }
+    leader.begin_term_without(&old);
+    assert_eq!(leader.pass(Duration::from_secs(3), &old, PortProbe::Unanswered), BTreeSet::new());
+    assert_eq!(leader.pass(Duration::from_secs(1), &old, PortProbe::Unanswered), BTreeSet::from([old]));
 }
 
 #[test]
