@@ -10,7 +10,10 @@ use crate::session::HEARTBEAT;
 /// A manager that has not answered within this time is given up for now. Others are asked meanwhile.
 pub const OPEN_DEADLINE: Duration = Duration::from_millis(1_500);
 /// The same for a distant host (ADR 0039). Opening a session takes three round trips.
-pub const DISTANT_OPEN_DEADLINE: Duration = Duration::from_secs(4);
+const DISTANT_OPEN_DEADLINE: Duration = Duration::from_secs(4);
+/// The same for a worker with rare heartbeats. A busy leader lets it queue for seconds, and giving up then wastes a
+/// handshake and a whole set of assignments.
+const CROWDED_OPEN_DEADLINE: Duration = Duration::from_secs(12);
 /// Delay until the next manager is asked if the previous one has not answered yet.
 const STAGGER: Duration = Duration::from_millis(150);
 /// Delay until a manager is asked again while an election may be running. After [`EAGER_FOR`] it is [`ASK_AGAIN_LAST`].
@@ -20,6 +23,15 @@ const ASK_AGAIN_LAST: Duration = Duration::from_secs(1);
 
 /// Number of heartbeat periods over which the workers of a large swarm spread their search.
 const SPREAD_PERIODS: u32 = 8;
+
+/// Time to wait for a manager to open a session.
+pub fn open_deadline(large_swarm_period: Option<Duration>, may_be_slow: bool) -> Duration {
+    match large_swarm_period {
+        Some(period) if period > HEARTBEAT => CROWDED_OPEN_DEADLINE,
+        None if !may_be_slow => OPEN_DEADLINE,
+        Some(_) | None => DISTANT_OPEN_DEADLINE,
+    }
+}
 
 /// Source of random numbers.
 pub type Draw<'a> = &'a mut dyn FnMut() -> u32;
@@ -168,6 +180,13 @@ mod tests {
             now = search.next(now);
         }
         assert_eq!(asked, "baaba");
+    }
+
+    #[test]
+    fn only_a_worker_with_rare_heartbeats_waits_long_for_a_busy_leader() {
+        assert_eq!(open_deadline(Some(at(900)), false), at(12_000));
+        assert_eq!(open_deadline(Some(HEARTBEAT), false), at(4_000), "a manager, or a host with a lease");
+        assert_eq!([true, false].map(|may_be_slow| open_deadline(None, may_be_slow)), [at(4_000), at(1_500)]);
     }
 
     #[test]

@@ -147,7 +147,7 @@ impl<T> Writer<T> {
         if self.queue.is_empty() {
             self.gather(view, ctx);
         } else if self.wrote_decision && is_large(view) {
-            // A decision about all tasks takes many seconds to write, and a worker waits only four for its session.
+            // A decision about all tasks takes many seconds to write, and a new node waits only four for its session.
             self.put_sessions_first(ctx.now);
         }
         self.reconcile.is_large = is_large(view);

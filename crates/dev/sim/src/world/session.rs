@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_agent::search::{OPEN_DEADLINE, Search, Unopened};
+use skep_agent::search::{self, Search, Unopened};
 use skep_agent::session::{Due, HEARTBEAT, Session};
 use skep_control::dispatch::{Heard, Tell};
 use skep_model::images::{HostImages, ImageOrder, ImageState};
@@ -83,7 +83,8 @@ impl World {
             }
             let role = self.hosts[host.0].role;
             self.send_up(id, Up::Hello(role));
-            self.after(OPEN_DEADLINE, Event::OpenDeadline { host, life, stream: id });
+            let period = self.hosts[host.0].saved.as_ref().and_then(|set| set.large_swarm_period());
+            self.after(search::open_deadline(period, false), Event::OpenDeadline { host, life, stream: id });
         }
         self.at(next.max(now + Duration::from_millis(1)), Event::Seek { host, life });
     }

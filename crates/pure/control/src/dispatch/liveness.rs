@@ -231,12 +231,14 @@ impl Liveness {
         let expected_by = if is_dead_manager { self.began.plus(self.timeouts.late) } else { self.end_of_search() };
         let since = health.and_then(|health| health.heard).unwrap_or(expected_by);
         let restarts = health.is_some_and(|health| health.restarts);
-        since.plus(match probe {
-            _ if are_many_silent => self.timeouts.restart,
-            Some(PortProbe::Unanswered) => self.timeouts.dead,
-            Some(PortProbe::Refused) if !restarts => self.timeouts.late,
-            Some(PortProbe::Open | PortProbe::Refused) | None => self.timeouts.restart,
-        })
+        // A worker may lose its first session with an overloaded leader, and then searches again among the others.
+        let at_the_latest = since.max(self.end_of_search()).plus(self.timeouts.restart);
+        match probe {
+            _ if are_many_silent => at_the_latest,
+            Some(PortProbe::Unanswered) => since.plus(self.timeouts.dead),
+            Some(PortProbe::Refused) if !restarts => since.plus(self.timeouts.late),
+            Some(PortProbe::Open | PortProbe::Refused) | None => at_the_latest,
+        }
     }
 
     /// When to call [`expire`](Self::expire) next, if nobody is heard until then and the last call was at `looked`. A

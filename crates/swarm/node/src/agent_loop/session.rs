@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
-use skep_agent::search::{self, DISTANT_OPEN_DEADLINE, OPEN_DEADLINE, Search};
+use skep_agent::search::{self, OPEN_DEADLINE, Search};
 use skep_agent::session::{Due, Session, is_patient};
 use skep_cluster::gossip::Gossip;
 use skep_cluster::message::{Down, Facts, Hello, RemoteManager, Trust, Up};
@@ -228,9 +228,8 @@ impl SessionLoop {
         up.try_send(pack(&hello)).map_err(|_| Unopened::Failed("an empty channel is full".into()))?;
         let call = async { connection.dispatcher().session(ReceiverStream::new(outgoing)).await };
         // A new node does not know yet whether the leader is far away or busy with thousands.
-        let may_be_slow =
-            self.is_patient() || self.large_swarm_period().is_some() || self.assignments.borrow().is_none();
-        let deadline = if may_be_slow { DISTANT_OPEN_DEADLINE } else { OPEN_DEADLINE };
+        let may_be_slow = self.is_patient() || self.assignments.borrow().is_none();
+        let deadline = search::open_deadline(self.large_swarm_period(), may_be_slow);
         match timeout(deadline, call).await {
             Ok(Ok(response)) => Ok(Opened { address, connection, told, own, renewed, up, down: response.into_inner() }),
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => {

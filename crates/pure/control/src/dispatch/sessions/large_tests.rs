@@ -259,3 +259,15 @@ fn a_new_leader_waits_for_workers_while_others_still_arrive() {
     liveness.heard(&node_id("n2"), at(329));
     assert_eq!(down(&liveness, 330), NODES - 1, "but not for ever");
 }
+
+#[test]
+fn a_living_worker_that_lost_its_first_session_is_not_down_while_others_still_arrive() {
+    let world = Leader::new(NODES).world;
+    let at = |seconds| world.now.plus(Duration::from_secs(seconds));
+    let mut liveness = Liveness::with(at(0), LivenessTimeouts::default());
+    liveness.heard(&node_id("n1"), at(5));
+    liveness.probed(&node_id("n1"), PortProbe::Open);
+    liveness.heard(&node_id("n2"), at(55));
+    let down = |seconds| liveness.expire(world.view(), at(seconds)).0.len();
+    assert_eq!([down(84), down(85)], [0, NODES]);
+}
