@@ -14,6 +14,7 @@ use skep_model::{ContainerId, ErrorKind, NetworkId};
 use tonic::Code;
 
 use crate::agent_loop::LEADER_HEADER;
+use crate::failed_call::cause;
 use crate::member::Member;
 
 /// Time to wait for an answer of the swarm (moby's `swarmRequestTimeout`).
@@ -31,7 +32,7 @@ enum Call {
 impl Member {
     pub(crate) async fn attach(&self, call: &AttachCall) -> Result<AttachedAt> {
         let reply = self.ask_leader(Call::Attach, &pack(call)).await?;
-        unpack(&reply).map_err(|status| NodeError::Internal(status.to_string()))
+        unpack(&reply).map_err(|status| NodeError::Internal(cause(&status)))
     }
 
     pub(crate) async fn detach(&self, network_id: NetworkId, container_id: ContainerId) -> Result<()> {

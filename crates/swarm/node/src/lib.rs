@@ -13,6 +13,7 @@
 mod clock;
 mod config;
 mod events;
+mod failed_call;
 mod info;
 mod runtimes;
 

@@ -36,6 +36,7 @@ use super::reached::ReverseConnections;
 use super::reports::SharedReports;
 use crate::address;
 use crate::config::Timing;
+use crate::failed_call::cause;
 
 /// Header in which a follower names the leader.
 pub(crate) const LEADER_HEADER: &str = "skep-leader";
@@ -240,7 +241,7 @@ impl SessionLoop {
                 Err(Unopened::Removed)
             }
             Ok(Err(status)) if status.code() == Code::Aborted => Err(Unopened::TooOld(status.message().to_owned())),
-            Ok(Err(status)) => Err(Unopened::Failed(status.to_string())),
+            Ok(Err(status)) => Err(Unopened::Failed(cause(&status))),
             Err(_) => Err(Unopened::Failed("no answer".into())),
         }
     }
@@ -337,7 +338,7 @@ impl SessionLoop {
                         Ok(message) => if !self.take(message, session, &mut session_id, &mut logs) {
                             let _ = up.send(pack(&Up::Resync)).await;
                         },
-                        Err(status) => return Ended::Broken(status.to_string()),
+                        Err(status) => return Ended::Broken(cause(&status)),
                     }
                 }
                 _ = renewed.changed() => return Ended::Renewed,

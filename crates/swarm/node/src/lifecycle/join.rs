@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::{Inner, Membership};
 use crate::address;
 use crate::config::JoinRequest;
+use crate::failed_call::cause;
 use crate::manager::{Manager, listen, new_raft_id};
 use crate::member::Member;
 use crate::state::SavedState;
@@ -173,7 +174,7 @@ async fn ask(remote: &str, digest: &str, issue: &IssueRequest) -> Result<IssueRe
         tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::DeadlineExceeded | tonic::Code::Unknown => {
             NodeError::Unreachable(status.message().to_owned())
         }
-        _ => NodeError::Internal(status.to_string()),
+        _ => NodeError::Internal(cause(&status)),
     })?;
     unpack(reply.get_ref()).map_err(|status| NodeError::Internal(status.message().to_owned()))
 }

@@ -54,6 +54,7 @@ use crate::audit::AuditLog;
 use crate::clock::now;
 use crate::config::{NodeConfig, Timing};
 use crate::events::{EventAction, EventCursor, EventKind, EventLog, SwarmEvent};
+use crate::failed_call::cause;
 use crate::proxy::HostProxy;
 use crate::runtimes::{Runtimes, spawning_on};
 use crate::state::{SavedState, StateFiles};
@@ -330,7 +331,7 @@ impl Manager {
                     if let Some(leader) = status.metadata().get(crate::agent_loop::LEADER_HEADER) {
                         queue.extend(leader.to_str().ok().map(str::to_owned));
                     }
-                    last = NodeError::Internal(status.to_string());
+                    last = NodeError::Internal(cause(&status));
                 }
             }
         }

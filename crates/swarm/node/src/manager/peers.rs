@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request};
 
 use super::formats::Formats;
+use crate::failed_call::cause;
 
 /// Limit of kept connections, more than any sensible number of managers, so that those to former managers do not pile
 /// up.
@@ -243,7 +244,7 @@ impl Transport for PeerPool {
                 self.forget(address);
                 Err(TransportError::Unreachable(status.message().to_owned()))
             }
-            Ok(Err(status)) => Err(TransportError::Failed(status.to_string())),
+            Ok(Err(status)) => Err(TransportError::Failed(cause(&status))),
             Err(_) => Err(TransportError::Failed(format!("no answer from {address} within {timeout:?}"))),
         }
     }

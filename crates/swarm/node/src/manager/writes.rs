@@ -16,6 +16,7 @@ use tonic::Request;
 
 use super::{Manager, internal};
 use crate::clock::now;
+use crate::failed_call::cause;
 
 /// Deadline of a write. (In swarmkit the client sets it, by `defaultRequestTimeout`; ours is fixed.)
 pub(super) const WRITE_DEADLINE: Duration = Duration::from_secs(8);
@@ -127,7 +128,7 @@ impl Manager {
                     self.peers.forget(&leader.address);
                 }
                 // The call may have failed before or after the leader received the batch.
-                Ok(Proposed::Unknown(status.to_string()))
+                Ok(Proposed::Unknown(cause(&status)))
             }
         }
     }

@@ -10,6 +10,7 @@ use skep_cluster::{NodeError, Result};
 
 use super::Member;
 use crate::clock::now;
+use crate::failed_call::cause;
 
 impl Member {
     /// Returns false if the caller has to try again.
@@ -48,10 +49,11 @@ impl Member {
             request.set_timeout(Duration::from_secs(5));
             match connection.ca().issue(request).await {
                 Ok(reply) => {
-                    let reply: IssueReply = unpack(reply.get_ref()).map_err(|s| NodeError::Internal(s.to_string()))?;
+                    let reply: IssueReply =
+                        unpack(reply.get_ref()).map_err(|status| NodeError::Internal(cause(&status)))?;
                     return self.take_up(&reply, &key);
                 }
-                Err(status) => last = NodeError::Internal(status.to_string()),
+                Err(status) => last = NodeError::Internal(cause(&status)),
             }
         }
         // Once all managers' certificates have expired, no other manager can issue one.

@@ -15,7 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::pipe::{IN_FLIGHT, Pipe, cause};
+use super::pipe::{IN_FLIGHT, Pipe};
+use crate::failed_call::cause;
 use crate::member::Member;
 
 /// Time limit for the home's first answer. It may wait five seconds for its grant.

@@ -6,11 +6,12 @@ use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use skep_cluster::transport::proto::Envelope;
-use skep_model::error::sentence;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
+
+use crate::failed_call::cause;
 
 /// Size limit of an envelope that is sent.
 const PIECE_BYTES: usize = 512 << 10;
@@ -46,11 +47,6 @@ pub(super) fn wait<T>(runtime: &Handle, cancel: &CancellationToken, work: impl F
             done = work => Ok(done),
         }
     })
-}
-
-/// Returns the cause of a failed call in words for a user. The message of a status is often only "transport error".
-pub(super) fn cause(status: &Status) -> String {
-    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), sentence)
 }
 
 impl Read for Pipe {
