@@ -126,8 +126,7 @@ impl Drop for Lab {
             for (name, _, socket) in &self.hosts {
                 let log = Path::new(socket).parent().and_then(Path::parent).map(|p| p.join("daemon.log"));
                 let text = log.and_then(|p| std::fs::read_to_string(p).ok()).unwrap_or_default();
-                let lines: Vec<&str> = text.lines().collect();
-                eprintln!("--- the end of {name}'s daemon log\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
+                eprintln!("--- the end of {name}'s daemon log\n{}", last_lines(&text));
             }
         }
         let links = self.hosts.first().map(|(_, address, _)| leftovers::links(address)).unwrap_or_default();
@@ -421,9 +420,20 @@ impl Following {
 
 impl Drop for Following {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let state = self.child.try_wait().ok().flatten().map_or("still running".to_owned(), |end| end.to_string());
+            eprintln!("--- the end of a command's output ({state})\n{}", last_lines(&self.seen()));
+        }
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// The part of a log that a failed test prints.
+fn last_lines(text: &str) -> String {
+    const SHOWN: usize = 30;
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(SHOWN)..].join("\n")
 }
 
 /// Tar archive of a root file system with one static busybox, and links for its applets.
