@@ -80,6 +80,7 @@ impl ServiceContext<'_> {
     /// The finding for missing tasks that no other finding accounts for.
     pub(super) fn without_cause(&self) -> Finding {
         let is_global = self.service.spec.mode == Mode::Global;
+        let is_job = matches!(self.service.spec.mode, Mode::ReplicatedJob { .. } | Mode::GlobalJob);
         let constraints = Vec::from_iter(self.service.spec.task.constraints().cloned());
         match constraints[..] {
             [_, ..] if is_global && self.with(Task::is_wanted).is_empty() => finding(
@@ -87,6 +88,9 @@ impl ServiceContext<'_> {
                 format!("No node that takes tasks satisfies `{}`.", constraints.join("` and `")),
                 "Label a node (`docker node update --label-add`), or change the constraints.",
             ),
+            _ if is_job && self.tasks.iter().any(|task| task.status.state == TaskState::Running) => {
+                finding(Topic::Starting, "The job is still running.", "")
+            }
             _ => finding(Topic::Starting, "The leader has not processed it yet.", ""),
         }
     }

@@ -58,6 +58,14 @@ fn a_complete_service_has_no_findings() {
 }
 
 #[test]
+fn a_running_job_is_not_said_to_wait_for_the_leader() {
+    let mut world = world();
+    let job = world.create("job", |s| s.mode = Mode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
+    world.settle();
+    check(&world, &job, "job: 0 of 1 task complete, 1 running.", &[(Topic::Starting, "The job is still running.", "")]);
+}
+
+#[test]
 fn a_task_that_fits_no_node_comes_with_advice() {
     let mut world = world();
     let reserve = |s: &mut ServiceSpec| {
