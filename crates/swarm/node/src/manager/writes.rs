@@ -122,7 +122,7 @@ impl Manager {
         let mut request = Request::new(pack(&Propose { batch: ByteBuf::from(encoded) }));
         request.set_timeout(WRITE_DEADLINE);
         match connection.control().propose(request).await {
-            Ok(reply) => unpack(reply.get_ref()).map_err(internal),
+            Ok(reply) => unpack(reply.get_ref()).map_err(|status| NodeError::Internal(cause(&status))),
             Err(status) => {
                 if status.code() == tonic::Code::Unavailable {
                     self.peers.forget(&leader.address);
