@@ -139,3 +139,42 @@ fn names_balancing_and_mesh_are_right_again_after_every_fault() {
         eventually(LATER, "only the mesh's network is left", || left() == "1");
     }
 }
+
+/// A killed daemon has not saved the changes of its last two seconds. The test puts such an older file in place.
+#[test]
+fn a_restarted_daemon_keeps_networks_that_are_newer_than_its_saved_assignments() {
+    let lab = Lab::swarm(1, 1);
+    if lab.is_dockerd() {
+        return;
+    }
+    lab.give_busybox();
+    let saved = lab.data_root(2).join("swarm/worker/assignments");
+    eventually(LATER, "the assignments are saved", || saved.exists());
+    let older = std::fs::read(&saved).expect("the file is read");
+
+    lab.docker(1, "network create --driver overlay back").ok();
+    lab.docker(1, "service create --detach --name api --replicas 2 --network back --publish 8080:80 skep/whoami").ok();
+    let create = "service create --stop-grace-period 100ms --detach --name client --mode global --network back";
+    lab.docker(1, &format!("{create} busybox sleep 100000")).ok();
+    await_right(&lab, "at first", &[1, 2], 2);
+    let client = lab.docker(2, "ps -q --filter name=^client").ok();
+    let in_client = |command: &str| lab.docker_words(2, &["exec", &client, "sh", "-c", command]).ok();
+    let interfaces = || in_client("ip -o -4 address");
+    let before = interfaces();
+
+    // No manager corrects the worker. The second daemon must leave the third what it got from the first.
+    lab.lab(&["pause", "node1"]).ok();
+    for _ in 0..2 {
+        lab.lab(&["pause", "node2"]).ok();
+        std::fs::write(&saved, &older).expect("the file is written");
+        lab.kill_daemon(2);
+        // The name is answered once the daemon has applied a plan.
+        assert!(in_client("timeout 20 wget -qO- http://api").contains("Hostname:"));
+        assert_eq!(interfaces(), before);
+        assert!(lab.curl(&format!("http://{}:8080", lab.address(2))).ok().contains("Hostname:"));
+    }
+
+    lab.lab(&["resume", "node1"]).ok();
+    lab.scale(1, "api", 3);
+    await_right(&lab, "the manager is back", &[1, 2], 3);
+}

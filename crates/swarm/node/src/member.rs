@@ -25,7 +25,7 @@ use tonic::transport::server::Router;
 
 use crate::agent_loop::{
     Assignments, Executor, ImageReport, InForce, REMOVED, SessionLoop, SharedReports, VolumeReport, WorkerLoop,
-    run_plane,
+    plan_journal, run_plane, saved_assignments,
 };
 use crate::config::NodeConfig;
 use crate::events::EventLog;
@@ -86,10 +86,7 @@ impl Member {
         sharing: Router,
     ) -> Arc<Self> {
         let node_id = state.node_id.clone();
-        let saved = state_files.load_assignments();
-        let remembered =
-            saved.facts.0.map(|facts| Assignments { facts, set: Arc::new(saved.set), fresh: false, word: None });
-        let (assignments, _) = watch::channel(remembered);
+        let (assignments, _) = watch::channel(saved_assignments(&state_files, &*executor));
         let (managers, _) = watch::channel(state.managers.clone());
         let (connected_sender, connected) = watch::channel(false);
         let (wanted_role, _) = watch::channel(None);
@@ -400,6 +397,9 @@ pub(crate) async fn take_away(executor: &dyn Executor) {
     }
     if let Some(proxy) = executor.proxy() {
         skep_os::blocking(move || proxy.end()).await;
+    }
+    if let Some(path) = executor.plan_journal() {
+        plan_journal::remove(&path);
     }
     executor.apply(&Arc::default()).await;
 }

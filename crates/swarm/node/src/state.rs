@@ -49,6 +49,9 @@ impl SavedState {
 pub(crate) struct SavedAssignments {
     pub(crate) facts: SavedFacts,
     pub(crate) set: AssignmentSet,
+    /// False if they are from a release without the plan journal. A journal is then from before a downgrade.
+    #[serde(default)]
+    pub(crate) has_journal: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -106,32 +109,9 @@ impl StateFiles {
         })
     }
 
-    /// Saves the assignments without secrets, configs, network keys, and the credentials of registries and backups: a
-    /// worker never writes those to disk unencrypted.
     pub(crate) fn save_assignments(&self, facts: Option<&Facts>, set: &AssignmentSet) -> Result<()> {
-        let mut set = set.clone();
-        set.secrets.clear();
-        set.configs.clear();
-        set.pod_inputs.clear();
-        set.data_sets.clear();
-        set.service_variables.clear();
-        set.tunnel_keys.clear();
-        set.runs.clear();
-        set.images.clear();
-        for network in set.networks.values_mut() {
-            network.keys = None;
-        }
-        for task in set.tasks.values_mut() {
-            if task.spec.containers().any(|container| container.pull_auth.is_some()) {
-                Arc::make_mut(&mut Arc::make_mut(task).spec).remove_credentials();
-            }
-        }
-        for order in set.volumes.values_mut() {
-            if let Duty::Fetch { images, .. } | Duty::Standby { images, .. } = &mut order.duty {
-                images.clear();
-            }
-        }
-        let saved = SavedAssignments { facts: SavedFacts(facts.cloned()), set };
+        let saved =
+            SavedAssignments { facts: SavedFacts(facts.cloned()), set: without_secrets(set), has_journal: true };
         let bytes = skep_store::messagepack::encode(&saved).map_err(|e| NodeError::Internal(e.to_string()))?;
         write_private(&self.assignments_path(), &bytes)
     }
@@ -165,6 +145,34 @@ impl StateFiles {
             Ok(()) | Err(_) => Ok(()),
         }
     }
+}
+
+/// Leaves out secrets, configs, network keys, and the credentials of registries and backups: a worker never writes
+/// those to a file unencrypted.
+pub(crate) fn without_secrets(set: &AssignmentSet) -> AssignmentSet {
+    let mut set = set.clone();
+    set.secrets.clear();
+    set.configs.clear();
+    set.pod_inputs.clear();
+    set.data_sets.clear();
+    set.service_variables.clear();
+    set.tunnel_keys.clear();
+    set.runs.clear();
+    set.images.clear();
+    for network in set.networks.values_mut() {
+        network.keys = None;
+    }
+    for task in set.tasks.values_mut() {
+        if task.spec.containers().any(|container| container.pull_auth.is_some()) {
+            Arc::make_mut(&mut Arc::make_mut(task).spec).remove_credentials();
+        }
+    }
+    for order in set.volumes.values_mut() {
+        if let Duty::Fetch { images, .. } | Duty::Standby { images, .. } = &mut order.duty {
+            images.clear();
+        }
+    }
+    set
 }
 
 #[cfg(test)]

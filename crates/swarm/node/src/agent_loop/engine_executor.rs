@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ use tokio::sync::{mpsc, watch};
 use super::executor::{Executor, LogLines, TaskContext};
 use super::pods::{self, Pods};
 use super::records::{self, exit_of, facts_of, health_of};
-use super::{shipped, task_logs};
+use super::{plan_journal, shipped, task_logs};
 use crate::config::NodeConfig;
 use crate::disk_report::DiskReport;
 use crate::hostname::Hostname;
@@ -56,6 +57,7 @@ pub(crate) struct EngineExecutor {
     pub(crate) proxy: Arc<HostProxy>,
     containers_for_leader: containers::Watch,
     containers_for_proxy: containers::Watch,
+    plan_journal: PathBuf,
     hostname: Hostname,
     labels: watch::Receiver<Labels>,
     generic_resources: Vec<GenericResource>,
@@ -81,6 +83,7 @@ impl EngineExecutor {
             engine,
             net,
             disk,
+            plan_journal: config.exec_root.join(plan_journal::FILE),
             hostname: config.hostname.clone(),
             labels: config.labels.subscribe(),
             generic_resources: config.generic_resources.clone(),
@@ -513,6 +516,10 @@ impl Executor for EngineExecutor {
             tracing::warn!(?problem, "the network plan was applied only in part");
         }
         !report.misdirected
+    }
+
+    fn plan_journal(&self) -> Option<PathBuf> {
+        Some(self.plan_journal.clone())
     }
 
     fn proxy(&self) -> Option<Arc<HostProxy>> {

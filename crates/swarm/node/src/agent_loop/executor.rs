@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +106,10 @@ pub(crate) trait Executor: Send + Sync + 'static {
     async fn remove_stray(&self, task: &TaskId) -> Result<(), String>;
     /// Returns true if new connections now go only where the plan says.
     async fn apply(&self, plan: &Arc<HostPlan>) -> bool;
+    /// Path of the [journal](super::plan_journal) of applied plans. `None` in tests without a host.
+    fn plan_journal(&self) -> Option<PathBuf> {
+        None
+    }
     fn hosts_network(&self) -> HostsNetwork {
         HostsNetwork::default()
     }

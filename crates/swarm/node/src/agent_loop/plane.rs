@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::Executor;
+use super::plan_journal::{self, PlanJournal};
 use super::session::{Assignments, InForce};
 use crate::state::StateFiles;
 
@@ -22,6 +23,15 @@ const SAVE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Delay before a plan that could not be applied is retried.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// Loads the assignments that apply until a manager answers, and removes a plan journal that does not belong to them.
+pub(crate) fn saved_assignments(files: &StateFiles, executor: &dyn Executor) -> Option<Assignments> {
+    let saved = files.load_assignments();
+    if let Some(path) = executor.plan_journal().filter(|_| !saved.has_journal) {
+        plan_journal::remove(&path);
+    }
+    saved.facts.0.map(|facts| Assignments { facts, set: Arc::new(saved.set), fresh: false, word: None })
+}
 
 pub(crate) async fn run(
     node_id: NodeId,
@@ -38,12 +48,17 @@ pub(crate) async fn run(
         // An earlier daemon may have left a proxy.
         let mut had_routes = true;
         let mut is_routed = true;
+        let mut journal = executor.plan_journal().map(PlanJournal::new);
+        let mut inherited = applied_by_earlier_daemon(&*executor).await;
         loop {
             let current = assignments.borrow_and_update().clone();
             if let Some(current) = current {
-                let plan = next_plan(&current.set, &node_id, current.facts.data_path_port, &mut cache);
+                inherited = inherited.filter(|_| !current.fresh);
+                let source = inherited.as_ref().unwrap_or(&current);
+                let plan = next_plan(&source.set, &node_id, source.facts.data_path_port, &mut cache);
                 let plan = Arc::new(plan);
                 if applied.as_ref() != Some(&plan) {
+                    journal = record(journal, source).await;
                     applied = executor.apply(&plan).await.then_some(plan);
                 }
                 // A swarm without routes does not pay for the thread.
@@ -70,6 +85,22 @@ pub(crate) async fn run(
     if let Some(proxy) = executor.proxy() {
         skep_os::blocking(move || proxy.detach()).await;
     }
+}
+
+async fn applied_by_earlier_daemon(executor: &dyn Executor) -> Option<Assignments> {
+    let path = executor.plan_journal()?;
+    let (facts, set) = skep_os::blocking(move || plan_journal::read(&path)).await?;
+    Some(Assignments { facts, set: Arc::new(set), fresh: false, word: None })
+}
+
+/// Lends the journal to a thread that may block.
+async fn record(journal: Option<PlanJournal>, assignments: &Assignments) -> Option<PlanJournal> {
+    let (mut journal, assignments) = (journal?, assignments.clone());
+    skep_os::blocking(move || {
+        journal.record(&assignments.facts, &assignments.set);
+        Some(journal)
+    })
+    .await
 }
 
 /// Removes the routes of containers that no longer have their address. Another one may get it before the leader knows.

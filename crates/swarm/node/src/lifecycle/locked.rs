@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::{Inner, Membership};
-use crate::agent_loop::{Assignments, Executor, SharedReports, WorkerLoop, run_plane};
+use crate::agent_loop::{Assignments, Executor, SharedReports, WorkerLoop, run_plane, saved_assignments};
 use crate::config::NodeConfig;
 use crate::state::StateFiles;
 
@@ -28,10 +28,7 @@ impl Locked {
     pub(super) fn start(config: &NodeConfig, executor: Arc<dyn Executor>) -> Arc<Self> {
         let state_files = StateFiles::new(&config.swarm_dir());
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let saved = state_files.load_assignments();
-        let remembered =
-            saved.facts.0.map(|facts| Assignments { facts, set: Arc::new(saved.set), fresh: false, word: None });
-        let (assignments, _) = watch::channel(remembered);
+        let (assignments, _) = watch::channel(saved_assignments(&state_files, &*executor));
         let (answered, _) = watch::channel(None);
         if let Ok(Some(state)) = state_files.load() {
             let names = (state.node_id.clone(), config.hostname.clone());
