@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use skep_e2e::Lab;
 use skep_e2e::compare::await_unchanged;
+use skep_e2e::{LATER, Lab, eventually};
 
 /// Path of the data root when `released/make` made it.
 const MADE_AT: &str = "/var/lib/skep-lab/released/node1/data";
@@ -44,9 +44,11 @@ fn a_data_root_of_each_released_build_opens_whole() {
 
         assert_eq!(std::fs::read_to_string(data.join("volumes/data/_data/file")).expect("a file"), "kept\n");
         assert_eq!(lab.docker(1, "logs writer").ok(), "said");
+        // The stored state lists the dead tasks as running until the host has reported.
+        let containers = || lab.docker(1, "ps -q --filter label=com.docker.swarm.service.name=web").ok();
+        eventually(LATER, "two new containers", || containers().lines().count() == 2);
         lab.await_running("web", 2);
-        let task = lab.docker(1, "ps -q --filter label=com.docker.swarm.service.name=web").ok();
-        let task = task.lines().next().expect("two tasks").to_owned();
+        let task = containers().lines().next().expect("two tasks").to_owned();
         let read = |file: &str| lab.docker(1, &format!("exec {task} /busybox cat {file}")).ok();
         assert_eq!((read("/etc/pass"), read("/etc/settings")), ("hidden".into(), "listen node1".into()));
     }
