@@ -143,3 +143,21 @@ fn a_deploy_outlasts_its_client_and_its_leader() {
     assert_eq!(migrations(&shop), "1 2 3 4");
     assert_eq!(shop.sh("skep stack history shop -q").ok(), "1\n2\n3\n4");
 }
+
+#[test]
+fn a_manager_without_a_leader_does_not_deny_a_revision_that_it_has_missed() {
+    let Some(shell) = swarm(3, 0) else { return };
+    let progress = |revision: u64| {
+        let url = format!("http://skep/skep/stacks/idle/progress?revision={revision}");
+        format!("curl -s -m 10 -w 'status %{{http_code}}' --unix-socket ${{HOST3#unix://}} '{url}'")
+    };
+    shell.lab.lab(&["partition", "node3"]).ok();
+    shell.lab.await_node(1, 3, "Down");
+    shell.sh("echo 'services: {web: {image: busybox, deploy: {replicas: 0}}}' >compose.yaml").ok();
+    shell.sh("skep deploy --project-name idle --detach").ok();
+    shell.soon(&progress(1), "status 503");
+
+    shell.lab.lab(&["heal"]).ok();
+    shell.soon(&progress(1), "status 200");
+    shell.soon(&progress(2), "status 404");
+}

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
+use http::StatusCode;
 use skep_model::overview::{DeployProgress, FailureReport};
 use skep_model::stack::{Origin, Stack};
 use skep_model::text::plain;
@@ -65,6 +66,11 @@ async fn watch(State(state): State<ServerState>, Path(name): Path<String>, query
     let caught_up = async { while node.view().is_ok_and(is_ahead) && changes.changed().await.is_ok() {} };
     let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;
     let view = node.view()?;
+    // Clients try again after a 503, and give up after a 404.
+    if is_ahead(view.clone()) && node.managers().leader.is_none() {
+        let text = format!("this manager has no leader, so it may not know revision {number} of {name} yet: try again");
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    }
     view.get::<Stack>(&name).ok_or_else(|| no_stack(&name))?;
     if view.revision(&name, number).ok_or_else(|| no_revision(&name, number))?.origin == Origin::Found {
         return Err(ApiError::invalid(format!("revision {number} of {name} was found running, and never deployed")));
