@@ -20,6 +20,15 @@ export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/$SKEP_PROFILE/skep
 
 [ "$(id -u)" = 0 ] || die "run this as root: it makes network namespaces, mounts and cgroups"
 
+# Cargo compares file times only, so it would take another clone's newer build for a build of this one.
+last_clone=$CARGO_TARGET_DIR/last-clone
+if [ -e "$last_clone" ] && [ "$(cat "$last_clone")" != "$(pwd -P)" ]; then
+    say "the last build was of $(cat "$last_clone"): skep's own crates will be compiled again"
+    find crates xtask -name '*.rs' -exec touch {} +
+fi
+mkdir -p "$CARGO_TARGET_DIR"
+pwd -P >"$last_clone"
+
 # setup [extra packages]: installs the Debian packages behind the commands that are missing.
 setup() {
     local missing=() package
