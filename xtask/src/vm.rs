@@ -23,8 +23,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DEB", conflicts_with = "binary")]
     package: Option<PathBuf>,
     /// With --package: install it on three hosts, and test that their swarm loses no containers or writes when they
-    /// restart
-    #[arg(long, requires = "package")]
+    /// restart. The swarm mixes bookworm and trixie, so no release can be named
+    #[arg(long, requires = "package", conflicts_with = "suites")]
     swarm: bool,
     /// Test only `skep swarm upgrade`; with --package, only its upgrade from the released programs
     #[arg(long, conflicts_with = "swarm")]
@@ -138,4 +138,18 @@ fn call(scripts: &Path, script: &str, folder: &Path, arguments: &[&str]) -> anyh
         bail!("scripts/vm/{script} {}: failed", arguments.join(" "));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use clap::error::ErrorKind;
+
+    #[test]
+    fn a_release_cannot_be_chosen_for_the_swarm() {
+        let refusal = |line: &str| crate::Cli::try_parse_from(line.split(' ')).err().map(|error| error.kind());
+        assert_eq!(refusal("xtask vm --package skep.deb --swarm"), None);
+        assert_eq!(refusal("xtask vm --package skep.deb trixie"), None);
+        assert_eq!(refusal("xtask vm --package skep.deb --swarm trixie"), Some(ErrorKind::ArgumentConflict));
+    }
 }
