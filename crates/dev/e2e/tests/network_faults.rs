@@ -178,3 +178,39 @@ fn a_restarted_daemon_keeps_networks_that_are_newer_than_its_saved_assignments()
     lab.scale(1, "api", 3);
     await_right(&lab, "the manager is back", &[1, 2], 3);
 }
+
+#[test]
+fn a_daemon_that_restarts_on_a_full_disk_keeps_the_ports_that_it_could_not_save() {
+    let lab = Lab::up(&["--managers", "1", "--workers", "1", "--disk", "512M"]);
+    if lab.is_dockerd() {
+        return;
+    }
+    lab.give_busybox();
+    lab.docker(1, "network create --driver overlay back").ok();
+    let create = "service create --stop-grace-period 100ms --detach --network back";
+    lab.docker(1, &format!("{create} --name client --mode global busybox sleep 100000")).ok();
+    lab.await_running("client", 2);
+    let client = lab.docker(2, "ps -q --filter name=^client").ok();
+
+    // A save that is under way may free a little.
+    let fill = format!("cat /dev/zero >>{}", lab.data_root(2).join("fill").display());
+    let log = lab.data_root(2).with_file_name("daemon.log");
+    let mut unused_ports = 9000..;
+    eventually(LATER, "the daemon says why it cannot save", || {
+        lab.on(2, &["sh", "-c", &fill]).fails("No space left on device");
+        let port = unused_ports.next().expect("a port");
+        lab.docker(1, &format!("{create} --replicas 0 --publish {port}:80 skep/whoami")).ok();
+        let log = std::fs::read_to_string(&log).expect("the daemon's log");
+        log.lines().any(|line| line.contains("cannot save assignments") && line.contains("No space left on device"))
+    });
+    lab.docker(1, &format!("{create} --name api --constraint node.role==manager --publish 8080:80 skep/whoami")).ok();
+    let url = format!("http://{}:8080", lab.address(2));
+    eventually(LATER, "the worker publishes the port", || lab.curl(&url).stdout.contains("Hostname:"));
+
+    // No manager corrects the worker. The name is answered once the daemon has applied a plan.
+    lab.lab(&["pause", "node1"]).ok();
+    lab.kill_daemon(2);
+    assert!(lab.docker(2, &format!("exec {client} timeout 20 wget -qO- http://api")).ok().contains("Hostname:"));
+    assert!(lab.curl(&url).ok().contains("Hostname:"));
+    lab.lab(&["resume", "node1"]).ok();
+}

@@ -70,8 +70,9 @@ pub enum NodeError {
     Forbidden(String),
     #[error("{0}")]
     Gone(String),
-    #[error("cannot {operation} {path}")]
-    File { operation: &'static str, path: PathBuf, source: io::Error },
+    /// The cause is in the text, because logs and replies to other nodes have only that.
+    #[error("cannot {operation} {path}: {cause}")]
+    File { operation: &'static str, path: PathBuf, cause: io::Error },
     #[error("certificate: {0}")]
     Certificate(String),
     #[error("{0}")]
@@ -108,7 +109,7 @@ impl NodeError {
 
     pub fn file(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
-        move |source| Self::File { operation, path, source }
+        move |cause| Self::File { operation, path, cause }
     }
 }
 
