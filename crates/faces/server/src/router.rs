@@ -35,6 +35,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::secrets::routes,
         routes::blob_values::routes,
         routes::stacks::routes,
+        routes::leader::routes,
         routes::search::routes,
         routes::monitoring::routes,
         routes::log_search::routes,

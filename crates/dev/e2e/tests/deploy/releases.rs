@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_e2e::load::{self, Load};
 use skep_e2e::shell::Shell;
-use skep_e2e::{Following, LATER, eventually};
+use skep_e2e::{Following, LATER, Lab, eventually};
 
 use crate::project::{DEPLOY, Project, has, swarm};
 
@@ -144,20 +144,51 @@ fn a_deploy_outlasts_its_client_and_its_leader() {
     assert_eq!(shop.sh("skep stack history shop -q").ok(), "1\n2\n3\n4");
 }
 
+/// A command that asks a manager for the progress of the stack `idle`, and prints the HTTP status.
+fn progress(node: usize, revision: u64) -> String {
+    let url = format!("http://skep/skep/stacks/idle/progress?revision={revision}");
+    format!("curl -s -m 10 -w 'status %{{http_code}}' --unix-socket ${{HOST{node}#unix://}} '{url}'")
+}
+
 #[test]
 fn a_manager_without_a_leader_does_not_deny_a_revision_that_it_has_missed() {
     let Some(shell) = swarm(3, 0) else { return };
-    let progress = |revision: u64| {
-        let url = format!("http://skep/skep/stacks/idle/progress?revision={revision}");
-        format!("curl -s -m 10 -w 'status %{{http_code}}' --unix-socket ${{HOST3#unix://}} '{url}'")
-    };
     shell.lab.lab(&["partition", "node3"]).ok();
     shell.lab.await_node(1, 3, "Down");
     shell.sh("echo 'services: {web: {image: busybox, deploy: {replicas: 0}}}' >compose.yaml").ok();
     shell.sh("skep deploy --project-name idle --detach").ok();
-    shell.soon(&progress(1), "status 503");
+    shell.soon(&progress(3, 1), "status 503");
 
     shell.lab.lab(&["heal"]).ok();
-    shell.soon(&progress(1), "status 200");
-    shell.soon(&progress(2), "status 404");
+    shell.soon(&progress(3, 1), "status 200");
+    shell.soon(&progress(3, 2), "status 404");
+}
+
+#[test]
+fn a_manager_with_a_stalled_disk_does_not_deny_a_revision_that_it_has_missed() {
+    let lab = Lab::up(&["--managers", "3", "--workers", "0", "--disk", "512M", "--disk-type", "ext4"]);
+    let Some(mut shell) = Shell::of(lab) else { return };
+    shell.lab.give_busybox();
+    let leader = shell.lab.await_leader(1);
+    let follower = leader % 3 + 1;
+    shell.export("DISK", &shell.lab.data_root(follower).display().to_string());
+    shell.sh("echo 'services: {web: {image: busybox, deploy: {replicas: 0}}}' >compose.yaml").ok();
+    let first = progress(follower, 1);
+
+    // Without a disk of its own, the freeze would hit this machine's file system. The follower still applies the first
+    // write, and gets the next ones seconds later.
+    let stalled = format!(
+        r#"mountpoint -q "$DISK"
+        trap 'fsfreeze --unfreeze "$DISK"' EXIT
+        fsfreeze --freeze "$DISK"
+        DOCKER_HOST=$HOST{leader}
+        timeout 30 docker node update --label-add stalled=yes self
+        timeout 30 "$SKEP" deploy --project-name idle --detach
+        {first} || true"#
+    );
+    let answer = shell.sh(&stalled).ok();
+    assert!(answer.ends_with("status 503") || answer.ends_with("status 200"), "{answer}");
+
+    shell.soon(&first, "status 200");
+    shell.soon(&progress(follower, 2), "status 404");
 }

@@ -18,6 +18,7 @@ pub(crate) mod image_transfer;
 pub(crate) mod images;
 pub(crate) mod join_tokens;
 pub(crate) mod kubernetes;
+pub(crate) mod leader;
 pub(crate) mod lifecycle;
 pub(crate) mod log_search;
 pub(crate) mod monitoring;

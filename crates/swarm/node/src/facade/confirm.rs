@@ -1,4 +1,4 @@
-//! Waits until the hosts route as the swarm's state says.
+//! What only the leader can confirm: how far the log goes, and that the hosts route as it says.
 
 use std::time::Duration;
 
@@ -10,6 +10,14 @@ use super::Node;
 use crate::boxed;
 
 impl Node {
+    /// Returns an index of the log that covers every acknowledged write. Fails unless a quorum confirms that this
+    /// manager leads.
+    #[boxed]
+    pub async fn confirmed_index(&self) -> Result<u64> {
+        let view = self.inner.manager()?.consensus().linearizable_view().await;
+        Ok(view.map_err(|error| NodeError::Unreachable(error.to_string()))?.index())
+    }
+
     /// Waits until the balancers and the proxy of every connected host follow the state at `index` of the log. Returns
     /// the hosts that have not confirmed that after `patience`. Only the leader knows; other managers fail.
     #[boxed]

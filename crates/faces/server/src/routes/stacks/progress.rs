@@ -4,11 +4,9 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
-use http::StatusCode;
 use skep_model::overview::{DeployProgress, FailureReport};
 use skep_model::stack::{Origin, Stack};
 use skep_model::text::plain;
@@ -24,8 +22,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{asked_revision, no_revision, no_stack};
 use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path};
-use crate::remote;
 use crate::route::{Forward, Need, Route, doc, get};
+use crate::routes::leader;
 use crate::state::ServerState;
 use crate::stream::lines::{line, streamed};
 
@@ -34,8 +32,6 @@ const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause. By a longer one, clients know that the connection is dead. A start that takes long also gets its
 /// reason by it.
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// Time that this manager's View gets to reach a revision that another manager has just made.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const LAST_LINES: u64 = 20;
 const LINES_TIMEOUT: Duration = Duration::from_secs(4);
 /// The hosts get [`ROUTING_ROUNDS`] times this long to confirm their routes. A message follows each round.
@@ -59,18 +55,13 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn watch(State(state): State<ServerState>, Path(name): Path<String>, query: Params) -> Result<Response> {
-    let node = state.node();
-    let mut changes = node.changes();
-    let number = asked_revision(&node.view()?, &name, &query)?;
-    let is_ahead = |view: View| view.get::<Stack>(&name).is_none_or(|stack| stack.spec.wanted < number);
-    let caught_up = async { while node.view().is_ok_and(is_ahead) && changes.changed().await.is_ok() {} };
-    let _ = timeout(CATCH_UP_TIMEOUT, caught_up).await;
-    let view = node.view()?;
-    // Clients try again after a 503, and give up after a 404.
-    if is_ahead(view.clone()) && node.managers().leader.is_none() {
-        let text = format!("this manager has no leader, so it may not know revision {number} of {name} yet: try again");
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    let mut view = state.node().view()?;
+    let lowest = query.number("revision")?.unwrap_or(1);
+    // Clients give up after a 404, so it must not come from a manager that has not heard of the revision yet.
+    if view.get::<Stack>(&name).is_none_or(|stack| stack.spec.wanted < lowest) {
+        view = leader::current_view(&state).await?;
     }
+    let number = asked_revision(&view, &name, &query)?;
     view.get::<Stack>(&name).ok_or_else(|| no_stack(&name))?;
     if view.revision(&name, number).ok_or_else(|| no_revision(&name, number))?.origin == Origin::Found {
         return Err(ApiError::invalid(format!("revision {number} of {name} was found running, and never deployed")));
@@ -164,12 +155,10 @@ impl Feed {
 /// Asks the leader, which has the sessions of all hosts.
 pub(crate) async fn lagging_hosts(state: &ServerState, index: u64) -> Result<Vec<NodeId>> {
     let node = state.node();
-    let Some(leader) = node.managers().leader.filter(|leader| node.info().node_id.as_ref() != Some(leader)) else {
+    let Some(leader) = leader::elsewhere(node) else {
         return Ok(node.await_routes(index, ROUTING_ROUND).await?);
     };
-    let question = http::Request::get(format!("{ROUTING_PATH}?index={index}")).body(Body::empty());
-    let question = question.map_err(|error| ApiError::internal(error.to_string()))?;
-    let ids: Vec<String> = remote::request_json(remote::connect(state, &leader).await?, question).await?;
+    let ids: Vec<String> = leader::ask(state, &leader, &format!("{ROUTING_PATH}?index={index}")).await?;
     let invalid = |_| ApiError::internal("its answer has an invalid id");
     ids.iter().map(|id| id.parse().map_err(invalid)).collect()
 }
