@@ -1,4 +1,4 @@
-//! What only the leader can confirm: how far the log goes, and that the hosts route as it says.
+//! The leader confirms how far the log goes, and that the hosts route as it says.
 
 use std::time::Duration;
 
