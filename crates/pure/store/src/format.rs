@@ -32,8 +32,10 @@ impl Format {
     pub const FIRST: Self = Self(1);
     /// Format that introduced the table of resources.
     pub const RESOURCES: Self = Self(2);
+    /// Format of release 0.3.0.
+    pub const THIRD: Self = Self(3);
     /// Newest format that this program reads and writes.
-    pub const NEWEST: Self = Self(2);
+    pub const NEWEST: Self = Self::THIRD;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Self::FIRST

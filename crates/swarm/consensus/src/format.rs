@@ -15,6 +15,11 @@ impl Consensus {
         format::may_write(needed, written, self.inner.transport.readers(&view))
     }
 
+    /// Returns the newest state format that this manager reads.
+    pub fn own_format(&self) -> Format {
+        self.inner.config.format
+    }
+
     /// Returns the newest state format that every manager reads, and every worker that is not down. Only the leader
     /// hears from the workers.
     pub fn read_by_all(&self) -> Format {

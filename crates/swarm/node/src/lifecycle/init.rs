@@ -107,7 +107,7 @@ impl Inner {
             if self.config.format >= skep_store::Format::RESOURCES {
                 changes.push(skep_store::Change::Migrate);
             }
-            manager.propose(Batch::new(now(), changes)).await?;
+            manager.propose(Batch::new(now(), changes).needing(self.config.format)).await?;
             state_files.save(&state)
         };
         if let Err(error) = founding.await {
