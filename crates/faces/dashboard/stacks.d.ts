@@ -61,6 +61,7 @@ interface FailureReport extends Record<"Service" | "Reason" | "Task" | "LinesErr
 interface StackPlan {
   Revision: number;
   Basis: string;
+  Data: Record<"Changes" | "Notes", string[]>;
   Services: ServicePlan[];
   Others: string[];
   Warnings: string[];

@@ -1,18 +1,23 @@
 //! This machine's files and environment, as the loader of Compose files reads them.
 
+mod git;
+
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use anyhow::Context;
-use skep_compose::{Entry, FileError, Files, Kind, Node, Options};
+use skep_compose::{Entry, FileError, Files, Kind, Node, Options, Tracking};
+
+use self::git::Checkout;
 
 #[derive(Default)]
 pub(crate) struct Disk {
     /// Standard input can be read only once.
     input: OnceCell<Result<Vec<u8>, FileError>>,
+    checkout: OnceCell<Option<Checkout>>,
 }
 
 fn file_error(error: io::Error) -> FileError {
@@ -59,6 +64,19 @@ impl Files for Disk {
         }
         names.sort();
         Ok(names)
+    }
+
+    fn owner(&self, path: &str) -> (u32, u32) {
+        let Ok(metadata) = fs::symlink_metadata(path) else { return (0, 0) };
+        let unless_own = |id: u32, own: u32, of_sudo: &str| {
+            if id == own || self.variable(of_sudo) == Some(id.to_string()) { 0 } else { id }
+        };
+        let uid = unless_own(metadata.uid(), rustix::process::geteuid().as_raw(), "SUDO_UID");
+        (uid, unless_own(metadata.gid(), rustix::process::getegid().as_raw(), "SUDO_GID"))
+    }
+
+    fn tracking(&self, project: &str, path: &str) -> Option<Tracking> {
+        self.checkout.get_or_init(|| Checkout::of(project)).as_ref()?.tracking(path)
     }
 
     fn variable(&self, name: &str) -> Option<String> {

@@ -128,6 +128,8 @@ pub enum StackCommand {
         #[arg(long, value_parser = NonEmptyStringValueParser::new())]
         basis: Option<String>,
         #[command(flatten)]
+        leave: flags::LeaveFlag,
+        #[command(flatten)]
         wait: WaitFlags,
     },
     /// Remove stacks with their services, networks, secrets, configs and history; volumes stay
@@ -188,7 +190,7 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
             let diff: StackDiff = api.get(&format!("{}/diff{range}", stack.path())).await?;
             format.report_lines(&diff, &diff_lines(&stack.name, &diff))?;
         }
-        StackCommand::Rollback { stack, revision, dry_run, rollback_writers, basis, wait } => {
+        StackCommand::Rollback { stack, revision, dry_run, rollback_writers, basis, leave, wait } => {
             // The default is fixed first, so that a repeated request cannot mean another revision.
             let revision = match revision {
                 None => Some(api.get::<StackDetail>(&stack.path()).await?.rollback_to).filter(|number| *number > 0),
@@ -198,6 +200,7 @@ async fn perform(api: &Api, command: StackCommand) -> anyhow::Result<u8> {
                 to_stdout(&[Line::text(&format!("A rollback returns {} to revision {revision}.", stack.name))]);
             }
             let mut parameters = vec![("to", number(revision))];
+            parameters.extend(leave.parameters());
             parameters.extend(rollback_writers.then(|| ("rollback-writers", "1".to_owned())));
             let change =
                 Change { stack: stack.name, routes: ["rollback/plan", "rollback"], parameters, ..Change::default() };

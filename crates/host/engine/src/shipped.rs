@@ -3,6 +3,7 @@
 mod folder;
 mod record;
 mod seed;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -11,10 +12,11 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 use std::path::Path;
 
-use skep_model::shipped::{Entry, FileTree};
+use skep_model::shipped::{Entry, FileRules, FileTree};
 
 pub(crate) use self::folder::Owner;
-pub(crate) use self::seed::{SINGLE_FILE, seed};
+pub(crate) use self::seed::seed;
+pub(crate) use self::survey::survey;
 
 /// Adds the folders that other mounts need as their targets. They cannot be made later, in a read-only mount.
 pub(crate) fn with_folders(mut tree: FileTree, paths: &[String]) -> FileTree {
@@ -28,11 +30,12 @@ pub(crate) fn with_folders(mut tree: FileTree, paths: &[String]) -> FileTree {
 }
 
 /// Writes a tree to `root`, which no container reaches yet. It replaces what an interrupted start has left.
-pub(crate) fn unpack(tree: &FileTree, root: &Path, owner: Owner) -> io::Result<()> {
+pub(crate) fn unpack(tree: &FileTree, root: &Path, rules: &FileRules, user: Owner) -> io::Result<()> {
     if root.is_dir() {
         fs::remove_dir_all(root)?;
     }
     for (path, entry) in tree.entries() {
+        let owner = user.of_file(rules.owner_of(path), user);
         let path = if path.is_empty() { root.to_owned() } else { root.join(path) };
         match entry {
             Entry::File { data, .. } => fs::write(&path, data)?,

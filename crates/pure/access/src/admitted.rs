@@ -30,6 +30,8 @@ pub struct Reply {
     pub version: String,
     /// Names of the services that get that version. Empty if the content is the same as before.
     pub services: Vec<String>,
+    /// The effects of a deploy or a rollback on data.
+    pub data: skep_model::stack::plan::DataPlan,
     pub warnings: Vec<String>,
     /// The batch only prepares the intent, which must be admitted again once the batch has taken effect.
     pub is_partial: bool,
@@ -44,6 +46,11 @@ pub struct WantedRevision {
 }
 
 impl Admitted {
+    pub(crate) fn with_data(mut self, data: skep_model::stack::plan::DataPlan) -> Self {
+        self.reply.data = data;
+        self
+    }
+
     pub(crate) fn creating(mut self, id: &impl ToString) -> Self {
         self.reply.id = id.to_string();
         self

@@ -6,7 +6,8 @@ use skep_model::backup::{RecoveryKey, Snapshot, Target};
 use skep_model::cluster::{ClusterSpec, JoinTokens, RootCa, UnlockKey};
 use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
-use skep_model::{Labels, Timestamp};
+use skep_model::seed::{Survey, SurveyQuery};
+use skep_model::{Labels, NodeId, Timestamp};
 
 use crate::intent::SigningRoot;
 
@@ -33,6 +34,8 @@ pub struct Facts {
     pub images: BTreeMap<ImageQuery, Result<FoundImage, String>>,
     /// Meanings of a service's images, by [`NameQuery::image`].
     pub meanings: BTreeMap<String, Meaning>,
+    /// By the volume's name and the question. `None` if the home did not answer.
+    pub surveys: BTreeMap<(String, SurveyQuery), Option<Survey>>,
     pub proxy_ports: Option<BTreeSet<u16>>,
     /// PEM bundles. The error says why the proxy could not use one.
     pub certificates: Vec<(SecretBytes, Result<(), String>)>,
@@ -53,6 +56,9 @@ pub enum Errand {
     FindProxyPorts,
     /// Looks up the images of a stack, each with its credentials: [`Facts::images`].
     LookUpImages(BTreeMap<ImageQuery, Option<SecretBytes>>),
+    /// Asks a volume's home what tasks have written: [`Facts::surveys`]. The request fails without an answer that
+    /// `is_needed`.
+    SurveyVolume { name: String, home: NodeId, query: SurveyQuery, is_needed: bool },
     /// Asks a registry or the nodes for a digest: [`Facts::image`].
     ResolveImage { image: Box<Reference>, credentials: Option<SecretBytes> },
     /// Finds out what the images of a service stand for now: [`Facts::meanings`].

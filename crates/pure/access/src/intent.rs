@@ -166,6 +166,16 @@ pub struct Deployment {
     pub credentials: BTreeMap<String, SecretBytes>,
     /// This daemon's options for overlay networks. They need no admin.
     pub default_network_options: Labels,
+    pub consent: Consent,
+}
+
+/// The risks to data that a user accepts for one request. It is never stored, so a followed branch has none.
+#[derive(Clone, Debug, Default)]
+pub struct Consent {
+    /// Paths of the project, as in the Compose file, whose local state replaces the swarm's.
+    pub replace_files: Vec<String>,
+    /// Volumes and folders of hosts whose data may go out of use.
+    pub leave_data: Vec<String>,
 }
 
 impl Deployment {
@@ -180,6 +190,7 @@ impl Deployment {
             takes_back_writers: false,
             credentials: BTreeMap::new(),
             default_network_options: Labels::new(),
+            consent: Consent::default(),
         }
     }
 }
@@ -193,6 +204,7 @@ pub struct StackRollback {
     pub author: String,
     pub basis: String,
     pub takes_back_writers: bool,
+    pub consent: Consent,
 }
 
 /// A backup target as the user wrote it. An empty text is not given.

@@ -51,8 +51,8 @@ pub use facts::{
 };
 pub use images::ImageRights;
 pub use intent::{
-    BlobKind, Deployment, Intent, ObjectWrite, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot, StackRollback,
-    TargetWish,
+    BlobKind, Consent, Deployment, Intent, ObjectWrite, RegistryAuthFrom, RestoreWish, RotateTokens, SigningRoot,
+    StackRollback, TargetWish,
 };
 pub use kinds::backup_target::NO_BACKUP_TARGET;
 pub use kinds::git;

@@ -18,6 +18,24 @@ pub trait Files {
 
     /// Returns a variable of the caller's environment. The loader reads `.env` itself.
     fn variable(&self, name: &str) -> Option<String>;
+
+    /// Returns the user and the group to which a path was given. 0 stands for root and for the caller's own.
+    fn owner(&self, _path: &str) -> (u32, u32) {
+        (0, 0)
+    }
+
+    /// Returns the state of a file in the repository that has the folder `project`, if there is one.
+    fn tracking(&self, _project: &str, _path: &str) -> Option<Tracking> {
+        None
+    }
+}
+
+/// The state of a file in git.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tracking {
+    Tracked,
+    Untracked,
+    Ignored,
 }
 
 /// Description of a path.

@@ -37,7 +37,7 @@ mod variables;
 mod yaml;
 
 pub use document::{read_text, read_yaml};
-pub use files::{Entry, FileError, Files, Kind, MemoryFiles, follow_links};
+pub use files::{Entry, FileError, Files, Kind, MemoryFiles, Tracking, follow_links};
 pub use load::{load, load_variables};
 pub use options::Options;
 pub use problem::{Position, Problem};

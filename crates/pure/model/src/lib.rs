@@ -20,6 +20,7 @@ pub mod path;
 pub mod reference;
 pub mod schedule;
 pub mod scheduling;
+pub mod seed;
 pub mod selector;
 pub mod size;
 pub mod text;

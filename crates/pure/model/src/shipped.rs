@@ -3,7 +3,7 @@
 //! A [`FileTree`] is encoded as an archive, which is kept in a config or, if it is too large for one, in an image. A
 //! container's spec names the archive in a [`Shipped`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ const PERMISSIONS: u32 = 0o777;
 /// The first bytes of an archive, with the version of its format.
 const MAGIC: &[u8] = b"skep-files 1\n";
 /// Encoded bytes of an entry beside its path and content: the kind, the mode and two lengths.
-const ENTRY_OVERHEAD: usize = 13;
+pub const ENTRY_OVERHEAD: usize = 13;
 
 /// A file or folder that a container gets from its stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,35 @@ pub struct Shipped {
     /// True if the spec mounts a volume at `target`, into which the node copies the changed files before the task
     /// starts. That also holds for a single file. Otherwise the node adds a read-only mount at `target`.
     pub is_seed: bool,
+    /// Always present for a seed of a volume's subpath, which older releases cannot write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<FileRules>,
+}
+
+/// Instructions for unpacking an archive. They are apart from it, so that equal files stay equal archives.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FileRules {
+    /// By path in the archive. An entry that is not listed has the owner of its folder.
+    pub owners: BTreeMap<String, FileOwner>,
+    /// Paths of the volume that hold data. A seed may fill them once, and never changes them.
+    pub kept: BTreeSet<String>,
+    /// Paths of the volume that a user lets the seed replace although a task has written them. Each has the
+    /// fingerprint that was last seeded there, or 0, so that the consent holds for one change only.
+    pub replaced: BTreeMap<String, u64>,
+}
+
+/// The ids to which a user has given a file. 0 leaves the choice to the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileOwner {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+impl FileRules {
+    pub fn owner_of(&self, path: &str) -> FileOwner {
+        ancestors(path).find_map(|step| self.owners.get(step)).copied().unwrap_or_default()
+    }
 }
 
 /// The place of an encoded [`FileTree`].
@@ -226,6 +255,26 @@ impl FileTree {
 /// Splits a path of a tree into the path of its folder and its name.
 pub fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// Returns a path of a tree, then its folder, and so on up to the root.
+pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(path), |step| (!step.is_empty()).then(|| split(step).0))
+}
+
+/// Joins two paths of a tree. Either may be the root.
+pub fn join(folder: &str, path: &str) -> String {
+    if folder.is_empty() || path.is_empty() { format!("{folder}{path}") } else { format!("{folder}/{path}") }
+}
+
+/// Whether a path of a tree is `folder` or below it.
+pub fn is_in(path: &str, folder: &str) -> bool {
+    ancestors(path).any(|step| step == folder)
+}
+
+/// Whether a path of a tree is one of `folders` or below one.
+pub fn is_in_any(path: &str, folders: &BTreeSet<String>) -> bool {
+    ancestors(path).any(|step| folders.contains(step))
 }
 
 fn take_number(rest: &mut &[u8]) -> Option<u32> {

@@ -11,6 +11,7 @@ pub mod git;
 pub mod plan;
 mod revision;
 mod rollout;
+pub mod tree;
 pub mod wish;
 
 use std::collections::BTreeMap;

@@ -113,6 +113,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("ServiceSpec.rollback_chosen_by", Needs::of_managers(Format(2))),
         ("ServiceSpec.version_before_templates", Needs::of_managers(Format(2))),
         ("ServiceSpec.workload", Needs::of_managers(Format(2))),
+        ("Shipped.rules", Needs::of_all(Format::THIRD)),
         ("Task.deletion_grace", Needs::of_all(Format(2))),
         ("TaskSpec.pod", Needs::of_all(Format(2))),
         ("TaskStatus.pod", Needs::of_all(Format(2))),

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use skep_compose::{Options, path};
 use skep_model::stack::wish::ArchiveWish;
 
+use crate::history::History;
+
 /// Limit of the contents of all files in a bundle. The manager holds them in memory.
 pub const MAX_BUNDLE_BYTES: usize = 96 << 20;
 /// Limit of the files, folders and links in a bundle.
@@ -45,6 +47,15 @@ pub struct Bundle {
     /// Paths of Compose files that an edit does not take from its revision.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
+    /// Paths of data that is not in `Files`. The client imports it if the plan says so.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub data: Vec<String>,
+    /// Set on a client that imports data.
+    #[serde(skip)]
+    pub(crate) imports: bool,
+    /// The stack's writable trees that the swarm has. `None` where the swarm is not known.
+    #[serde(skip)]
+    pub(crate) history: Option<History>,
     /// Digests of the `build` sections of the images that come from an earlier revision, by the service's name.
     #[serde(skip)]
     pub(crate) recipes: BTreeMap<String, String>,
@@ -71,6 +82,17 @@ pub struct BundleFile {
     /// Permission bits. The default is 0644 for a file and 0755 for a folder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<u32>,
+    /// The user to whom it was given, unless that is the sender.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gid: Option<u32>,
+    /// Whether git tracks the file. Null outside a repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_tracked: Option<bool>,
+    /// Whether git ignores the file.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_ignored: bool,
 }
 
 /// Files and variables may hold passwords, so only their names are printed.

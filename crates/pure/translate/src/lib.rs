@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Both run the same code, so the client reports errors at once, and the manager trusts no client. The crate knows
-//! nothing of the swarm's state. Files and variables reach it only through [`skep_compose::Files`].
+//! nothing of the swarm's state but the stack's earlier revisions and the names of volumes.
+//! Files and variables reach it only through [`skep_compose::Files`].
 //!
 //! Read first: `stack.rs` has the order of the steps, `bundle.rs` the input, and `keys.rs` the keys that are refused.
 //! docs/reference/compose.md has the meaning of every key.
@@ -15,6 +16,7 @@ mod blobs;
 mod build;
 mod bundle;
 mod container;
+mod history;
 mod homes;
 mod hooks;
 mod host;
@@ -58,6 +60,8 @@ pub struct Request {
     pub options: skep_compose::Options,
     /// `--no-build`: see [`Bundle::no_build`].
     pub no_build: bool,
+    /// The caller imports data itself, so it is left out of the bundle: see [`Bundle::data`].
+    pub imports: bool,
     /// Set for files that are not the user's own, such as a checkout of git.
     pub confinement: Option<Confinement>,
 }
@@ -73,11 +77,13 @@ pub fn collect(files: &dyn Files, request: &Request) -> Result<(Bundle, Translat
         profiles: Some(options.profiles),
         project_directory: options.project_directory.unwrap_or_default(),
         no_build: request.no_build,
+        imports: request.imports,
         ..Bundle::default()
     };
     let reader = Reader::recording(files, request.confinement.as_ref());
     let translation = stack::translate(&reader, &bundle, None)?;
     bundle.name = translation.wish.name.clone();
+    bundle.data = translation.withheld.iter().map(|path| bundle.key_of(path)).collect();
     bundle.variables = reader.variables();
     bundle.files = reader.into_entries().into_iter().map(|(path, file)| (bundle.key_of(&path), file)).collect();
     Ok((bundle, translation))

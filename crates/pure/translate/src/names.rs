@@ -33,6 +33,12 @@ pub(crate) fn of_path(stack: &str, relative: &str) -> String {
     with_hash(&name, relative, MAX_BLOB_NAME)
 }
 
+/// The name of the config that has the seed for a path in a volume.
+pub(crate) fn of_part(volume: &str, part: &str) -> String {
+    let name = format!("{volume}/{part}");
+    if part.is_empty() { volume.to_owned() } else { with_hash(&name, &name, MAX_BLOB_NAME) }
+}
+
 /// The name of the image that a stack builds for a service.
 pub(crate) fn built_image(stack: &str, key: &str) -> String {
     let name = |component: &str| format!("skep.internal/{stack}/{component}:latest");

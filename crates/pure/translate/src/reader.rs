@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_compose::{Entry, FileError, Files, Kind, follow_links, path};
+use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
+use skep_model::shipped::FileOwner;
 
 use crate::bundle::{BundleFile, MAX_BUNDLE_BYTES, MAX_BUNDLE_ENTRIES, STANDARD_INPUT};
 
@@ -104,6 +105,35 @@ impl<'a> Reader<'a> {
         let mut names = self.files.list(real)?;
         names.retain(|name| self.confinement.is_none() || name != GIT_FOLDER);
         Ok(names)
+    }
+
+    /// Returns the owner of an entry that has been read.
+    pub(crate) fn real_owner(&self, real: &str) -> FileOwner {
+        let (uid, gid) = self.files.owner(real);
+        self.amend(real, &|file| [file.uid, file.gid] = [uid, gid].map(|id| (id != 0).then_some(id)));
+        FileOwner { uid, gid }
+    }
+
+    /// Returns the state in git of a file that has been read.
+    pub(crate) fn real_tracking(&self, project: &str, real: &str) -> Option<Tracking> {
+        let tracking = self.files.tracking(project, real)?;
+        self.amend(real, &|file| {
+            file.is_tracked = Some(tracking == Tracking::Tracked);
+            file.is_ignored = tracking == Tracking::Ignored;
+        });
+        Some(tracking)
+    }
+
+    fn amend(&self, real: &str, change: &dyn Fn(&mut BundleFile)) {
+        if let Some(entries) = &self.entries
+            && let Some(file) = entries.borrow_mut().get_mut(real)
+        {
+            change(file);
+        }
+    }
+
+    pub(crate) fn is_confined(&self) -> bool {
+        self.confinement.is_some()
     }
 
     fn root(&self) -> Option<String> {

@@ -3,7 +3,7 @@
 //! Its private part has the options, variables and env files. Secrets, configs and mounted files are in the revision
 //! already, so it only says where.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -12,11 +12,13 @@ use sha2::{Digest, Sha256};
 use skep_compose::{Files, Node, Problem, Project, Role, limits, path};
 use skep_model::secret::SecretBytes;
 use skep_model::shipped::{Archive, Entry, FileTree};
+use skep_model::stack::tree::{Tree, TreeWish};
 use skep_model::stack::wish::ArchiveWish;
-use skep_model::stack::{Revision, Source};
+use skep_model::stack::{Origin, Revision, Source};
 use skep_model::{ConfigId, SecretId};
 
 use crate::bundle::{Bundle, BundleFile};
+use crate::history::History;
 use crate::reader::Reader;
 use crate::values::scalar;
 
@@ -29,6 +31,7 @@ struct Private {
     kept: Vec<Kept>,
     /// [`recipe`] of each service that has a built image.
     recipes: BTreeMap<String, String>,
+    trees: Vec<Tree>,
 }
 
 /// A file or folder that the translation read.
@@ -66,6 +69,7 @@ pub(crate) fn encode(
     reader: &Reader<'_>,
     given: &Bundle,
     mut kept: Vec<Kept>,
+    trees: &[TreeWish],
 ) -> Result<Source, Problem> {
     let mut bundle = Bundle {
         name: project.name.clone(),
@@ -90,7 +94,8 @@ pub(crate) fn encode(
     let files = compose_files.map(|file| (bundle.key_of(&file.path), file.text.clone())).collect();
     let built = project.services().filter(|(key, _)| given.images.contains_key(*key));
     let recipes = built.filter_map(|(key, service)| Some((key.to_owned(), recipe(service.get("build")?)))).collect();
-    let private = Private { bundle, kept, recipes };
+    let trees = trees.iter().map(|wish| wish.tree.clone()).collect();
+    let private = Private { bundle, kept, recipes, trees };
     let private = serde_json::to_vec(&private).map_err(|error| Problem::new(error.to_string()))?;
     Ok(Source { files, profiles: project.profiles.clone(), private: SecretBytes(private) })
 }
@@ -125,7 +130,36 @@ pub fn hidden_files(source: &Source) -> Vec<String> {
     paths
 }
 
+/// Returns the writable trees of a revision. One of 0.2.0 has only their paths, among its mounted files.
+fn trees_of(revision: &Revision) -> Vec<Tree> {
+    let Private { kept, trees, .. } = decode(&revision.source).unwrap_or_default();
+    if !trees.is_empty() {
+        return trees;
+    }
+    let tree = |file: Kept| {
+        let service = revision.content.services.get(&file.name)?;
+        let mount = service.spec.task.mounts().find(|mount| mount.target == file.target)?;
+        let untracked = matches!(revision.origin, Origin::Git { .. }).then(BTreeSet::new);
+        // An absolute path matches no relative one, so the volume's name decides in other clones.
+        let relative = file.path.clone();
+        Some(Tree { volume: mount.source.clone(), path: file.path, relative, untracked, ..Tree::default() })
+    };
+    kept.into_iter().filter(|file| file.place == Place::Mount).filter_map(tree).collect()
+}
+
 impl Bundle {
+    /// Tells the translation which volumes the swarm has, and what the stack's `revisions` made of them, oldest first.
+    /// `last_good` is the number of the last one that was deployed whole.
+    pub fn set_history(&mut self, volumes: BTreeSet<String>, revisions: &[&Revision], last_good: u64) {
+        let mut history = History::new(volumes);
+        for revision in revisions {
+            for tree in trees_of(revision) {
+                history.add(tree, revision.number <= last_good);
+            }
+        }
+        self.history = Some(history);
+    }
+
     /// Adds all files, variables, options and built images of a revision that this bundle does not have itself.
     /// `secret` and `config` return the data of an object.
     pub fn complete_from(
@@ -134,7 +168,7 @@ impl Bundle {
         secret: &dyn Fn(&SecretId) -> Option<SecretBytes>,
         config: &dyn Fn(&ConfigId) -> Option<SecretBytes>,
     ) -> Result<(), Problem> {
-        let Private { bundle: base, kept, mut recipes } = decode(&revision.source)?;
+        let Private { bundle: base, kept, mut recipes, .. } = decode(&revision.source)?;
         recipes.retain(|service, _| !self.images.contains_key(service));
         self.recipes = recipes;
         self.take_options(&base);
@@ -163,7 +197,12 @@ impl Bundle {
                 Place::Mount => {
                     let service = revision.content.services.get(&file.name).ok_or_else(lost)?;
                     let mut shipped = service.spec.task.container.shipped.iter();
-                    match &shipped.find(|files| files.target == file.target).ok_or_else(lost)?.archive {
+                    let files = shipped.find(|files| files.target == file.target);
+                    // A volume that has only data needs no seed.
+                    if files.is_none() && service.spec.task.mounts().any(|mount| mount.target == file.target) {
+                        continue;
+                    }
+                    match &files.ok_or_else(lost)?.archive {
                         Archive::Image(id) => {
                             _ = self.archives.insert(file.path.clone(), ArchiveWish::Layer(id.clone()))
                         }

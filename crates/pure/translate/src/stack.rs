@@ -31,6 +31,8 @@ pub struct Translation {
     pub builds: Vec<Build>,
     /// Names of the Compose files and env files that were read, in that order.
     pub files: Vec<String>,
+    /// Absolute paths of the data that was left out of the bundle.
+    pub withheld: Vec<String>,
     /// Warnings of the load and of the translation.
     pub warnings: Vec<Problem>,
 }
@@ -55,7 +57,10 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     keys::check(&input)?;
 
     let mut wish = StackWish { name: project.name.clone(), ..StackWish::default() };
-    let mut services = services(&input, &mut wish)?;
+    let local = LocalFiles::read(&input)?;
+    let mut services = services(&input, &local, &mut wish)?;
+    let withheld;
+    (wish.trees, withheld) = local.finish();
     let images = build::assign_images(&input, &mut services)?;
     networks::add_links(&input, &mut services)?;
     wish.networks = networks::of_stack(&input, &services)?;
@@ -74,9 +79,9 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
             return Err(input.refuse_key(service.node, format!("two services would be named {name}: rename one")));
         }
     }
-    wish.source = source::encode(&project, reader, bundle, input.kept.take())?;
+    wish.source = source::encode(&project, reader, bundle, input.kept.take(), &wish.trees)?;
     let files = project.files.iter().map(|file| file.name.clone()).collect();
-    Ok(Translation { wish, builds: images.builds, files, warnings: input.warnings.take() })
+    Ok(Translation { wish, builds: images.builds, files, withheld, warnings: input.warnings.take() })
 }
 
 fn check_project(input: &Input<'_>) -> Result<()> {
@@ -91,8 +96,7 @@ fn check_project(input: &Input<'_>) -> Result<()> {
 }
 
 /// Translates the keys that concern only their own service. Adds the secrets and configs that they use to `stack`.
-fn services<'a>(input: &Input<'a>, stack: &mut StackWish) -> Result<Vec<Service<'a>>> {
-    let local = LocalFiles::read(input)?;
+fn services<'a>(input: &Input<'a>, local: &LocalFiles<'_>, stack: &mut StackWish) -> Result<Vec<Service<'a>>> {
     let awaited = lifecycle::awaited(input);
     let mut services = Vec::new();
     for (key, node) in input.project.services() {
@@ -104,7 +108,7 @@ fn services<'a>(input: &Input<'a>, stack: &mut StackWish) -> Result<Vec<Service<
         lifecycle::translate(input, &mut service, awaited.contains(key))?;
         hooks::translate(&mut service);
         networks::attach(input, &mut service)?;
-        mounts::translate(input, &local, &mut service)?;
+        mounts::translate(input, local, &mut service)?;
         blobs::translate(input, &mut service, stack)?;
         services.push(service);
     }

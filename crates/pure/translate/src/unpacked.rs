@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_compose::{Entry, FileError, Files, Kind, Problem, path};
+use skep_compose::{Entry, FileError, Files, Kind, Problem, Tracking, path};
 
 use crate::bundle::{Bundle, BundleFile};
 use crate::reader::check_size;
@@ -58,6 +58,19 @@ impl Files for Unpacked<'_> {
         names.sort_unstable();
         names.dedup();
         Ok(names.into_iter().map(str::to_owned).collect())
+    }
+
+    fn owner(&self, path: &str) -> (u32, u32) {
+        self.files.get(path).map_or((0, 0), |file| (file.uid.unwrap_or(0), file.gid.unwrap_or(0)))
+    }
+
+    fn tracking(&self, _: &str, path: &str) -> Option<Tracking> {
+        let file = self.files.get(path)?;
+        Some(match (file.is_tracked?, file.is_ignored) {
+            (true, _) => Tracking::Tracked,
+            (false, true) => Tracking::Ignored,
+            (false, false) => Tracking::Untracked,
+        })
     }
 
     fn variable(&self, name: &str) -> Option<String> {

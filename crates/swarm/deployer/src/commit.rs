@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 use std::sync::Mutex;
 
-use skep_compose::{Entry, FileError, Files, Kind, follow_links, path};
+use skep_compose::{Entry, FileError, Files, Kind, Tracking, follow_links, path};
 use skep_node::NodeError;
 use skep_os::locked;
 
@@ -175,6 +175,10 @@ impl Files for Commit {
             return Err(FileError::Other("not a directory".to_owned()));
         };
         Ok(self.below(&folder).map(|(name, _)| name).filter(|name| !name.contains('/')).map(str::to_owned).collect())
+    }
+
+    fn tracking(&self, _: &str, _: &str) -> Option<Tracking> {
+        Some(Tracking::Tracked)
     }
 
     fn variable(&self, _: &str) -> Option<String> {

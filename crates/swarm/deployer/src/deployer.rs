@@ -11,8 +11,10 @@ use skep_compose::{MemoryFiles, Problem, load_variables};
 use skep_model::Labels;
 use skep_model::stack::Origin;
 use skep_model::stack::git::{DeployOptions, GitWish};
+use skep_model::volume::{HostVolumes, Volume};
 use skep_node::{Node, NodeError, node_error};
 use skep_os::blocking;
+use skep_store::View;
 use skep_translate::{Bundle, Confinement, Request, Translation};
 use tokio::sync::{OnceCell, Semaphore, watch};
 
@@ -90,6 +92,13 @@ fn refused(problem: Problem) -> NodeError {
     NodeError::BadRequest(problem.to_string())
 }
 
+/// Returns the volumes that have a home, or that some node has.
+fn volume_names(view: &View) -> BTreeSet<String> {
+    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
+    let reported = view.all::<HostVolumes>().flat_map(|report| report.spec.volumes.keys().cloned());
+    homed.map(|volume| volume.name.to_owned()).chain(reported).collect()
+}
+
 impl Deployer {
     pub fn new(node: Node, data_root: &std::path::Path) -> Self {
         Self {
@@ -121,6 +130,9 @@ impl Deployer {
                     return Ok(Err(problem));
                 }
             }
+            let stack = bundle.name.clone();
+            let last_good = view.last_good(&stack).map_or(0, |revision| revision.number);
+            bundle.set_history(volume_names(&view), &view.revisions(&stack), last_good);
             Ok(skep_translate::translate(&bundle, monitor))
         });
         loaded.await
@@ -232,5 +244,5 @@ fn collect(commit: &Commit, stack: String, wish: &GitWish) -> Result<(Bundle, Tr
     };
     let variables = load_variables(&MemoryFiles::new().with_file(ENV_FILE, &wish.env_file.0), &[ENV_FILE.to_owned()])?;
     let confinement = Some(Confinement { root: ROOT.to_owned(), variables });
-    skep_translate::collect(commit, &Request { options, no_build: false, confinement })
+    skep_translate::collect(commit, &Request { options, confinement, ..Request::default() })
 }

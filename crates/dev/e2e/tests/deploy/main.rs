@@ -1,6 +1,7 @@
 //! `skep deploy`: Compose files on a swarm. Docker has none of this. Read first: `project`.
 
 mod clients;
+mod data;
 mod failures;
 mod files;
 mod git;

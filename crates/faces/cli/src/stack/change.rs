@@ -2,11 +2,13 @@
 
 use std::time::Instant;
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use hyper::StatusCode;
 use skep_api::stack::{DeployReply, Webhook};
+use skep_model::STACK_LABEL;
 use skep_model::overview::Tone;
-use skep_model::stack::plan::StackPlan;
+use skep_model::stack::plan::{PlannedImport, StackPlan};
 use tokio::time::sleep;
 
 use super::flags::WaitFlags;
@@ -16,6 +18,7 @@ use crate::api::{Api, PATIENCE, decode, is_temporary, query, refusal};
 use crate::format::Format;
 use crate::output::{Line, to_stderr, to_stdout};
 use crate::settings::dashboard_url;
+use crate::volume::import::{Import, into_new_volume};
 
 /// Exit code of a plan that has changes.
 const HAS_CHANGES: u8 = 2;
@@ -29,6 +32,8 @@ pub(super) struct Change {
     /// Header with the logins of registries.
     pub(super) logins: String,
     pub(super) body: Bytes,
+    /// Absolute paths of the project's data, which is not in the body.
+    pub(super) local_data: Vec<String>,
 }
 
 /// The reason why a request has no reply.
@@ -55,7 +60,8 @@ impl Change {
     pub(super) async fn show_plan(&self, api: &Api, format: &Format) -> anyhow::Result<u8> {
         let plan = self.plan(api).await?;
         warn(&plan.warnings);
-        let mut lines = vec![Line::text(&format!("Nothing would change in {}.", self.stack))];
+        let mut lines = words::data(&plan.data);
+        lines.push(Line::text(&format!("Nothing would change in {}.", self.stack)));
         if plan.revision > 0 {
             lines = words::plan(&plan);
             let advice = format!(
@@ -72,8 +78,18 @@ impl Change {
     pub(super) async fn carry_out(&self, api: &Api, basis: Option<&str>, flags: WaitFlags) -> anyhow::Result<u8> {
         let plan = self.plan(api).await?;
         warn(&plan.warnings);
-        if plan.revision > 0 && !flags.quiet {
+        if flags.quiet {
+            warn(&plan.data.changes);
+        } else if plan.revision == 0 {
+            to_stdout(&words::data(&plan.data));
+        } else {
             to_stdout(&[vec![Line::default()], words::plan(&plan), vec![Line::default()]].concat());
+        }
+        // With another basis the change will be refused.
+        if basis.is_none_or(|basis| basis == plan.basis) {
+            for planned in &plan.data.imports {
+                Box::pin(self.import(api, planned, flags)).await?;
+            }
         }
         let mut watcher = Watcher::new(api, flags)?;
         let answer = tokio::select! {
@@ -102,6 +118,21 @@ impl Change {
             Some(end) => watcher.finish(end),
             None => watcher.watch(&self.stack, reply.revision).await,
         })
+    }
+
+    async fn import(&self, api: &Api, planned: &PlannedImport, flags: WaitFlags) -> anyhow::Result<()> {
+        let PlannedImport { volume, node, root, parts } = planned.clone();
+        // A daemon must not be able to ask for other files of this machine.
+        for part in &parts {
+            let asked = skep_compose::path::join(&root, part);
+            let is_offered = self.local_data.iter().any(|data| skep_compose::path::inside(data, &asked).is_some());
+            let is_plain = !root.split('/').chain(part.split('/')).any(|name| name == "..");
+            anyhow::ensure!(is_offered && is_plain, "the daemon asks for {asked}, which is not the project's data");
+        }
+        anyhow::ensure!(!parts.is_empty(), "the daemon asks for an import into {volume} that names no files");
+        let labels = [(STACK_LABEL.to_owned(), self.stack.clone())].into();
+        let import = Import { volume, node, labels, root: root.into(), parts, is_quiet: flags.quiet };
+        into_new_volume(api, &import).await.context("nothing was deployed")
     }
 
     /// Sends the change until the swarm answers. The basis makes a repetition safe: it is refused if an earlier attempt

@@ -132,6 +132,8 @@ pub(super) fn config(flags: &ConfigFlags) -> anyhow::Result<()> {
 async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool, form: Form) -> anyhow::Result<Change> {
     let mut parameters = Vec::from_iter(input.monitor.clone().map(|period| ("monitor", period)));
     parameters.extend(input.pull.then(|| ("pull", "1".to_owned())));
+    parameters.extend(input.replace_files.iter().map(|path| ("replace-files", path.clone())));
+    parameters.extend(input.leave.parameters());
     if let (Some(url), Some(stack)) = (&input.git, &input.project.name) {
         return Ok(Change {
             stack: stack.clone(),
@@ -139,9 +141,11 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
             parameters,
             logins: if input.with_registry_auth { logins::all() } else { String::new() },
             body: serde_json::to_vec(&git_request(url, input, follow)?)?.into(),
+            local_data: Vec::new(),
         });
     }
-    let mut request = Request { options: input.project.options()?, no_build: input.no_build, confinement: None };
+    let mut request =
+        Request { options: input.project.options()?, no_build: input.no_build, imports: true, confinement: None };
     let disk = Disk::default();
     let (mut bundle, mut translation) = skep_translate::collect(&disk, &request)?;
     let mut remarks = Vec::new();
@@ -169,6 +173,7 @@ async fn read(api: &Api, input: &InputFlags, follow: &FollowFlags, builds: bool,
         logins: if input.with_registry_auth { logins::for_images(&images) } else { String::new() },
         body: serde_json::to_vec(&bundle)?.into(),
         stack: translation.wish.name.clone(),
+        local_data: translation.withheld.clone(),
     })
 }
 

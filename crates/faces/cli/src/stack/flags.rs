@@ -10,6 +10,7 @@ use skep_model::time::parse_go_duration;
 use crate::{complete, disk};
 
 const PROJECT: &str = "Project";
+const DATA: &str = "Consent";
 const GIT: &str = "From git";
 
 /// The flags of `docker compose` that choose the project.
@@ -61,6 +62,11 @@ pub(super) struct InputFlags {
     /// Send the logins of `docker login` for the stack's images, so that every node can pull them
     #[arg(long)]
     pub(super) with_registry_auth: bool,
+    /// Let this path of the project replace what tasks wrote there; a copy of the volume is kept for a day
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, help_heading = DATA)]
+    pub(super) replace_files: Vec<String>,
+    #[command(flatten)]
+    pub(super) leave: LeaveFlag,
     #[command(flatten)]
     pub(super) project: ProjectFlags,
     /// Let the manager read the project from a repository; PATH is a Compose file or its folder
@@ -70,6 +76,19 @@ pub(super) struct InputFlags {
     /// File with USER:PASSWORD or a token for HTTPS, or with a private key and the host's known_hosts lines for SSH
     #[arg(long, value_name = "FILE", requires = "git", help_heading = GIT)]
     pub(super) git_credentials_file: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub struct LeaveFlag {
+    /// Let a path in a container lose the data of this volume or folder of a host; the data stays where it is
+    #[arg(long, value_name = "VOLUME", add = complete::volumes(), help_heading = DATA)]
+    leave_data: Vec<String>,
+}
+
+impl LeaveFlag {
+    pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> {
+        self.leave_data.iter().map(|name| ("leave-data", name.clone()))
+    }
 }
 
 #[derive(Args, Default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_model::overview::{DeployEnd, FailureReport, StackDetail, StackMember, Tone};
-use skep_model::stack::plan::{FieldChange, HIDDEN, PlannedAction, ServicePlan, StackPlan};
+use skep_model::stack::plan::{DataPlan, FieldChange, HIDDEN, PlannedAction, ServicePlan, StackPlan};
 
 use crate::output::{Line, count};
 use crate::time;
@@ -14,18 +14,26 @@ const MAX_NAMES: usize = 8;
 pub(super) fn plan(plan: &StackPlan) -> Vec<Line> {
     let title = format!("Plan for revision {} of {}:", plan.revision, plan.stack);
     let mut lines = vec![Line::new(Tone::Idle, &title, "")];
+    lines.extend(data(&plan.data));
     lines.extend(services(&plan.services));
     lines.extend(plan.others.iter().map(|sentence| Line::text(&format!("  {sentence}"))));
     lines
 }
 
+pub(super) fn data(plan: &DataPlan) -> Vec<Line> {
+    let changes = plan.changes.iter().map(|sentence| Line::new(Tone::Warning, "  ! data    ", sentence));
+    changes.chain(plan.notes.iter().map(|sentence| Line::text(&format!("  = data    {sentence}")))).collect()
+}
+
 pub(super) fn services(plans: &[ServicePlan]) -> Vec<Line> {
-    let is_untouched = |plan: &&ServicePlan| plan.action == PlannedAction::Keep && plan.problems.is_empty();
+    let is_untouched =
+        |plan: &&ServicePlan| plan.action == PlannedAction::Keep && plan.problems.is_empty() && plan.stops.is_empty();
     let (kept, changed): (Vec<_>, Vec<_>) = plans.iter().partition(is_untouched);
     let width = changed.iter().map(|plan| plan.name.len()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for plan in changed {
         let (tone, verb) = match plan.action {
+            PlannedAction::Keep if !plan.stops.is_empty() => (Tone::Warning, "~ restart"),
             PlannedAction::Keep => (Tone::Idle, "= keep   "),
             PlannedAction::Create => (Tone::Good, "+ create "),
             PlannedAction::Update => (Tone::Warning, "~ update "),

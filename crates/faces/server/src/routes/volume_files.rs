@@ -10,13 +10,14 @@ use futures_util::StreamExt;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use skep_api::volume::VolumeFile;
 use skep_engine::volume::VolumeFiles;
+use skep_model::seed::{MAX_SURVEY_BYTES, Survey, SurveyQuery};
 use skep_os::try_blocking;
 use tokio_util::io::ReaderStream;
 
 use super::image_transfer::body_stream;
-use crate::error::Result;
-use crate::extract::{Params, Path, header};
-use crate::route::{Forward, Need, Route, doc, get, put};
+use crate::error::{ApiError, Result};
+use crate::extract::{OwnJson, Params, Path, header};
+use crate::route::{Forward, Need, Route, doc, get, post, put};
 use crate::state::ServerState;
 
 const PATH_MEANING: &str = "Path below the volume's root.";
@@ -33,7 +34,27 @@ pub(crate) fn routes() -> Vec<Route> {
             .forward(Forward::ToNamedNode)
             .upload()
             .manual(doc("Creates or replaces a file of a volume.").query("path", PATH_MEANING).takes_bytes()),
+        post("/skep/volumes/{name}/survey", Need::Admin, survey)
+            .forward(Forward::ToNamedNode)
+            .unaudited()
+            .body(MAX_SURVEY_BYTES)
+            .manual(
+                doc("Compares a volume with the files that deploys have shipped into it.")
+                    .takes::<SurveyQuery>()
+                    .returns::<Survey>(),
+            ),
     ]
+}
+
+async fn survey(
+    State(state): State<ServerState>,
+    Path(name): Path<String>,
+    OwnJson(query): OwnJson<SurveyQuery>,
+) -> Result<Json<Survey>> {
+    // A manager takes 404 for a release without this route.
+    let files =
+        VolumeFiles::open(state.volumes(), &name).await.map_err(|error| ApiError::invalid(error.to_string()))?;
+    Ok(Json(try_blocking(move || files.survey(&query)).await?))
 }
 
 fn path(query: &Params) -> PathBuf {

@@ -91,6 +91,8 @@ pub struct ShippedFiles {
     /// Absolute path in the container.
     pub target: String,
     pub is_seed: bool,
+    #[serde(default)]
+    pub rules: skep_model::shipped::FileRules,
     /// Only in the request. The engine keeps it in a file until the container starts.
     #[serde(skip)]
     pub archive: skep_model::secret::SecretBytes,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use skep_model::container::ContainerConfig;
 use skep_model::path::clean;
+use skep_model::seed::SINGLE_FILE;
 use skep_model::shipped::FileTree;
 use skep_os::try_blocking;
 
@@ -14,7 +15,7 @@ use super::Engine;
 use crate::container::{ContainerRecord, MountRecord, ShippedFiles};
 use crate::error::{EngineError, Result};
 use crate::rootfs::RootDir;
-use crate::shipped::{self, Owner, SINGLE_FILE};
+use crate::shipped::{self, Owner};
 use crate::spec::user::resolve;
 use crate::volume::Access;
 
@@ -48,14 +49,14 @@ pub(super) fn add_to(record: &mut ContainerRecord, dir: &Path) -> Result<()> {
         fs::write(&path, archive).map_err(EngineError::file("failed to write", path))?;
         let target = &files.target;
         match (files.is_seed, record.mounts.iter_mut().find(|mount| mount.destination == *target)) {
-            (true, Some(mount)) if mount.kind == "volume" && mount.subpath.is_empty() => {
-                if is_file {
+            (true, Some(mount)) if mount.kind == "volume" => {
+                if is_file && mount.subpath.is_empty() {
                     SINGLE_FILE.clone_into(&mut mount.subpath);
                 }
             }
             (true, _) => {
                 return Err(EngineError::Invalid(format!(
-                    "the shipped files for {target} need a whole volume there: deploy the stack again to restore it"
+                    "the shipped files for {target} need a volume there: deploy the stack again to restore it"
                 )));
             }
             (false, Some(_)) => return Err(EngineError::Invalid(format!("Duplicate mount point: {target}"))),
@@ -110,6 +111,8 @@ impl Engine {
             let unpacked = unpacked_path(dir, index);
             let nested = nested_folders(record, &files.target);
             let target = files.target.clone();
+            let part = mount.map(|mount| mount.subpath.clone()).unwrap_or_default();
+            let rules = files.rules.clone();
             let rootfs = rootfs.to_owned();
             let user = record.config.user.clone();
             try_blocking(move || {
@@ -117,8 +120,8 @@ impl Engine {
                 let bytes = fs::read(&archive).map_err(EngineError::file("failed to read", &archive))?;
                 let tree = decode(&bytes, &target)?;
                 let written = match volume {
-                    Some(volume) => shipped::seed(&tree, &volume, owner),
-                    None => shipped::unpack(&shipped::with_folders(tree, &nested), &unpacked, owner),
+                    Some(volume) => shipped::seed(&tree, &volume, &part, &rules, owner),
+                    None => shipped::unpack(&shipped::with_folders(tree, &nested), &unpacked, &rules, owner),
                 };
                 written.map_err(EngineError::file("failed to write the shipped files for", target))?;
                 fs::remove_file(&archive).map_err(EngineError::file("failed to remove", archive))

@@ -9,14 +9,29 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
+use skep_model::shipped::FileOwner;
 
 /// Name of a file or link until it is complete.
-const DRAFT: &str = ".skep-seeding";
+pub(super) const DRAFT: &str = ".skep-seeding";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Owner {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+}
+
+impl Owner {
+    pub(super) const ROOT: Self = Self { uid: 0, gid: 0 };
+
+    /// Returns the owner of a shipped file for a container with this user. A program that starts as root often goes on
+    /// as another user: the one to whom the file was `given` on the client, or who has its `folder`.
+    pub(super) fn of_file(self, given: FileOwner, folder: Self) -> Self {
+        if self.uid != 0 {
+            return self;
+        }
+        let choose = |given, other| if given == 0 { other } else { given };
+        Self { uid: choose(given.uid, folder.uid), gid: choose(given.gid, folder.gid) }
+    }
 }
 
 /// The content of a name in a folder.
@@ -38,6 +53,20 @@ fn give(file: &File, owner: Owner, mode: u32) -> io::Result<()> {
 impl Folder {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         File::open(path).map(Self)
+    }
+
+    /// Opens a folder below this one, name by name.
+    pub(super) fn descend(&self, path: &str) -> io::Result<Option<Self>> {
+        let mut folder = Self(self.0.try_clone()?);
+        for name in path.split('/').filter(|name| !name.is_empty()) {
+            let Some(inner) = folder.enter(name)? else { return Ok(None) };
+            folder = inner;
+        }
+        Ok(Some(folder))
+    }
+
+    pub(super) fn entries(&self) -> io::Result<std::fs::ReadDir> {
+        std::fs::read_dir(format!("/proc/self/fd/{}", self.0.as_raw_fd()))
     }
 
     /// Returns `None` if the name is absent or no folder.
@@ -98,7 +127,7 @@ impl Folder {
         self.rename(DRAFT, name)
     }
 
-    pub(super) fn rename(&self, old: &str, new: &str) -> io::Result<()> {
+    fn rename(&self, old: &str, new: &str) -> io::Result<()> {
         Ok(rustix::fs::renameat(&self.0, old, &self.0, new)?)
     }
 

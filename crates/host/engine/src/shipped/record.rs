@@ -3,60 +3,29 @@
 //! A small record is an extended attribute of the volume's folder, which tasks neither see nor change. A large one, or
 //! one on a file system without such attributes, is a hidden file in the volume.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use rustix::fs::XattrFlags;
-use sha2::{Digest as _, Sha256};
-use skep_model::shipped::{Entry, MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
+use skep_model::seed::{Fingerprint, RECORD_FILE, Record, Seeded};
+use skep_model::shipped::{MAX_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES};
 
 use super::folder::{Folder, Found};
 
 const ATTRIBUTE: &str = "trusted.skep.seed";
 /// ext4 has one block for all attributes of a folder, and a volume may move there from any file system.
 const MAX_ATTRIBUTE_BYTES: usize = 2048;
-pub(super) const FILE: &str = ".skep-seed";
 const MAX_FILE_BYTES: usize = MAX_TREE_ENTRIES * (MAX_PATH_BYTES + 32);
 
-/// The first bits of a hash of an entry's kind and content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fingerprint(u64);
-
-impl Fingerprint {
-    fn of(kind: u8, content: &[u8]) -> Self {
-        let hash = Sha256::new_with_prefix([kind]).chain_update(content).finalize();
-        Self(hash.iter().take(8).fold(0, |bits, byte| bits << 8 | u64::from(*byte)))
-    }
-
-    /// Returns `None` for what no seed can have put there.
-    pub(super) fn of_found(found: Found) -> io::Result<Option<Self>> {
-        Ok(match found {
-            Found::File(file) if file.metadata()?.len() <= MAX_TREE_BYTES as u64 => {
-                Some(Self::of(b'f', &read(file, MAX_TREE_BYTES)?))
-            }
-            Found::Link(target) => Some(Self::of(b'l', &target)),
-            Found::Folder => Some(Self::of(b'd', &[])),
-            Found::File(_) | Found::Special => None,
-        })
-    }
+pub(super) fn fingerprint(found: Found) -> io::Result<Fingerprint> {
+    Ok(match found {
+        Found::File(file) if file.metadata()?.len() <= MAX_TREE_BYTES as u64 => {
+            Fingerprint::of(b'f', &read(file, MAX_TREE_BYTES)?)
+        }
+        Found::Link(target) => Fingerprint::of(b'l', &target),
+        Found::Folder => Fingerprint::of_folder(),
+        Found::File(_) | Found::Special => Fingerprint::FOREIGN,
+    })
 }
-
-/// An entry as it was seeded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seeded {
-    pub(super) content: Fingerprint,
-    pub(super) mode: u32,
-}
-
-impl Seeded {
-    pub(super) fn of(entry: &Entry) -> Self {
-        let (kind, mode, content) = entry.parts();
-        Self { content: Fingerprint::of(kind, content), mode }
-    }
-}
-
-/// The seeded entries, by path from the volume's folder.
-pub(super) type Record = BTreeMap<String, Seeded>;
 
 fn read(file: impl Read, limit: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -70,7 +39,7 @@ pub(super) fn load(volume: &Folder) -> io::Result<Option<Record>> {
     if let Ok(length) = rustix::fs::fgetxattr(&volume.0, ATTRIBUTE, &mut attribute[..]) {
         return Ok(parse(&attribute[..length]));
     }
-    match volume.find(FILE)? {
+    match volume.find(RECORD_FILE)? {
         Some((Found::File(file), _)) => Ok(parse(&read(file, MAX_FILE_BYTES)?)),
         Some(_) | None => Ok(None),
     }
@@ -97,9 +66,9 @@ pub(super) fn store(volume: &Folder, record: &Record) -> io::Result<()> {
         && rustix::fs::fsetxattr(&volume.0, ATTRIBUTE, text.as_bytes(), XattrFlags::empty()).is_ok();
     // An empty seed leaves the volume empty, as programs such as `initdb` need it.
     if is_attribute || record.is_empty() {
-        volume.remove(FILE)?;
+        volume.remove(RECORD_FILE)?;
     } else {
-        volume.put_file(FILE, text.as_bytes(), volume.owner()?, 0o600)?;
+        volume.put_file(RECORD_FILE, text.as_bytes(), volume.owner()?, 0o600)?;
         // It fails if there is no such attribute.
         let _ = rustix::fs::fremovexattr(&volume.0, ATTRIBUTE);
     }

@@ -1,5 +1,7 @@
 use std::os::unix::fs::MetadataExt as _;
 
+use skep_model::seed::{Fingerprint, RECORD_FILE, SINGLE_FILE, SurveyQuery};
+use skep_model::shipped::FileOwner;
 use tempfile::TempDir;
 
 use super::*;
@@ -18,12 +20,11 @@ fn tree(entries: &[&str]) -> FileTree {
     tree
 }
 
-/// Lists a folder in the form that [`tree`] takes, without the record and the random part of names.
+/// Lists a folder in the form that [`tree`] takes, without the record.
 fn listing(folder: &Path) -> Vec<String> {
     let mut lines = Vec::new();
-    for entry in fs::read_dir(folder).unwrap().flatten().filter(|entry| entry.file_name() != record::FILE) {
+    for entry in fs::read_dir(folder).unwrap().flatten().filter(|entry| entry.file_name() != RECORD_FILE) {
         let name = entry.file_name().into_string().unwrap();
-        let name = name.split_once(".skep-replaced-").map_or(name.clone(), |(start, _)| format!("{start}.old"));
         match fs::read_link(entry.path()) {
             Ok(target) => lines.push(format!("{name}>{}", target.display())),
             Err(_) if entry.path().is_dir() => {
@@ -55,7 +56,11 @@ fn seeded(entries: &[&str]) -> TempDir {
 }
 
 fn seed_with(volume: &TempDir, entries: &[&str]) -> Vec<String> {
-    seed(&tree(entries), volume.path(), user()).unwrap();
+    seed_part(volume, "", &FileRules::default(), entries)
+}
+
+fn seed_part(volume: &TempDir, part: &str, rules: &FileRules, entries: &[&str]) -> Vec<String> {
+    seed(&tree(entries), volume.path(), part, rules, user()).unwrap();
     listing(volume.path())
 }
 
@@ -69,8 +74,8 @@ fn shipped_files_have_their_modes_and_links_and_belong_to_the_containers_user() 
     let volume = seeded(&entries);
     let folder = tempfile::tempdir().unwrap();
     let unpacked = folder.path().join("0");
-    unpack(&tree(&["left=over"]), &unpacked, user()).unwrap();
-    unpack(&tree(&entries), &unpacked, user()).unwrap();
+    unpack(&tree(&["left=over"]), &unpacked, &FileRules::default(), user()).unwrap();
+    unpack(&tree(&entries), &unpacked, &FileRules::default(), user()).unwrap();
     for root in [volume.path(), &unpacked] {
         assert_eq!(listing(root), entries);
         assert_eq!(owner_and_mode(root), (user().uid, 0o750));
@@ -97,15 +102,16 @@ fn a_seeding_copies_only_what_changed_and_a_rollback_undoes_it() {
 }
 
 #[test]
-fn nothing_that_a_task_wrote_is_lost() {
+fn what_a_task_wrote_stays_in_its_place() {
     let volume = seeded(&["both=1", "dropped=1", "folder/", "gone/"]);
     for path in ["both", "dropped", "folder/own", "gone/own", "new"] {
         write(&volume, path, "task");
     }
     let found = seed_with(&volume, &["both=2", "folder=file", "new=seed"]);
-    let set_aside = [".both.old=task", ".folder.old/", ".folder.old/own=task", ".new.old=task"];
-    assert_eq!(found[..4], set_aside);
-    assert_eq!(found[4..], ["both=2", "dropped=task", "folder=file", "gone/", "gone/own=task", "new=seed"]);
+    assert_eq!(
+        found,
+        ["both=task", "dropped=task", "folder/", "folder/own=task", "gone/", "gone/own=task", "new=task"]
+    );
 }
 
 #[test]
@@ -128,8 +134,10 @@ fn a_link_that_a_task_made_is_never_followed() {
     for name in ["file", ".skep-seeding"] {
         symlink(outside.path().join("file"), volume.path().join(name)).unwrap();
     }
-    let found = seed_with(&volume, &["changed/", "changed/file=2", "file=2"]);
-    assert!(found.contains(&"changed/file=2".into()) && found.contains(&"file=2".into()), "{found:?}");
+    let found = seed_with(&volume, &["changed/", "changed/file=2", "file=2", "new=2"]);
+    assert!(found.contains(&"new=2".into()) && !found.contains(&"file=2".into()), "{found:?}");
+    seed_part(&volume, "changed", &FileRules::default(), &["more=1"]);
+    assert!(survey(volume.path(), &SurveyQuery { paths: ["../file".to_owned()].into() }).is_err());
     assert_eq!(listing(outside.path()), ["file=1"]);
 }
 
@@ -151,22 +159,74 @@ fn a_large_seed_has_its_record_in_a_file_that_cannot_name_a_path_outside() {
     let outside = tempfile::tempdir_in(volume.path().parent().unwrap()).unwrap();
     write(&outside, "file", "1");
     let path = format!("../{}/file", outside.path().file_name().unwrap().display());
-    let record = fs::read_to_string(volume.path().join(record::FILE)).unwrap();
-    write(&volume, record::FILE, &record.replace(&format!("{:060}", 1), &path));
+    let record = fs::read_to_string(volume.path().join(RECORD_FILE)).unwrap();
+    write(&volume, RECORD_FILE, &record.replace(&format!("{:060}", 1), &path));
     seed_all(&volume, &entries);
     assert_eq!(listing(outside.path()), ["file=1"]);
 }
 
 #[test]
-fn a_single_file_keeps_what_its_task_wrote_until_the_seed_changes() {
+fn a_single_file_keeps_what_its_task_wrote() {
     let volume = tempfile::tempdir().unwrap();
     let seed_file = |text: &str, mode| {
-        seed(&FileTree::file(mode, text.into()).unwrap(), volume.path(), user()).unwrap();
+        seed(&FileTree::file(mode, text.into()).unwrap(), volume.path(), SINGLE_FILE, &FileRules::default(), user())
+            .unwrap();
         listing(volume.path())
     };
     assert_eq!(seed_file("{}", 0o600), ["file={}"]);
     write(&volume, SINGLE_FILE, "certificates");
     assert_eq!(seed_file("{}", 0o640), ["file=certificates"]);
     assert_eq!(owner_and_mode(&volume.path().join(SINGLE_FILE)), (user().uid, 0o640));
-    assert_eq!(seed_file("[]", 0o640), [".file.old=certificates", "file=[]"]);
+    assert_eq!(seed_file("[]", 0o640), ["file=certificates"]);
+}
+
+#[test]
+fn a_consent_replaces_a_tasks_file_once() {
+    let volume = seeded(&["conf=1"]);
+    let rules = FileRules { replaced: [("conf".into(), Fingerprint::of(b'f', b"1").0)].into(), ..FileRules::default() };
+    write(&volume, "conf", "task");
+    assert_eq!(seed_part(&volume, "", &rules, &["conf=2"]), ["conf=2"]);
+    seed_with(&volume, &["conf=3"]);
+    write(&volume, "conf", "task");
+    assert_eq!(seed_part(&volume, "", &rules, &["conf=2"]), ["conf=task"]);
+}
+
+#[test]
+fn data_is_filled_once_and_never_changed() {
+    let rules = FileRules { kept: ["photos".into()].into(), ..FileRules::default() };
+    let volume = tempfile::tempdir().unwrap();
+    let first = ["photos/", "photos/a=1"];
+    for entries in [&first[..], &[], &["photos/", "photos/a=2", "photos/b=2"]] {
+        assert_eq!(seed_part(&volume, "", &rules, entries), first);
+    }
+}
+
+#[test]
+fn a_revision_that_ships_a_database_does_not_mix_it_with_the_live_one() {
+    let first = ["pg/", "pg/PG_VERSION=15", "pg/table=1", "shop.db=\0one"];
+    assert_eq!(seed_with(&seeded(&first), &["pg/", "pg/PG_VERSION=15", "pg/wal=2", "shop.db=\0two"]), first);
+
+    let unknown_kind = seeded(&["app.conf=1", "index=\0one", "rows=\0one"]);
+    write(&unknown_kind, "rows", "task");
+    let found = seed_with(&unknown_kind, &["app.conf=2", "index=\0two", "rows=\0two"]);
+    assert_eq!(found, ["app.conf=2", "index=\0one", "rows=task"]);
+}
+
+#[test]
+fn the_seed_of_a_part_leaves_the_rest_of_its_volume() {
+    let volume = seeded(&["a/", "a/old=1", "top=1"]);
+    assert_eq!(seed_part(&volume, "a", &FileRules::default(), &["new=1"]), ["a/", "a/new=1", "top=1"]);
+    assert_eq!(seed_with(&volume, &["a/", "a/new=2", "top=2"]), ["a/", "a/new=2", "top=2"]);
+}
+
+#[test]
+fn a_container_that_starts_as_root_gets_the_owners_that_the_files_were_given() {
+    let Owner { uid, gid } = user();
+    let rules = FileRules { owners: [(String::new(), FileOwner { uid, gid })].into(), ..FileRules::default() };
+    let volume = tempfile::tempdir().unwrap();
+    seed(&tree(&["key=1"]), volume.path(), "", &rules, Owner::ROOT).unwrap();
+    unpack(&tree(&["key=1"]), &volume.path().join("unpacked"), &rules, Owner::ROOT).unwrap();
+    for path in ["", "key", "unpacked/key"] {
+        assert_eq!(owner_and_mode(&volume.path().join(path)).0, uid, "{path}");
+    }
 }

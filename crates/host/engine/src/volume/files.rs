@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 use skep_model::Timestamp;
+use skep_model::seed::{Survey, SurveyQuery};
 use skep_os::file::{Durability, put_in_place};
 
 use super::Result;
@@ -74,6 +75,11 @@ impl VolumeFiles {
         self.inside("list", path, |root| {
             Ok(fs::read_dir(path_of(&root.directory(path)?))?.flatten().filter_map(describe).take(MAX_LISTED).collect())
         })
+    }
+
+    /// Compares the volume with the record of its shipped files.
+    pub fn survey(&self, query: &SurveyQuery) -> Result<Survey> {
+        self.inside("compare the files", Path::new("/"), |_| crate::shipped::survey(&self.root, query))
     }
 
     pub fn read(&self, path: &Path) -> Result<File> {

@@ -161,6 +161,7 @@ impl Swarm {
                 }
             }
             Errand::FindProxyPorts => facts.proxy_ports = Some([443].into()),
+            Errand::SurveyVolume { name, query, .. } => _ = facts.surveys.insert((name, query), None),
             Errand::LookUpImages(queries) => {
                 for query in queries.into_keys() {
                     let name = query.image.familiar();

@@ -133,7 +133,8 @@ fn the_plain_name_stays_taken_while_a_version_is_left_and_removes_them_all() {
 fn shipped_files_have_versions_that_only_a_deploy_sets() {
     let shipping = |text: &str| {
         let archive = ArchiveWish::Bytes(SecretBytes(text.into()));
-        let files = FilesWish { name: "shop_site".into(), target: "/site".into(), is_seed: false, archive };
+        let files =
+            FilesWish { name: "shop_site".into(), target: "/site".into(), is_seed: false, archive, rules: None };
         deploying(shop(|wish| wish.services.get_mut("shop_db").unwrap().files.push(files)))
     };
     let mut swarm = Swarm::with_shop();

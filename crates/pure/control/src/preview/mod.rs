@@ -2,22 +2,24 @@
 //! so the tasks and nodes of a plan are those of the deploy.
 
 mod fields;
+mod moves;
 mod rehearsal;
 
 use skep_model::service::ServiceSpec;
-use skep_model::stack::plan::{PlannedAction, ServicePlan, StackPlan};
+use skep_model::stack::plan::{DataPlan, PlannedAction, ServicePlan, StackPlan};
 use skep_model::stack::{Content, Origin, Revision, Stack};
+use skep_model::volume::Volume;
 use skep_model::{Labels, STACK_LABEL, Timestamp};
 use skep_store::View;
 
 use self::fields::changes;
 use crate::stacks::{in_order, service_of};
 
-/// Returns what a deploy will do. `after` is `before` with the deploy's admitted batches. The caller fills in the basis
-/// and the warnings.
-pub fn preview(before: &View, after: &View, stack: &str, now: Timestamp) -> StackPlan {
+/// Returns what a deploy will do. `after` is `before` with the deploy's admitted batches, and `data` what their
+/// admission found. The caller fills in the basis and the warnings.
+pub fn preview(before: &View, after: &View, stack: &str, data: DataPlan, now: Timestamp) -> StackPlan {
     let wanted_in = |view: &View| view.get::<Stack>(stack).map_or(0, |stored| stored.spec.wanted);
-    let mut plan = StackPlan { stack: stack.to_owned(), ..StackPlan::default() };
+    let mut plan = StackPlan { stack: stack.to_owned(), data, ..StackPlan::default() };
     let Some(wanted) = after.revision(stack, wanted_in(after)).filter(|wanted| wanted.number != wanted_in(before))
     else {
         let kept = |name: &String| ServicePlan { name: name.clone(), ..ServicePlan::default() };
@@ -30,7 +32,12 @@ pub fn preview(before: &View, after: &View, stack: &str, now: Timestamp) -> Stac
     let old_spec = |name: &str| service_of(before, stack, name).map(|service| &service.spec);
     plan.services = differences(after, &old_spec, &live, &wanted.content);
     note_overwritten(before, after, wanted, &mut plan.services);
-    rehearsal::run(after, stack, now, &mut plan.services);
+    let end = rehearsal::run(after, stack, now, &mut plan.services);
+    plan.data.changes.extend(moves::sentences(before, &end));
+    for import in &mut plan.data.imports {
+        let home = end.get::<Volume>(&import.volume).and_then(|volume| end.node(volume.status.home.node()?));
+        import.node = home.map(|node| node.id.to_string()).unwrap_or_default();
+    }
     plan.others = other_objects(before, after, wanted);
     plan
 }

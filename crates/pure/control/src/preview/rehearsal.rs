@@ -10,6 +10,7 @@ use skep_model::task::{Task, TaskState, TaskStatus};
 use skep_model::{STACK_LABEL, TaskId, Timestamp};
 use skep_store::{Batch, Change, Object, Store, View};
 
+use super::moves;
 use crate::ctx::{Ctx, SeededIds};
 use crate::dirty::Dirty;
 use crate::stacks::{Step, progress, service_of};
@@ -29,7 +30,8 @@ struct Rehearsal<'a> {
     starts: BTreeMap<String, BTreeMap<TaskId, String>>,
 }
 
-pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [ServicePlan]) {
+/// Returns the state at the end.
+pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [ServicePlan]) -> View {
     let own_tasks = after.tasks().filter(|task| is_of(stack, task));
     let changed = own_tasks.map(|task| task.id.clone()).collect();
     let store = Store::from(after.clone());
@@ -44,10 +46,13 @@ pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [Servic
         let decision = tick(rehearsal.store.read(), &rehearsal.dirty.take(), &mut ctx);
         let has_decided = !decision.changes.is_empty() && rehearsal.apply(decision.changes);
         for (plan, has_served) in plans.iter_mut().zip(&served) {
-            let is_changed = matches!(plan.action, PlannedAction::Update | PlannedAction::Replace);
-            plan.has_downtime |= *has_served && is_changed && !serves(rehearsal.store.read(), stack, &plan.name);
+            let stays = matches!(plan.action, PlannedAction::Keep | PlannedAction::Update | PlannedAction::Replace);
+            plan.has_downtime |= *has_served && stays && !serves(rehearsal.store.read(), stack, &plan.name);
         }
         if rehearsal.obey() || has_decided {
+            continue;
+        }
+        if moves::next_report(rehearsal.store.read()).is_some_and(|report| rehearsal.apply(vec![report])) {
             continue;
         }
         match decision.wake_at.filter(|_| rehearsal.waits_only_for_time()) {
@@ -58,6 +63,7 @@ pub(super) fn run(after: &View, stack: &str, now: Timestamp, plans: &mut [Servic
     for plan in plans {
         rehearsal.note(after, plan);
     }
+    rehearsal.store.view()
 }
 
 fn is_of(stack: &str, task: &Task) -> bool {

@@ -43,7 +43,7 @@ fn mount(spec: &mut ServiceSpec, target: &str) {
 
 fn ship(spec: &mut ServiceSpec, target: &str, is_seed: bool) {
     let archive = Archive::Image("sha256:0".into());
-    spec.task.container.shipped.push(Shipped { archive, target: target.into(), is_seed });
+    spec.task.container.shipped.push(Shipped { archive, target: target.into(), is_seed, rules: None });
 }
 
 fn start_first(spec: &mut ServiceSpec) {

@@ -10,11 +10,38 @@ pub struct StackPlan {
     pub revision: u64,
     /// Identifies the state that was planned from. A deploy that names it is refused if the stack has changed since.
     pub basis: String,
+    pub data: DataPlan,
     /// In the order of the deploy.
     pub services: Vec<ServicePlan>,
     /// Sentences about networks, secrets and configs.
     pub others: Vec<String>,
     pub warnings: Vec<String>,
+}
+
+/// The effects of a deploy on data. They come first in a plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DataPlan {
+    /// Sentences about what starts empty, goes out of use, moves or is replaced.
+    pub changes: Vec<String>,
+    /// Sentences about local files that have no effect on the swarm's.
+    pub notes: Vec<String>,
+    /// The client makes these before the deploy.
+    pub imports: Vec<PlannedImport>,
+    /// Volumes of which the deploy first sets a copy aside.
+    pub copies: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PlannedImport {
+    pub volume: String,
+    /// Id of the node on which its tasks will run, if that is known.
+    pub node: String,
+    /// Absolute path on the client of the volume's root.
+    pub root: String,
+    /// Paths below `Root`. The empty one is all of it.
+    pub parts: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

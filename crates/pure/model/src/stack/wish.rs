@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::revision::{Gate, Source};
+use super::tree::TreeWish;
 use crate::Labels;
 use crate::network::NetworkSpec;
 use crate::secret::SecretBytes;
 use crate::service::ServiceSpec;
+use crate::shipped::FileRules;
 use crate::task::{FileTarget, Mount};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,6 +23,7 @@ pub struct StackWish {
     pub configs: BTreeMap<String, BlobWish>,
     /// Names of the volumes that must exist on some node.
     pub external_volumes: BTreeSet<String>,
+    pub trees: Vec<TreeWish>,
     pub source: Source,
 }
 
@@ -96,6 +99,7 @@ pub struct FilesWish {
     /// A writable mount: the spec has a volume at `target`, into which the changed files are copied.
     pub is_seed: bool,
     pub archive: ArchiveWish,
+    pub rules: Option<FileRules>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

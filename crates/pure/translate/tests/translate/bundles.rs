@@ -144,7 +144,12 @@ fn stored(wish: &StackWish) -> (Revision, BTreeMap<String, SecretBytes>) {
             } else {
                 Archive::Config { id, name: files.name.clone() }
             };
-            spec.task.container.shipped.push(Shipped { archive, target: files.target.clone(), is_seed: files.is_seed });
+            spec.task.container.shipped.push(Shipped {
+                archive,
+                target: files.target.clone(),
+                is_seed: files.is_seed,
+                rules: None,
+            });
         }
         content.services.insert(name.clone(), StackService { spec, ..StackService::default() });
     }

@@ -3,6 +3,7 @@
 
 mod builds;
 mod bundles;
+mod data;
 mod door;
 mod keys;
 mod networks;

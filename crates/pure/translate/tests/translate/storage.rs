@@ -55,7 +55,7 @@ fn a_writable_path_is_a_volume_that_all_its_users_share_and_that_gets_its_files(
     assert_eq!(mounts(&translation, "web"), ["shop_files.data:/data"]);
     assert_eq!(mounts(&translation, "backup"), ["shop_files.data:/in:ro"]);
     assert!(["web", "backup"].iter().all(|key| service(&translation, key).files[0].is_seed));
-    assert_warns(&translation, "Add `:ro`");
+    assert!(translation.warnings.is_empty());
 
     let before_it_exists = stack(&compose);
     assert_eq!(mounts(&before_it_exists, "web"), mounts(&translation, "web"));

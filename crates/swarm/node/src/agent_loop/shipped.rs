@@ -15,7 +15,7 @@ pub(super) async fn archives(
     images: &ImageStore,
 ) -> Result<Vec<ShippedFiles>, String> {
     let mut all = Vec::new();
-    for Shipped { archive, target, is_seed } in &task.spec.container.shipped {
+    for Shipped { archive, target, is_seed, rules } in &task.spec.container.shipped {
         let archive = match archive {
             Archive::Config { id, name } => context
                 .configs
@@ -30,7 +30,8 @@ pub(super) async fn archives(
             }
         };
         let archive = archive.map_err(|reason| format!("cannot get the shipped files for {target}: {reason}"))?;
-        all.push(ShippedFiles { target: target.clone(), is_seed: *is_seed, archive });
+        let rules = rules.clone().unwrap_or_default();
+        all.push(ShippedFiles { target: target.clone(), is_seed: *is_seed, rules, archive });
     }
     Ok(all)
 }

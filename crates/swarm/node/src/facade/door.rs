@@ -83,7 +83,7 @@ impl Node {
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await;
     }
 
-    /// `facts` are those of the request's last decision. Only the lookups of images are kept, because they are slow.
+    /// `facts` are those of the request's last decision. Only the slow ones are kept: those of images and volumes.
     pub(super) async fn decide(
         &self,
         manager: &Manager,
@@ -102,6 +102,7 @@ impl Node {
             is_plan: facts.is_plan,
             images: std::mem::take(&mut facts.images),
             meanings: std::mem::take(&mut facts.meanings),
+            surveys: std::mem::take(&mut facts.surveys),
             ..Facts::default()
         };
         loop {
@@ -127,6 +128,10 @@ impl Node {
                 facts.proxy_ports = Some(served.map(|(port, _)| *port).collect());
             }
             Errand::LookUpImages(queries) => facts.images.extend(self.look_up_images(queries).await),
+            Errand::SurveyVolume { name, home, query, is_needed } => {
+                let answer = self.survey_volume(&name, &home, &query).await;
+                facts.surveys.insert((name, query), if is_needed { Some(answer?) } else { answer.ok() });
+            }
             Errand::ResolveImage { image, credentials } => {
                 let asked = self.resolve_image(&image, registry_auth(credentials.as_ref()));
                 facts.image = Some(match tokio::time::timeout(REGISTRY_TIMEOUT, asked).await {

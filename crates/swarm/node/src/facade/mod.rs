@@ -24,6 +24,7 @@ mod services;
 #[cfg(test)]
 mod shorthand;
 mod stacks;
+mod surveys;
 mod swarm;
 mod tasks;
 mod volumes;

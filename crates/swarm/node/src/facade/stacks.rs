@@ -130,17 +130,17 @@ impl Node {
         let before = manager.view();
         let mut scratch = Store::from(before.clone());
         let mut facts = Facts { is_plan: true, ..Facts::default() };
-        let warnings = loop {
+        let Reply { warnings, data, .. } = loop {
             let view = scratch.view();
             let admitted = self.decide(&manager, &view, caller, intent, &mut facts).await?;
             scratch.apply(view.index() + 1, view.term(), &admitted.batch).map_err(NodeError::Store)?;
             if !admitted.reply.is_partial {
-                break admitted.reply.warnings;
+                break admitted.reply;
             }
         };
         let basis = stack_basis(&before, stack);
         let stack = stack.to_owned();
-        let preview = move || skep_control::preview::preview(&before, scratch.read(), &stack, now());
+        let preview = move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now());
         let plan = tokio::task::spawn_blocking(preview).await;
         let plan = plan.map_err(|error| NodeError::Internal(format!("cannot make the plan: {error}")))?;
         Ok(StackPlan { basis, warnings, ..plan })

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE, Engine};
 use serde_json::json;
-use skep_access::StackRollback;
+use skep_access::{Consent, StackRollback};
 use skep_api::stack::{CheckReply, DeployReply, FileProblem};
 use skep_compose::Problem;
 use skep_deployer::{Purpose, Ready};
@@ -32,6 +32,7 @@ const MAX_MONITOR: Duration = Duration::from_hours(24);
 const BASE: &str = "A revision's number. The files and variables that the bundle lacks come from it.";
 const TO: &str = "A revision's number; by default the stack's `RollbackTo`.";
 const WRITERS: &str = "With `1`, a failure also takes back a service whose new image has run on its volumes.";
+const LEAVE: &str = "A volume or a folder of a host whose data may go out of use. It may be repeated.";
 pub(super) const BASIS: &str = "The `Basis` of a plan. The request is refused with 409 if the stack has changed since.";
 
 pub(super) fn routes() -> Vec<Route> {
@@ -55,26 +56,28 @@ pub(super) fn routes() -> Vec<Route> {
                 .takes::<Bundle>()
                 .returns::<DeployReply>(),
         ),
-        post("/skep/stacks/{name}/rollback/plan", Need::Stack, plan_rollback)
-            .unaudited()
-            .body(FORM_BYTES)
-            .manual(doc("Returns what a rollback would do.").query("to", TO).returns::<StackPlan>()),
+        post("/skep/stacks/{name}/rollback/plan", Need::Stack, plan_rollback).unaudited().body(FORM_BYTES).manual(
+            doc("Returns what a rollback would do.").query("to", TO).query("leave-data", LEAVE).returns::<StackPlan>(),
+        ),
         post("/skep/stacks/{name}/rollback", Need::Stack, roll_back).body(FORM_BYTES).manual(
             doc("Makes a revision with the content of an earlier one.")
                 .query("to", TO)
                 .query("rollback-writers", WRITERS)
+                .query("leave-data", LEAVE)
                 .query("basis", BASIS)
                 .returns::<DeployReply>(),
         ),
     ]
 }
 
-/// Documents the parameters that [`options`] reads.
+/// Documents the parameters that [`options`] and [`consent`] read.
 pub(super) fn with_options(manual: Manual) -> Manual {
     manual
         .query("pull", "With `1`, the tag of every image is looked up again.")
         .query("monitor", "Time that new tasks must last, such as `5s`. It replaces that of every service.")
         .query("rollback-writers", WRITERS)
+        .query("replace-files", "A path of the project that may replace what tasks wrote. It may be repeated.")
+        .query("leave-data", LEAVE)
         .header("X-Registry-Config", "Logins of registries, as in `POST /build`.")
 }
 
@@ -100,6 +103,10 @@ pub(super) fn options(query: &Params, headers: &HeaderMap) -> Result<DeployOptio
         takes_back_writers: query.flag("rollback-writers"),
         registry_logins: logins.collect(),
     })
+}
+
+fn consent(query: &Params) -> Consent {
+    Consent { replace_files: query.all("replace-files").to_vec(), leave_data: query.all("leave-data").to_vec() }
 }
 
 /// The path names the stack, whatever the bundle or its files say: the role was checked for that name.
@@ -159,7 +166,7 @@ async fn plan(
     body: RawJson,
 ) -> Result<Json<StackPlan>> {
     let ready = prepare(&state, &door, bundle(name, body).await?, (&query, &headers), Purpose::Plan).await?;
-    plan_of(&state, &door, ready).await.map(Json)
+    plan_of(&state, &door, ready, &query).await.map(Json)
 }
 
 async fn deploy(
@@ -174,13 +181,15 @@ async fn deploy(
     submit(&state, &door, ready, &query).await.map(Json)
 }
 
-pub(super) async fn plan_of(state: &ServerState, door: &Door, ready: Ready) -> Result<StackPlan> {
+pub(super) async fn plan_of(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<StackPlan> {
+    ready.deployment.consent = consent(query);
     let plan = state.node().stack_plan(&door.caller(), ready.deployment).await.map_err(|error| door.error(error))?;
     Ok(StackPlan { warnings: [ready.warnings, plan.warnings].concat(), ..plan })
 }
 
 pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<DeployReply> {
     query.text("basis").clone_into(&mut ready.deployment.basis);
+    ready.deployment.consent = consent(query);
     let accepted = state.node().stack_deploy(&door.caller(), ready.deployment).await;
     let reply = reply(state, accepted.map_err(|error| door.error(error))?)?;
     Ok(DeployReply { warnings: [ready.warnings, reply.warnings].concat(), commit: ready.commit, ..reply })
@@ -197,6 +206,7 @@ fn rollback(door: &Door, stack: String, query: &Params) -> Result<StackRollback>
         to: query.number("to")?,
         author: door.author().name().to_owned(),
         basis: query.text("basis").to_owned(),
+        consent: consent(query),
         takes_back_writers: query.flag("rollback-writers"),
     })
 }

@@ -100,7 +100,7 @@ async fn plan(
 ) -> Result<Json<StackPlan>> {
     let Asked { wish, .. } = asked(&door, request, &query, &headers)?;
     let ready = prepare(&state, &door, &name, &wish, Purpose::Plan).await?;
-    plan_of(&state, &door, ready).await.map(Json)
+    plan_of(&state, &door, ready, &query).await.map(Json)
 }
 
 async fn deploy(

@@ -18,7 +18,7 @@ use super::present::{Present, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, members, specs, steps};
+use super::{clashes, data, members, specs, steps};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -76,6 +76,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         content.services.insert(name.clone(), entry.map_err(|denied| denied.about("service", name))?);
     }
     members::join(wish, &mut content)?;
+    let mut effects = data::check_files(request, &present, deployment, &mut content)?;
     for (name, entry) in &mut content.services {
         let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
         admitted.map_err(|denied| denied.about("service", name))?;
@@ -89,6 +90,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     }
     check_external_volumes(request.view, wish)?;
     pins.require_all()?;
+    data::check_mounts(request, &present, &deployment.consent, &content, &mut effects)?;
     reruns::decide(&present, &mut content, Jobs::Run);
 
     let Uploads { mut steps, mut warnings, .. } = uploads;
@@ -104,7 +106,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         takes_back_writers: deployment.takes_back_writers,
     };
     steps.push(revisions::propose(request, &present, &base, draft)?);
-    Ok(steps::first_batch(request, steps).warning(warnings))
+    Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))
 }
 
 fn check_limits(wish: &StackWish) -> Result<()> {
@@ -205,7 +207,12 @@ fn with_blobs(view: &View, versions: &Versions<'_>, wish: &ServiceWish) -> Resul
                 Archive::Config { id: config.id.clone(), name: config.plain_name().to_owned() }
             }
         };
-        container.shipped.push(Shipped { archive, target: files.target.clone(), is_seed: files.is_seed });
+        container.shipped.push(Shipped {
+            archive,
+            target: files.target.clone(),
+            is_seed: files.is_seed,
+            rules: files.rules.clone(),
+        });
     }
     Ok(spec)
 }

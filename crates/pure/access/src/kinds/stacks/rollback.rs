@@ -14,7 +14,7 @@ use super::present::Present;
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, specs, steps};
+use super::{clashes, data, specs, steps};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::StackRollback;
@@ -34,6 +34,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
     look_for_local_networks(request, &mut target.content.networks.values().map(|network| &network.name))?;
     let mut content = target.content.clone();
     reruns::keep_jobs(&present, &mut content);
+    let mut effects = data::keep_files_in_rollback(request, &present, &mut content)?;
 
     // A network that a later revision dropped is made again, with a new id.
     let mut uploads = Uploads::new(request, &present);
@@ -60,6 +61,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
         admitted.map_err(|denied| denied.about(&format!("revision {} of the service", target.number), name))?;
     }
     clashes::check(request, &present, &content)?;
+    data::check_mounts(request, &present, &wish.consent, &content, &mut effects)?;
     reruns::decide(&present, &mut content, Jobs::Keep);
 
     let Uploads { mut steps, mut warnings, .. } = uploads;
@@ -75,7 +77,7 @@ pub(crate) fn roll_back(request: &Request<'_>, wish: &StackRollback) -> Result<A
         takes_back_writers: wish.takes_back_writers,
     };
     steps.push(revisions::propose(request, &present, &base, draft)?);
-    Ok(steps::first_batch(request, steps).warning(warnings))
+    Ok(steps::first_batch(request, steps).warning(warnings).with_data(effects))
 }
 
 fn find_target<'a>(present: &Present<'a>, to: Option<u64>) -> Result<&'a Revision> {

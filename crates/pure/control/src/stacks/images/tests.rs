@@ -171,7 +171,7 @@ fn large_files_need_a_second_copy_only_if_the_swarm_has_a_second_node() {
     let mut scene = Scene::new(1);
     let mut spec = web("nginx", 1);
     let archive = Archive::Image(FILES.into());
-    spec.task.container.shipped.push(Shipped { archive, target: "/site".into(), is_seed: false });
+    spec.task.container.shipped.push(Shipped { archive, target: "/site".into(), is_seed: false, rules: None });
     scene.deploy(spec);
     scene.obey("n1");
     assert_eq!(scene.readiness(), Readiness::Ready);

@@ -1,0 +1,306 @@
+//! Lets the edits of shipped files into volumes, and nothing that would replace, remove or mix what tasks wrote.
+
+use std::collections::BTreeSet;
+
+use skep_model::path::clean;
+use skep_model::seed::{SINGLE_FILE, SurveyQuery};
+use skep_model::shipped::{FileRules, Shipped, is_in, is_in_any};
+use skep_model::stack::Content;
+use skep_model::stack::plan::{DataPlan, PlannedImport};
+use skep_model::stack::tree::{Tree, TreeWish};
+use skep_model::task::{ContainerSpec, Mount};
+use skep_store::Format;
+
+use super::swarm::{describe, exists, home, is_forgotten, list, survey};
+use super::verdict::{Judge, Verdict};
+use crate::denied::{Denied, Result};
+use crate::intent::{Consent, Deployment};
+use crate::kinds::stacks::present::Present;
+use crate::request::Request;
+
+/// Limit of the files that one consent replaces. The specs of the tasks list them.
+const MAX_REPLACED: usize = 1_000;
+
+/// Completes the rules of the shipped files in `content`, or refuses the deploy.
+pub(in crate::kinds::stacks) fn check_files(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    deployment: &Deployment,
+    content: &mut Content,
+) -> Result<DataPlan> {
+    let mut plan = DataPlan::default();
+    let mut changed = BTreeSet::new();
+    for (container, live) in containers(present, content) {
+        changed.extend(keep_unchanged(request, &deployment.wish.trees, container, live));
+    }
+    let mut refusals = Vec::new();
+    for wish in &deployment.wish.trees {
+        let volume = &wish.tree.volume;
+        plan_import(request, wish, &mut plan)?;
+        let has_consent = !deployment.consent.replace_files.is_empty();
+        if !(changed.contains(volume) || has_consent) {
+            continue;
+        }
+        let rules = compare(request, wish, &deployment.consent, &mut plan, &mut refusals)?;
+        for (container, _) in containers(present, content) {
+            for files in &mut container.shipped {
+                let Some(mount) = mount_at(&container.mounts, &files.target) else { continue };
+                if mount.source == *volume && files.is_seed {
+                    set_rules(files, subpath(mount), wish, &rules);
+                }
+            }
+        }
+    }
+    if !refusals.is_empty() {
+        return Err(Denied::BadRequest(refusals.join("\n\n")));
+    }
+    if plan.copies.is_empty() && !deployment.consent.replace_files.is_empty() {
+        let other_way = "Only `skep volume import --replace` replaces data";
+        plan.changes.push(format!("--replace-files has no effect: no shipped file there needs it. {other_way}."));
+    }
+    Ok(plan)
+}
+
+/// Makes the seeds of an older revision leave alone what has become data since.
+pub(in crate::kinds::stacks) fn keep_files_in_rollback(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    content: &mut Content,
+) -> Result<DataPlan> {
+    let mut changed = BTreeSet::new();
+    for (container, live) in containers(present, content) {
+        for mut files in std::mem::take(&mut container.shipped) {
+            let now = live.and_then(|live| counterpart(container, live, &files.target)).filter(|_| files.is_seed);
+            let kept_now = match now {
+                Some((_, Some(seed))) => seed.rules.iter().flat_map(|rules| rules.kept.clone()).collect(),
+                // A volume that has no seed any more has only data.
+                Some((mount, None)) => vec![subpath(mount).to_owned()],
+                None => Vec::new(),
+            };
+            if !kept_now.is_empty() && request.view.format() >= Format::THIRD {
+                files.rules.get_or_insert_default().kept.extend(kept_now);
+            }
+            files.rules.iter_mut().for_each(|rules| rules.replaced.clear());
+            container.shipped.push(files);
+        }
+        changed.extend(keep_unchanged(request, &[], container, live));
+    }
+    let mut plan = DataPlan::default();
+    for volume in changed {
+        let Some(survey) = survey(request, &volume, SurveyQuery::default(), false)? else { continue };
+        let written = list(survey.written().filter(|path| survey.record.contains_key(*path)).map(str::to_owned));
+        if !written.is_empty() {
+            let volume = describe(request.view, &volume);
+            plan.changes.push(format!("These files in {volume} stay as tasks have written them: {written}."));
+        }
+    }
+    Ok(plan)
+}
+
+/// Returns each container of the new content with the one that runs in its place.
+fn containers<'a>(
+    present: &'a Present<'a>,
+    content: &'a mut Content,
+) -> impl Iterator<Item = (&'a mut ContainerSpec, Option<&'a ContainerSpec>)> {
+    content.services.iter_mut().flat_map(move |(service, entry)| {
+        let live = present.live_spec(service);
+        let containers = entry.spec.task.containers_mut();
+        containers.map(move |(name, container)| (container, live.and_then(|live| live.task.container_named(name))))
+    })
+}
+
+fn mount_at<'a>(mounts: &'a [Mount], target: &str) -> Option<&'a Mount> {
+    mounts.iter().find(|mount| clean(&mount.target) == clean(target))
+}
+
+pub(super) fn subpath(mount: &Mount) -> &str {
+    mount.volume.as_ref().map_or("", |volume| &volume.subpath)
+}
+
+/// The mount of a single file has its subpath only if it has no seed.
+pub(super) fn is_same_part(one: &str, other: &str) -> bool {
+    one == other || matches!((one, other), ("", SINGLE_FILE) | (SINGLE_FILE, ""))
+}
+
+/// Returns the live container's mount and seed at a target, if it has the same part of the same volume there.
+fn counterpart<'a>(
+    container: &ContainerSpec,
+    live: &'a ContainerSpec,
+    target: &str,
+) -> Option<(&'a Mount, Option<&'a Shipped>)> {
+    let (new, old) = (mount_at(&container.mounts, target)?, mount_at(&live.mounts, target)?);
+    let is_same = new.source == old.source && is_same_part(subpath(new), subpath(old));
+    is_same.then(|| (old, live.shipped.iter().find(|files| files.target == target)))
+}
+
+/// Takes over the live container's shipped files where the new ones would have no other effect, so that a local run or
+/// another clone replaces no task. Returns the volumes whose files may change.
+fn keep_unchanged(
+    request: &Request<'_>,
+    trees: &[TreeWish],
+    container: &mut ContainerSpec,
+    live: Option<&ContainerSpec>,
+) -> Vec<String> {
+    let mut changed = Vec::new();
+    for mut files in std::mem::take(&mut container.shipped) {
+        let mount = mount_at(&container.mounts, &files.target).filter(|_| files.is_seed);
+        let part = mount.map_or("", subpath);
+        // Owners alone are no reason to refuse a deploy during an upgrade.
+        if request.view.format() < Format::THIRD && part.is_empty() {
+            files.rules.take_if(|rules| rules.kept.is_empty());
+        }
+        let rules = files.rules.clone().unwrap_or_default();
+        let Some(mount) = mount else {
+            // A fresh clone has no owners.
+            let is_same = |old: &&Shipped| old.target == files.target && old.archive == files.archive && !old.is_seed;
+            let old = live.and_then(|live| live.shipped.iter().find(is_same));
+            container.shipped.push(old.filter(|_| rules.owners.is_empty()).cloned().unwrap_or(files));
+            continue;
+        };
+        let keeps = |old: &Shipped, path: &str| old.rules.as_ref().is_some_and(|old| is_in_any(path, &old.kept));
+        let is_all_data = is_in_any(part, &rules.kept);
+        let has_home = home(request.view, &mount.source).is_some();
+        let tree = trees.iter().find(|wish| wish.tree.volume == mount.source);
+        let is_missing = is_all_data && tree.is_some_and(|wish| !has_part(wish, part));
+        let shipped = match live.and_then(|live| counterpart(container, live, &files.target)) {
+            Some((_, old)) if is_missing => old.cloned(),
+            None if is_missing && part.is_empty() => None,
+            Some((old, None)) if is_all_data && has_home && subpath(old) == part => None,
+            Some((_, Some(old))) if is_all_data && has_home && keeps(old, part) => Some(old.clone()),
+            Some((_, Some(old))) if old.archive == files.archive && rules.kept.iter().all(|path| keeps(old, path)) => {
+                Some(old.clone())
+            }
+            Some(_) | None => {
+                if !is_all_data {
+                    changed.push(mount.source.clone());
+                }
+                Some(files)
+            }
+        };
+        container.shipped.extend(shipped);
+    }
+    changed
+}
+
+/// False if the client lacks the mounted path, or its archive is that of an earlier revision.
+fn has_part(wish: &TreeWish, part: &str) -> bool {
+    wish.seed.parts.iter().any(|sent| is_same_part(sent, part))
+}
+
+fn shown(tree: &Tree, paths: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    list(paths.into_iter().map(|path| tree.shown(path.as_ref())))
+}
+
+/// Data comes in once: when the swarm has no volume for its tree.
+fn plan_import(request: &Request<'_>, wish: &TreeWish, plan: &mut DataPlan) -> Result<()> {
+    let TreeWish { tree, importable, .. } = wish;
+    let volume = &tree.volume;
+    if exists(request.view, volume) || is_forgotten(request.view, volume) {
+        if !tree.data.is_empty() {
+            let (data, volume) = (shown(tree, &tree.data), describe(request.view, volume));
+            plan.notes.push(format!("The data in {data} is not sent: tasks use what is in {volume}."));
+        }
+        return Ok(());
+    }
+    if importable.is_empty() {
+        return Ok(());
+    }
+    let data = shown(tree, importable);
+    if !request.facts.is_plan {
+        return Err(Denied::BadRequest(format!(
+            "the data in {data} is not in the volume {volume} yet: run `skep deploy` again, which imports it"
+        )));
+    }
+    plan.changes.push(format!("The data in {data} is imported into the new volume {volume}, this once only."));
+    let parts = if tree.is_file { vec![String::new()] } else { importable.iter().cloned().collect() };
+    plan.imports.push(PlannedImport { volume: volume.clone(), root: tree.path.clone(), parts, node: String::new() });
+    Ok(())
+}
+
+/// Returns the rules that the comparison with the volume adds to those of the tree.
+fn compare(
+    request: &Request<'_>,
+    wish: &TreeWish,
+    consent: &Consent,
+    plan: &mut DataPlan,
+    refusals: &mut Vec<String>,
+) -> Result<FileRules> {
+    let TreeWish { tree, seed, .. } = wish;
+    let mut rules = FileRules::default();
+    let Some(survey) = survey(request, &tree.volume, seed.query(), true)? else { return Ok(rules) };
+    let plain = |path: &str| Vec::from_iter(path.split('/').filter(|name| !matches!(*name, "" | "."))).join("/");
+    let consented = BTreeSet::from_iter(consent.replace_files.iter().map(|path| plain(path)));
+    let judge = Judge::new(wish, survey);
+    let (mut conflicts, mut unclear, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
+    for difference in seed.differences(survey) {
+        let path = difference.path;
+        let verdict = judge.verdict(&difference);
+        let has_consent = is_in_any(&plain(&tree.shown(path)), &consented);
+        // The node would take a declared database for data.
+        let is_declared_database = wish.declared_files.contains(path) && seed.binaries.contains(path);
+        if (verdict == Verdict::Conflict && has_consent) || (verdict == Verdict::Arrives && is_declared_database) {
+            rules.replaced.insert(path.to_owned(), difference.consent_key());
+        }
+        match verdict {
+            Verdict::Arrives | Verdict::HasNoEffect => {}
+            _ if has_consent => replaced.push(path),
+            Verdict::Stays(ignored) => _ = rules.kept.insert(ignored.to_owned()),
+            Verdict::Conflict => conflicts.push(path),
+            Verdict::Unclear => unclear.push(path),
+        }
+    }
+    let volume = describe(request.view, &tree.volume);
+    if rules.replaced.len() > MAX_REPLACED {
+        let advice = format!("replace all its files with `skep volume import --replace {} FOLDER`", tree.volume);
+        refusals
+            .push(format!("--replace-files may replace {MAX_REPLACED} files that tasks wrote in {volume}: {advice}"));
+    }
+    if !conflicts.is_empty() || !unclear.is_empty() {
+        refusals.push(refusal(tree, &volume, &conflicts, &unclear));
+    }
+    if !rules.kept.is_empty() {
+        let kept = shown(tree, &rules.kept);
+        plan.notes.push(format!("{kept} is missing here and ignored by git, so it stays in {volume}."));
+    }
+    if !replaced.is_empty() {
+        let undo = format!("For a day, `skep volume undo {}` brings the volume back as it is now", tree.volume);
+        plan.changes.push(format!("In {volume}, the local state replaces {}. {undo}.", shown(tree, replaced)));
+        plan.copies.push(tree.volume.clone());
+    }
+    Ok(rules)
+}
+
+/// The first line has all the facts, because the status of a followed branch shows no more.
+fn refusal(tree: &Tree, volume: &str, conflicts: &[&str], unclear: &[&str]) -> String {
+    let all = [conflicts, unclear].concat();
+    let mut above_first = skep_model::shipped::ancestors(all.first().copied().unwrap_or_default());
+    let common = above_first.find(|folder| all.iter().all(|path| is_in(path, folder))).unwrap_or_default();
+    let (root, common) = (tree.shown(""), tree.shown(common));
+    let mut text = format!("nothing was deployed, because {root} differs from {volume} in files that may be data.");
+    if !conflicts.is_empty() {
+        text += &format!(" Changed both here and by a task: {}.", shown(tree, conflicts));
+    }
+    if !unclear.is_empty() {
+        text += &format!(" New, changed or missing here: {}.", shown(tree, unclear));
+    }
+    text += "\nTo settle it for good, name them or their folder at the top level of the Compose file:";
+    text += &format!("\n  x-skep: {{data: [{common}]}}    if tasks own them: the swarm's stay, and yours are not sent");
+    if !unclear.is_empty() {
+        text += &format!("\n  x-skep: {{files: [{common}]}}   if you own them: each deploy brings your changes");
+    }
+    text + &format!("\nTo put yours in their place this once: skep deploy --replace-files {common}")
+}
+
+/// Gives a seed of `part` the rules that concern that part. Those of an earlier comparison end.
+fn set_rules(files: &mut Shipped, part: &str, wish: &TreeWish, compared: &FileRules) {
+    if !has_part(wish, part) {
+        return;
+    }
+    let overlaps = |path: &String| is_in(path, part) || is_in(part, path);
+    let mut rules = files.rules.clone().unwrap_or_default();
+    rules.kept = wish.tree.data.iter().chain(&compared.kept).filter(|path| overlaps(path)).cloned().collect();
+    rules.replaced.extend(compared.replaced.clone().into_iter().filter(|(path, _)| overlaps(path)));
+    if files.rules.is_some() || rules != FileRules::default() {
+        files.rules = Some(rules);
+    }
+}

@@ -1,0 +1,64 @@
+//! The facts about a volume that the checks of a revision need.
+
+use skep_model::NodeId;
+use skep_model::seed::{Survey, SurveyQuery};
+use skep_model::volume::{Home, HostVolumes, Volume};
+use skep_store::View;
+
+use crate::denied::{Denied, Result};
+use crate::facts::Errand;
+use crate::request::Request;
+use crate::volume_use::stack_at_home;
+
+/// A longer list of names is cut.
+const MAX_NAMES: usize = 10;
+
+pub(super) fn home<'a>(view: &'a View, volume: &str) -> Option<&'a NodeId> {
+    view.get::<Volume>(volume)?.status.home.node()
+}
+
+/// Whether a task would find anything but a new volume under this name.
+pub(super) fn exists(view: &View, volume: &str) -> bool {
+    let has_files =
+        |report: &HostVolumes| report.volumes.get(volume).is_some_and(|found| !found.is_empty || found.is_homeless);
+    home(view, volume).is_some() || view.all::<HostVolumes>().any(|report| has_files(report.spec))
+}
+
+/// Whether a user has asked for an empty start.
+pub(super) fn is_forgotten(view: &View, volume: &str) -> bool {
+    view.get::<Volume>(volume).is_some_and(|stored| stored.status.home == Home::Forgotten)
+}
+
+/// Returns "the volume NAME on NODE".
+pub(super) fn describe(view: &View, volume: &str) -> String {
+    match home(view, volume).and_then(|node| view.node(node)) {
+        Some(node) => format!("the volume {volume} on {}", node.description.hostname),
+        None => format!("the volume {volume}"),
+    }
+}
+
+pub(super) fn list(names: impl IntoIterator<Item = String>) -> String {
+    let mut names = Vec::from_iter(names);
+    let more = names.len().saturating_sub(MAX_NAMES);
+    names.truncate(MAX_NAMES);
+    if more == 0 { names.join(", ") } else { format!("{} and {more} more", names.join(", ")) }
+}
+
+/// Returns `None` if the volume has no home, the home does not answer, or the caller may not read its files.
+pub(super) fn survey<'a>(
+    request: &Request<'a>,
+    volume: &str,
+    query: SurveyQuery,
+    is_needed: bool,
+) -> Result<Option<&'a Survey>> {
+    let Some(home) = home(request.view, volume) else { return Ok(None) };
+    let stack = stack_at_home(request.view, volume).unwrap_or_default();
+    if request.authorize(|operator| operator.has_stack(stack)).is_err() {
+        return Ok(None);
+    }
+    let key = (volume.to_owned(), query);
+    match request.facts.surveys.get(&key) {
+        Some(survey) => Ok(survey.as_ref()),
+        None => Err(Denied::Lacks(Errand::SurveyVolume { name: key.0, home: home.clone(), query: key.1, is_needed })),
+    }
+}

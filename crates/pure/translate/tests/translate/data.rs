@@ -1,0 +1,68 @@
+//! Writable paths of the project: one volume for a tree, and its data apart from its shipped files.
+
+use skep_model::stack::tree::TreeWish;
+
+use super::*;
+
+/// Reads a project as `skep deploy` does.
+fn sent(compose: &str, others: &[(&str, &str)]) -> (Bundle, TreeWish) {
+    let (bundle, mut translation) = run(&folder(compose, others), &Request { imports: true, ..request() }).unwrap();
+    (bundle, translation.wish.trees.remove(0))
+}
+
+/// Returns each mount as `VOLUME/SUBPATH`, in a swarm that has these volumes.
+fn places(mounts: &str, others: &[(&str, &str)], volumes: &[&str]) -> Vec<String> {
+    let (mut bundle, _) = sent(&web_file(&format!("volumes: [{mounts}]")), others);
+    bundle.set_history(volumes.iter().map(|name| (*name).to_owned()).collect(), &[], 0);
+    let translation = translate(&bundle, None).unwrap();
+    let mounts = spec(&translation, "web").task.mounts();
+    mounts.map(|mount| format!("{}/{}", mount.source, mount.volume.as_ref().unwrap().subpath)).collect()
+}
+
+#[test]
+fn the_parts_of_a_tree_are_subpaths_of_one_volume() {
+    let found = places("./data:/a, ./data/up:/b:ro, ./data/app.ini:/c:ro", &[("data/app.ini", "")], &[]);
+    assert_eq!(found, ["shop_files.data/", "shop_files.data/up", "shop_files.data/app.ini"]);
+}
+
+#[test]
+fn a_path_stays_in_the_volume_that_has_its_data() {
+    let known = ["shop_files.data"];
+    assert_eq!(places("../data:/a", &[], &known), ["shop_files.data/"]);
+    assert_eq!(places("./data/db:/a", &[], &known), ["shop_files.data/db"]);
+    assert_eq!(places(".:/a, ./data:/b", &[], &known)[1..], ["shop_files.data/", "shop_files.data/"]);
+    assert_ne!(places("../data:/a, ./data:/b", &[], &known)[0], "shop_files.data/");
+}
+
+#[test]
+fn databases_uploads_and_declared_paths_are_imported_and_not_shipped() {
+    let compose = web_file("volumes: ['./app:/app']") + "x-skep: { data: [./app/mail] }";
+    let files = [
+        ("app/pg/PG_VERSION", "15"),
+        ("app/shop.db", "\0"),
+        ("app/uploads/1.jpg", ""),
+        ("app/mail/1", ""),
+        ("app/zone.db", "text"),
+        ("app/log/format.py", ""),
+    ];
+    let (bundle, wish) = sent(&compose, &files);
+    assert_eq!(Vec::from_iter(&wish.importable), ["mail", "pg", "shop.db", "uploads"]);
+    assert_eq!(Vec::from_iter(wish.seed.entries.keys()), ["log", "log/format.py", "zone.db"]);
+    assert!(!bundle.files.contains_key("app/shop.db"));
+}
+
+#[test]
+fn the_largest_part_of_a_tree_that_is_too_large_to_ship_is_data() {
+    let film = "x".repeat(65 << 20);
+    let files = [("site/index.html", ""), ("site/logo.png", ""), ("site/media/film", &*film)];
+    assert_eq!(Vec::from_iter(sent(&web_file("volumes: ['./site:/site']"), &files).1.importable), ["media"]);
+}
+
+#[test]
+fn a_declaration_that_would_have_no_effect_is_refused() {
+    let with = |section: &str| web_file("volumes: ['./app:/app']") + "x-skep: " + section;
+    assert_refused(&with("{ data: [./ap] }"), "no service mounts this path");
+    assert_refused(&with("{ date: [./app] }"), "has the lists");
+    assert_refused(&with("{ data: ./app }"), "has the lists");
+    assert_refused(&with("{ data: [./app], files: [./app/a] }"), "within one under `data`");
+}
