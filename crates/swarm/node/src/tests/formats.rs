@@ -1,4 +1,4 @@
-//! An older and a newer program in one swarm. The newer one has an artificial state format 3.
+//! An older and a newer program in one swarm. The newer one has an artificial state format.
 
 use skep_model::Timestamp;
 use skep_model::node::NodeState;
@@ -7,10 +7,12 @@ use skep_store::{Batch, Format};
 use super::cluster::{Host, eventually, managers};
 use crate::{LocalState, NodeError};
 
+const NEXT: Format = Format(Format::NEWEST.0 + 1);
+
 /// Writes a change that only the newer program can read.
 async fn write_newer(through: &Host) -> Result<u64, NodeError> {
     let manager = through.node.inner.manager()?;
-    manager.propose(Batch::new(Timestamp::from_secs(1), Vec::new()).needing_on_workers(Format(3))).await
+    manager.propose(Batch::new(Timestamp::from_secs(1), Vec::new()).needing_on_workers(NEXT)).await
 }
 
 async fn refused(through: &Host, because_of: &str) {
@@ -34,18 +36,18 @@ async fn what_is_new_waits_for_the_last_host_and_then_keeps_older_ones_out() {
     worker.join_as_worker(&hosts[0]).await;
     hosts.push(worker);
 
-    hosts[1].restart_as(3).await;
+    hosts[1].restart_as(NEXT.0).await;
     eventually("node2 manages again", 20, || hosts[1].node.info().control_available).await;
     // node1 leads, and could not read the change.
     refused(&hosts[1], "node1").await;
-    hosts[0].restart_as(3).await;
+    hosts[0].restart_as(NEXT.0).await;
     eventually("node1 manages again", 20, || hosts[0].node.info().control_available).await;
     refused(&hosts[0], "worker").await;
     refused(&hosts[1], "worker").await;
-    hosts[2].restart_as(3).await;
+    hosts[2].restart_as(NEXT.0).await;
     eventually("every host reads it", 20, || {
         let leads = hosts.iter().filter_map(|h| h.node.inner.manager().ok()).find(|m| m.dispatcher().is_some());
-        leads.is_some_and(|manager| manager.consensus().read_by_all() == Format(3))
+        leads.is_some_and(|manager| manager.consensus().read_by_all() == NEXT)
     })
     .await;
     write_newer(&hosts[1]).await.unwrap();
@@ -53,7 +55,7 @@ async fn what_is_new_waits_for_the_last_host_and_then_keeps_older_ones_out() {
     // From now on an older program is refused: as a worker, as a new host, and as a manager.
     let state = |name: &str| hosts[0].node.node_inspect(name).unwrap().status;
     eventually("the worker is ready", 20, || state("worker").state == NodeState::Ready).await;
-    hosts[2].restart_as(2).await;
+    hosts[2].restart_as(Format::NEWEST.0).await;
     let state = |name: &str| hosts[0].node.node_inspect(name).unwrap().status;
     eventually("the worker is down", 20, || {
         let status = state("worker");
