@@ -1,0 +1,134 @@
+//! The table of all that owners do.
+//!
+//! An action begins and ends with a project that is deployed as its files say. It takes back a change that skep
+//! refuses, or follows the advice. So any step can be left out of a story, which shrinking relies on.
+
+mod compose;
+mod files;
+mod hosts;
+mod services;
+mod volumes;
+
+use crate::judge::Verdict;
+use crate::owner::Owner;
+use crate::project::{Face, Kind};
+use crate::world::NODES;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Time {
+    /// Before the first deploy.
+    Before,
+    Live,
+}
+
+type Fits = fn(Face, Kind) -> bool;
+/// Takes the kind of the service that the step is about, and a random number.
+type Play = fn(&mut Owner, Kind, usize) -> Verdict;
+
+pub(crate) struct Action {
+    pub(crate) name: &'static str,
+    pub(crate) time: Time,
+    /// Relative frequency among the actions that fit.
+    pub(crate) weight: u32,
+    pub(crate) fits: Fits,
+    pub(crate) play: Play,
+}
+
+pub(crate) const ACTIONS: &[Action] = &[
+    before("use-first", 8, can_be_used_first, compose::use_first),
+    before("leave-compose-up", 2, is_shared_with_compose, compose::leave_up),
+    before("avoid-manager", 3, always, services::avoid_manager),
+    before("chown", 1, is_project_folder, files::chown),
+    before("grow", 1, |_, kind| matches!(kind, Kind::Pgdata | Kind::Uploads | Kind::Stuff), files::grow),
+    live("edit-config", 2, is_stack, files::edit_config),
+    live("edit-source", 6, |_, kind| kind == Kind::Webroot, files::edit_source),
+    live("fresh-clone", 4, is_in_project, files::fresh_clone),
+    live("move-file", 2, is_stack, files::move_file),
+    live("move-project", 1, is_stack, files::move_project),
+    live("rename-source", 2, has_own_source, files::rename_source),
+    live("rename-service", 2, is_stack, files::rename_service),
+    live("rename-stack", 1, |face, kind| is_stack(face, kind) && is_prefixed(kind), files::rename_stack),
+    live("add-reader", 3, |face, kind| is_stack(face, kind) && !kind.is_unnamed(), files::add_reader),
+    live("push", 2, is_stack, files::push),
+    live("run-on-laptop", 5, is_in_project, compose::run_on_laptop),
+    live("replace-files", 2, |_, kind| kind.is_doubtful(), compose::replace_files),
+    live("compose-up", 2, is_stack, compose::up_beside),
+    live("compose-run", 2, is_stack, compose::run_beside),
+    live("restart", 1, always, services::restart),
+    live("crash", 1, always, services::crash),
+    live("scale", 2, |_, kind| kind != Kind::Media, services::scale),
+    live("constrain", 2, always, services::constrain),
+    live("roll-back", 2, always, services::roll_back),
+    live("remove", 2, always, services::remove),
+    live("prune", 2, always, services::prune),
+    live("move", 1, is_volume, volumes::move_away),
+    live("mount-disk", 1, is_whole_volume, volumes::mount_disk),
+    live("tar", 2, is_whole_volume, volumes::tar),
+    live("remove-volume", 1, is_volume, volumes::remove),
+    live("import", 1, is_whole_volume, volumes::import),
+    live("copy", 1, is_volume, volumes::copy),
+    live("drain", 2, always, hosts::drain),
+    live("reboot", 1, always, hosts::reboot),
+    live("rejoin", 1, always, hosts::rejoin),
+    live("clone-host", 1, is_volume, hosts::clone),
+];
+
+const fn before(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {
+    Action { name, time: Time::Before, weight, fits, play }
+}
+
+const fn live(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {
+    Action { name, time: Time::Live, weight, fits, play }
+}
+
+fn always(_: Face, _: Kind) -> bool {
+    true
+}
+
+fn is_stack(face: Face, _: Kind) -> bool {
+    face == Face::Stack
+}
+
+fn is_in_project(_: Face, kind: Kind) -> bool {
+    kind.is_in_project()
+}
+
+fn is_project_folder(_: Face, kind: Kind) -> bool {
+    kind.is_in_project() && kind != Kind::Onefile
+}
+
+/// Whether tasks write the data to a volume.
+fn is_volume(_: Face, kind: Kind) -> bool {
+    !matches!(kind, Kind::Hostdir | Kind::Media)
+}
+
+fn is_whole_volume(face: Face, kind: Kind) -> bool {
+    is_volume(face, kind) && kind != Kind::Onefile
+}
+
+/// Whether the volume's name begins with the stack's.
+fn is_prefixed(kind: Kind) -> bool {
+    kind == Kind::Orders || kind.is_in_project() || kind.is_unnamed()
+}
+
+fn has_own_source(face: Face, kind: Kind) -> bool {
+    face == Face::Stack && (kind.is_in_project() || matches!(kind, Kind::Orders | Kind::Unprefixed))
+}
+
+fn is_shared_with_compose(face: Face, kind: Kind) -> bool {
+    face == Face::Stack && matches!(kind, Kind::Orders | Kind::Unprefixed | Kind::Hostdir)
+}
+
+fn can_be_used_first(face: Face, kind: Kind) -> bool {
+    face != Face::Kubernetes && kind != Kind::Shards && !kind.is_external()
+}
+
+/// Returns `home` or, for an odd choice, another node.
+fn home_or_other(home: usize, choice: usize) -> usize {
+    if choice.is_multiple_of(2) { home } else { other_node(home, choice / 2) }
+}
+
+fn other_node(home: usize, choice: usize) -> usize {
+    let others = Vec::from_iter(NODES.into_iter().filter(|node| *node != home));
+    others[choice % others.len()]
+}

@@ -1,0 +1,132 @@
+//! A generated owner does at random what owners do, with the real clients, and must never lose data by it.
+//!
+//! A seed gives a [`story`]: a [`project`] and some [`actions`]. The [`owner`] plays it in a [`world`], where every
+//! container reports to the [`witness`], and the [`judge`] holds the reports against the five rules. How to search,
+//! replay and extend: `docs/howto/the-generated-owner.md`.
+
+mod actions;
+mod judge;
+mod owner;
+mod project;
+mod story;
+mod witness;
+mod world;
+
+use std::time::{Duration, Instant};
+
+use crate::judge::Fault;
+use crate::owner::Owner;
+use crate::story::Story;
+
+/// Steps of a story after its first deploy.
+const STEPS: u64 = 8;
+/// Time for which a search shrinks each failure.
+const SHRINK_MINUTES: u64 = 10;
+
+struct Failure {
+    /// The story up to the step that failed.
+    story: Story,
+    fault: Fault,
+    commands: String,
+}
+
+impl Failure {
+    fn report(&self) -> String {
+        format!("{}\n{}\nReplay it with SKEP_OWNER_STORY='{}'\n", self.commands, self.fault, self.story)
+    }
+}
+
+/// Plays a story on a new lab.
+fn play(story: &Story) -> Option<Failure> {
+    eprintln!("playing {story}");
+    let mut owner = Owner::new(story.face, &story.kinds)?;
+    let mut played = Story { steps: Vec::new(), ..story.clone() };
+    let mut play_steps = || {
+        owner.begin()?;
+        for step in &story.steps {
+            played.steps.push(*step);
+            step.play(&mut owner)?;
+        }
+        owner.go_live()
+    };
+    let fault = play_steps().err()?;
+    Some(Failure { story: played, fault, commands: owner.world.transcript() })
+}
+
+/// Leaves out steps and services as long as the same rule is broken.
+fn shrink(mut failure: Failure, limit: Duration) -> Failure {
+    let deadline = Instant::now() + limit;
+    let mut tried = std::collections::BTreeSet::new();
+    while Instant::now() < deadline {
+        let Some(story) = failure.story.smaller().into_iter().find(|story| tried.insert(story.to_string())) else {
+            break;
+        };
+        if let Some(smaller) = play(&story)
+            && smaller.fault.rule == failure.fault.rule
+        {
+            failure = smaller;
+        }
+    }
+    failure
+}
+
+fn number(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}: use a whole number")))
+}
+
+#[test]
+#[ignore = "runs by hand, for as long as its variables say"]
+fn search() {
+    let shrinking = Duration::from_mins(number("SKEP_OWNER_SHRINK_MINUTES").unwrap_or(SHRINK_MINUTES));
+    let mut failed = Vec::new();
+    let mut try_story = |name: String, story: Story| {
+        let began = Instant::now();
+        let Some(failure) = play(&story) else { return eprintln!("{name} passed in {:.0?}", began.elapsed()) };
+        eprintln!("{name} failed:\n{}", shrink(failure, shrinking).report());
+        failed.push(name);
+    };
+    if let Ok(stories) = std::env::var("SKEP_OWNER_STORY") {
+        for (number, line) in (1..).zip(stories.lines()) {
+            try_story(format!("story {number}"), line.parse().expect("SKEP_OWNER_STORY has a story on each line"));
+        }
+    } else {
+        let first = number("SKEP_OWNER_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+        let deadline = Instant::now() + Duration::from_mins(number("SKEP_OWNER_MINUTES").unwrap_or(0));
+        for seed in (first..).take_while(|seed| *seed == first || Instant::now() < deadline) {
+            try_story(format!("seed {seed}"), Story::generate(seed, number("SKEP_OWNER_STEPS").unwrap_or(STEPS)));
+        }
+    }
+    assert!(failed.is_empty(), "failed: {}", failed.join(", "));
+}
+
+/// The seeds of CI. They shrink nothing, because that takes longer than a test may.
+mod with_compose {
+    use super::*;
+
+    fn check(seed: u64) {
+        if let Some(failure) = play(&Story::generate(seed, STEPS)) {
+            panic!("seed {seed} failed:\n{}", failure.report());
+        }
+    }
+
+    #[test]
+    fn the_owner_of_a_stack_loses_no_data() {
+        check(1);
+    }
+
+    #[test]
+    fn the_owner_of_another_stack_loses_no_data() {
+        check(2);
+    }
+
+    #[test]
+    fn the_owner_of_docker_services_loses_no_data() {
+        check(4);
+    }
+
+    #[test]
+    fn the_owner_of_kubernetes_workloads_loses_no_data() {
+        check(5);
+    }
+}

@@ -1,0 +1,152 @@
+//! A story is a project and its owner's steps. It is generated from a seed, written as one line, and made smaller.
+
+use std::fmt;
+use std::str::FromStr;
+
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::actions::{ACTIONS, Action, Time};
+use crate::judge::Verdict;
+use crate::owner::Owner;
+use crate::project::{Face, Kind};
+
+/// Seeds take these in turn, so a seed keeps its face when actions are added.
+const FACES: [Face; 6] = [Face::Stack, Face::Stack, Face::Stack, Face::Stack, Face::Docker, Face::Kubernetes];
+const MAX_SERVICES: usize = 3;
+const MAX_PREPARATIONS: u64 = 3;
+/// Divides evenly among two or three alternatives.
+const CHOICES: usize = 6;
+
+#[derive(Clone)]
+pub(crate) struct Story {
+    pub(crate) face: Face,
+    /// The project has one service for each.
+    pub(crate) kinds: Vec<Kind>,
+    pub(crate) steps: Vec<Step>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Step {
+    action: &'static Action,
+    /// The service that the step is about.
+    kind: Kind,
+    /// Chooses a host, or a variant of the action.
+    choice: usize,
+}
+
+impl Step {
+    pub(crate) fn play(&self, owner: &mut Owner) -> Verdict {
+        if self.action.time == Time::Live {
+            owner.go_live()?;
+        }
+        owner.world.note(format!("# {self}"));
+        (self.action.play)(owner, self.kind, self.choice)?;
+        if self.action.time == Time::Live { owner.audit() } else { Ok(()) }
+    }
+}
+
+impl Story {
+    pub(crate) fn generate(seed: u64, live_steps: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let face = FACES[seed as usize % FACES.len()];
+        let mut kinds = face.kinds().to_vec();
+        kinds.shuffle(&mut random);
+        kinds.truncate(random.random_range(1..=MAX_SERVICES));
+        let mut steps = Vec::new();
+        for (time, count) in [(Time::Before, random.random_range(0..=MAX_PREPARATIONS)), (Time::Live, live_steps)] {
+            for _ in 0..count {
+                let kind = *kinds.choose(&mut random).expect("a project has a service");
+                let fitting = Vec::from_iter(ACTIONS.iter().filter(|it| it.time == time && (it.fits)(face, kind)));
+                let action = fitting.choose_weighted(&mut random, |action| action.weight).expect("an action fits");
+                steps.push(Step { action, kind, choice: random.random_range(0..CHOICES) });
+            }
+        }
+        Self { face, kinds, steps }
+    }
+
+    /// Returns stories with fewer services or steps, the boldest first.
+    pub(crate) fn smaller(&self) -> Vec<Self> {
+        let mut stories = Vec::new();
+        if let Some(last) = self.steps.last() {
+            stories.push(Self { face: self.face, kinds: vec![last.kind], steps: vec![*last] });
+            let mut short = self.clone();
+            short.steps.pop();
+            short.steps.retain(|step| step.action.time == Time::Before);
+            short.steps.push(*last);
+            stories.push(short);
+        }
+        for left_out in &self.kinds {
+            let mut story = self.clone();
+            story.kinds.retain(|kind| kind != left_out);
+            story.steps.retain(|step| step.kind != *left_out);
+            stories.push(story);
+        }
+        for index in 0..self.steps.len() {
+            let mut story = self.clone();
+            story.steps.remove(index);
+            stories.push(story);
+        }
+        stories.retain(|story| !story.kinds.is_empty() && story.size() < self.size());
+        stories
+    }
+
+    fn size(&self) -> usize {
+        self.kinds.len() + self.steps.len()
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.action.name, self.kind, self.choice)
+    }
+}
+
+impl fmt::Display for Story {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.face)?;
+        self.kinds.iter().try_for_each(|kind| write!(f, " {kind}"))?;
+        self.steps.iter().try_for_each(|step| write!(f, "; {step}"))
+    }
+}
+
+impl FromStr for Story {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parts = text.split(';');
+        let mut project = parts.next().unwrap_or_default().split_whitespace();
+        let face = one_of(&FACES, project.next().unwrap_or_default())?;
+        let kinds = project.map(|word| one_of(face.kinds(), word)).collect::<Result<Vec<_>, _>>()?;
+        let mut steps = Vec::new();
+        for part in parts {
+            let [name, kind, choice] = Vec::from_iter(part.split_whitespace())[..] else {
+                return Err(format!("the step {part:?} is not ACTION KIND NUMBER"));
+            };
+            let kind = one_of(&kinds, kind)?;
+            let action = ACTIONS.iter().find(|action| action.name == name && (action.fits)(face, kind));
+            let action = action.ok_or_else(|| format!("there is no action {name} for {face} {kind}"))?;
+            steps.push(Step { action, kind, choice: choice.parse().map_err(|_| format!("{choice} is no number"))? });
+        }
+        Ok(Self { face, kinds, steps })
+    }
+}
+
+fn one_of<T: Copy + fmt::Display>(values: &[T], word: &str) -> Result<T, String> {
+    let names = Vec::from_iter(values.iter().map(T::to_string));
+    let index = names.iter().position(|name| name == word);
+    index.map(|index| values[index]).ok_or_else(|| format!("{word:?} is none of {}", names.join(", ")))
+}
+
+#[test]
+fn seeds_reach_every_action_and_each_printed_story_can_be_replayed() {
+    let stories = Vec::from_iter((0..300).map(|seed| Story::generate(seed, crate::STEPS)));
+    for action in ACTIONS {
+        let mut steps = stories.iter().flat_map(|story| &story.steps);
+        assert!(steps.any(|step| step.action.name == action.name), "no story has {}", action.name);
+    }
+    for story in stories.iter().flat_map(Story::smaller) {
+        assert_eq!(story.to_string().parse::<Story>().map(|read| read.to_string()), Ok(story.to_string()));
+    }
+}
