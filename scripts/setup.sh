@@ -69,7 +69,7 @@ setup_released() {
     export SKEP_RELEASED_DIR=${SKEP_RELEASED_DIR:-$HOME/.cache/skep/released}
     SKEP_RELEASED_MISSING=
     local name program archive
-    for name in skep-a661f51 skep-f09d92d; do
+    for name in skep-a661f51 skep-f09d92d skep-4dc5f3f; do
         program=$SKEP_RELEASED_DIR/$name archive=../shared/released/$name.xz
         if [ ! -x "$program" ] && [ -e "$archive" ]; then
             command -v xz >/dev/null || setup xz-utils

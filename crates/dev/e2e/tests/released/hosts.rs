@@ -11,6 +11,8 @@ use skep_e2e::{LATER, Lab, eventually, skep_binary};
 /// The two releases that call themselves 0.1.0, by their commit.
 pub(crate) const NOVEMBER: &str = "a661f51";
 pub(crate) const DECEMBER: &str = "f09d92d";
+/// Release 0.2.0.
+pub(crate) const SECOND: &str = "4dc5f3f";
 
 /// Returns the path of a released program.
 pub(crate) fn released(commit: &str) -> PathBuf {
@@ -22,6 +24,12 @@ pub(crate) fn released(commit: &str) -> PathBuf {
 
 pub(crate) fn new_program() -> PathBuf {
     skep_binary().canonicalize().expect("the program under test")
+}
+
+/// Whether a manager's state has the format of this build.
+pub(crate) fn is_migrated(lab: &Lab, manager: usize) -> bool {
+    let log = std::fs::read_to_string(lab.data_root(manager).with_file_name("daemon.log"));
+    log.expect("a daemon's log").contains("state format 3 is in use")
 }
 
 /// Starts requests to port 8080 of the four hosts. It first waits until all answer reliably: a task is reported as

@@ -3,3 +3,4 @@
 mod containers;
 mod hosts;
 mod resources;
+mod stacks;

@@ -1,9 +1,9 @@
 //! Accounts, tokens, sessions, settings and certificates, which released builds keep in hidden secrets and labels.
 
 use skep_e2e::shell::Shell;
-use skep_e2e::{LATER, Lab, eventually};
+use skep_e2e::{LATER, eventually};
 
-use crate::hosts::{DECEMBER, NOVEMBER, Upgrade, load_on_all_hosts, new_program, released};
+use crate::hosts::{DECEMBER, NOVEMBER, SECOND, Upgrade, is_migrated, load_on_all_hosts, new_program, released};
 
 /// Makes one of everything, with the program `$MAKER`.
 const MAKE: &str = r#"skep() { "$MAKER" "$@"; }
@@ -55,11 +55,6 @@ fn check_everything(shell: &Shell, manager: usize, fingerprint: &str) {
     soon("skep proxy settings", "providers.swarm.exposedbydefault");
     soon("get https://web.test", "Hostname");
     soon(FINGERPRINT, fingerprint);
-}
-
-fn is_migrated(lab: &Lab, manager: usize) -> bool {
-    let log = std::fs::read_to_string(lab.data_root(manager).with_file_name("daemon.log"));
-    log.expect("a daemon's log").contains("state format 2 is in use")
 }
 
 /// Checks that users see no trace of the old forms, also after more resources were written.
@@ -148,6 +143,18 @@ fn a_backup_with_hidden_secrets_is_restored_and_migrated() {
     };
     check_everything(&shell, 1, &fingerprint);
     check_nothing_is_hidden(&shell);
+}
+
+#[test]
+fn a_backup_with_resources_and_a_stack_is_restored_and_migrated() {
+    let mut fingerprint = String::new();
+    let fill = |shell: &mut Shell| {
+        fingerprint = make_everything(shell, &released(SECOND));
+        shell.sh(&DEPLOY.replace("skep deploy", "$OLD deploy")).ok();
+    };
+    let Some((shell, _hosts)) = restore(SECOND, fill) else { return };
+    check_everything(&shell, 1, &fingerprint);
+    shell.soon("skep stack ls --format '{{.Name}} {{.Revision}} {{.Tasks}}'", "shop 1 1/1");
 }
 
 #[test]
