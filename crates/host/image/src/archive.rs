@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
+use skep_tarball::{ExtractError, Reader};
 use tokio::sync::mpsc;
 
 use super::compress::decompress_archive;
 use super::disk::Scratch;
-use super::tarball::{ExtractError, Reader};
 use super::types::ByteStream;
 use super::{ImageError, Result};
 

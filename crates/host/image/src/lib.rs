@@ -35,12 +35,9 @@ mod store;
 
 mod compress;
 mod disk;
-mod holes;
 mod layer;
 mod pack;
-mod tarball;
 mod unpack;
-mod xattr;
 
 mod evict;
 mod filter;
@@ -80,7 +77,6 @@ pub use error::ImageError;
 pub use event::{EventSink, ObjectEvent, ObjectKind, no_events};
 pub use evict::Demand;
 pub use filter::{Filter, parse_instant};
-pub use holes::{SparseWriter, copy_content};
 pub use id::{DiffId, Digest, ImageId, InvalidDigest};
 pub use load::NameCheck;
 pub use pack::{Subtree, is_incomplete};
@@ -89,12 +85,12 @@ pub use platform::{check_platform, normalize_platform};
 pub use progress::{Progress, ProgressDetail, ProgressSender};
 pub use registry::search::blobs_of_image;
 pub use registry::{Proxies, RegistryConfig, tls_client_config};
+pub use skep_tarball::{SparseWriter, copy_content, is_acl, is_image_xattr, xattrs};
 pub use store::{ImageStore, ImageStoreConfig, Lease};
 pub use types::{
     ByteStream, CommitOptions, ContainerUse, Distribution, Filters, HistoryItem, ImageDetails, ImagePruneReport,
     ImageSummary, ImageUsage, ImportOptions, LookedUp, Platform, PullOptions, RemoveOptions, RemovedItem, Unpublished,
 };
 pub use unpack::{Placement, files as unpack_files, set_mode_unless_link};
-pub use xattr::{is_acl, is_image_xattr, xattrs};
 
 type Result<T, E = ImageError> = std::result::Result<T, E>;

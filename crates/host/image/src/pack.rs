@@ -8,13 +8,12 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Timespec, openat2};
+use rustix::fs::{Mode, OFlags, ResolveFlags, Timespec, openat2};
 use rustix::io::Errno;
+use skep_tarball::{Member, Writer, xattrs};
 use tar::EntryType;
 
 use super::ImageError;
-use super::tarball::{Member, Writer};
-use super::xattr::xattrs;
 
 const BLOCK_BYTES: usize = 512;
 
@@ -169,19 +168,6 @@ impl Entry {
         rustix::fs::getxattr(&self.path, "trusted.overlay.opaque", &mut value[..]) == Ok(1) && value == *b"y"
     }
 
-    /// Returns `None` for a socket, which a tar cannot hold.
-    fn kind(&self) -> Option<EntryType> {
-        match FileType::from_raw_mode(self.meta.mode()) {
-            FileType::RegularFile => Some(EntryType::Regular),
-            FileType::Directory => Some(EntryType::Directory),
-            FileType::Symlink => Some(EntryType::Symlink),
-            FileType::Fifo => Some(EntryType::Fifo),
-            FileType::CharacterDevice => Some(EntryType::Char),
-            FileType::BlockDevice => Some(EntryType::Block),
-            FileType::Socket | FileType::Unknown => None,
-        }
-    }
-
     fn modified(&self) -> Timespec {
         Timespec { tv_sec: self.meta.mtime(), tv_nsec: self.meta.mtime_nsec() }
     }
@@ -201,7 +187,7 @@ impl<W: Write> Packer<W> {
     }
 
     fn append(&mut self, name: &Path, entry: &Entry) -> io::Result<()> {
-        let Some(kind) = entry.kind() else { return Ok(()) };
+        let Some(kind) = Member::kind_of(entry.meta.mode()) else { return Ok(()) };
         let meta = &entry.meta;
         let mut member = Member {
             mode: meta.mode() & 0o7777,

@@ -19,12 +19,11 @@ use rustix::fs::{
     lsetxattr, mkdirat, mknodat, openat, openat2, statat, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
+use skep_tarball::{DEFAULT_ACL, ExtractError, Member, Reader, is_of_overlayfs};
 use tar::EntryType;
 
 use super::ImageError;
 use super::compress::decompress_archive;
-use super::tarball::{ExtractError, Member, Reader};
-use super::xattr::{DEFAULT_ACL, is_of_overlayfs};
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";

@@ -10,11 +10,11 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
+use skep_tarball::Reader;
 use tar::EntryType;
 
 use crate::compress::HashReader;
 use crate::id::DiffId;
-use crate::tarball::Reader;
 
 const BUFFER_BYTES: usize = 128 * 1024;
 

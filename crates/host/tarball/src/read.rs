@@ -6,16 +6,16 @@ use std::io::{self, Read, Write as _};
 use rustix::fs::{Timespec, makedev};
 use tar::{EntryType, Header};
 
-use super::pax::Records;
-use super::sparse::{Map, Run};
-use super::{BLOCK_BYTES, MAX_EXTENSION_BYTES, Member, invalid};
 use crate::holes::SparseWriter;
+use crate::member::{BLOCK_BYTES, MAX_EXTENSION_BYTES, Member, invalid};
+use crate::pax::Records;
+use crate::sparse::{Map, Run};
 
 const COPY_BUFFER_BYTES: usize = 128 * 1024;
 const CHECKSUM_FIELD: std::ops::Range<usize> = 148..156;
 
 /// A truncated tar gives an error of the kind `UnexpectedEof`.
-pub(crate) struct Reader<R> {
+pub struct Reader<R> {
     /// Limited to the unread content of the current member.
     input: io::Take<R>,
     /// Number of bytes between the current member's content and the next header.
@@ -24,10 +24,11 @@ pub(crate) struct Reader<R> {
     /// Position in the current member's file, holes included.
     position: u64,
     buffer: Vec<u8>,
+    has_end_marker: bool,
 }
 
 #[derive(Debug)]
-pub(crate) enum ExtractError {
+pub enum ExtractError {
     Read(io::Error),
     Write(io::Error),
 }
@@ -41,12 +42,19 @@ struct Extensions {
 }
 
 impl<R: Read> Reader<R> {
-    pub(crate) fn new(input: R) -> Self {
-        Self { input: input.take(0), padding: 0, map: Map::default(), position: 0, buffer: vec![0; COPY_BUFFER_BYTES] }
+    pub fn new(input: R) -> Self {
+        Self {
+            input: input.take(0),
+            padding: 0,
+            map: Map::default(),
+            position: 0,
+            buffer: vec![0; COPY_BUFFER_BYTES],
+            has_end_marker: false,
+        }
     }
 
     /// Skips the rest of the current member. Sparse and contiguous files have the kind `Regular`.
-    pub(crate) fn next_member(&mut self) -> io::Result<Option<Member>> {
+    pub fn next_member(&mut self) -> io::Result<Option<Member>> {
         let mut pending: Option<Extensions> = None;
         while let Some(header) = self.next_header()? {
             match header.entry_type() {
@@ -63,7 +71,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Writes the content of the current member to an empty file. Returns the number of bytes that the tar had of it.
-    pub(crate) fn extract(&mut self, file: File) -> Result<u64, ExtractError> {
+    pub fn extract(&mut self, file: File) -> Result<u64, ExtractError> {
         let stored_bytes = self.input.limit();
         let mut output = SparseWriter::new(file);
         loop {
@@ -83,6 +91,23 @@ impl<R: Read> Reader<R> {
         }
     }
 
+    /// Reads the rest of the input after the last member, and fails unless the tar was whole. One that is cut between
+    /// two members lacks only its end marker, and a compressed one has its checksum at the very end.
+    pub(crate) fn expect_end(mut self) -> io::Result<()> {
+        if !self.has_end_marker {
+            return Err(truncated());
+        }
+        loop {
+            let length = self.input.get_mut().read(&mut self.buffer)?;
+            if length == 0 {
+                return Ok(());
+            }
+            if self.buffer[..length].iter().any(|&byte| byte != 0) {
+                return Err(invalid("more data follows its end"));
+            }
+        }
+    }
+
     /// Returns `None` at the end of the tar.
     fn next_header(&mut self) -> io::Result<Option<Header>> {
         io::copy(&mut self.input, &mut io::sink())?;
@@ -95,6 +120,7 @@ impl<R: Read> Reader<R> {
         // The padding and the end marker may be missing: the docker CLI sends neither after a Dockerfile that it adds.
         let block = bytes.get(padding as usize..).unwrap_or_default();
         if block.iter().all(|&byte| byte == 0) {
+            self.has_end_marker = block.len() == BLOCK_BYTES;
             return Ok(None);
         }
         if block.len() < BLOCK_BYTES {

@@ -1,28 +1,44 @@
-//! Writes a tar in GNU's format, with extended headers only for xattrs. The same members always give the same bytes.
+//! Writes a tar in GNU's format, with extended headers only for xattrs and precise times. The same members always
+//! give the same bytes.
 //!
 //! Holes are written as zeros, because dockerd refuses a layer with GNU's sparse members.
 
 use std::io::{self, Read, Write};
 
-use rustix::fs::{major, minor};
+use rustix::fs::{Timespec, major, minor};
 use tar::{EntryType, Header};
 
-use super::{MAX_EXTENSION_BYTES, Member, invalid, pax};
+use crate::member::{BLOCK_BYTES, MAX_EXTENSION_BYTES, Member, invalid};
+use crate::pax;
 
 /// Length of a header's fields for the name and the link target.
 const FIELD_BYTES: usize = 100;
 
-pub(crate) struct Writer<W: Write>(tar::Builder<W>);
+/// Only [`Self::finish`] writes the end marker, so a tar that was given up does not look whole.
+pub struct Writer<W: Write> {
+    output: W,
+    is_precise: bool,
+}
 
 impl<W: Write> Writer<W> {
-    pub(crate) fn new(output: W) -> Self {
-        Self(tar::Builder::new(output))
+    pub fn new(output: W) -> Self {
+        Self { output, is_precise: false }
+    }
+
+    /// Returns a writer that keeps the nanoseconds of times since 1970.
+    pub(crate) fn precise(output: W) -> Self {
+        Self { output, is_precise: true }
     }
 
     /// A file that is being written may change its size, so `content` is cut or filled up to the member's size.
-    pub(crate) fn append(&mut self, member: &Member, content: impl Read) -> io::Result<()> {
-        if !member.xattrs.is_empty() {
-            self.extension(Header::new_ustar(), EntryType::XHeader, b"././@PaxHeader", &pax::encode(&member.xattrs))?;
+    pub fn append(&mut self, member: &Member, content: impl Read) -> io::Result<()> {
+        let mut records = pax::encode(&member.xattrs);
+        let Timespec { tv_sec, tv_nsec } = member.modified;
+        if self.is_precise && tv_sec >= 0 && tv_nsec > 0 {
+            records.extend(pax::record("mtime", format!("{tv_sec}.{tv_nsec:09}").as_bytes()));
+        }
+        if !records.is_empty() {
+            self.extension(Header::new_ustar(), EntryType::XHeader, b"././@PaxHeader", &records)?;
         }
         for (kind, text) in [(EntryType::GNULongName, &member.name), (EntryType::GNULongLink, &member.target)] {
             if text.len() > FIELD_BYTES {
@@ -47,11 +63,19 @@ impl<W: Write> Writer<W> {
             header.set_device_minor(minor(member.device))?;
         }
         header.set_cksum();
-        self.0.append(&header, content.chain(io::repeat(0)).take(member.size))
+        self.write(&header, content.chain(io::repeat(0)).take(member.size))
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<()> {
-        self.0.finish()
+    pub fn finish(mut self) -> io::Result<()> {
+        self.output.write_all(&[0; 2 * BLOCK_BYTES])?;
+        self.output.flush()
+    }
+
+    fn write(&mut self, header: &Header, mut content: impl Read) -> io::Result<()> {
+        self.output.write_all(header.as_bytes())?;
+        let length = io::copy(&mut content, &mut self.output)?;
+        let padding = length.wrapping_neg() % BLOCK_BYTES as u64;
+        self.output.write_all(&[0; BLOCK_BYTES][..padding as usize])
     }
 
     fn extension(&mut self, mut header: Header, kind: EntryType, name: &[u8], content: &[u8]) -> io::Result<()> {
@@ -67,7 +91,7 @@ impl<W: Write> Writer<W> {
         header.set_mtime(0);
         header.set_size(content.len() as u64);
         header.set_cksum();
-        self.0.append(&header, content)
+        self.write(&header, content)
     }
 }
 

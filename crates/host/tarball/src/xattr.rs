@@ -7,11 +7,11 @@ use std::path::Path;
 use rustix::io::Errno;
 
 /// Values by name. Sorted, because each file system lists attributes in an order of its own.
-pub(crate) type Xattrs = BTreeMap<String, Vec<u8>>;
+pub type Xattrs = BTreeMap<String, Vec<u8>>;
 
 const ACCESS_ACL: &str = "system.posix_acl_access";
 /// New files in a directory inherit this ACL.
-pub(crate) const DEFAULT_ACL: &str = "system.posix_acl_default";
+pub const DEFAULT_ACL: &str = "system.posix_acl_default";
 /// The kernel's limit for one value, and for the list of names.
 const MAX_BYTES: usize = 64 * 1024;
 
@@ -25,7 +25,7 @@ pub fn is_acl(name: &str) -> bool {
 }
 
 /// An image must not set these, because a redirect could name any directory below.
-pub(crate) fn is_of_overlayfs(name: &str) -> bool {
+pub fn is_of_overlayfs(name: &str) -> bool {
     name.starts_with("trusted.overlay.") || name.starts_with("user.overlay.")
 }
 

@@ -4,17 +4,17 @@ use std::io;
 
 use rustix::fs::Timespec;
 
-use super::{decimal, invalid};
+use crate::member::{decimal, invalid};
 use crate::xattr::Xattrs;
 
 const XATTR_PREFIX: &str = "SCHILY.xattr.";
 
 /// Keys and values in their order. The oldest format of sparse files repeats keys.
 #[derive(Default)]
-pub(super) struct Records(Vec<(String, Vec<u8>)>);
+pub(crate) struct Records(Vec<(String, Vec<u8>)>);
 
 impl Records {
-    pub(super) fn parse(mut bytes: &[u8]) -> io::Result<Self> {
+    pub(crate) fn parse(mut bytes: &[u8]) -> io::Result<Self> {
         let mut records = Vec::new();
         while !bytes.is_empty() {
             let (key, value, rest) = split_record(bytes).ok_or_else(|| invalid("malformed extended header"))?;
@@ -24,21 +24,21 @@ impl Records {
         Ok(Self(records))
     }
 
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &[u8])> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &[u8])> {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_slice()))
     }
 
     /// An empty value counts as none, so that the field of the plain header applies.
-    pub(super) fn get(&self, key: &str) -> Option<&[u8]> {
+    pub(crate) fn get(&self, key: &str) -> Option<&[u8]> {
         self.iter().rfind(|(name, _)| *name == key).map(|(_, value)| value).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn number(&self, key: &str) -> io::Result<Option<u64>> {
+    pub(crate) fn number(&self, key: &str) -> io::Result<Option<u64>> {
         self.get(key).map(decimal).transpose()
     }
 
     /// Parses decimal seconds with a fraction.
-    pub(super) fn time(&self, key: &str) -> Option<Timespec> {
+    pub(crate) fn time(&self, key: &str) -> Option<Timespec> {
         let text = str::from_utf8(self.get(key)?).ok()?;
         let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
         let tv_sec: i64 = seconds.parse().ok()?;
@@ -50,7 +50,7 @@ impl Records {
         Some(Timespec { tv_sec, tv_nsec })
     }
 
-    pub(super) fn xattrs(&self) -> Xattrs {
+    pub(crate) fn xattrs(&self) -> Xattrs {
         let xattr = |(key, value): (&str, &[u8])| Some((unescape(key.strip_prefix(XATTR_PREFIX)?), value.to_vec()));
         self.iter().filter_map(xattr).collect()
     }
@@ -67,16 +67,16 @@ fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 }
 
 /// Returns the content of an extended header with these attributes.
-pub(super) fn encode(xattrs: &Xattrs) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for (name, value) in xattrs {
-        let body = [b" ", XATTR_PREFIX.as_bytes(), escape(name).as_bytes(), b"=", value, b"\n"].concat();
-        // The length counts its own digits.
-        let digits = |number: usize| number.to_string().len();
-        let length = body.len() + digits(body.len() + digits(body.len()));
-        bytes.extend(length.to_string().bytes().chain(body));
-    }
-    bytes
+pub(crate) fn encode(xattrs: &Xattrs) -> Vec<u8> {
+    xattrs.iter().flat_map(|(name, value)| record(&format!("{XATTR_PREFIX}{}", escape(name)), value)).collect()
+}
+
+pub(crate) fn record(key: &str, value: &[u8]) -> Vec<u8> {
+    let body = [b" ", key.as_bytes(), b"=", value, b"\n"].concat();
+    // The length counts its own digits.
+    let digits = |number: usize| number.to_string().len();
+    let length = body.len() + digits(body.len() + digits(body.len()));
+    [length.to_string().into_bytes(), body].concat()
 }
 
 /// A key cannot contain `=`, so GNU tar writes `%3D`. Go decodes nothing, so `%` is escaped only where it must be.

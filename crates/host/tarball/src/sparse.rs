@@ -5,8 +5,8 @@ use std::io::{self, Read};
 
 use tar::{GnuExtSparseHeader, GnuHeader, GnuSparseHeader};
 
-use super::pax::Records;
-use super::{BLOCK_BYTES, decimal, invalid};
+use crate::member::{BLOCK_BYTES, decimal, invalid};
+use crate::pax::Records;
 
 /// Limits the memory that one member can take.
 const MAX_EXTENTS: usize = 1 << 20;
@@ -20,25 +20,25 @@ struct Extent {
 
 /// The places of a member's stored bytes in its file.
 #[derive(Default)]
-pub(super) struct Map {
+pub(crate) struct Map {
     extents: VecDeque<Extent>,
-    pub(super) size: u64,
+    pub(crate) size: u64,
 }
 
 /// A part of a file, with its length in bytes.
-pub(super) enum Run {
+pub(crate) enum Run {
     Data(u64),
     Hole(u64),
     End,
 }
 
 impl Map {
-    pub(super) fn without_holes(size: u64) -> Self {
+    pub(crate) fn without_holes(size: u64) -> Self {
         Self { extents: [Extent { offset: 0, length: size }].into(), size }
     }
 
     /// Returns the part that begins at `position`, and forgets the extents before it.
-    pub(super) fn advance_to(&mut self, position: u64) -> Run {
+    pub(crate) fn advance_to(&mut self, position: u64) -> Run {
         while self.extents.front().is_some_and(|extent| extent.offset + extent.length <= position) {
             self.extents.pop_front();
         }
@@ -51,7 +51,7 @@ impl Map {
     }
 
     /// Reads the map of the old GNU format, which continues in blocks between the header and the content.
-    pub(super) fn from_gnu(header: &GnuHeader, input: &mut impl Read) -> io::Result<Self> {
+    pub(crate) fn from_gnu(header: &GnuHeader, input: &mut impl Read) -> io::Result<Self> {
         let mut map = Self { extents: VecDeque::new(), size: header.real_size()? };
         let mut add = |entries: &[GnuSparseHeader]| {
             let mut used = entries.iter().filter(|entry| !entry.is_empty());
@@ -69,7 +69,7 @@ impl Map {
     }
 
     /// Returns `None` if the records describe no sparse file. Format 1.0 has its map at the start of `content`.
-    pub(super) fn from_pax(records: &Records, content: &mut impl Read) -> io::Result<Option<Self>> {
+    pub(crate) fn from_pax(records: &Records, content: &mut impl Read) -> io::Result<Option<Self>> {
         let Some(size) = records.number("GNU.sparse.realsize")?.or(records.number("GNU.sparse.size")?) else {
             return Ok(None);
         };
@@ -90,7 +90,7 @@ impl Map {
         Ok(Some(map))
     }
 
-    pub(super) fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.extents.iter().map(|extent| extent.length).sum()
     }
 

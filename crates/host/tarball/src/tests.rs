@@ -1,12 +1,15 @@
 //! Tars of this writer and of GNU tar, whole and cut short.
 
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::process::Command;
 
 use proptest::prelude::*;
+use rustix::fs::Timespec;
+use tar::EntryType;
 
+use super::member::*;
 use super::*;
 
 fn written(members: &[Member]) -> Vec<u8> {
