@@ -60,7 +60,7 @@ impl Api {
         Request::builder().method(method).uri(path).header("host", self.host())
     }
 
-    fn request(&self, method: &str, path: &str, body: Bytes) -> anyhow::Result<Request<Body>> {
+    pub(crate) fn request(&self, method: &str, path: &str, body: Bytes) -> anyhow::Result<Request<Body>> {
         let head = self.head(method, path).header("content-type", "application/json");
         Ok(head.body(Full::from(body).map_err(|never| match never {}).boxed_unsync())?)
     }

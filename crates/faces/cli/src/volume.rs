@@ -1,6 +1,10 @@
 //! `skep volume …`: the homes, copies, moves and backups of the volumes that services use.
 
 pub(crate) mod backups;
+mod copy;
+mod export;
+pub(crate) mod import;
+mod meter;
 mod moves;
 pub(crate) mod progress;
 pub(crate) mod runs;
@@ -85,6 +89,24 @@ pub enum VolumeCommand {
   skep volume restore shop_data --snapshot 4f2a91c0 --as monday   an older one, as a new volume
   skep volume restore --stack shop                                all volumes of a stack")]
     Restore(RestoreArgs),
+    Import(import::ImportArgs),
+    Export(export::ExportArgs),
+    /// Copy a volume to another name, at one moment
+    ///
+    /// The source's tasks go on. They are frozen only while the files that changed during the copy are copied again.
+    /// Interrupting this command does not end the copy.
+    #[command(
+        visible_alias = "cp",
+        after_help = "Examples:
+  skep volume copy shop_data shop_before-upgrade
+  skep volume copy shop_data staging_data --replace"
+    )]
+    Copy(copy::CopyArgs),
+    /// Give a volume that no service mounts another name
+    ///
+    /// The files are copied, and stay set aside under the old name for a day. From then on a service that mounts the
+    /// old name is refused, because it would start empty. Interrupting this command does not end the rename.
+    Rename(copy::CopyArgs),
     /// End a volume's requested move, its backup or its restore
     Cancel {
         #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
@@ -168,6 +190,10 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
         VolumeCommand::Backup(arguments) => backups::back_up(api, arguments).await,
         VolumeCommand::Snapshots(arguments) => backups::list(api, arguments).await,
         VolumeCommand::Restore(arguments) => backups::restore(api, arguments).await,
+        VolumeCommand::Import(arguments) => import::run(api, arguments).await,
+        VolumeCommand::Export(arguments) => export::run(api, arguments).await,
+        VolumeCommand::Copy(arguments) => copy::run(api, "copy", arguments).await,
+        VolumeCommand::Rename(arguments) => copy::run(api, "rename", arguments).await,
         VolumeCommand::Cancel { volume } => {
             consent::explain(&cancel(api, &volume).await?);
             println!("{volume}");

@@ -42,6 +42,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         routes::tunnels::routes,
         routes::volume_files::routes,
         routes::volume_homes::routes,
+        routes::volume_transfers::routes,
         routes::backup_target::routes,
         routes::backup_runs::routes,
         routes::proxy::routes,

@@ -9,6 +9,7 @@ use crate::caller::Caller;
 use crate::denied::Denied;
 use crate::facts::Facts;
 use crate::intent::Intent;
+use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
     accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, objects, proxy,
     quotas, resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, volumes,
@@ -30,6 +31,7 @@ pub fn admit(view: &View, caller: &Caller, intent: &Intent, facts: &Facts) -> Re
     let request = &Request { view, caller: &Caller { role, session: caller.session.clone() }, facts };
     check_role(request, intent)?;
     let admitted = by_kind(request, intent)?;
+    former_names::enforce(view, &admitted)?;
     quotas::enforce(request, automation::needing_its_format(view, admitted))
 }
 
@@ -87,6 +89,7 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         Intent::RemoveBackupTarget => backup_target::remove(request),
         Intent::BackUp(selection) => backups::start(request, selection),
         Intent::Restore(wish) => restores::start(request, wish),
+        Intent::CompleteTransfer { transfer, plan, staged } => transfers::complete(request, transfer, plan, staged),
         Intent::UpdateSwarm { version, spec, rotate, root } => swarm::update(request, *version, spec, *rotate, root),
         Intent::CreateJoinToken { role, life, uses } => join_tokens::create(request, *role, *life, *uses),
         Intent::RemoveJoinToken { reference } => join_tokens::remove(request, reference),
@@ -128,6 +131,7 @@ fn check_role(request: &Request<'_>, intent: &Intent) -> Result<(), Denied> {
         | Intent::RemoveStack { .. }
         | Intent::Follow { .. }
         | Intent::Unfollow { .. }
+        | Intent::CompleteTransfer { .. }
         | Intent::CreateNetwork { .. }
         | Intent::RemoveNetwork { .. }
         | Intent::MoveVolume { .. }

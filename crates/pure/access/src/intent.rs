@@ -13,12 +13,14 @@ use skep_model::service::{ServiceSpec, UpdateStatus};
 use skep_model::stack::Origin;
 use skep_model::stack::git::GitSource;
 use skep_model::stack::wish::StackWish;
+use skep_model::volume::Marker;
 use skep_model::{Labels, ServiceId};
 use skep_store::Change;
 
 use crate::kubernetes::{Action, User};
 use crate::selection::Selection;
 use crate::target_address::TargetAddress;
+use crate::transfer::{Transfer, TransferPlan};
 
 /// A `reference` is an id, a name or an unambiguous prefix of an id. A `version` is the one that the caller has read.
 ///
@@ -85,6 +87,8 @@ pub enum Intent {
     RemoveBackupTarget,
     BackUp(Selection),
     Restore(Box<RestoreWish>),
+    /// Ends an import, a copy or a rename. The plan's node has reported the new files as a copy with this marker.
+    CompleteTransfer { transfer: Box<Transfer>, plan: Box<TransferPlan>, staged: Marker },
 
     /// A change of `spec.force_rotate` creates a new root, unless `root` has one.
     UpdateSwarm { version: u64, spec: Box<ClusterSpec>, rotate: RotateTokens, root: SigningRoot },

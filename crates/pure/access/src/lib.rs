@@ -33,6 +33,7 @@ mod routes;
 mod selection;
 mod snapshots;
 mod target_address;
+mod transfer;
 mod volume_use;
 
 #[cfg(test)]
@@ -61,6 +62,8 @@ pub use kinds::quotas::quota_rows;
 pub use kinds::stacks::image_update::volumes_to_back_up;
 pub use kinds::stacks::present::{may_change_stack, stack_basis};
 pub use kinds::stacks::rollback::rollback_target;
+pub use kinds::transfers::plan::{plan_export, plan_transfer};
+pub use kinds::transfers::swap_outcome;
 pub use kinds::volumes::check_has_homes;
 pub use operator::Operator;
 pub use ports::{kubernetes_port, reserved_port, swarm_ports};
@@ -68,3 +71,4 @@ pub use routes::Need;
 pub use selection::Selection;
 pub use snapshots::{SnapshotQuery, VisibleSnapshots};
 pub use target_address::TargetAddress;
+pub use transfer::{Destination, Reading, Transfer, TransferPlan};

@@ -41,6 +41,7 @@ pub mod settings;
 pub mod stack;
 pub mod upkeep;
 pub mod volume_home;
+pub mod volume_transfer;
 
 pub use error::{ConvertError, ErrorResponse};
 pub use filters::Filters;

@@ -30,6 +30,11 @@ pub async fn by<F: Future>(who: String, work: F) -> F::Output {
     REQUESTER.scope(who, work).await
 }
 
+/// Keeps the present requester for work that goes on in another task.
+pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    REQUESTER.scope(requester(), work)
+}
+
 fn requester() -> String {
     REQUESTER.try_with(Clone::clone).unwrap_or_else(|_| "this node".into())
 }

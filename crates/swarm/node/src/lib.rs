@@ -40,6 +40,7 @@ mod images;
 mod sandboxes;
 mod sharing;
 mod stand_in;
+pub mod transfer;
 mod volumes;
 
 #[cfg(test)]

@@ -12,4 +12,5 @@ mod openapi;
 mod port;
 mod roles;
 mod setup;
+mod transfers;
 mod volumes;

@@ -43,4 +43,5 @@ pub(crate) mod unserved;
 pub(crate) mod upkeep;
 pub(crate) mod volume_files;
 pub(crate) mod volume_homes;
+pub(crate) mod volume_transfers;
 pub(crate) mod volumes;

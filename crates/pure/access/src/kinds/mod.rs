@@ -27,5 +27,6 @@ pub(crate) mod standbys;
 mod stored_blob;
 pub(crate) mod swarm;
 pub(crate) mod templates;
+pub(crate) mod transfers;
 pub(crate) mod volumes;
 pub(crate) mod workload_owner;

@@ -16,6 +16,7 @@ mod services;
 mod stack_rights;
 mod stacks;
 mod standbys;
+mod transfers;
 mod versions;
 mod volumes;
 
