@@ -1,11 +1,12 @@
-//! Time of a volume's move under a writer, beside rsync and a sync of the same files between the same two hosts.
+//! Time of a volume's move under a writer, and of an import, beside rsync and a sync of the same files between the same
+//! two hosts.
 //!
 //! rsync talks to its own daemon without encryption, and neither stops nor starts a task. Both favour rsync.
 
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -23,6 +24,8 @@ const WRITER: &str = "trap exit TERM; exec >>/data/log; echo start
     while read now idle </proc/uptime; do echo $now; sleep 0.01; done";
 /// A move reads files that are younger than two seconds twice. The files of a real volume are older.
 const AGE_OF_FILES: Duration = Duration::from_secs(3);
+/// Period of the looks at the importing command's memory.
+const SAMPLE_PERIOD: Duration = Duration::from_millis(10);
 
 pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut Figures) -> anyhow::Result<()> {
     let lab = Lab::up(skep, "volumes", None, 1, 1)?;
@@ -49,7 +52,58 @@ pub(super) fn measure(skep: &Path, options: &Options, tar: &ImageTar, out: &mut 
     ] {
         out.entry(name.into()).or_default().push(value);
     }
+    drop(lab);
+    measure_import(skep, options, out)
+}
+
+/// Imports a folder through the manager to the worker. The lab is new, so that its daemons' peaks are the import's.
+fn measure_import(skep: &Path, options: &Options, out: &mut Figures) -> anyhow::Result<()> {
+    let lab = Lab::up(skep, "import", None, 1, 1)?;
+    let folder = data_root(&lab, 0)?.join("laptop");
+    fs::create_dir(&folder)?;
+    fill(&folder, options.volume_mib << 20, options.volume_files)?;
+    lab.shell(&folder, "sync")?;
+    let (rsync_seconds, _) = rsync(&lab, 0, 1, &folder)?;
+    let (import_seconds, client_mib) = import(&lab, &folder, 1)?;
+    let compared = Command::new("diff").arg("-rq").arg(&folder).arg(mountpoint(&lab, 1, VOLUME)?).output()?;
+    ensure!(compared.status.success(), "the imported volume differs: {}", String::from_utf8_lossy(&compared.stdout));
+
+    for (name, value) in [
+        ("volume_import_s", import_seconds),
+        ("volume_import_rsync_s", rsync_seconds),
+        ("volume_import_to_rsync_ratio", import_seconds / rsync_seconds),
+        ("volume_import_client_peak_mib", client_mib),
+        ("volume_import_manager_peak_mib", peak_memory_mib(&lab, 0)?),
+        ("volume_import_worker_peak_mib", peak_memory_mib(&lab, 1)?),
+    ] {
+        out.entry(name.into()).or_default().push(value);
+    }
     Ok(())
+}
+
+/// Returns the seconds until the volume has its home, and the command's highest resident size in MiB.
+fn import(lab: &Lab, folder: &Path, target: usize) -> anyhow::Result<(f64, f64)> {
+    let mut command = Command::new(lab.skep);
+    command.env("DOCKER_HOST", format!("unix://{}", lab.hosts[0].socket)).stdout(Stdio::null());
+    command.args(["volume", "import", "--quiet", "--node", &lab.hosts[target].name, VOLUME]).arg(folder);
+    let begun = Instant::now();
+    let mut child = command.spawn()?;
+    let mut peak_kib = 0.0;
+    loop {
+        if let Some(status) = child.try_wait()? {
+            ensure!(status.success(), "volume import: {status}");
+            return Ok((begun.elapsed().as_secs_f64(), peak_kib / 1024.0));
+        }
+        let facts = fs::read_to_string(format!("/proc/{}/status", child.id()))?;
+        let peak = facts.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
+        peak_kib = peak.unwrap_or(peak_kib);
+        std::thread::sleep(SAMPLE_PERIOD);
+    }
+}
+
+fn data_root(lab: &Lab, host: usize) -> anyhow::Result<PathBuf> {
+    let info = lab.api(host)?.call("GET", "/info", None)?;
+    Ok(info["DockerRootDir"].as_str().context("no data root")?.into())
 }
 
 /// Starts the writer and fills its volume. Returns the volume's host and folder.
@@ -97,9 +151,8 @@ fn fill(folder: &Path, bytes: u64, files: u64) -> anyhow::Result<()> {
 
 /// Copies the folder to the target host. Returns the seconds that it took, and the copy.
 fn rsync(lab: &Lab, source: usize, target: usize, folder: &Path) -> anyhow::Result<(f64, PathBuf)> {
-    let info = lab.api(target)?.call("GET", "/info", None)?;
     // The copy is removed with the lab. Removing it earlier would slow down the move's new files.
-    let copy = Path::new(info["DockerRootDir"].as_str().context("no data root")?).join("rsync");
+    let copy = data_root(lab, target)?.join("rsync");
     fs::create_dir(&copy)?;
     let settings = copy.with_extension("conf");
     fs::write(&settings, format!("[copy]\npath = {}\nread only = no\nuid = 0\ngid = 0\n", copy.display()))?;
