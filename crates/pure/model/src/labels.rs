@@ -454,6 +454,12 @@ pub const ALL: &[Label] = &[
         "a path",
         "The volume is empty, and stands for this folder of its home. It never moves",
     ),
+    by_skep(
+        "skep.volume.former-names",
+        Object::Volume,
+        "names",
+        "On the record of a renamed volume: the names that no service may mount until they have a home again",
+    ),
     by_skep("skep.task", Object::Container, "a task's name", "Task of a container that is not its main one"),
     by_skep("skep.container", Object::Container, "a name", "Name of that container in its task"),
     by_skep("skep.builtin", Object::Image, "`true`", "Marks the built-in image `skep/whoami`"),
