@@ -8,6 +8,7 @@ mod meter;
 mod moves;
 pub(crate) mod progress;
 pub(crate) mod runs;
+mod undo;
 pub(crate) mod words;
 
 use std::io::{self, Write};
@@ -15,7 +16,7 @@ use std::io::{self, Write};
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
-use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest};
+use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest, SetAsideRequest};
 use skep_model::overview::{DrainPreview, VolumeRow};
 use skep_model::text::plain;
 
@@ -128,9 +129,35 @@ pub enum VolumeCommand {
         #[command(flatten)]
         consent: Consent,
     },
+    /// Bring back a volume's data that was removed or replaced
+    ///
+    /// Such data is set aside for at least a day. The newest copy becomes the volume's data, and its tasks restart on
+    /// it. The present data is set aside in turn, so a second undo reverses the first.
+    Undo {
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+        volume: String,
+        /// Take the copy with this key, which `skep volume inspect` shows [default: the newest]
+        #[arg(long, value_name = "KEY")]
+        copy: Option<String>,
+        /// Say which copy would be taken, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Delete a volume's copies that are set aside, on all nodes, to free their room at once
+    ///
+    /// The data that is in use stays, as do its standby and its backups. This cannot be undone.
+    Purge {
+        #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
+        volume: String,
+        /// Delete only the copy with this key
+        #[arg(long, value_name = "KEY")]
+        copy: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Give a volume's data up, so that the next task starts empty; or delete copies that are set aside
     ///
-    /// Without --node no data is deleted: its host sets it aside, and `skep volume promote` can bring it back.
+    /// Without --node no data is deleted: its host sets it aside, and `skep volume undo` can bring it back.
     Forget {
         #[arg(value_parser = NonEmptyStringValueParser::new(), add = complete::volumes())]
         volume: String,
@@ -153,6 +180,12 @@ pub(crate) enum Sacrifice {
         copy: Option<String>,
     },
     Forget,
+    Undo {
+        copy: Option<String>,
+    },
+    Purge {
+        copy: Option<String>,
+    },
     Discard {
         node: String,
         copy: Option<String>,
@@ -163,7 +196,7 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
     match command {
         VolumeCommand::Ls { drain: None, list } => {
             let volumes: Vec<VolumeRow> = api.get(VOLUMES).await?;
-            let columns = ["Name", "Home", "State", "Size", "UsedBy", "Copies", "LastBackup", "Standby"];
+            let columns = ["Name", "Home", "State", "Size", "UsedBy", "Copies", "LastBackup", "Standby", "SetAside"];
             list.print(&columns, volumes.iter().map(words::Listed::from))
         }
         VolumeCommand::Ls { drain: Some(node), list } => {
@@ -201,6 +234,11 @@ pub(crate) async fn run(api: &Api, command: VolumeCommand) -> anyhow::Result<()>
         }
         VolumeCommand::Promote { volume, node, copy, consent } => {
             with_consent(api, &volume, &Sacrifice::Promote { node: node.unwrap_or_default(), copy }, &consent).await
+        }
+        VolumeCommand::Undo { volume, copy, dry_run } => undo::undo(api, &volume, copy, dry_run).await,
+        VolumeCommand::Purge { volume, copy, consent } => {
+            with_consent(api, &volume, &Sacrifice::Purge { copy }, &consent).await?;
+            undo::await_purge(api, &volume).await
         }
         VolumeCommand::Forget { volume, node, copy, consent } => {
             let sacrifice = node.map_or(Sacrifice::Forget, |node| Sacrifice::Discard { node, copy });
@@ -242,6 +280,10 @@ impl Sacrifice {
         let effect = match self {
             Self::Promote { node, copy } => post(api, volume, "promote", &about(node, copy)).await?,
             Self::Forget => post(api, volume, "forget", &ForgetRequest { dry_run }).await?,
+            Self::Undo { copy } => post(api, volume, "undo", &SetAsideRequest { copy: copy.clone(), dry_run }).await?,
+            Self::Purge { copy } => {
+                post(api, volume, "purge", &SetAsideRequest { copy: copy.clone(), dry_run }).await?
+            }
             Self::Discard { node, copy } => post(api, volume, "discard", &about(node, copy)).await?,
         };
         Ok(effect.consequences.iter().map(|sentence| plain(sentence)).collect())

@@ -12,8 +12,8 @@ use crate::intent::Intent;
 use crate::kinds::transfers::{self, former_names};
 use crate::kinds::{
     accounts, automation, backup_target, backups, blobs, cancel, git, join_tokens, networks, nodes, objects, proxy,
-    quotas, resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, volumes,
-    workload_owner,
+    quotas, resources, restores, rollbacks, services, sessions, settings, stacks, standbys, swarm, templates, undo,
+    volumes, workload_owner,
 };
 use crate::request::Request;
 
@@ -83,6 +83,8 @@ fn by_kind(request: &Request<'_>, intent: &Intent) -> Result<Admitted, Denied> {
         }
         Intent::PromoteVolume { name, node, copy } => volumes::promote(request, name, node, copy.as_deref()),
         Intent::ForgetVolume { name } => volumes::forget(request, name),
+        Intent::UndoVolume { name, copy } => undo::undo(request, name, copy.as_deref()),
+        Intent::PurgeVolume { name, copy } => undo::purge(request, name, copy.as_deref()),
         Intent::DiscardCopies { name, node, copy } => volumes::discard(request, name, node, copy.as_deref()),
         Intent::CancelVolumeWork { name } => cancel::cancel(request, name),
         Intent::SetBackupTarget(wish) => backup_target::set(request, wish),

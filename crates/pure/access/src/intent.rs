@@ -78,6 +78,10 @@ pub enum Intent {
     /// copy. An empty `node` is the standby's.
     PromoteVolume { name: String, node: String, copy: Option<String> },
     ForgetVolume { name: String },
+    /// Without `copy`: the newest copy that is set aside.
+    UndoVolume { name: String, copy: Option<String> },
+    /// Without `copy`: all copies that are set aside, on all nodes.
+    PurgeVolume { name: String, copy: Option<String> },
     /// Without `copy`: all copies that the node has set aside.
     DiscardCopies { name: String, node: String, copy: Option<String> },
     /// Ends the volume's requested move, and the runs that have it.

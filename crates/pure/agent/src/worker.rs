@@ -13,6 +13,8 @@ use skep_model::assignment::{AssignmentSet, TaskReport};
 use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
 use skep_model::task_error::{CUT_OFF, REPLACED};
+use skep_model::volume::occupancy::HomeNotes;
+use skep_model::volume::writers::PlainWriter;
 use skep_model::{TaskId, Timestamp};
 
 use crate::fence::{may_run_until, until_told_again};
@@ -42,6 +44,10 @@ pub struct Worker {
     start_first: BTreeSet<TaskId>,
     guards: Guards,
     isolation: Isolation,
+    homes: HomeNotes,
+    /// Names of each task's volumes that have a home.
+    homed: BTreeMap<TaskId, BTreeSet<String>>,
+    plain_writers: Vec<PlainWriter>,
 }
 
 impl Worker {
@@ -63,6 +69,8 @@ impl Worker {
 
     fn follow(&mut self, set: &AssignmentSet, now: Now, out: &mut Effects) {
         self.start_first.clone_from(&set.start_first);
+        self.homes.clone_from(&set.homes);
+        self.homed.clone_from(&set.homed);
         self.guards.assign(&set.guards, now.since_boot);
         let own_node = set.tasks.values().next().and_then(|task| task.node_id.as_ref());
         let others = set.nodes.iter().filter(|(id, _)| Some(*id) != own_node);
@@ -163,6 +171,17 @@ impl Worker {
             && (self.is_told || !needs_manager())
             && (self.start_first.contains(&task.id) || is_slot_free())
             && self.guards.allow_start(machine, answered, now.since_boot)
+            && !self.meets_plain_writer(task)
+    }
+
+    fn meets_plain_writer(&self, task: &Task) -> bool {
+        let obstacle = |name: &String| self.homes.get(name)?.obstacle(name, &task.service_name, &self.plain_writers);
+        self.homed.get(&task.id).into_iter().flatten().any(|name| obstacle(name).is_some())
+    }
+
+    /// Takes the plain containers that run and can write to data. The caller calls [`Worker::due`] afterwards.
+    pub fn note_plain_writers(&mut self, running: Vec<PlainWriter>) {
+        self.plain_writers = running;
     }
 
     /// Wakes every machine whose time has come.

@@ -31,6 +31,15 @@ pub struct ForgetRequest {
     pub dry_run: bool,
 }
 
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
+pub struct SetAsideRequest {
+    /// Key of a copy that is set aside. Without it, an undo takes the newest, and a purge all.
+    pub copy: Option<String>,
+    /// Checks the request and describes its effect, but changes nothing.
+    pub dry_run: bool,
+}
+
 /// The answer to a request that changes a volume's home, copies or backups.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

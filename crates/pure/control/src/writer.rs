@@ -77,6 +77,8 @@ pub struct Writer<T> {
     reports: Vec<TaskReport>,
     /// The latest report of each host that is not in the log yet. Before the migration none can be written.
     volumes: BTreeMap<NodeId, Box<HostVolumes>>,
+    /// Reports that were written without the fields of a newer state format. They are written again in that format.
+    abridged: BTreeMap<NodeId, Box<HostVolumes>>,
     images: BTreeMap<NodeId, Box<HostImages>>,
     loads: Loads,
     /// True if a wait has run to its end since the last step.
@@ -106,6 +108,7 @@ impl<T> Writer<T> {
             inbox,
             reports: Vec::new(),
             volumes: BTreeMap::new(),
+            abridged: BTreeMap::new(),
             images: BTreeMap::new(),
             loads: Loads::default(),
             has_rested: false,
@@ -209,11 +212,20 @@ impl<T> Writer<T> {
         }
     }
 
+    fn take_volume_reports(&mut self, view: &View) -> BTreeMap<NodeId, Box<HostVolumes>> {
+        let new = std::mem::take(&mut self.volumes);
+        if view.format() < skep_store::Format::THIRD {
+            self.abridged.extend(new.clone());
+            return new;
+        }
+        std::mem::take(&mut self.abridged).into_iter().chain(new).collect()
+    }
+
     fn gather(&mut self, view: &View, ctx: &Ctx) {
         self.put_sessions_first(ctx.now);
         let mut reports = std::mem::take(&mut self.reports);
         if view.is_migrated() {
-            let reported = std::mem::take(&mut self.volumes).into_iter();
+            let reported = self.take_volume_reports(view).into_iter();
             let changes = reported.filter_map(|(node, volumes)| volumes::record_report(view, &node, *volumes));
             let reported = std::mem::take(&mut self.images).into_iter();
             let changes =

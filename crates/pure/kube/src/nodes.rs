@@ -7,7 +7,7 @@ use serde_json::Value;
 use skep_access::Intent;
 use skep_kubeapi::Status;
 use skep_model::Labels;
-use skep_model::node::{Availability, Node, NodeMarks, NodeSpec};
+use skep_model::node::{Availability, Node, NodeMarks, NodeSpec, NodeState};
 use skep_model::node_selection::WELL_KNOWN_LABELS;
 use skep_model::scheduling::{Taint, TaintEffect};
 use skep_store::View;
@@ -73,8 +73,10 @@ impl Kind for Nodes {
     }
 
     fn remove_derived(&self, write: &mut Write<'_>, _object: &Value) -> Result<(), Status> {
-        let reference = find(write)?.id.to_string();
-        write.intent(Intent::RemoveNode { reference, force: false });
+        let node = find(write)?;
+        // `kubectl delete --force` asks for no grace period. It gives up the node's data, and never a node that is up.
+        let force = write.grace_seconds == Some(0) && node.status.state != NodeState::Ready;
+        write.intent(Intent::RemoveNode { reference: node.id.to_string(), force });
         Ok(())
     }
 

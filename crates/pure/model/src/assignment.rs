@@ -28,6 +28,7 @@ use crate::shared_map::{self, SharedMap};
 use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
 use crate::volume::VolumeOrder;
+use crate::volume::occupancy::HomeNotes;
 use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 pub type Endpoints = SharedMap<(NetworkId, TaskId), Arc<EndpointRecord>>;
@@ -74,6 +75,9 @@ pub struct AssignmentSet {
     pub left: BTreeSet<TaskId>,
     /// Tasks that may start while an earlier container of their slot still stops. All others wait for it.
     pub start_first: BTreeSet<TaskId>,
+    /// The homes of all volumes, so that the host can keep plain containers off their data.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: HomeNotes,
     /// Tasks that are the only writer of their storage.
     pub guards: BTreeMap<TaskId, Guard>,
     /// Orders about volumes with a home, by name.
@@ -217,6 +221,8 @@ pub struct AssignmentKeys {
     pub service_variables: Vec<String>,
     pub left: Vec<TaskId>,
     pub start_first: Vec<TaskId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub homes: Vec<String>,
     pub guards: Vec<TaskId>,
     pub volumes: Vec<String>,
     pub homed: Vec<TaskId>,
@@ -315,6 +321,7 @@ macro_rules! each_table {
         $do!(pod_inputs);
         $do!(data_sets);
         $do!(service_variables);
+        $do!(homes);
         $do!(guards);
         $do!(volumes);
         $do!(homed);

@@ -1,8 +1,8 @@
 //! The table of all labels that begin with `skep.`, and the messages about those that are not in it.
 //!
 //! A service or node with an unknown label is refused, because a misspelt `skep.network.allow-from` would leave a
-//! service open. skep reads no label of a container, so there it only warns. `docs/reference/labels.md` is made from
-//! the table.
+//! service open. A misspelt label of a container opens nothing, so there it only warns. `docs/reference/labels.md` is
+//! made from the table.
 
 use crate::Labels;
 use crate::error::{Invalid, invalid};
@@ -172,6 +172,13 @@ pub const ALL: &[Label] = &[
         "`swarm` (default), `node`",
         "With `node`, the service's volumes have no [home](../howto/running-a-database.md): a task may start on any \
          node, and uses that node's copy, as with Docker",
+    ),
+    by_user(
+        "skep.volume.unguarded",
+        Object::Container,
+        "volumes and absolute paths, separated by commas",
+        "A plain container may mount these [although a service writes to \
+         them](../howto/containers-beside-services.md), or their home is another node",
     ),
     by_user(
         "skep.volume.replicas",

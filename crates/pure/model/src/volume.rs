@@ -5,16 +5,19 @@
 //! service they apply to.
 
 pub mod claims;
+pub mod departure;
 mod host;
 pub mod mounts;
+pub mod occupancy;
 mod order;
 mod standby;
+pub mod writers;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::host::{Arrival, ArrivalState, HostVolumes, LocalVolume, MAX_REPORTED, SetAsideCopy};
+pub use self::host::{Arrival, ArrivalState, HostVolumes, LocalVolume, MAX_REPORTED, ReplacedFiles, SetAsideCopy};
 pub use self::order::{Duty, Grant, ImagePull, VolumeOrder};
 pub use self::standby::{Failover, Standby, StandbyCopy, StandbyGrant};
 use crate::{Labels, NodeId, Timestamp, VolumeId};

@@ -29,6 +29,7 @@ enum State {
     Moving,
     Preparing,
     Unused,
+    Removed,
     Forgotten,
     EveryHost,
     Ambiguous,
@@ -45,6 +46,7 @@ impl State {
             Self::Moving => "moving",
             Self::Preparing => "preparing",
             Self::Unused => "unused",
+            Self::Removed => "removed",
             Self::Forgotten => "forgotten",
             Self::EveryHost => "every-host",
             Self::Ambiguous => "ambiguous",
@@ -132,12 +134,21 @@ fn state(view: &View, volume: &Stored<'_, Volume>, copies: &[CopyRow], ways_out:
     let name = volume.name;
     let promote = format!("`skep volume promote {name} NODE`");
     let candidates = copies.iter().filter(|copy| copy.key.is_empty() && copy.state != EMPTY_VOLUME);
+    let is_kept = copies.iter().any(CopyRow::is_set_aside);
+    let way_back = format!(
+        "`skep volume undo {name}` brings it back, and `skep volume purge {name}` frees its room. Otherwise the next \
+         task starts with an empty volume."
+    );
     match &volume.status.home {
         Home::Node { node, epoch, origin } => state_at_home(view, volume, node, *epoch, origin.as_ref(), ways_out),
         Home::Unused if candidates.count() > 1 => (
             State::Ambiguous,
             format!("Several nodes have a volume of this name. Choose the one with the data: {promote}."),
         ),
+        Home::Unused if is_kept => (State::Removed, format!("Its data is set aside. {way_back}")),
+        Home::Forgotten if is_kept => {
+            (State::Forgotten, format!("Its data was given up, and is set aside. {way_back}"))
+        }
         Home::Unused => (State::Unused, "It has no home yet. The node of its first task becomes its home.".to_owned()),
         Home::Forgotten => {
             (State::Forgotten, "Its data was given up. The next task starts with an empty volume.".to_owned())
@@ -222,7 +233,11 @@ fn copies(view: &View) -> BTreeMap<&str, Vec<CopyRow>> {
             let is_due = spent.is_some_and(|spent| spent.kept_until.is_none());
             found.entry(&copy.name).or_default().push(CopyRow {
                 key: key.clone(),
-                state: if is_due { "being removed" } else { "set aside" }.to_owned(),
+                state: match report.problems.get(&copy.name) {
+                    _ if !is_due => CopyRow::SET_ASIDE.to_owned(),
+                    Some(problem) => format!("not removed: {problem}"),
+                    None => "being removed".to_owned(),
+                },
                 bytes: copy.bytes,
                 set_aside_at: copy.since.to_string(),
                 remove_at: time(spent.and_then(|spent| spent.kept_until)),

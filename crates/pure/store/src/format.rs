@@ -99,6 +99,8 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Contents.migrated", Needs::of_managers(Format(2))),
         ("Contents.resources", Needs::of_managers(Format(2))),
         ("Contents.worker_format", Needs::of_managers(Format(2))),
+        ("HostVolumes.replaced", Needs::of_managers(Format(3))),
+        ("HostVolumes.servers", Needs::of_managers(Format(3))),
         ("Mount.image_subpath", Needs::of_all(Format(2))),
         ("MountKind::Image", Needs::of_all(Format(2))),
         ("NetworkAttachmentConfig.address", Needs::of_all(Format(2))),

@@ -134,6 +134,9 @@ impl Inner {
         inner.undo_half_a_restore();
         inner.take_up().await;
         inner.settle_restore().await;
+        if inner.is_outside_swarm() {
+            inner.forget_homes();
+        }
         drop(_guard);
         if matches!(inner.get(), Membership::Broken(_)) {
             tokio::spawn(retry::keep_trying(Arc::downgrade(&inner)));
@@ -209,8 +212,16 @@ impl Inner {
 
     /// Deletes all files of the swarm that this host was in.
     fn forget(&self) -> Result<()> {
+        self.forget_homes();
         self.certificates.forget();
         self.files().0.forget()
+    }
+
+    /// Ends the engine's care for the data of a swarm.
+    fn forget_homes(&self) {
+        if let Some(host) = &self.host {
+            host.engine.volumes().follow_homes(Default::default());
+        }
     }
 
     /// Restores the member that this host was when the daemon last ran.
@@ -353,8 +364,12 @@ impl Inner {
             Membership::Broken(error) => return Err(NodeError::Internal(error)),
             Membership::Outside | Membership::Joining => return Err(NodeError::NotInSwarm),
         };
-        if !force && let Some(manager) = member.manager() {
-            return Err(NodeError::LeaveRefused(manager.leave_warning()));
+        if !force {
+            let mut objections = Vec::from_iter(member.manager().map(|manager| manager.leave_warning()));
+            objections.extend(crate::volumes::objection_to_leaving(&member));
+            if !objections.is_empty() {
+                return Err(NodeError::LeaveRefused(objections.join(" ")));
+            }
         }
         member.leave().await;
         if let Some(host) = &self.host {

@@ -51,7 +51,7 @@ fn a_task_waits_for_its_home_and_returns_to_its_data() {
 
     // The host has a new node id after this, and is known by its marker.
     let token = swarm.sh("docker swarm join-token --quiet worker").ok();
-    lab.docker(home, "swarm leave").ok();
+    lab.docker(home, "swarm leave --force").ok();
     swarm.soon("skep service explain db", &waits);
     lab.docker(home, &format!("swarm join --token {token} {}:2377", lab.address(1))).ok();
     await_starts(&swarm, home, "rows", 4);

@@ -4,3 +4,5 @@ mod homes;
 mod moves;
 mod standbys;
 mod swarm;
+mod undo;
+mod writers;

@@ -42,6 +42,7 @@ pub(super) enum Action {
     Move,
     PromoteCopy,
     Forget,
+    Undo,
     DiscardCopies,
     BackUp,
     Cancel,
@@ -62,7 +63,13 @@ impl Action {
     pub(super) fn has_preview(self) -> bool {
         matches!(
             self,
-            Self::Drain | Self::PromoteCopy | Self::Forget | Self::DiscardCopies | Self::Restore | Self::RestoreAs
+            Self::Drain
+                | Self::PromoteCopy
+                | Self::Forget
+                | Self::Undo
+                | Self::DiscardCopies
+                | Self::Restore
+                | Self::RestoreAs
         )
     }
 }

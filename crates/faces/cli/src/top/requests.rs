@@ -101,6 +101,7 @@ fn sacrifice(action: Action, node: &str) -> Option<Sacrifice> {
     match action {
         Action::PromoteCopy => Some(Sacrifice::Promote { node: node.to_owned(), copy: None }),
         Action::Forget => Some(Sacrifice::Forget),
+        Action::Undo => Some(Sacrifice::Undo { copy: None }),
         Action::DiscardCopies => Some(Sacrifice::Discard { node: node.to_owned(), copy: None }),
         _ => None,
     }
@@ -282,7 +283,7 @@ async fn perform(api: Api, action: Action, target: &Target, input: &str, news: S
         Action::Promote => spec["Role"] = json!("manager"),
         Action::Demote => spec["Role"] = json!("worker"),
         Action::Forward | Action::Move | Action::PromoteCopy | Action::Forget | Action::DiscardCopies => {}
-        Action::BackUp | Action::Cancel | Action::Restore | Action::RestoreAs => {}
+        Action::BackUp | Action::Cancel | Action::Restore | Action::RestoreAs | Action::Undo => {}
         Action::RunNow | Action::PromoteCanary => {}
     }
     api.post(&path, &spec).await?;

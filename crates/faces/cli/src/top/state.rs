@@ -228,6 +228,7 @@ impl State {
             (Kind::Volume, 'M') => Action::Move,
             (Kind::Volume, 'P') => Action::PromoteCopy,
             (Kind::Volume, 'F') => Action::Forget,
+            (Kind::Volume, 'U') => Action::Undo,
             (Kind::Volume, 'X') => Action::DiscardCopies,
             (Kind::Volume, 'B') => Action::BackUp,
             (Kind::Volume, 'C') => Action::Cancel,

@@ -32,6 +32,8 @@ pub(crate) struct Listed<'a> {
     pub(crate) used_by: String,
     /// Nodes that have another copy.
     pub(crate) copies: String,
+    /// Age of the newest copy that is set aside.
+    set_aside: String,
     pub(crate) last_backup: String,
     /// The standby's node and age.
     pub(crate) standby: String,
@@ -52,11 +54,17 @@ impl<'a> From<&'a VolumeRow> for Listed<'a> {
             bytes: volume.bytes,
             used_by: Vec::from_iter(volume.users.iter().map(|user| user.name.as_str())).join(", "),
             copies: nodes.join(", "),
+            set_aside: set_aside_cell(&volume.copies),
             last_backup: volume.backup.as_ref().map_or_else(|| NONE.to_owned(), backup_cell),
             standby: volume.standby.as_ref().map_or_else(|| NONE.to_owned(), standby_cell),
             progress: describe_move(volume).or_else(|| volume.job.as_ref().map(describe_job)).unwrap_or_default(),
         }
     }
+}
+
+fn set_aside_cell(copies: &[CopyRow]) -> String {
+    let newest = copies.iter().filter(|copy| copy.is_set_aside()).map(|copy| copy.set_aside_at.as_str()).max();
+    newest.and_then(age).map_or_else(|| NONE.to_owned(), |age| format!("{age} ago"))
 }
 
 fn backup_cell(backup: &BackupRow) -> String {

@@ -52,7 +52,8 @@ const COLUMNS = [
 ];
 
 /** @param {VolumeRow} volume */
-function actions({ Name, Stack, HomeID, Moving, Job }) {
+function actions({ Name, Stack, HomeID, Moving, Job, Copies }) {
+  const mayUndo = isAdmin() && Copies.some((copy) => copy.Key);
   const others = nodes().filter((node) => node.id !== HomeID);
   const form = html`
     <label>New home
@@ -69,6 +70,8 @@ function actions({ Name, Stack, HomeID, Moving, Job }) {
     mayChange(Stack) && backupTarget() && backUpAction(Name, { Volumes: [Name] }),
     mayStop && (Moving || Job) && action(`Stop ${work}`, `of ${Name}`, "The present data stays in use.", stop),
     isAdmin() && previewedAction("Forget", Name, url`/skep/volumes/${Name}/forget`, {}),
+    mayUndo && previewedAction("Undo", `the last change of ${Name}`, url`/skep/volumes/${Name}/undo`, {}),
+    mayUndo && previewedAction("Purge", `the copies of ${Name}`, url`/skep/volumes/${Name}/purge`, {}),
   ];
 }
 

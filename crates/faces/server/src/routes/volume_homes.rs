@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use skep_access::Intent;
-use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest};
+use skep_api::volume_home::{CopyRequest, Effect, ForgetRequest, MoveRequest, SetAsideRequest};
 use skep_model::overview::{DrainPreview, VolumeRow};
 use skep_monitor::volumes;
 use skep_os::clock::now;
@@ -37,6 +37,12 @@ pub(crate) fn routes() -> Vec<Route> {
             doc("Gives a volume's data up, so that the next task starts empty.")
                 .takes::<ForgetRequest>()
                 .returns::<Effect>(),
+        ),
+        post("/skep/volumes/{name}/undo", Need::Admin, undo).body(FORM_BYTES).manual(
+            doc("Brings back a volume's data that was set aside.").takes::<SetAsideRequest>().returns::<Effect>(),
+        ),
+        post("/skep/volumes/{name}/purge", Need::Admin, purge).body(FORM_BYTES).manual(
+            doc("Deletes a volume's set-aside copies on all nodes.").takes::<SetAsideRequest>().returns::<Effect>(),
         ),
         post("/skep/volumes/{name}/discard", Need::Admin, discard).body(FORM_BYTES).manual(
             doc("Deletes copies of a volume that a node has set aside.").takes::<CopyRequest>().returns::<Effect>(),
@@ -90,6 +96,22 @@ async fn forget(
     OwnJson(ForgetRequest { dry_run }): OwnJson<ForgetRequest>,
 ) -> Result<Json<Effect>> {
     submit(&door, Intent::ForgetVolume { name }, dry_run).await
+}
+
+async fn undo(
+    door: Door,
+    Path(name): Path<String>,
+    OwnJson(SetAsideRequest { copy, dry_run }): OwnJson<SetAsideRequest>,
+) -> Result<Json<Effect>> {
+    submit(&door, Intent::UndoVolume { name, copy }, dry_run).await
+}
+
+async fn purge(
+    door: Door,
+    Path(name): Path<String>,
+    OwnJson(SetAsideRequest { copy, dry_run }): OwnJson<SetAsideRequest>,
+) -> Result<Json<Effect>> {
+    submit(&door, Intent::PurgeVolume { name, copy }, dry_run).await
 }
 
 async fn discard(

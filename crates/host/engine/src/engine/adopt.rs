@@ -191,6 +191,7 @@ impl Engine {
             }
         });
         self.adopt_mounts(&record);
+        self.adopt_occupant(&record);
         self.thaw_unless_paused(&record);
         let log = self.open_log(&record, false).await.unwrap_or_else(|error| {
             tracing::warn!(container.id = %container.id, %error, "could not log the output of a container");

@@ -47,6 +47,9 @@ impl Engine {
         warnings.extend(warning);
         let has_default_log_limit = crate::logs::choose_default_limit(&mut host_config.log_config);
         self.resolve_links(&mut host_config)?;
+        if task.is_none() {
+            self.check_new_mounts(&image_id.to_string(), &config, &host_config).await?;
+        }
 
         let id = ContainerId::from_bits(rand::random());
         let name = self.reserve_name(name, &id)?;

@@ -19,6 +19,7 @@ mod links;
 mod merge;
 mod mounts;
 mod observe;
+mod occupancy;
 mod pod;
 mod pod_commands;
 mod pod_volumes;

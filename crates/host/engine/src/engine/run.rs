@@ -248,6 +248,7 @@ impl Engine {
     /// Removes everything that a run has outside its process. Each step is taken even if another one fails.
     pub(super) async fn clean_up(&self, container: &Arc<Container>) {
         let record = container.record();
+        self.inner.volumes.release_occupant(record.id.as_str());
         for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
             if let Err(error) = self.inner.volumes.unmount(&mount.name, record.id.as_str()).await {
                 tracing::debug!(%error, volume = mount.name, "could not unmount a volume");

@@ -19,7 +19,7 @@ const OPERATION_WAIT: Duration = Duration::from_secs(5);
 /// Used for an infinite stop timeout. Shorter than service managers wait for the daemon (systemd: 90 s).
 const LONGEST_STOP: Duration = Duration::from_secs(60);
 /// Labels of Docker Compose. Dependencies of a service look like `db:service_healthy:true,cache:service_started:false`.
-const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+pub(super) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 const COMPOSE_DEPENDS_ON: &str = "com.docker.compose.depends_on";
 

@@ -120,6 +120,7 @@ impl Engine {
     }
 
     async fn try_start(&self, container: &Arc<Container>, record: &Arc<ContainerRecord>) -> Result<Launched> {
+        self.occupy(record).await?;
         let connection = self.connection()?;
         let image = record.image_id.parse().map_err(|_| EngineError::NoSuchImage(record.image_id.clone()))?;
         let lower = self.inner.images.hold(record.id.as_str(), &image)?;

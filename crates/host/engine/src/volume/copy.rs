@@ -115,6 +115,11 @@ fn xattrs(from: &Path, to: &Path) {
 
 /// Size of all files below a directory in bytes. Counts each inode once, and no other file systems.
 pub(super) fn size(root: &Path) -> io::Result<u64> {
+    size_visiting(root, |_| {})
+}
+
+/// Like [`size`], and calls `visit` for each file and directory.
+pub(super) fn size_visiting(root: &Path, mut visit: impl FnMut(&fs::DirEntry)) -> io::Result<u64> {
     let device = fs::symlink_metadata(root)?.dev();
     let mut seen = std::collections::BTreeSet::new();
     let mut total = 0;
@@ -126,6 +131,7 @@ pub(super) fn size(root: &Path) -> io::Result<u64> {
             if meta.dev() != device {
                 continue;
             }
+            visit(&entry);
             if meta.is_dir() {
                 pending.push(entry.path());
             } else if meta.nlink() == 1 || seen.insert(meta.ino()) {

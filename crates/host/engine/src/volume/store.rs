@@ -1,6 +1,8 @@
 //! The volume store: names, references, and the directory of each volume.
 
 mod copies;
+mod deletion;
+mod homes;
 mod markers;
 mod plugins;
 mod scratch;
@@ -19,7 +21,8 @@ use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
 use skep_model::Labels;
 use skep_model::names::is_volume_name;
-use skep_os::file::{Durability, empty_directory, sync_directory, write};
+use skep_model::volume::mounts::is_homeless;
+use skep_os::file::{Durability, sync_directory, write};
 use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
@@ -58,6 +61,7 @@ struct Inner {
     dangling: Mutex<BTreeMap<String, BTreeSet<String>>>,
     seals: RwLock<Option<Seals>>,
     gate: Gate,
+    homes: homes::Homes,
     changes: watch::Sender<()>,
 }
 
@@ -121,7 +125,7 @@ impl VolumeStore {
         let root = data_root.join("volumes");
         try_blocking(move || {
             let scratch = root.join(SCRATCH);
-            empty_directory(&scratch).map_err(VolumeError::io("empty", &scratch))?;
+            deletion::empty(&scratch).map_err(VolumeError::io("empty", &scratch))?;
             let mut volumes = BTreeMap::new();
             for entry in fs::read_dir(&root).map_err(VolumeError::io("read", &root))?.flatten() {
                 let Some(name) = entry.file_name().to_str().filter(|name| is_volume_name(name)).map(str::to_owned)
@@ -131,6 +135,7 @@ impl VolumeStore {
                 volumes.extend(read_description(&entry.path()).map(|saved| (name, Entry::new(saved))));
             }
             let inner = Inner {
+                homes: homes::Homes::load(&root),
                 root,
                 events,
                 layout: Mutex::default(),
@@ -172,7 +177,8 @@ impl VolumeStore {
         }
     }
 
-    /// Creates a volume, or returns the existing one of that name.
+    /// Creates a volume, or returns the existing one of that name. A volume whose home is another node exists too, so
+    /// no empty one is made here.
     #[boxed]
     pub async fn create(&self, spec: VolumeSpec) -> Result<Volume> {
         self.create_for(spec, None).await
@@ -208,6 +214,10 @@ impl VolumeStore {
             return Ok(volume);
         }
         let saved = Saved { created_at: skep_os::clock::now(), labels, plugin, options };
+        let can_have_home = !is_homeless(&driver, &saved.options, &saved.labels);
+        if container_id.is_none() && can_have_home && self.homes().is_elsewhere(&name) {
+            return Ok(self.volume(&name, &Entry::new(saved)));
+        }
         if saved.plugin.is_some() {
             plugins::create(&driver, &name, &saved).await?;
         }
@@ -279,7 +289,7 @@ impl VolumeStore {
         };
         let volumes = self.volumes();
         let found = volumes.iter().filter(|(name, entry)| {
-            dangling.is_none_or(|wanted| wanted == entry.references.is_empty())
+            dangling.is_none_or(|wanted| wanted == self.is_dangling(name, entry))
                 && any("name", &|part| name.contains(part))
                 && any("driver", &|driver| driver == entry.driver())
                 && filter.labels_match(&entry.saved.labels)
@@ -287,10 +297,18 @@ impl VolumeStore {
         Ok(found.map(|(name, entry)| self.volume(name, entry)).collect())
     }
 
-    /// Removes a volume at a user's request. With `force`, a missing volume is no error.
+    /// Whether neither a container nor a swarm needs the volume.
+    fn is_dangling(&self, name: &str, entry: &Entry) -> bool {
+        entry.references.is_empty() && !self.has_marker_file(name)
+    }
+
+    /// Removes a volume at a user's request. The data of a swarm's volume is set aside. With `force`, a missing volume
+    /// is no error.
     #[boxed]
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
-        self.remove_if(name, force, IfMarked::Remove).await
+        self.remove_if(name, force, IfMarked::Remove).await?;
+        self.await_end_of_home(name).await;
+        Ok(())
     }
 
     /// Removes a volume that the engine made for a container, unless it has got a marker since.
@@ -346,18 +364,18 @@ impl VolumeStore {
     fn remove_files(&self, name: &str, options: &BTreeMap<String, String>, if_marked: IfMarked) -> Result<()> {
         let data = self.data_dir(name);
         local::unmount_options(options, &data)?;
-        if local::is_mount_point(&data) {
-            // Not one of our mounts, so its files must not be deleted.
-            return Err(VolumeError::Conflict(format!(
-                "remove {name}: something else is mounted on {}",
-                data.display()
-            )));
+        deletion::check_has_no_mount(&self.inner.root.join(name))?;
+        if if_marked == IfMarked::Remove && self.homes().ordered.contains(name) && self.set_aside_removed(name)? {
+            return Ok(());
         }
         let scratch = self.scratch();
         self.take_away(name, &scratch, if_marked)?;
         // Otherwise a power failure could bring the volume back with a part of its files.
-        if let Err(error) = sync_directory(&self.inner.root).and_then(|()| fs::remove_dir_all(&scratch)) {
-            tracing::warn!(volume = name, %error, "could not delete the files of a removed volume, the next start will");
+        match sync_directory(&self.inner.root) {
+            Ok(()) => deletion::delete(&scratch),
+            Err(error) => {
+                tracing::warn!(volume = name, %error, "could not delete the files of a removed volume, the next start will");
+            }
         }
         Ok(())
     }
@@ -370,21 +388,19 @@ impl VolumeStore {
         let all = filter.flag("all", false).map_err(VolumeError::Invalid)?;
         let candidates: Vec<String> = {
             let volumes = self.volumes();
-            let unused = |entry: &Entry| {
+            let unused = |name: &str, entry: &Entry| {
                 let labels: &Labels = &entry.saved.labels;
                 // A volume with options or of a plugin stays, as in Docker: its data may be elsewhere.
-                entry.references.is_empty()
+                self.is_dangling(name, entry)
                     && entry.saved.options.is_empty()
                     && entry.saved.plugin.is_none()
                     && (all || labels.contains_key(ANONYMOUS_LABEL))
                     && filter.labels_match(labels)
             };
-            volumes.iter().filter(|(_, entry)| unused(entry)).map(|(name, _)| name.clone()).collect()
+            volumes.iter().filter(|(name, entry)| unused(name, entry)).map(|(name, _)| name.clone()).collect()
         };
         let mut report = VolumePruneReport::default();
-        let store = self.clone();
-        let unmarked = move || Vec::from_iter(candidates.into_iter().filter(|name| !store.has_marker_file(name)));
-        for name in skep_os::blocking(unmarked).await {
+        for name in candidates {
             let size = self.usage(&name).await.map_or(0, |usage| usage.size_bytes);
             match self.remove_if(&name, false, IfMarked::Keep).await {
                 Ok(()) => {
@@ -428,6 +444,7 @@ impl VolumeStore {
 
     /// Drops all references of a removed container.
     pub fn dereference(&self, container_id: &str) {
+        self.release_occupant(container_id);
         let mut volumes = self.volumes();
         for entry in volumes.values_mut() {
             entry.references.remove(container_id);

@@ -28,5 +28,6 @@ mod stored_blob;
 pub(crate) mod swarm;
 pub(crate) mod templates;
 pub(crate) mod transfers;
+pub(crate) mod undo;
 pub(crate) mod volumes;
 pub(crate) mod workload_owner;

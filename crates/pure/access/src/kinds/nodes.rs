@@ -4,7 +4,8 @@ use skep_model::cluster::GossipKey;
 use skep_model::node::{Node, NodeSpec, NodeState, Role};
 use skep_model::secret::SecretBytes;
 use skep_model::validate;
-use skep_store::{Change, ObjectKey};
+use skep_model::volume::{HostVolumes, Volume, departure};
+use skep_store::{Change, ObjectKey, View};
 
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -45,10 +46,19 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str, force: bool) -> Res
              removal"
         )));
     }
-    if !force && node.status.state == NodeState::Ready {
-        return Err(Denied::precondition(format!("node {id} is not down and can't be removed")));
+    let is_up = node.status.state == NodeState::Ready;
+    let mut objections = Vec::from_iter(is_up.then(|| format!("node {id} is not down and can't be removed")));
+    objections.extend(objection_of_data(request.view, node));
+    if !force && !objections.is_empty() {
+        return Err(Denied::precondition(objections.join("; ")));
     }
     // The removed node knew the gossip key. Replacing it in the same batch changes the swarm's version only once.
     let key = GossipKey { number: request.facts.id as u32, secret: SecretBytes(request.facts.keys[0].to_vec()) };
     Ok(request.admit(vec![Change::RemoveNode { node_id: id.clone() }, Change::SetGossipKey(key)]))
+}
+
+fn objection_of_data(view: &View, node: &Node) -> Option<String> {
+    let homes = view.all::<Volume>().filter(|volume| volume.status.home.node() == Some(&node.id));
+    let report = view.get::<HostVolumes>(node.id.as_str()).map(|stored| stored.spec);
+    departure::objection(&node.description.hostname, homes.map(|volume| (volume.name, &volume.spec.labels)), report)
 }

@@ -84,7 +84,7 @@ fn check_unused(view: &View, name: &str) -> std::result::Result<(), String> {
 }
 
 /// The names come from the target, where anybody with its credentials can make folders.
-fn check_restorable(view: &View, name: &str) -> std::result::Result<(), String> {
+pub(super) fn check_restorable(view: &View, name: &str) -> std::result::Result<(), String> {
     if !is_volume_name(name) {
         return Err(invalid_name(name).0);
     }

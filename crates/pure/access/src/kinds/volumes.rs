@@ -174,7 +174,7 @@ pub(crate) fn forget(request: &Request<'_>, name: &str) -> Result<Admitted> {
     Ok(admitted.warning([
         format!("The next task that uses {name} starts with an empty volume."),
         kept,
-        format!("`skep volume forget {name} --node NODE` deletes what a node has set aside."),
+        format!("`skep volume undo {name}` brings back what is set aside, and `skep volume purge {name}` deletes it."),
     ]))
 }
 
@@ -215,7 +215,7 @@ pub(crate) fn discard(request: &Request<'_>, name: &str, node: &str, key: Option
 }
 
 /// Admits a new status, and withdraws a request to move.
-fn without_move(
+pub(super) fn without_move(
     request: &Request<'_>,
     action: &'static str,
     subject: String,
@@ -259,7 +259,7 @@ fn no_copy(name: &str, host: &str, key: Option<&str>) -> String {
     format!("{host} has no copy {which}; `skep volume inspect {name}` lists the copies")
 }
 
-fn describe(key: &str, copy: &SetAsideCopy, host: &str, now: Timestamp) -> String {
+pub(super) fn describe(key: &str, copy: &SetAsideCopy, host: &str, now: Timestamp) -> String {
     format!("the copy {key}{} that {host} set aside {} ago", size(copy.bytes), in_words(now.since(copy.since)))
 }
 

@@ -273,3 +273,32 @@ fn replicas_that_write_to_one_name_are_warned_of() {
         swarm.update(ADMIN, "shop_web", |spec| _ = spec.labels.insert("skep.volume.scope".into(), "node".into()));
     assert_eq!(scoped.unwrap().reply.warnings, [""; 0]);
 }
+
+fn undo(copy: Option<&str>) -> Intent {
+    Intent::UndoVolume { name: DATA.into(), copy: copy.map(Into::into) }
+}
+
+#[test]
+fn undo_takes_the_newest_copy_that_is_not_purged_and_keeps_what_it_displaces() {
+    let mut swarm = shop();
+    swarm.refuses(&undo(None), "no copy of it is set aside");
+    for (node, key, second) in [("n1", "old", 1), ("n2", "new", 2), ("n1", "purged", 3)] {
+        swarm.set_aside(node, key, second);
+    }
+    swarm.ask(ADMIN, &Intent::PurgeVolume { name: DATA.into(), copy: Some("purged".into()) }).unwrap();
+    swarm.ask(ADMIN, &undo(None)).unwrap();
+    let (_, status) = swarm.data();
+    assert_eq!(status.home, Home::Node { node: id("n2"), epoch: 2, origin: Some(Origin::SetAside("new".into())) });
+    assert!(status.spent.iter().any(|copy| copy.key == marker(1).key() && copy.kept_until.is_some()));
+    swarm.refuses(&Intent::PurgeVolume { name: DATA.into(), copy: None }, "is becoming its data");
+}
+
+#[test]
+fn undo_takes_no_older_copy_while_the_host_has_yet_to_set_the_data_aside() {
+    let mut swarm = shop();
+    swarm.set_aside("n2", "old", -1);
+    swarm.ask(ADMIN, &forget()).unwrap();
+    swarm.lose("n1");
+    swarm.refuses(&undo(None), "n1 is down");
+    swarm.ask(ADMIN, &undo(Some("old"))).unwrap();
+}

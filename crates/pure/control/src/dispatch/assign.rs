@@ -89,6 +89,7 @@ impl<'a> Assigner<'a> {
             }
         }
         self.orders.add(node_id, &mut set);
+        set.homes.clone_from(&volumes::home_notes(self.view));
         set.images.clone_from(ImageOrders::of(self.view).of_node(node_id));
         set.meters.clone_from(&Meters::of(self.view).0);
         add_guards(self.view, self.absences, &mut set);

@@ -12,6 +12,7 @@ mod tell;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::assignment::{AssignmentChange, AssignmentSet, TaskReport};
@@ -19,6 +20,7 @@ use skep_model::images::HostImages;
 use skep_model::load::LoadReport;
 use skep_model::node::{Node, NodeDescription, NodeState, Role};
 use skep_model::volume::HostVolumes;
+use skep_model::volume::occupancy::HomeNotes;
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Change, Event, Object, View};
 
@@ -170,6 +172,8 @@ pub struct Sessions<S> {
     /// Subjects of the events since all nodes were last considered.
     topics: Topics,
     common: Option<Common>,
+    /// The homes that all nodes were last told.
+    homes: Arc<HomeNotes>,
     /// Nodes whose assignments are to be computed.
     queue: VecDeque<NodeId>,
     /// Nodes that lack only the echo of their own reports. They can wait.
@@ -202,6 +206,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             told_all: false,
             topics: Topics::default(),
             common: None,
+            homes: Arc::default(),
             queue: VecDeque::new(),
             echoes: BTreeSet::new(),
             told_index: 0,

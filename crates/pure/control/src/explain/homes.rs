@@ -18,14 +18,14 @@ const MAX_LISTED: usize = 10;
 
 impl ServiceContext<'_> {
     /// Returns the recorded volumes of the wanted tasks, and of the first slot in case there is no task.
-    fn volumes(&self) -> Vec<Stored<'_, Volume>> {
+    pub(super) fn volumes(&self) -> Vec<Stored<'_, Volume>> {
         let live = self.tasks.iter().filter(|task| task.is_live());
         let mounts = live.flat_map(|task| mounts::of_task(self.service, task)).chain(mounts::of_slot(self.service, 1));
         let names = BTreeSet::from_iter(mounts.map(|mount| mount.name));
         names.iter().filter_map(|name| self.view.get(name)).collect()
     }
 
-    fn host(&self, id: &NodeId) -> &str {
+    pub(super) fn host(&self, id: &NodeId) -> &str {
         self.view.node(id).map_or("a removed node", |node| hostname(node))
     }
 

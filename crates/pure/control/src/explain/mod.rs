@@ -10,6 +10,7 @@ mod past;
 mod place;
 mod pods;
 pub mod probes;
+mod replaced;
 mod routes;
 mod storage;
 mod ways;
@@ -52,6 +53,7 @@ pub fn explain(view: &View, service: &Service, now: Timestamp) -> Explanation {
     let mut explanation = about.present();
     about.past(&mut explanation);
     about.restarts_in_place(&mut explanation);
+    explanation.risks.extend(about.replaced_files());
     explanation.findings.extend(routes::findings(view, service));
     explanation.automation.extend(service.spec.workload.as_deref().map(workloads::owner));
     automation::add(view, service, now, &mut explanation);

@@ -43,8 +43,8 @@ impl ServiceContext<'_> {
                      when {host} returns."
                 ),
                 format!(
-                    "Bring {host} back. If it is gone for good, remove it with `docker node rm {host}`; the data on \
-                     its disk is then out of reach."
+                    "Bring {host} back. If it is gone for good, remove it with `docker node rm --force {host}`; the \
+                     data on its disk is then out of reach."
                 ),
             ),
         }

@@ -12,10 +12,12 @@ mod drain;
 mod homes;
 mod job_orders;
 mod moves;
+mod notes;
 mod orders;
 mod place;
 mod policies;
 mod record;
+mod removal;
 mod standby;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -27,11 +29,12 @@ use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_model::volume::mounts::may_have_homes;
 use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Move, Origin, Volume};
-use skep_store::{Change, View};
+use skep_store::{Change, Format, View};
 
 pub(crate) use self::adopt::register;
 pub(crate) use self::claims::unusable_claim;
 pub use self::drain::{Drained, preview_drain};
+pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};
 pub use self::place::obstacle;
@@ -59,6 +62,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     let uses = Uses::of(&view);
     let mut records = Records::of(&view);
     for record in records.iter_mut() {
+        removal::keep_for_a_day(&view, record, plan.now());
         homes::follow_reports(&view, record, plan.now());
         homes::expire(plan, record);
     }
@@ -115,9 +119,13 @@ fn is_being_swapped(volume: &Stored<'_, Volume>) -> bool {
 }
 
 /// Returns the change that stores a node's report, unless it is stored already or beyond the limits.
-pub(crate) fn record_report(view: &View, node: &NodeId, volumes: HostVolumes) -> Option<Change> {
+pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes) -> Option<Change> {
     view.node(node)?;
-    let HostVolumes { volumes: present, set_aside, removed, arriving, problems, standbys, jobs } = &volumes;
+    if view.format() < Format::THIRD {
+        volumes.servers.clear();
+        volumes.replaced.clear();
+    }
+    let HostVolumes { volumes: present, set_aside, removed, arriving, problems, standbys, jobs, .. } = &volumes;
     let tables =
         [present.len(), set_aside.len(), removed.len(), arriving.len(), problems.len(), standbys.len(), jobs.len()];
     if record::report(view, node) == Some(&volumes) || tables.into_iter().any(|entries| entries > MAX_REPORTED) {

@@ -182,7 +182,7 @@ pub fn obstacle(view: &View, task: &Task) -> Option<String> {
         return Some(reason);
     }
     if task.status.state >= TaskState::Assigned {
-        return None;
+        return super::notes::other_writer(view, task);
     }
     match place(view, task, &BTreeMap::new()) {
         Place::Nowhere(reason) => Some(reason),

@@ -5,6 +5,7 @@ mod disks;
 mod folders;
 mod homes;
 mod moves;
+mod removals;
 mod restores;
 mod standbys;
 

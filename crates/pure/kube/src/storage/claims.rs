@@ -86,7 +86,7 @@ impl Kind for Claims {
         }
         let period = if *outlives_claim { "until an admin deletes it" } else { "for a day" };
         write.warn(format!(
-            "the data of the claim {} is kept {period}: see `skep volume inspect {name}`",
+            "the data of the claim {} is kept {period}: `skep volume undo {name}` brings it back",
             object.name()
         ));
         write.change(view.put(Resource::with_status(&name, Volume { move_to: None, ..volume.spec.clone() }, status)));

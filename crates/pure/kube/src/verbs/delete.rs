@@ -22,7 +22,9 @@ pub(super) fn delete(
     if resource.plural == "namespaces" && namespaces::PERMANENT.contains(&live.name()) {
         return Err(write.forbidden("this namespace may not be deleted"));
     }
-    write.grace_seconds = options["gracePeriodSeconds"].as_u64().filter(|_| resource.plural == "pods");
+    if resource.plural == "pods" || resource.plural == "nodes" {
+        write.grace_seconds = options["gracePeriodSeconds"].as_u64();
+    }
     if options["propagationPolicy"] == "Orphan" || options["orphanDependents"].is_true() {
         if live["spec"]["template"].is_object() || live["spec"]["jobTemplate"].is_object() {
             return Err(write.forbidden("pods cannot outlive their workload in skep: leave out --cascade=orphan"));

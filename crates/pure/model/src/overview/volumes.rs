@@ -11,7 +11,7 @@ pub struct VolumeRow {
     pub name: String,
     pub stack: String,
     /// `ready`, `moving`, `preparing`, `unused`, `forgotten`, `every-host`, `ambiguous`, `unreachable`, `missing`,
-    /// `lost` or `failed`.
+    /// `lost`, `failed` or `removed`.
     pub state: String,
     /// The state in a sentence, with what to do about it.
     pub summary: String,
@@ -104,12 +104,21 @@ pub struct CopyRow {
     pub node_id: String,
     /// Key of a copy that is set aside. It is empty for a volume that `docker volume ls` lists on its host.
     pub key: String,
-    /// `volume`, `empty volume`, `set aside` or `being removed`.
+    /// `volume`, `empty volume`, `set aside`, `being removed` or `not removed: REASON`.
     pub state: String,
     pub bytes: Option<u64>,
     pub set_aside_at: String,
     /// Time at which its host removes it; empty if it is kept.
     pub remove_at: String,
+}
+
+impl CopyRow {
+    pub const SET_ASIDE: &str = "set aside";
+
+    /// Whether `skep volume undo` can bring it back.
+    pub fn is_set_aside(&self) -> bool {
+        self.state == Self::SET_ASIDE
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

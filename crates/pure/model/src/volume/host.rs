@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::writers::PlainWriter;
 use super::{Marker, StandbyCopy};
 use crate::Timestamp;
 use crate::job_state::JobState;
@@ -23,6 +24,12 @@ pub struct HostVolumes {
     /// Markers of volumes that a user removed with `docker volume rm`. Such a volume may start empty, unlike one whose
     /// folder has vanished.
     pub removed: BTreeSet<Marker>,
+    /// Plain containers that run, can write to a volume or a folder, and may be servers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<PlainWriter>,
+    /// Files that release 0.2.0 renamed in a volume, by the volume's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaced: BTreeMap<String, ReplacedFiles>,
     /// Volumes that are being copied to this host, by name.
     pub arriving: BTreeMap<String, Arrival>,
     /// The reason why the host cannot carry out its order, by the volume's name.
@@ -55,6 +62,33 @@ pub struct SetAsideCopy {
     pub marker: Option<Marker>,
     pub since: Timestamp,
     pub bytes: Option<u64>,
+}
+
+/// Files that a task wrote, and that release 0.2.0 renamed to `.NAME.skep-replaced-…` to make way for a deploy's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplacedFiles {
+    pub count: u64,
+    /// The first [`Self::MAX_NAMED`] paths, from the volume's root.
+    pub paths: BTreeSet<String>,
+}
+
+impl ReplacedFiles {
+    pub const MAX_NAMED: usize = 10;
+
+    /// Returns the name that a file had before, if it is such a file.
+    pub fn original_name(name: &str) -> Option<&str> {
+        let (original, suffix) = name.strip_prefix('.')?.rsplit_once(".skep-replaced-")?;
+        (suffix.len() == 8 && suffix.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(original)
+    }
+
+    pub fn add(&mut self, path: String) {
+        self.count += 1;
+        self.paths.insert(path);
+        if self.paths.len() > Self::MAX_NAMED {
+            self.paths.pop_last();
+        }
+    }
 }
 
 /// Progress of a move, at its target. When it is complete, the copy is in [`HostVolumes::volumes`] instead.

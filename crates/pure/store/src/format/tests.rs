@@ -58,6 +58,9 @@ const SENT_TO_NEWER_HOSTS: &[(&str, Format)] = &[
     ("AssignmentSet.homed", Format(2)),
     ("AssignmentSet.runs", Format(2)),
     ("AssignmentSet.volumes", Format(2)),
+    // An older host skips these, and starts any plain container.
+    ("AssignmentKeys.homes", Format(3)),
+    ("AssignmentSet.homes", Format(3)),
     // A swarm with an older host has no stacks, and so no orders about their images.
     ("AssignmentKeys.images", Format(2)),
     ("AssignmentSet.images", Format(2)),

@@ -32,6 +32,7 @@ use skep_model::storage::is_shared_volume;
 use skep_model::task::Task;
 use skep_model::task_error::START_FAILED;
 use skep_model::volume::Marker;
+use skep_model::volume::occupancy::{KnownHomes, Occupants};
 use skep_model::volume_owner::ExistingVolume;
 use skep_model::{ContainerId, Labels, TaskId};
 use skep_net::Net;
@@ -391,6 +392,16 @@ impl Executor for EngineExecutor {
 
     fn recheck_volumes(&self) {
         self.engine.volumes().note_change();
+    }
+
+    fn follow_homes(&self, homes: KnownHomes, is_fresh: bool) {
+        if is_fresh || self.engine.volumes().homes().node.is_none() {
+            self.engine.volumes().follow_homes(homes);
+        }
+    }
+
+    fn occupants(&self) -> tokio::sync::watch::Receiver<Occupants> {
+        self.engine.volumes().occupants()
     }
 
     fn use_seals(&self, seals: Seals) {

@@ -22,9 +22,10 @@ use skep_model::plan::HostPlan;
 use skep_model::secret::{Config, Secret};
 use skep_model::task::Task;
 use skep_model::volume::Marker;
+use skep_model::volume::occupancy::{KnownHomes, Occupants};
 use skep_model::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, Timestamp};
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::pods::Pods;
 use crate::proxy::HostProxy;
@@ -79,6 +80,12 @@ pub(crate) trait Executor: Send + Sync + 'static {
     fn recheck_volumes(&self) {}
     /// Sets the function that tells which volumes may get no new writer.
     fn use_seals(&self, _seals: Seals) {}
+    /// Gives the engine the swarm's homes. Those from saved assignments apply only if it has none.
+    fn follow_homes(&self, _homes: KnownHomes, _is_fresh: bool) {}
+    /// Follows the containers that write to volumes and folders.
+    fn occupants(&self) -> watch::Receiver<Occupants> {
+        watch::Sender::default().subscribe()
+    }
     /// Gives the container its secrets and configs again, if an earlier daemon has created it.
     fn restore_files(&self, _task: &Task, _context: &TaskContext, _container_id: &str) -> Result<(), String> {
         Ok(())

@@ -9,6 +9,7 @@ use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Effect, TaskEvent};
 use skep_agent::worker::{Effects, Now, Worker};
 use skep_model::task::TaskState;
+use skep_model::volume::occupancy::KnownHomes;
 use skep_model::{NodeId, TaskId};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -52,6 +53,7 @@ pub(crate) struct WorkerLoop {
 enum Wakeup {
     Assignments,
     Answer,
+    Occupants,
     Task(TaskId, TaskEvent),
     Probed(Option<Ipv4Addr>),
     Due,
@@ -97,6 +99,8 @@ impl WorkerLoop {
         let mut effects = Effects::new();
         this.take_assignments(&mut assignments, &mut effects);
         let mut probes = JoinSet::new();
+        let mut occupants = this.executor.occupants();
+        occupants.mark_changed();
         loop {
             this.perform(std::mem::take(&mut effects));
             if let Some(addresses) = this.worker.probes(now()) {
@@ -113,10 +117,14 @@ impl WorkerLoop {
                     Ok(()) => Wakeup::Answer,
                     Err(_) => break,
                 },
+                Ok(()) = occupants.changed() => Wakeup::Occupants,
                 Some((task_id, event)) = events.recv() => Wakeup::Task(task_id, event),
                 Some(Ok(answered_by)) = probes.join_next() => Wakeup::Probed(answered_by),
                 () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => Wakeup::Due,
             };
+            if matches!(wakeup, Wakeup::Occupants) || occupants.has_changed().unwrap_or(false) {
+                this.worker.note_plain_writers(occupants.borrow_and_update().plain().cloned().collect());
+            }
             // An answer confirms the assignments that came before it, so it is read first and reported last.
             let sent = *answered.borrow();
             if matches!(wakeup, Wakeup::Assignments) || assignments.has_changed().unwrap_or(false) {
@@ -132,7 +140,7 @@ impl WorkerLoop {
                     sent.into_iter().for_each(|sent| this.extend_leases(sent));
                     this.worker.due(now(), &mut effects);
                 }
-                Wakeup::Assignments | Wakeup::Due => this.worker.due(now(), &mut effects),
+                Wakeup::Assignments | Wakeup::Occupants | Wakeup::Due => this.worker.due(now(), &mut effects),
             }
         }
         this.cancel.cancel();
@@ -151,6 +159,7 @@ impl WorkerLoop {
             networks: assignments.set.networks.iter().map(|(id, n)| (id.clone(), n.spec.clone())).collect(),
         });
         self.homed.clone_from(&assignments.set.homed);
+        self.executor.follow_homes(KnownHomes::of(&self.names.0, &assignments.set), assignments.fresh);
         match assignments.fresh {
             true => self.worker.assign(&assignments.set, now(), effects),
             false => self.worker.resume((*assignments.set).clone(), now(), effects),

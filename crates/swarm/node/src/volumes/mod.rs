@@ -33,12 +33,24 @@ use std::sync::Arc;
 use skep_cluster::transport::proto::volumes_server::VolumesServer;
 use skep_engine::Engine;
 use skep_model::error::sentence;
+use skep_model::volume::{Duty, departure};
 
 use self::keeper::Keeper;
 use self::serve::Source;
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
 use crate::sharing::Sharing;
+
+/// Names the data whose home this host is, by its last orders.
+pub(crate) fn objection_to_leaving(member: &Member) -> Option<String> {
+    let set = member.assignments().borrow().as_ref()?.set.clone();
+    let report = member.volume_report().borrow().clone();
+    let homes = set.volumes.iter().filter_map(|(name, order)| match &order.duty {
+        Duty::Keep { labels, .. } => Some((name.as_str(), labels)),
+        Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
+    });
+    departure::objection("This node", homes, report.as_deref())
+}
 
 pub(crate) struct Volumes {
     engine: Engine,

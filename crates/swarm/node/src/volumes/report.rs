@@ -11,6 +11,8 @@ use super::orders::Orders;
 
 /// Limit of an error's text or a label's value in a report.
 const MAX_TEXT_BYTES: usize = 1_000;
+/// Limit of the plain containers in a report, and of the replaced files, as JSON.
+const MAX_LIST_BYTES: usize = 64 << 10;
 /// Period while the data of a home is missing: somebody may mount its disk, or bring its folder back.
 const MISSING_PERIOD: Duration = Duration::from_secs(2);
 /// Period while a volume without a marker is empty: a program on the host may fill it.
@@ -23,6 +25,13 @@ fn keep_first<T, R: Ord>(table: &mut BTreeMap<String, T>, rank: impl Fn(&str, &T
         entries.sort_by_key(|(key, value)| rank(key, value));
         table.extend(entries.into_iter().take(MAX_REPORTED));
     }
+}
+
+/// Takes the entry's size from `room`. Returns false if it does not fit.
+fn take_room(room: &mut usize, entry: &impl serde::Serialize) -> bool {
+    let rest = serde_json::to_vec(entry).ok().and_then(|text| room.checked_sub(text.len()));
+    *room = rest.unwrap_or(*room);
+    rest.is_some()
 }
 
 fn shorten(text: &mut String) {
@@ -39,6 +48,9 @@ pub(super) fn limit(report: &mut HostVolumes, orders: &Orders) {
     keep_first(&mut report.problems, |name, _| name.to_owned());
     keep_first(&mut report.standbys, |name, _| !orders.contains_key(name));
     report.removed = std::mem::take(&mut report.removed).into_iter().take(MAX_REPORTED).collect();
+    let (mut for_servers, mut for_files) = (MAX_LIST_BYTES, MAX_LIST_BYTES);
+    report.servers.retain(|server| take_room(&mut for_servers, server));
+    report.replaced.retain(|name, files| take_room(&mut for_files, &(name, files)));
     report.problems.values_mut().for_each(shorten);
     report.standbys.values_mut().filter_map(|copy| copy.problem.as_mut()).for_each(shorten);
     report.volumes.values_mut().for_each(|volume| shorten(&mut volume.stack));

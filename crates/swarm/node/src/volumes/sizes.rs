@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use skep_engine::volume::VolumeStore;
-use skep_model::volume::{HostVolumes, Marker};
+use skep_model::volume::{HostVolumes, Marker, ReplacedFiles};
 
 /// A new volume is measured after its task has started, which the walk would slow down.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
@@ -25,11 +25,13 @@ pub(super) struct Measured {
     subject: Subject,
     /// `None` if the walk failed, as when a folder vanishes under it.
     bytes: Option<u64>,
+    replaced: ReplacedFiles,
     took: Duration,
 }
 
 struct Size {
     bytes: Option<u64>,
+    replaced: ReplacedFiles,
     due: Instant,
 }
 
@@ -40,11 +42,12 @@ impl Subject {
     /// Blocks.
     pub(super) fn measure(self, store: &VolumeStore) -> Measured {
         let began = Instant::now();
-        let bytes = match &self {
-            Self::Volume(name, _) => store.measure(name),
-            Self::SetAside(key) => store.measure_set_aside(key),
+        let found = match &self {
+            Self::Volume(name, _) => store.examine(name),
+            Self::SetAside(key) => store.measure_set_aside(key).map(|bytes| (bytes, ReplacedFiles::default())),
         };
-        Measured { subject: self, bytes: bytes.ok(), took: began.elapsed() }
+        let (bytes, replaced) = found.ok().unzip();
+        Measured { subject: self, bytes, replaced: replaced.unwrap_or_default(), took: began.elapsed() }
     }
 }
 
@@ -57,7 +60,11 @@ impl Sizes {
             marked.map(|(name, marker)| Subject::Volume(name, marker)).chain(set_aside).collect();
         self.0.retain(|subject, _| subjects.contains(subject));
         for subject in subjects {
-            self.0.entry(subject).or_insert(Size { bytes: None, due: now + FIRST_DELAY });
+            self.0.entry(subject).or_insert(Size {
+                bytes: None,
+                replaced: ReplacedFiles::default(),
+                due: now + FIRST_DELAY,
+            });
         }
     }
 
@@ -78,16 +85,24 @@ impl Sizes {
     /// time for measuring small, however many copies it has.
     pub(super) fn note(&mut self, results: Vec<Measured>, now: Instant) {
         let took: Duration = results.iter().map(|measured| measured.took).sum();
-        for Measured { subject, bytes, .. } in results {
+        for Measured { subject, bytes, replaced, .. } in results {
             let Some(size) = self.0.get_mut(&subject) else { continue };
             size.due = now + SHORTEST_PERIOD.max(took * REST_FACTOR);
             let is_news = |new: &u64| size.bytes.is_none_or(|old| old.abs_diff(*new) > old / TOLERANCE);
             size.bytes = bytes.filter(is_news).or(size.bytes);
+            if bytes.is_some() {
+                size.replaced = replaced;
+            }
         }
     }
 
     pub(super) fn fill_in(&self, report: &mut HostVolumes) {
         for (subject, size) in &self.0 {
+            if let Subject::Volume(name, _) = subject
+                && size.replaced.count > 0
+            {
+                report.replaced.insert(name.clone(), size.replaced.clone());
+            }
             let bytes = match subject {
                 Subject::Volume(name, _) => report.volumes.get_mut(name).map(|volume| &mut volume.bytes),
                 Subject::SetAside(key) => report.set_aside.get_mut(key).map(|copy| &mut copy.bytes),
@@ -118,7 +133,15 @@ mod tests {
         let mut measure = |bytes, took_ms| {
             let now = sizes.next_due().unwrap();
             let [subject] = sizes.take_due(now).try_into().unwrap();
-            sizes.note(vec![Measured { subject, bytes, took: Duration::from_millis(took_ms) }], now);
+            sizes.note(
+                vec![Measured {
+                    subject,
+                    bytes,
+                    replaced: ReplacedFiles::default(),
+                    took: Duration::from_millis(took_ms),
+                }],
+                now,
+            );
             sizes.fill_in(&mut disk);
             (disk.set_aside["key"].bytes, (sizes.next_due().unwrap() - now).as_secs())
         };

@@ -5,23 +5,24 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use skep_model::volume::mounts::is_homeless;
-use skep_model::volume::{Marker, SetAsideCopy};
+use skep_model::volume::{Marker, ReplacedFiles, SetAsideCopy};
 use skep_model::{Labels, Timestamp};
 use skep_os::locked;
 
-use super::markers::{MARKER, read_marker, sync};
+use super::deletion::check_has_no_mount;
+use super::markers::{MARKER, REMOVED, read_marker, sync};
 use super::scratch::delete_in_background;
 use super::{DATA, DESCRIPTION, DRIVER, VolumeStore, make_folder, read_description, write_json};
 use crate::volume::types::Saved;
-use crate::volume::{Result, VolumeError, copy, local};
+use crate::volume::{Result, VolumeError, copy};
 
 /// Directories of the copies, by key. Neither is a valid volume name.
-const SET_ASIDE: &str = ".aside";
+pub(super) const SET_ASIDE: &str = ".aside";
 const ARRIVING: &str = ".arriving";
 const ASIDE_NOTE: &str = "aside.json";
 /// Length of a container's id as `docker ps` shows it.
@@ -38,6 +39,19 @@ struct AsideNote {
 
 fn read_note(folder: &Path) -> Option<AsideNote> {
     serde_json::from_slice(&fs::read(folder.join(ASIDE_NOTE)).ok()?).ok()
+}
+
+/// Adds the note to the marker's file, which has its block already, and gives that file the note's name too. Users
+/// remove and purge volumes just when the disk is full.
+fn write_note_on_full_disk(folder: &Path, note: &AsideNote) -> io::Result<()> {
+    let path = folder.join(MARKER);
+    let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&fs::read(&path)?)?;
+    fields.insert("name".to_owned(), note.name.as_str().into());
+    fields.insert("since".to_owned(), serde_json::to_value(note.since)?);
+    let mut file = fs::OpenOptions::new().write(true).open(&path)?;
+    file.write_all(&serde_json::to_vec(&fields)?)?;
+    file.sync_all()?;
+    fs::hard_link(path, folder.join(ASIDE_NOTE))
 }
 
 fn random_key() -> String {
@@ -84,9 +98,25 @@ impl VolumeStore {
     pub fn set_aside(&self, name: &str) -> Result<()> {
         let folder = self.folder(name)?;
         let _layout = locked(&self.inner.layout);
-        self.vacate(name, |_| self.move_aside(name, &folder))?;
+        self.vacate(name, |_| self.move_aside(name, &folder).map(drop))?;
         self.emit("destroy", name, DRIVER, BTreeMap::new());
         Ok(())
+    }
+
+    /// Sets aside a volume that a user removes, and records the removal. Returns false if it has no marker or no data.
+    ///
+    /// After a crash between the two steps the data counts as missing, so no task starts empty.
+    pub(super) fn set_aside_removed(&self, name: &str) -> Result<bool> {
+        let folder = self.folder(name)?;
+        let _layout = locked(&self.inner.layout);
+        let Some(marker) = read_marker(&folder) else { return Ok(false) };
+        let record = self.keyed(REMOVED, &marker.key())?;
+        self.make_area(REMOVED)?;
+        let copy = self.move_aside(name, &folder)?;
+        // A survey may have registered it again since the caller took its entry.
+        self.volumes().remove(name);
+        move_folder(&copy.join(MARKER), &record)?;
+        Ok(true)
     }
 
     /// Like [`Self::set_aside`], but fails while a running container has the volume. Such a container would go on
@@ -189,6 +219,20 @@ impl VolumeStore {
         copy::size(&data).map_err(VolumeError::io("measure", data))
     }
 
+    /// Like [`Self::measure`], and finds the files that release 0.2.0 has replaced in the same walk.
+    pub fn examine(&self, name: &str) -> Result<(u64, ReplacedFiles)> {
+        let data = self.folder(name)?.join(DATA);
+        let mut replaced = ReplacedFiles::default();
+        let bytes = copy::size_visiting(&data, |entry| {
+            if entry.file_name().to_str().and_then(ReplacedFiles::original_name).is_some()
+                && let Ok(path) = entry.path().strip_prefix(&data)
+            {
+                replaced.add(path.to_string_lossy().into_owned());
+            }
+        });
+        Ok((bytes.map_err(VolumeError::io("measure", data))?, replaced))
+    }
+
     pub fn measure_set_aside(&self, key: &str) -> Result<u64> {
         let data = self.keyed(SET_ASIDE, key)?.join(DATA);
         copy::size(&data).map_err(VolumeError::io("measure", data))
@@ -220,7 +264,7 @@ impl VolumeStore {
         let folder = self.folder(name)?;
         self.vacate(name, |is_mounted| {
             let is_vacant = !folder.exists() || (!is_mounted && remove_if_empty(&folder));
-            if is_vacant { Ok(()) } else { self.move_aside(name, &folder) }
+            if is_vacant { Ok(()) } else { self.move_aside(name, &folder).map(drop) }
         })?;
         let moved = move_folder(copy, &folder);
         self.rediscover(name);
@@ -250,24 +294,23 @@ impl VolumeStore {
         cleared
     }
 
-    fn move_aside(&self, name: &str, folder: &Path) -> Result<()> {
+    /// Returns the folder's new path.
+    fn move_aside(&self, name: &str, folder: &Path) -> Result<PathBuf> {
         let area = self.make_area(SET_ASIDE)?;
         let marker = read_marker(folder);
         let key = marker.as_ref().map(Marker::key).filter(|key| !area.join(key).exists());
         let key = key.unwrap_or_else(random_key);
         let copy = self.keyed(SET_ASIDE, &key)?;
         let note = AsideNote { name: name.to_owned(), marker, since: skep_os::clock::now() };
-        write_json(&folder.join(ASIDE_NOTE), &note)?;
+        write_json(&folder.join(ASIDE_NOTE), &note)
+            .or_else(|error| write_note_on_full_disk(folder, &note).map_err(|_| error))?;
         move_folder(folder, &copy)?;
         tracing::info!(volume = name, path = %copy.display(), "set a volume's files aside");
-        Ok(())
+        Ok(copy)
     }
 
     fn delete(&self, copy: &Path) -> Result<()> {
-        let data = copy.join(DATA);
-        if local::is_mount_point(&data) {
-            return Err(VolumeError::Conflict(format!("a disk is mounted on {}; unmount it", data.display())));
-        }
+        check_has_no_mount(copy)?;
         let scratch = self.scratch();
         {
             let _layout = locked(&self.inner.layout);

@@ -1,7 +1,6 @@
 //! Scratch folders on the volumes' file system, for the files of a backup or a restore. The methods block.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -49,11 +48,6 @@ impl Drop for ScratchFolder {
 
 /// Deletes a folder of the directory that is emptied at every start.
 pub(super) fn delete_in_background(scratch: PathBuf) -> std::io::Result<()> {
-    let delete = move || match fs::remove_dir_all(&scratch) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(path = %scratch.display(), %error, "could not delete a volume's copy, the next start will");
-        }
-        Ok(()) | Err(_) => {}
-    };
+    let delete = move || super::deletion::delete(&scratch);
     std::thread::Builder::new().name("delete-copy".to_owned()).spawn(delete).map(drop)
 }

@@ -51,10 +51,12 @@ impl VolumeStore {
             let volume = self.with_disk_facts(&name, volume)?;
             Some((name, volume))
         });
+        let servers = self.occupants().borrow().servers(&self.homes());
         Ok(HostVolumes {
             volumes: volumes.collect(),
             set_aside: self.set_aside_copies()?,
             removed: self.removed_markers()?,
+            servers,
             standbys: self.standbys()?,
             ..HostVolumes::default()
         })

@@ -82,6 +82,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
         admitted.map_err(|denied| denied.about("service", name))?;
     }
     clashes::check(request, &present, &content)?;
+    super::writers::check(request.view, &present, &content)?;
     let mut scheduled = content.services.iter().filter(|(_, entry)| request.view.is_scheduled(&entry.spec));
     if let Some((name, _)) = scheduled.find(|(name, _)| content.is_migration(name)) {
         return Err(Denied::BadRequest(format!(

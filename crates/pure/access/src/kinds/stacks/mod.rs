@@ -22,3 +22,4 @@ pub(crate) mod rotation;
 mod specs;
 mod steps;
 mod uploads;
+mod writers;

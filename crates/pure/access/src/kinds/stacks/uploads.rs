@@ -106,8 +106,8 @@ impl<'a> Uploads<'a> {
         self.request.authorize(|operator| operator.may_create_network(&spec))?;
         if networks::local_name(self.request, name)? == Some(name) {
             return Err(conflict(format!(
-                "this host has a network {name} of its own, as `docker compose up` makes it: run `docker compose \
-                 down` first, or deploy under another name"
+                "this host has a network {name} of its own, as `docker compose up` makes it: {}",
+                super::writers::advice_to_take_over(self.request.view, self.present.name)
             )));
         }
         let is_overlay = spec.driver.is_empty() || spec.driver == "overlay";

@@ -16,6 +16,7 @@ use crate::dispatch::topics::{Common, Topics};
 use crate::large_swarm::{self, MAX_SMALL};
 use crate::membership;
 use crate::stacks::images::ImageOrders;
+use crate::volumes::home_notes;
 
 /// Number of nodes that get the echo of their reports in a round without other news.
 const ECHOES_PER_ROUND: usize = 32;
@@ -83,6 +84,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
         let released = news.applied.then(|| self.balancers.due(view));
         let image_orders = ImageOrders::of(view);
         let meters = Meters::of(view);
+        let told_homes = std::mem::replace(&mut self.homes, home_notes(view));
+        let has_other_homes = told_homes != self.homes;
 
         let is_for_all = news.everywhere || news.affected == Affected::Everybody;
         self.told_all = (is_for_all && !self.open.is_empty()) || large_swarm::is_large(view);
@@ -112,6 +115,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             };
             session.is_queued = is_affected
                 || session.needs_all
+                || has_other_homes
                 || echoes.contains(id)
                 || released.as_ref().is_some_and(|nodes| nodes.contains(id))
                 || session.sent.images != *image_orders.of_node(id)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_image::no_events;
+use skep_model::volume::occupancy::KnownHomes;
 use skep_model::volume::{HostVolumes, Marker};
 use skep_model::{ErrorKind, Labels, Timestamp, VolumeId};
 
@@ -209,4 +210,41 @@ async fn a_restored_copy_replaces_the_data_once_no_container_runs_on_it() {
     let restarted = reopen(dir.path()).await;
     assert_eq!((restarted.marker("data"), text(&restarted).as_str()), (Some(marker(3)), "old rows"));
     assert!(!abandoned.path().exists());
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_across_a_bind_mount_of_the_same_file_system() {
+    let (dir, store) = store().await;
+    marked(&store, "rows").await;
+    let (disk, point) = (dir.path().join("disk"), store.data_dir("data").join("old photos"));
+    [&disk, &point].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
+    fs::write(disk.join("photo"), "bee").unwrap();
+    rustix::mount::mount_bind(&disk, &point).unwrap();
+    let removed = store.remove("data", true).await;
+    store.set_aside("data").unwrap();
+    let discarded = store.discard(&marker(1).key());
+    let scratch = store.scratch();
+    fs::rename(dir.path().join("volumes/.aside").join(marker(1).key()), &scratch).unwrap();
+    reopen(dir.path()).await;
+    rustix::mount::unmount(scratch.join("_data/old photos"), rustix::mount::UnmountFlags::DETACH).unwrap();
+    for outcome in [removed, discarded] {
+        assert!(outcome.unwrap_err().to_string().contains("_data/old photos"));
+    }
+    assert!(disk.join("photo").exists());
+}
+
+#[tokio::test]
+async fn a_swarms_volume_is_not_dangling_and_its_removal_sets_it_aside_on_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    rustix::mount::mount("disk", dir.path(), "tmpfs", rustix::mount::MountFlags::empty(), c"size=64k").unwrap();
+    let store = reopen(dir.path()).await;
+    marked(&store, "rows").await;
+    fs::write(store.data_dir("data").join("ballast"), vec![1; 1 << 20]).unwrap_err();
+    store.follow_homes(KnownHomes { ordered: ["data".to_owned()].into(), ..KnownHomes::default() });
+    let dangling = store.list(&filters(&[("dangling", "true")]));
+    let disk = store.remove("data", false).await.map(|()| survey(&store));
+    rustix::mount::unmount(dir.path(), rustix::mount::UnmountFlags::DETACH).unwrap();
+    let disk = disk.unwrap();
+    assert!(dangling.unwrap().is_empty() && disk.volumes.is_empty() && disk.removed.contains(&marker(1)));
+    assert_eq!(disk.set_aside[&marker(1).key()].name, "data");
 }

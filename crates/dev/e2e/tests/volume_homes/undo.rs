@@ -1,0 +1,40 @@
+//! Data that a command removes or replaces can be had back.
+
+use crate::swarm::Swarm;
+
+#[test]
+fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    let lab = &swarm.lab;
+    swarm.create("db", "rows", "--constraint node.hostname==node2 --stop-signal KILL busybox sleep 1d");
+    let await_files = |files: &str| swarm.soon("echo [$(docker exec db.1 ls /data)]", &format!("[{files}]"));
+    let write =
+        |files: &str| swarm.soon(&format!("docker exec -w /data db.1 touch {files} && echo written"), "written");
+    write("orders .orders.skep-replaced-0123abcd");
+
+    swarm.change("docker service scale --detach db=0");
+    swarm.soon("echo [$(docker -H $HOST2 ps --all --quiet)]", "[]");
+    assert_eq!(lab.docker(2, "volume ls --quiet --filter dangling=true").ok(), "");
+    lab.docker(2, "volume rm rows").ok();
+    swarm.soon("skep volume ls --format '{{.Name}} {{.State}} {{.Copies}}'", "rows removed node2");
+    swarm.says("skep volume inspect rows", "to be removed");
+    swarm.change("docker service scale --detach db=1");
+    write("later");
+    await_files("later");
+    for files in ["orders", "later", "orders"] {
+        swarm.sh("skep volume undo rows").ok();
+        await_files(files);
+    }
+    swarm.soon("skep service explain db", "is kept as .orders.skep-replaced-0123abcd");
+
+    swarm.sh("skep volume purge rows").fails("--force");
+    swarm.sh("skep volume purge --force rows").ok();
+    swarm.sh("skep volume undo rows").fails("no copy of it is set aside");
+    await_files("orders");
+
+    lab.docker(2, "swarm leave").fails("This node is the home of the volume rows");
+    lab.docker(2, "swarm leave --force").ok();
+    swarm.await_volume("rows", 2, "unreachable");
+    swarm.sh("docker node rm node2").fails("node2 is the home of the volume rows");
+    swarm.sh("docker node rm --force node2").ok();
+}
