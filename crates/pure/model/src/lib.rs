@@ -62,6 +62,7 @@ pub mod data_set;
 mod job_state;
 pub mod kubernetes;
 mod object_name;
+pub mod overlap;
 pub mod overview;
 pub mod quota;
 pub mod resource;

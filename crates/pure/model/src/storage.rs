@@ -8,6 +8,7 @@ use crate::error::{Invalid, invalid};
 use crate::path::clean;
 use crate::task::{Mount, MountKind, TaskSpec};
 use crate::time::parse_go_duration;
+use crate::volume::mounts::{host_path, is_within};
 
 /// Service label: the time for which a task's node must be down before the task is replaced elsewhere. It overrides the
 /// setting `failover.delay`, and applies whatever the service mounts.
@@ -18,26 +19,49 @@ const FAILOVER_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const FAILOVER_DELAYS: &str = "0s, or a duration from 10s to 24h";
 
 /// Folders that belong to the host itself. Services mount them to watch or steer the host, not to keep data.
-const SYSTEM_FOLDERS: [&str; 16] = [
+const SYSTEM_FOLDERS: &[&str] = &[
     "/bin",
     "/boot",
     "/dev",
-    "/etc",
+    "/etc/TZ",
+    "/etc/ca-certificates",
+    "/etc/docker",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/pki",
+    "/etc/resolv.conf",
+    "/etc/shadow",
+    "/etc/ssl",
+    "/etc/systemd",
+    "/etc/timezone",
     "/lib",
     "/lib64",
     "/proc",
     "/run",
     "/sbin",
     "/sys",
+    "/tmp/.X11-unix",
     "/usr/bin",
     "/usr/lib",
+    "/usr/local/bin",
     "/usr/sbin",
+    "/usr/share/ca-certificates",
+    "/usr/share/fonts",
+    "/usr/share/zoneinfo",
     "/var/lib/docker/containers",
     "/var/log",
     "/var/run",
 ];
-/// These belong to the host too, but a folder below them may be mounted from a server.
-const SYSTEM_ROOTS: [&str; 3] = ["/", "/var/lib/docker", "/var/lib/skep"];
+/// These belong to the host too, but a folder below them may hold data.
+const SYSTEM_ROOTS: &[&str] =
+    &["/", "/etc", "/tmp", "/usr/share", "/var/lib/docker", "/var/lib/docker/volumes", "/var/lib/skep", "/var/tmp"];
+/// A path below these holds data only if a task writes to it, as to /etc/letsencrypt.
+const SYSTEM_UNLESS_WRITTEN: &[&str] = &["/etc", "/usr/share", "/var/lib/docker", "/var/lib/skep"];
 
 /// Parses a failover delay. `None` if it is not one of [`FAILOVER_DELAYS`].
 pub(crate) fn parse_failover_delay(text: &str) -> Option<Duration> {
@@ -67,7 +91,7 @@ pub struct Storage<'a> {
 
 /// The storage that a task with this template writes to.
 pub fn written_by(spec: &TaskSpec) -> impl Iterator<Item = Storage<'_>> {
-    spec.mounts().filter(|mount| !mount.read_only).filter_map(Storage::of)
+    spec.mounts().filter_map(Storage::of)
 }
 
 /// Whether other hosts may reach the data of a volume with this driver and these options.
@@ -84,27 +108,41 @@ fn is_hosts_own_folder(options: &BTreeMap<String, String>, device: &str) -> bool
 }
 
 /// Whether a path belongs to the host itself, and holds no data of a service.
-pub fn is_system_path(path: &str) -> bool {
+fn is_system_path(path: &str) -> bool {
     let path = clean(path);
     let is_socket = path.ends_with(".sock") || path.ends_with(".socket");
-    let is_below =
-        |folder: &&str| path.strip_prefix(*folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    is_socket || SYSTEM_ROOTS.contains(&path.as_str()) || SYSTEM_FOLDERS.iter().any(is_below)
+    is_socket || SYSTEM_ROOTS.contains(&path.as_str()) || SYSTEM_FOLDERS.iter().any(|folder| is_within(&path, folder))
+}
+
+/// Returns the clean path of the host that a mount shows, unless it belongs to the host itself.
+pub fn data_folder(mount: &Mount) -> Option<String> {
+    let path = clean(host_path(mount)?);
+    let is_read_from_system = mount.read_only && SYSTEM_UNLESS_WRITTEN.iter().any(|folder| is_within(&path, folder));
+    (!is_read_from_system && !is_system_path(&path)).then_some(path)
+}
+
+/// Whether a mount shows data that outlives its task. Homes, the order of updates and failover all go by this.
+pub fn holds_data(mount: &Mount) -> bool {
+    match mount.kind {
+        MountKind::Tmpfs | MountKind::Image => false,
+        MountKind::Bind => data_folder(mount).is_some(),
+        // An anonymous volume is removed with its container.
+        MountKind::Volume => !mount.source.is_empty() || has_shared_volume(mount),
+    }
+}
+
+fn has_shared_volume(mount: &Mount) -> bool {
+    let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
+    driver.is_some_and(|(name, options)| is_shared_volume(name, options))
 }
 
 impl<'a> Storage<'a> {
     fn of(mount: &'a Mount) -> Option<Self> {
-        let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
-        let is_shared = match mount.kind {
-            MountKind::Tmpfs | MountKind::Image => return None,
-            MountKind::Bind if is_system_path(&mount.source) => return None,
-            MountKind::Bind => true,
-            MountKind::Volume => driver.is_some_and(|(name, options)| is_shared_volume(name, options)),
-        };
-        // An anonymous volume is removed with its container.
-        if !is_shared && mount.source.is_empty() {
+        if mount.read_only || !holds_data(mount) {
             return None;
         }
+        let is_shared = mount.kind == MountKind::Bind || has_shared_volume(mount);
+        let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());
         let options = driver.into_iter().flat_map(|(_, options)| options.values());
         let is_per_slot = options.chain([&mount.source]).any(|text| text.contains(".Task.Slot"));
         Some(Self { mount, is_shared, is_per_slot })
@@ -138,7 +176,16 @@ mod tests {
 
     #[test]
     fn a_writable_bind_mount_is_shared_unless_it_is_a_socket_or_a_system_path() {
-        for path in ["/srv/db", "/mnt/nfs", "/tmp/x", "/etcd", "/run/../srv", "/var/lib/docker/volumes/db"] {
+        for path in [
+            "/srv/db",
+            "/mnt/nfs",
+            "/tmp/x",
+            "/etcd",
+            "/etc/letsencrypt",
+            "/usr/share/app/data",
+            "/run/../srv",
+            "/var/lib/docker/volumes/db",
+        ] {
             assert_eq!(sharing(bind(path)), Some(true), "{path}");
             assert_eq!(sharing(Mount { read_only: true, ..bind(path) }), None, "{path}");
         }

@@ -8,55 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_compose::Node;
 use skep_model::path::clean;
 use skep_model::service::{Mode, ServiceSpec};
-use skep_model::storage::is_system_path;
+use skep_model::storage::data_folder;
 use skep_model::task::{Mount, MountKind};
 use skep_model::volume::mounts::{
-    FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL, follows_homes, host_path, is_homeless, is_node_scoped, is_within,
+    FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL, follows_homes, host_path, is_homeless, is_node_scoped,
 };
 
-use crate::input::{Input, Result, Service};
+use crate::input::{Input, Service};
 use crate::values::string;
 
-/// Folders that belong to the host, beside those of [`is_system_path`].
-const HOST_FOLDERS: [&str; 4] = ["/usr/share", "/usr/local/bin", "/var/lib/docker", "/tmp/.X11-unix"];
-/// The host's own files in /etc. Any other path there that a task writes, such as /etc/letsencrypt, holds its data.
-const HOST_SETTINGS: [&str; 16] = [
-    "TZ",
-    "ca-certificates",
-    "docker",
-    "group",
-    "hostname",
-    "hosts",
-    "localtime",
-    "machine-id",
-    "os-release",
-    "passwd",
-    "pki",
-    "resolv.conf",
-    "shadow",
-    "ssl",
-    "systemd",
-    "timezone",
-];
-
-/// Whether a task keeps data through this mount that the next task needs.
-pub(crate) fn writes_data(mount: &Mount) -> bool {
-    !mount.read_only && (mount.kind == MountKind::Volume || data_folder(mount).is_some())
-}
-
-/// Returns the folder of the host that a mount shows, unless it belongs to the host itself.
-fn data_folder(mount: &Mount) -> Option<String> {
-    let path = clean(host_path(mount)?);
-    let is_data = match path.strip_prefix("/etc/").and_then(|rest| rest.split('/').next()) {
-        Some(name) => !mount.read_only && !HOST_SETTINGS.contains(&name),
-        None => !is_system_path(&path) && !HOST_FOLDERS.iter().any(|folder| is_within(&path, folder)),
-    };
-    is_data.then_some(path)
-}
-
-pub(crate) fn assign(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<()> {
+pub(crate) fn assign(input: &Input<'_>, services: &mut [Service<'_>]) {
     keep_replicas_together(input, services);
-    give_folders_homes(input, services)
+    give_folders_homes(input, services);
 }
 
 fn mounts<'a>(service: &'a Service<'_>) -> &'a [Mount] {
@@ -119,7 +82,13 @@ fn keep_replicas_together(input: &Input<'_>, services: &mut [Service<'_>]) {
     }
 }
 
-fn give_folders_homes(input: &Input<'_>, services: &mut [Service<'_>]) -> Result<()> {
+/// Whether all these services have constraints, and not the same. The members of a cluster use one path on several nodes.
+fn are_placed_apart<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> bool {
+    let placements = BTreeSet::from_iter(specs.map(|spec| BTreeSet::from_iter(spec.task.constraints())));
+    placements.len() > 1 && placements.iter().all(|constraints| !constraints.is_empty())
+}
+
+fn give_folders_homes(input: &Input<'_>, services: &mut [Service<'_>]) {
     let folders: BTreeSet<String> =
         services.iter().flat_map(mounts).filter_map(data_folder).filter(|folder| !folder.contains("{{")).collect();
     let mut users_by_folder: BTreeMap<&String, Vec<(usize, &Service<'_>, &Mount)>> = BTreeMap::new();
@@ -134,33 +103,22 @@ fn give_folders_homes(input: &Input<'_>, services: &mut [Service<'_>]) -> Result
     }
     let mut homed: Vec<Vec<&str>> = vec![Vec::new(); services.len()];
     for (folder, users) in users_by_folder {
-        let is_placed = |spec: &ServiceSpec| {
-            let has_constraints =
-                spec.task.placement.as_ref().is_some_and(|placement| !placement.constraints.is_empty());
-            has_constraints || !follows_homes(spec) || is_spread(spec) || spec.labels.contains_key(FOLDERS_LABEL)
-        };
-        let Some((_, service, mount)) = users.iter().find(|(_, service, _)| !is_placed(&service.wish.spec)) else {
+        let is_open =
+            |spec: &ServiceSpec| follows_homes(spec) && !is_spread(spec) && !spec.labels.contains_key(FOLDERS_LABEL);
+        let open = Vec::from_iter(users.iter().filter(|(_, service, _)| is_open(&service.wish.spec)));
+        let Some((_, service, mount)) = open.first() else { continue };
+        let is_read_only = users.iter().all(|(.., mount)| mount.read_only);
+        // The label cannot hold a comma. Without a home, the leader still sends each task to a node that has the files.
+        if is_read_only || folder.contains(',') || are_placed_apart(open.iter().map(|(_, user, _)| &user.wish.spec)) {
             continue;
-        };
+        }
         let place = place(service, mount);
         let subject = format!("the folder that {} has at {}", service.key, shown_target(place, mount));
-        if users.iter().all(|(.., mount)| mount.read_only) {
-            input.warn(
-                place,
-                format!("{subject} is that of any node. If only one has the files, add a placement constraint"),
-            );
-            continue;
-        }
-        if folder.contains(',') {
-            return Err(
-                input.refuse(place, "a folder with a comma in its path can have no home: add a placement constraint")
-            );
-        }
         input.warn(
             place,
             format!(
-                "{subject} is on the node where it first runs, and its tasks stay there. A placement constraint chooses \
-                 the node; the label {SCOPE_LABEL}=node says that all nodes share the folder"
+                "{subject} is on the node that has its files, or else where it first runs, and its tasks stay there. \
+                 The label {SCOPE_LABEL}=node says that all nodes share the folder"
             ),
         );
         for (index, ..) in
@@ -173,5 +131,4 @@ fn give_folders_homes(input: &Input<'_>, services: &mut [Service<'_>]) -> Result
         folders.dedup();
         service.wish.spec.labels.entry(FOLDERS_LABEL.to_owned()).or_insert_with(|| folders.join(","));
     }
-    Ok(())
 }

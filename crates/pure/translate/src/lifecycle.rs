@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_compose::Node;
-use skep_model::network::HOST;
-use skep_model::service::{FailureAction, Mode, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use skep_model::service::{FailureAction, Mode, UpdateConfig, UpdateOrder};
 use skep_model::stack::{Condition, Gate};
 use skep_model::task::{RestartCondition, RestartPolicy};
 
 use crate::input::{Input, Result, Service};
+use crate::names;
 use crate::values::{given, scalar};
-use crate::{homes, names};
 
 const COMPLETED: &str = "service_completed_successfully";
 
@@ -116,7 +115,7 @@ fn restart(input: &Input<'_>, node: &Node) -> Result<RestartPolicy> {
     }
 }
 
-/// Sets how updates and rollbacks proceed. It needs the service's mounts, ports and networks.
+/// Sets how updates and rollbacks proceed. An order that the file leaves open is stop-first, until `access` chooses.
 pub(crate) fn set_updates(input: &Input<'_>, service: &mut Service<'_>, monitor: Option<Duration>) -> Result<()> {
     let wish = &mut service.wish;
     let [update, rollback] = ["update_config", "rollback_config"].map(|key| service.node.find(&["deploy", key]));
@@ -129,40 +128,16 @@ pub(crate) fn set_updates(input: &Input<'_>, service: &mut Service<'_>, monitor:
         }
         return Ok(());
     }
-    let order = if can_run_twice(&wish.spec) { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
-    let update_config = update_config(input, update, order, monitor)?;
-    // A file that asks for stop-first has a reason that holds for a rollback, too.
-    wish.spec.rollback = Some(self::update_config(input, rollback, update_config.order, monitor)?);
-    wish.spec.update = Some(update_config);
-    wish.has_own_order = update.is_some_and(|section| given(section, "order").is_some());
+    let has_order = |section: &Node| given(section, "order").is_some();
+    wish.spec.update = Some(update_config(input, update, monitor)?);
+    wish.spec.rollback = Some(update_config(input, rollback, monitor)?);
+    wish.has_own_order = update.is_some_and(has_order);
+    wish.has_own_rollback_order = rollback.is_some_and(has_order);
     Ok(())
 }
 
-/// Whether a new task can run beside the one that it replaces.
-fn can_run_twice(spec: &ServiceSpec) -> bool {
-    let container = &spec.task.container;
-    let has_host_port =
-        spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).any(|port| port.mode == PublishMode::Host);
-    let has_own_address = spec.networks().iter().any(|network| network.address.is_some() || network.target == HOST);
-    let is_exclusive = container.extras.as_ref().is_some_and(|extras| {
-        let has_devices = !extras.devices.is_empty() || !extras.device_requests.is_empty();
-        has_devices || !extras.container_name.is_empty() || !extras.mac_address.is_empty()
-    });
-    let may_lack_room = spec.task.placement.as_ref().is_some_and(|placement| placement.max_replicas > 0);
-    !(container.mounts.iter().any(homes::writes_data)
-        || has_host_port
-        || has_own_address
-        || is_exclusive
-        || may_lack_room)
-}
-
-fn update_config(
-    input: &Input<'_>,
-    section: Option<&Node>,
-    order: UpdateOrder,
-    monitor: Option<Duration>,
-) -> Result<UpdateConfig> {
-    let Some(section) = section else { return Ok(UpdateConfig { order, monitor, ..UpdateConfig::default() }) };
+fn update_config(input: &Input<'_>, section: Option<&Node>, monitor: Option<Duration>) -> Result<UpdateConfig> {
+    let Some(section) = section else { return Ok(UpdateConfig { monitor, ..UpdateConfig::default() }) };
     const ACTIONS: [FailureAction; 3] = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
     const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
     Ok(UpdateConfig {
@@ -172,6 +147,8 @@ fn update_config(
             [input.word(section, "failure_action", &["pause", "continue", "rollback"])?.unwrap_or(0)],
         monitor: monitor.or(input.duration(section, "monitor")?),
         max_failure_ratio: section.get("max_failure_ratio").and_then(Node::as_float).unwrap_or(0.0) as f32,
-        order: input.word(section, "order", &["stop-first", "start-first"])?.map_or(order, |index| ORDERS[index]),
+        order: input
+            .word(section, "order", &["stop-first", "start-first"])?
+            .map_or(UpdateOrder::StopFirst, |index| ORDERS[index]),
     })
 }

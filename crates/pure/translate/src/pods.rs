@@ -160,13 +160,9 @@ fn merge_rollout(member: &mut ServiceWish, main: &mut ServiceWish) {
             main.gates.push(gate);
         }
     }
-    if !main.has_own_order && member.spec.update.is_some_and(|update| update.order == UpdateOrder::StopFirst) {
-        main.spec
-            .update
-            .iter_mut()
-            .chain(&mut main.spec.rollback)
-            .for_each(|config| config.order = UpdateOrder::StopFirst);
-    }
+    // An open order is stop-first so far, and stays so if a member asks for that.
+    main.has_own_order |=
+        member.has_own_order && member.spec.update.is_some_and(|update| update.order == UpdateOrder::StopFirst);
     let platforms = &mut main.spec.task.placement.get_or_insert_default().platforms;
     if platforms.is_empty() {
         platforms.extend(member.spec.task.placement.iter().flat_map(|placement| &placement.platforms).cloned());

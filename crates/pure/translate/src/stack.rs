@@ -69,7 +69,7 @@ pub(crate) fn translate(reader: &Reader<'_>, bundle: &Bundle, monitor: Option<Du
     pods::group(&input, &mut services)?;
     volumes_from::inherit(&input, &mut services)?;
     steps::add(&input, &images, &mut services)?;
-    homes::assign(&input, &mut services)?;
+    homes::assign(&input, &mut services);
     services.iter_mut().try_for_each(|service| lifecycle::set_updates(&input, service, monitor))?;
     pods::merge(&input, &mut services)?;
     for service in services {

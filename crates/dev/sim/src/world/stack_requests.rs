@@ -116,7 +116,13 @@ impl Release {
             condition: *condition,
             restarts: (name, *service) == ("shop_api", "shop_db"),
         };
-        ServiceWish { spec, gates: gates.iter().map(gate).collect(), ..ServiceWish::default() }
+        ServiceWish {
+            spec,
+            gates: gates.iter().map(gate).collect(),
+            has_own_order: true,
+            has_own_rollback_order: true,
+            ..ServiceWish::default()
+        }
     }
 
     fn wish(&self) -> StackWish {

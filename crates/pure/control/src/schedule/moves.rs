@@ -10,6 +10,7 @@ use std::time::Duration;
 use skep_model::automation::placement::{Moves, TaskMove};
 use skep_model::automation::{AutomationRecord, Feature};
 use skep_model::node::{Node, NodeState};
+use skep_model::overlap::{self, Hindrance};
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{Task, TaskState};
 use skep_model::{ServiceId, TaskId};
@@ -21,6 +22,7 @@ use crate::dirty::Dirty;
 use crate::fit::{NodeLoads, Relations, Requirements, ServicePlacement};
 use crate::plan::Plan;
 use crate::stacks::{is_rolling_out, monitor, patience};
+use crate::volumes::has_home_on_its_node;
 
 /// Limit of the moves under way in a swarm. A service has at most one.
 const MAX_MOVES: usize = 4;
@@ -120,8 +122,8 @@ fn is_movable(view: &View, service: &Service) -> bool {
         && matches!(update, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
         && !is_rolling_out(view, service)
         && view.tasks_of_service(&service.id).all(is_settled)
-        && service.spec.why_it_cannot_run_twice().is_none()
-        && !skep_model::volume::mounts::may_have_homes(&service.spec, &service.spec.task)
+        && !overlap::hindrance(&service.spec).is_some_and(Hindrance::holds_across_nodes)
+        && !view.tasks_of_service(&service.id).any(|task| task.is_wanted() && has_home_on_its_node(view, task))
 }
 
 struct Choice {

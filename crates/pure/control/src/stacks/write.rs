@@ -4,17 +4,14 @@ use std::collections::BTreeSet;
 
 use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::stack::Content;
-use skep_model::task::TaskSpec;
-use skep_model::task::{ContainerSpec, MountKind};
+use skep_model::storage::holds_data;
+use skep_model::task::{ContainerSpec, TaskSpec};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, Refused, View};
 
 use super::lookup::{is_lost, is_migrating, service_of};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
-
-/// Folders of the host that hold no data of an application.
-const SYSTEM_FOLDERS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
 
 /// Plans the next change towards `spec`, which is one of `content`. It may take several decisions.
 ///
@@ -118,13 +115,6 @@ pub(super) fn written(template: &TaskSpec) -> BTreeSet<&str> {
 }
 
 pub(super) fn written_by_container(container: &ContainerSpec) -> BTreeSet<&str> {
-    let is_system = |path: &str| {
-        let is_below =
-            |folder: &&str| path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        SYSTEM_FOLDERS.iter().any(is_below)
-    };
     let writable = container.mounts.iter().filter(|mount| !mount.read_only && !mount.source.is_empty());
-    let data =
-        writable.filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Volume) && !is_system(&mount.source));
-    data.map(|mount| mount.source.as_str()).collect()
+    writable.filter(|mount| holds_data(mount)).map(|mount| mount.source.as_str()).collect()
 }

@@ -8,12 +8,10 @@ use super::policy::Policy;
 use super::scale::{self, Scale};
 use crate::Labels;
 use crate::error::{Invalid, invalid};
-use crate::network::HOST;
+use crate::overlap::{self, has_host_port};
 use crate::reference::Reference;
 use crate::schedule::Schedule;
-use crate::service::{Mode, PublishMode, ServiceSpec};
-use crate::stop_after::STOP_AFTER_LABEL;
-use crate::storage::{FAILOVER_DELAY_LABEL, written_by};
+use crate::service::{Mode, ServiceSpec};
 use crate::volume::mounts::{SCOPE_LABEL, written_by_several};
 
 /// The beginnings of labels that have no effect without another label.
@@ -62,7 +60,8 @@ pub fn check(spec: &ServiceSpec, labels: &Labels) -> Result<(), Invalid> {
         }
     }
     for key in [canary::LABEL, placement::REBALANCE_LABEL].into_iter().filter(|key| labels.contains_key(*key)) {
-        if let Some(reason) = spec.why_it_cannot_run_twice() {
+        if let Some(hindrance) = overlap::hindrance(spec).filter(|hindrance| hindrance.holds_across_nodes()) {
+            let reason = hindrance.phrase();
             return refuse(key, &format!("it starts a task beside the one that it replaces, but the service {reason}"));
         }
     }
@@ -87,26 +86,8 @@ fn check_schedule(key: &str, schedule: &Schedule) -> Result<(), Invalid> {
     text.parse::<Schedule>().map(drop).map_err(|Invalid(reason)| Invalid(format!("label {key}={text:.200}: {reason}")))
 }
 
-fn has_host_port(spec: &ServiceSpec) -> bool {
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    ports.any(|port| port.mode == PublishMode::Host) || spec.networks().iter().any(|network| network.target == HOST)
-}
-
 fn with_replicas(spec: &ServiceSpec, replicas: u64) -> ServiceSpec {
     ServiceSpec { mode: Mode::Replicated { replicas }, ..spec.clone() }
-}
-
-impl ServiceSpec {
-    /// Returns the reason why a slot must not have two running tasks. It continues the words "the service".
-    pub fn why_it_cannot_run_twice(&self) -> Option<&'static str> {
-        if written_by(&self.task).next().is_some() {
-            Some("writes to a volume or to a folder of its host")
-        } else if self.labels.contains_key(STOP_AFTER_LABEL) || self.labels.contains_key(FAILOVER_DELAY_LABEL) {
-            Some("has skep.stop-after or skep.failover-delay")
-        } else {
-            crate::extras::check::service(&with_replicas(self, 2)).err().map(|_| "has a fixed name or address")
-        }
-    }
 }
 
 fn check_scale(spec: &ServiceSpec, scale: &Scale) -> Result<(), Invalid> {

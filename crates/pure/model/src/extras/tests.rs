@@ -94,16 +94,11 @@ fn a_loopback_port_that_gets_another_number_stays_on_loopback_and_an_added_port_
 #[test]
 fn an_images_volumes_get_a_name_and_a_home_where_the_file_mounts_nothing() {
     let mut spec = db(|spec| {
-        start_first(spec);
         mount(spec, "/own/");
         extras(spec).tmpfs.insert("/run".into(), String::new());
     });
     let paths = ["/var/lib/db/", "/own", "/run"].map(String::from);
-    let mut with_own_order = spec.clone();
-    volumes::add_of_image(&mut with_own_order, "shop", &paths, true);
-    assert_eq!(with_own_order.update, spec.update);
-    volumes::add_of_image(&mut spec, "shop", &paths, false);
-    assert_eq!(spec.update.unwrap().order, UpdateOrder::StopFirst);
+    volumes::add_of_image(&mut spec, "shop", &paths);
     assert_eq!(volumes::of_image(&spec), ["/own", "/run", "/var/lib/db"]);
     let homed = crate::volume::mounts::of_slot(&Service::new(ServiceId::from_bits(1), spec), 1);
     assert_eq!(Vec::from_iter(homed.iter().map(|mount| mount.name.as_str())), ["data", "shop_db_var-lib-db.1"]);
@@ -126,7 +121,7 @@ fn a_service_of_the_stock_cli_keeps_its_template_until_the_file_changes_it() {
         let mut spec = db(edit);
         extras(&mut spec).patient_start = true;
         extras(&mut spec).resolves_own_names = true;
-        volumes::add_of_image(&mut spec, "shop", &["/data".into()], false);
+        volumes::add_of_image(&mut spec, "shop", &["/data".into()]);
         keep_equivalent_template(&mut spec, &live);
         spec.task
     };

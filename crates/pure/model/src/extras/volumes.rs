@@ -4,7 +4,7 @@
 use crate::STACK_LABEL;
 use crate::path::clean;
 use crate::pod::labels::SHARE;
-use crate::service::{ServiceSpec, UpdateOrder};
+use crate::service::ServiceSpec;
 use crate::task::{ContainerSpec, Mount, MountKind, VolumeOptions};
 
 /// End of every such name. Each replica has its own volume, as each container has under Compose.
@@ -41,9 +41,8 @@ pub fn of_image(spec: &ServiceSpec) -> Vec<String> {
     spec.task.container.extras.as_ref().map(|extras| extras.image_volumes.clone()).unwrap_or_default()
 }
 
-/// Mounts a named volume at each `VOLUME` of the image at which the spec mounts nothing. Two tasks must not write to
-/// it at once, so updates become stop-first, unless the file has its own order.
-pub fn add_of_image(spec: &mut ServiceSpec, stack: &str, paths: &[String], has_own_order: bool) {
+/// Mounts a named volume at each `VOLUME` of the image at which the spec mounts nothing.
+pub fn add_of_image(spec: &mut ServiceSpec, stack: &str, paths: &[String]) {
     let mut paths: Vec<String> = paths.iter().map(|path| clean(&format!("/{path}"))).collect();
     // A template in an image's path must not be filled in.
     paths.retain(|path| path != "/" && !path.contains("{{"));
@@ -57,11 +56,6 @@ pub fn add_of_image(spec: &mut ServiceSpec, stack: &str, paths: &[String], has_o
     let container = &mut spec.task.container;
     let free = paths.iter().filter(|path| !is_mounted(container, path) && !is_shared(path));
     let added: Vec<Mount> = free.map(|path| anonymous(stack, &spec.name, path)).collect();
-    if !added.is_empty() && !has_own_order {
-        for config in spec.update.iter_mut().chain(&mut spec.rollback) {
-            config.order = UpdateOrder::StopFirst;
-        }
-    }
     container.mounts.extend(added);
     container.extras.get_or_insert_default().image_volumes = paths;
 }

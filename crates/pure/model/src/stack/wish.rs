@@ -35,8 +35,10 @@ pub struct ServiceWish {
     pub pull: Pull,
     /// Set if the stack builds the image. The spec then names it `skep.internal/STACK/SERVICE:latest`.
     pub built: Option<Built>,
-    /// The file chose the order of updates. Otherwise it follows from the mounts, to which the image may add.
+    /// The file chose the order of updates. Otherwise it is chosen when the spec is complete.
     pub has_own_order: bool,
+    /// The file chose the order of rollbacks. Otherwise it is that of updates.
+    pub has_own_rollback_order: bool,
     /// Names of secrets, each with its place in the container.
     pub secrets: Vec<(String, FileTarget)>,
     pub configs: Vec<(String, FileTarget)>,

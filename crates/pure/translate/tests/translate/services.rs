@@ -125,14 +125,10 @@ fn steps_before_the_start_run_in_order_with_the_mounts_and_without_the_names_of_
 }
 
 #[test]
-fn an_update_starts_first_unless_two_tasks_would_meet() {
-    let order = |keys: &str| {
-        let spec = web(keys);
-        assert_eq!(spec.update.unwrap().order, spec.rollback.unwrap().order, "{keys}");
-        spec.update.unwrap().order
-    };
+fn tasks_may_overlap_unless_they_would_meet() {
+    let may_overlap = |keys: &str| skep_model::overlap::hindrance(&web(keys)).is_none();
     for keys in ["ports: ['80:80']", "volumes: ['/srv/a:/a:ro', '/var/run/docker.sock:/d.sock']", "tmpfs: /tmp"] {
-        assert_eq!(order(keys), UpdateOrder::StartFirst, "{keys}");
+        assert!(may_overlap(keys), "{keys}");
     }
     for keys in [
         "volumes: [/data]",
@@ -144,9 +140,10 @@ fn an_update_starts_first_unless_two_tasks_would_meet() {
         "container_name: www",
         "devices: [/dev/ttyUSB0]",
         "deploy: { placement: { max_replicas_per_node: 1 } }",
-        "deploy: { update_config: { order: stop-first } }",
+        "labels: { skep.stop-after: 30s }",
+        "volumes: ['/usr/share/app/data:/a']",
     ] {
-        assert_eq!(order(keys), UpdateOrder::StopFirst, "{keys}");
+        assert!(!may_overlap(keys), "{keys}");
     }
     let own = stack(&web_file("volumes: [/data], deploy: { update_config: { order: start-first } }"));
     assert!(service(&own, "web").has_own_order && spec(&own, "web").update.unwrap().order == UpdateOrder::StartFirst);

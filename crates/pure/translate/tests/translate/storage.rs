@@ -126,17 +126,23 @@ fn a_data_folder_of_the_host_is_created_and_has_a_home_that_its_users_share() {
     let folders = |key| spec(&translation, key).labels.get(FOLDERS_LABEL).map(String::as_str);
     assert_eq!(
         ["db", "backup", "placed", "reader"].map(folders),
-        [Some("/etc/letsencrypt,/srv/shop"), Some("/srv/shop"), None, None]
+        [Some("/etc/letsencrypt,/srv/shop"), Some("/srv/shop"), Some("/srv/own"), None]
     );
     let is_created = |key, index: usize| {
         spec(&translation, key).task.container.mounts[index].bind.as_ref().unwrap().create_mountpoint
     };
     assert!(is_created("db", 0) && !is_created("backup", 1));
-    for words in
-        ["is on the node where it first runs", "reader has at /films is that of any node", "docker.sock shows only"]
-    {
+    for words in ["its tasks stay there", "docker.sock shows only"] {
         assert_warns(&translation, words);
     }
+}
+
+#[test]
+fn services_that_are_placed_apart_each_have_their_own_folder() {
+    let compose = "services:
+  one: { image: a, volumes: ['/srv/etcd:/data'], deploy: { placement: { constraints: [node.hostname == a] } } }
+  two: { image: a, volumes: ['/srv/etcd:/data'], deploy: { placement: { constraints: [node.hostname == b] } } }";
+    assert!(!spec(&stack(compose), "one").labels.contains_key(FOLDERS_LABEL));
 }
 
 #[test]

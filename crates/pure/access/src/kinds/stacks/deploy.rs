@@ -18,7 +18,7 @@ use super::present::{Present, replicas};
 use super::reruns::{self, Jobs};
 use super::revisions::{self, Draft};
 use super::uploads::{Uploads, look_for_local_networks};
-use super::{clashes, data, members, specs, steps};
+use super::{clashes, data, members, order, specs, steps};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::intent::{BlobKind, Deployment};
@@ -69,7 +69,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
             spec.task.container.pull_auth = pin.credentials;
             pins.pin_mounts(service, &earlier, &mut spec.task.container)?;
             members::inherit_volumes(&mut spec, service, &content);
-            volumes::add_of_image(&mut spec, &wish.name, &pin.volumes, service.has_own_order);
+            volumes::add_of_image(&mut spec, &wish.name, &pin.volumes);
             let declared_replicas = replicas(&spec);
             Ok(StackService { spec, gates: service.gates.clone(), declared_image: pin.declared, declared_replicas })
         });
@@ -77,6 +77,7 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     }
     members::join(wish, &mut content)?;
     let mut effects = data::check_files(request, &present, deployment, &mut content)?;
+    order::choose(wish, &mut content);
     for (name, entry) in &mut content.services {
         let admitted = specs::admit(&on_uploaded, &present, base.services.get(name), entry);
         admitted.map_err(|denied| denied.about("service", name))?;

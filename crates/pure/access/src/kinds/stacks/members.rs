@@ -6,10 +6,9 @@ use std::borrow::Cow;
 use skep_model::extras::volumes;
 use skep_model::lifecycle::ContainerRole;
 use skep_model::pod::labels::{INIT, SIDECARS};
-use skep_model::service::{ServiceSpec, UpdateOrder};
+use skep_model::service::ServiceSpec;
 use skep_model::stack::wish::{ServiceWish, StackWish};
 use skep_model::stack::{Content, StackService};
-use skep_model::storage::written_by;
 use skep_model::task::PodMember;
 
 use crate::denied::{Denied, Result};
@@ -62,17 +61,13 @@ pub(super) fn join(wish: &StackWish, content: &mut Content) -> Result<()> {
     // Templates come first, so that their copies have their probes.
     let mut order = Vec::from_iter(&wish.services);
     order.sort_by_key(|(_, service)| [SIDECARS, INIT].iter().any(|key| service.spec.labels.contains_key(*key)));
-    for (name, service) in order {
+    for (name, _) in order {
         let Some(mut entry) = content.services.remove(name) else { continue };
         let added = pods::add_labelled(&mut entry.spec, &|user, template| {
             let found = content.services.values().find(|entry| pods::is_template(&entry.spec, user, template));
             pods::copy_of(&found.ok_or_else(|| no_service(template))?.spec).map(Some)
         });
         added.map_err(|denied| denied.about("service", name))?;
-        let has_gained_containers_or_volumes = entry.spec.task.pod.is_some() || !service.volumes_from.is_empty();
-        if has_gained_containers_or_volumes && !service.has_own_order {
-            keep_one_writer(&mut entry.spec);
-        }
         content.services.insert(name.clone(), entry);
     }
     Ok(())
@@ -82,10 +77,4 @@ fn no_service(name: &str) -> Denied {
     Denied::BadRequest(format!(
         "the stack has no service {name}: add it with `deploy.replicas: 0`, or correct the name"
     ))
-}
-
-fn keep_one_writer(spec: &mut ServiceSpec) {
-    if written_by(&spec.task).next().is_some() {
-        spec.update.iter_mut().chain(&mut spec.rollback).for_each(|config| config.order = UpdateOrder::StopFirst);
-    }
 }

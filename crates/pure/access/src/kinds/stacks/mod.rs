@@ -13,6 +13,7 @@ pub(crate) mod edits;
 pub(crate) mod image_update;
 mod images;
 mod members;
+mod order;
 pub(crate) mod present;
 pub(crate) mod removal;
 mod reruns;

@@ -1,0 +1,55 @@
+//! Chooses the order of updates and rollbacks where the file names none.
+
+use skep_model::overlap;
+use skep_model::service::UpdateOrder;
+use skep_model::stack::Content;
+use skep_model::stack::wish::StackWish;
+
+/// The specs must be complete, because an image's volumes and a pod's other containers count too.
+pub(super) fn choose(wish: &StackWish, content: &mut Content) {
+    for (name, service) in &wish.services {
+        let Some(spec) = content.services.get_mut(name).map(|entry| &mut entry.spec) else { continue };
+        let may_overlap = overlap::hindrance(spec).is_none();
+        let Some(update) = &mut spec.update else { continue };
+        if !service.has_own_order {
+            update.order = if may_overlap { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
+        }
+        // A file that asks for stop-first has a reason that holds for a rollback, too.
+        if !service.has_own_rollback_order
+            && let Some(rollback) = &mut spec.rollback
+        {
+            rollback.order = update.order;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_model::service::UpdateConfig;
+    use skep_model::service::UpdateOrder::{StartFirst, StopFirst};
+    use skep_model::stack::StackService;
+    use skep_model::stack::wish::ServiceWish;
+    use skep_model::validate::STOP_AFTER_LABEL;
+
+    use super::*;
+
+    fn orders(edit: fn(&mut ServiceWish)) -> [UpdateOrder; 2] {
+        let mut service = ServiceWish::default();
+        service.spec.update = Some(UpdateConfig::default());
+        service.spec.rollback = Some(UpdateConfig::default());
+        edit(&mut service);
+        let mut content = Content::default();
+        content.services.insert("web".into(), StackService { spec: service.spec.clone(), ..StackService::default() });
+        choose(&StackWish { services: [("web".into(), service)].into(), ..StackWish::default() }, &mut content);
+        let spec = &content.services["web"].spec;
+        [spec.update, spec.rollback].map(|config| config.unwrap().order)
+    }
+
+    #[test]
+    fn a_deploy_starts_first_unless_the_task_must_not_run_twice_or_the_file_has_an_order() {
+        assert_eq!(orders(|_| ()), [StartFirst; 2]);
+        assert_eq!(orders(|web| _ = web.spec.labels.insert(STOP_AFTER_LABEL.into(), "30s".into())), [StopFirst; 2]);
+        assert_eq!(orders(|web| web.has_own_order = true), [StopFirst; 2]);
+        assert_eq!(orders(|web| web.has_own_rollback_order = true), [StartFirst, StopFirst]);
+    }
+}
