@@ -30,7 +30,13 @@ pub(crate) fn sets_of(view: &View, service: &Service) -> Vec<BTreeSet<String>> {
     // A mount that follows no home still loses the data when the volume leaves its node.
     let named = service.spec.task.mounts().filter(|mount| mount.kind == MountKind::Volume).map(|mount| {
         let labels = mount.volume.as_ref().map(|volume| volume.labels.clone()).unwrap_or_default();
-        vec![HomedMount { name: mount.source.clone(), is_written: !mount.read_only, labels }]
+        vec![HomedMount {
+            name: mount.source.clone(),
+            is_written: !mount.read_only,
+            is_common: false,
+            folder: None,
+            labels,
+        }]
     });
     // A mount that its host rejects does not hold another stack's volume in place.
     let is_allowed =

@@ -62,6 +62,8 @@ pub struct Started {
     pub addresses: BTreeMap<NetworkId, Ipv4Addr>,
     /// Ports that the image or the service exposes, such as `80/tcp`.
     pub exposed_ports: Vec<String>,
+    /// Paths of its anonymous volumes.
+    pub anonymous_volumes: Vec<String>,
 }
 
 /// TCP ports to which the mesh sends connections. There is no way to see whether a program waits for datagrams.

@@ -82,6 +82,11 @@ pub fn settled_removals(orders: &BTreeMap<String, VolumeOrder>, disk: &HostVolum
     disk.removed.iter().filter(|marker| !is_still_home(marker)).cloned().collect()
 }
 
+/// Whether [`Step::Create`] takes over an anonymous volume that Compose left. It does not after a user gave the data up.
+pub fn is_first_use(order: &VolumeOrder) -> bool {
+    matches!(order.duty, Duty::Keep { origin: Some(Origin::FirstUse), .. })
+}
+
 /// Whether the host has to copy the volume from its home, because the order says so and the copy is not complete.
 pub fn must_fetch(name: &str, order: &VolumeOrder, disk: &HostVolumes) -> bool {
     matches!(order.duty, Duty::Fetch { epoch, .. } if !disk.has(name, &order.marker(epoch)))

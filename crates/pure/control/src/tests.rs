@@ -114,6 +114,7 @@ impl World {
         let number: u16 = name.trim_start_matches('n').parse().unwrap();
         let description = NodeDescription {
             hostname: name.into(),
+            engine_version: env!("CARGO_PKG_VERSION").into(),
             os: "linux".into(),
             architecture: "x86_64".into(),
             nano_cpus: 4_000_000_000,

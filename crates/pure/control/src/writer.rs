@@ -13,7 +13,7 @@ use skep_model::images::HostImages;
 use skep_model::load::LoadReport;
 use skep_model::volume::HostVolumes;
 use skep_model::{MAX_CHANGES_PER_BATCH, NodeId, Timestamp};
-use skep_store::{Batch, Change, Event, View};
+use skep_store::{Batch, Change, Event, Format, View};
 
 use crate::automation::Loads;
 use crate::ctx::Ctx;
@@ -238,6 +238,10 @@ impl<T> Writer<T> {
         // A manager of an older release cannot store the port, and the report must not wait for its upgrade.
         for report in reports.iter_mut().filter(|_| !view.is_migrated()) {
             report.status.container.iter_mut().for_each(|container| container.exposed_port = None);
+        }
+        if view.format() < Format::THIRD {
+            let containers = reports.iter_mut().filter_map(|report| report.status.container.as_mut());
+            containers.for_each(|container| container.anonymous_volumes.clear());
         }
         drop_repeated(view, &mut reports);
         let parts = reports.chunks(MAX_CHANGES_PER_BATCH).map(|part| Change::SetTaskStatus(part.to_vec()));

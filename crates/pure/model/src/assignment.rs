@@ -29,6 +29,7 @@ use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
 use crate::volume::VolumeOrder;
 use crate::volume::occupancy::HomeNotes;
+use crate::volume::search::Searches;
 use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
 pub type Endpoints = SharedMap<(NetworkId, TaskId), Arc<EndpointRecord>>;
@@ -86,6 +87,9 @@ pub struct AssignmentSet {
     pub homed: BTreeMap<TaskId, BTreeSet<String>>,
     /// Orders about backups and restores, by the run's name.
     pub runs: BTreeMap<String, RunOrder>,
+    /// Volumes and folders that waiting tasks need. The host reports whether it has files there.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub searches: Searches,
     /// Orders about the images of stacks, by the image's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, ImageOrder>,
@@ -228,6 +232,8 @@ pub struct AssignmentKeys {
     pub homed: Vec<TaskId>,
     pub runs: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub searches: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub meters: Vec<ServiceId>,
@@ -326,6 +332,7 @@ macro_rules! each_table {
         $do!(volumes);
         $do!(homed);
         $do!(runs);
+        $do!(searches);
         $do!(images);
         $do!(meters);
         $do!(cluster_services);

@@ -183,7 +183,7 @@ pub const ALL: &[Label] = &[
     by_user(
         "skep.volume.replicas",
         Object::Service,
-        "`apart` (default), `together`",
+        "`apart`, `together`",
         "With `together`, a volume that all replicas use has a home, so they run on one node and share its files",
     ),
     by_user(

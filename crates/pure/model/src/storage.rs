@@ -8,7 +8,6 @@ use crate::error::{Invalid, invalid};
 use crate::path::clean;
 use crate::task::{Mount, MountKind, TaskSpec};
 use crate::time::parse_go_duration;
-use crate::volume::mounts::{host_path, is_within};
 
 /// Service label: the time for which a task's node must be down before the task is replaced elsewhere. It overrides the
 /// setting `failover.delay`, and applies whatever the service mounts.
@@ -112,6 +111,21 @@ fn is_system_path(path: &str) -> bool {
     let path = clean(path);
     let is_socket = path.ends_with(".sock") || path.ends_with(".socket");
     is_socket || SYSTEM_ROOTS.contains(&path.as_str()) || SYSTEM_FOLDERS.iter().any(|folder| is_within(&path, folder))
+}
+
+/// The path of the host that a mount shows: the source of a bind mount, or the device of a volume with `o=bind`.
+pub fn host_path(mount: &Mount) -> Option<&str> {
+    if mount.kind == MountKind::Bind {
+        return Some(&mount.source);
+    }
+    let (driver, options) = mount.volume.as_ref()?.driver.as_ref()?;
+    let is_bind = options.get("o")?.split(',').any(|flag| matches!(flag, "bind" | "rbind"));
+    options.get("device").filter(|_| is_bind && matches!(driver.as_str(), "" | "local")).map(String::as_str)
+}
+
+/// Whether `path` is `folder` or below it. Both are clean.
+pub fn is_within(path: &str, folder: &str) -> bool {
+    path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Returns the clean path of the host that a mount shows, unless it belongs to the host itself.

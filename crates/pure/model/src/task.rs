@@ -193,6 +193,9 @@ pub struct ContainerStatus {
     /// The container's only exposed TCP port. It is reported only for a service with nginx-proxy's variables.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exposed_port: Option<u16>,
+    /// Paths at which the container has anonymous volumes. Their data ends with the task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub anonymous_volumes: Vec<String>,
 }
 
 /// A task's address on one network.

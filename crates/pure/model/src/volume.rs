@@ -10,6 +10,7 @@ mod host;
 pub mod mounts;
 pub mod occupancy;
 mod order;
+pub mod search;
 mod standby;
 pub mod writers;
 

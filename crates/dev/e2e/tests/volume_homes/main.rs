@@ -2,6 +2,7 @@
 
 mod homes;
 mod moves;
+mod search;
 mod standbys;
 mod swarm;
 mod undo;

@@ -143,6 +143,7 @@ impl Host {
     pub(crate) fn description(&self) -> NodeDescription {
         NodeDescription {
             hostname: self.id.to_string(),
+            engine_version: env!("CARGO_PKG_VERSION").into(),
             os: "linux".into(),
             architecture: "x86_64".into(),
             nano_cpus: 4_000_000_000,

@@ -558,5 +558,6 @@ fn found(setup: &Setup, hosts: usize) -> Batch {
             changes.push(Change::SetNodeManager { node_id: id, manager });
         }
     }
-    Batch::new(Timestamp::ZERO, changes)
+    let batch = Batch::new(Timestamp::ZERO, changes);
+    if setup.has_chores { batch } else { batch.needing(skep_store::Format::NEWEST) }
 }

@@ -26,6 +26,7 @@ use std::time::Duration;
 use skep_agent::volumes::{Step, is_replaced, next_step, settled_removals};
 use skep_control::dispatch::Heard;
 use skep_model::service::ServiceSpec;
+use skep_model::volume::search::{self, Searches, Sighting};
 use skep_model::volume::{Duty, HostVolumes, VolumeOrder};
 use skep_model::{TaskId, Timestamp};
 use skep_store::View;
@@ -112,6 +113,7 @@ struct Keeper {
     /// Time since which each swap has waited for containers.
     waits_since: BTreeMap<String, Duration>,
     problems: BTreeMap<String, String>,
+    searches: Searches,
     /// The last report in the present session.
     reported: Option<HostVolumes>,
     is_due: bool,
@@ -185,7 +187,8 @@ impl World {
     pub(crate) fn orders_came(&mut self, host: HostId) {
         let Some(set) = &self.hosts[host.0].saved else { return };
         let keeper = &mut self.volumes.keepers[host.0];
-        if keeper.orders.as_ref() != Some(&set.volumes) {
+        if keeper.orders.as_ref() != Some(&set.volumes) || keeper.searches != set.searches {
+            keeper.searches.clone_from(&set.searches);
             keeper.orders = Some(set.volumes.clone());
             self.wake_volumes(host);
         }
@@ -235,6 +238,10 @@ impl World {
             arriving: keeper.fetches.iter().map(|(name, fetch)| (name.clone(), fetch.arrival.clone())).collect(),
             problems: keeper.problems.clone(),
             jobs: keeper.foreman.states.clone(),
+            // All hosts have their folders from one server.
+            found: search::answer(&keeper.searches, |subject| {
+                if search::is_folder(subject) { Sighting::Files(0) } else { Sighting::Nothing }
+            }),
             ..self.volumes.disks[host.0].report(|name| self.is_mounted(host, name))
         }
     }

@@ -140,6 +140,7 @@ impl Engine {
             self.hold_mounted_images(&record);
             for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
                 self.inner.volumes.adopt_reference(&mount.name, record.id.as_str());
+                self.inner.volumes.note_successor(&mount.name, &record.config.labels, &mount.destination);
             }
             if record.state.status.is_alive() {
                 self.adopt_mounts(&record);

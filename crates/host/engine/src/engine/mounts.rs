@@ -74,6 +74,11 @@ impl Resolver<'_> {
         }
         for mount in mounts.values().filter(|mount| mount.kind == "volume") {
             self.engine.inner.volumes.reference(&mount.name, self.container.as_str())?;
+            if mount.anonymous {
+                let volumes = self.engine.inner.volumes.clone();
+                let (mount, labels) = (mount.clone(), config.labels.clone());
+                skep_os::blocking(move || volumes.note_successor(&mount.name, &labels, &mount.destination)).await;
+            }
         }
         Ok(mounts.into_values().collect())
     }

@@ -7,6 +7,7 @@ mod markers;
 mod plugins;
 mod scratch;
 mod standbys;
+mod successors;
 mod survey;
 mod writers;
 

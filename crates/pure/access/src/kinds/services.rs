@@ -10,7 +10,8 @@ use skep_model::service::{Protocol, Service, ServiceSpec};
 use skep_model::settings::DASHBOARD_PORT;
 use skep_model::shipped::Shipped;
 use skep_model::task::ContainerSpec;
-use skep_model::volume::mounts::{SCOPE_LABEL, written_by_several};
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::{REPLICAS_LABEL, SCOPE_LABEL, written_by_several};
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
@@ -115,6 +116,13 @@ pub(crate) fn remove(request: &Request<'_>, reference: &str) -> Result<Admitted>
 pub(super) fn pitfalls(request: &Request<'_>, spec: &ServiceSpec) -> Vec<String> {
     let view = request.view;
     let diverging = written_by_several(spec).map(|name| {
+        let has_home = view.get::<Volume>(name).is_some_and(|volume| volume.status.home.node().is_some());
+        if has_home && !spec.labels.contains_key(REPLICAS_LABEL) {
+            return format!(
+                "several replicas write to the volume {name}, which has a home, so a further one waits. Set the label \
+                 {REPLICAS_LABEL}=together if they may share its files, or =apart for a copy on each node"
+            );
+        }
         format!(
             "several replicas write to the volume {name}, and each node has its own copy of it. Name it \
              {name}-{{{{.Task.Slot}}}} to give each replica a volume that follows it, or set the label \

@@ -429,8 +429,13 @@ impl TaskMachine {
         self.phase = Phase::Up;
         let container_id = self.container_id.clone();
         let exposed_port = self.exposed_port(&started.exposed_ports);
+        // A daemon that adopts the container has them only from the earlier report.
+        let anonymous_volumes = match &self.task.status.container {
+            Some(reported) if started.anonymous_volumes.is_empty() => reported.anonymous_volumes.clone(),
+            Some(_) | None => started.anonymous_volumes.clone(),
+        };
         self.task.status.container =
-            Some(ContainerStatus { container_id, pid: started.pid, exit_code: 0, exposed_port });
+            Some(ContainerStatus { container_id, pid: started.pid, exit_code: 0, exposed_port, anonymous_volumes });
         self.task.status.host_ports = host_ports(started.host_ports);
         self.task.status.addresses = started.addresses;
         if started.has_health_check || self.pod.is_some() {
@@ -475,7 +480,13 @@ impl TaskMachine {
         let pid = self.task.status.container.as_ref().map_or(0, |c| c.pid);
         let container_id = self.container_id.clone();
         let exposed_port = self.exposed_port(&[]);
-        self.task.status.container = Some(ContainerStatus { container_id, pid, exit_code: exit.code, exposed_port });
+        self.task.status.container = Some(ContainerStatus {
+            container_id,
+            pid,
+            exit_code: exit.code,
+            exposed_port,
+            ..ContainerStatus::default()
+        });
         let message = "started";
         if self.must_stop() && !self.unhealthy {
             let reason = self.eviction.map_or("", |eviction| eviction.reason);

@@ -257,6 +257,11 @@ impl Affected {
                         self.add(node);
                     }
                 }
+                match [old, new].map(|task| task.as_deref().is_some_and(volumes::awaits_answers)) {
+                    [false, true] => *self = Self::Everybody,
+                    [true, false] => self.add_others_soon(),
+                    [false, false] | [true, true] => {}
+                }
                 let [before, after] = [old, new].map(|t| t.as_deref().and_then(shown_to_others));
                 let named = [old, new].map(|t| t.as_deref().is_some_and(has_hostname));
                 if before != after || named == [true, false] {

@@ -12,6 +12,7 @@ use skep_model::volume::{Home, Origin, Volume};
 
 use super::words::{count, hostname, names, span};
 use super::{ServiceContext, finding};
+use crate::volumes::follows_volume;
 
 /// Most volumes whose homes are listed. The rest are counted.
 const MAX_LISTED: usize = 10;
@@ -127,7 +128,9 @@ impl ServiceContext<'_> {
         let service = self.name();
         let accept =
             format!("If a copy per node is meant: `docker service update --label-add {SCOPE_LABEL}=node {service}`.");
-        let of_replicas = mounts::written_by_several(&self.service.spec).map(|name| {
+        let is_apart =
+            |name: &&str| self.tasks.iter().all(|task| !task.is_live() || !follows_volume(self.view, task, name));
+        let of_replicas = mounts::written_by_several(&self.service.spec).filter(is_apart).map(|name| {
             let says = format!(
                 "Its replicas write to the volume {name}, and each node has its own copy of it. A replica that changes \
                  its node finds other data."

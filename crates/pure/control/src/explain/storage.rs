@@ -90,7 +90,24 @@ impl ServiceContext<'_> {
             );
             risks.push(finding(Topic::Data, says, advice));
         }
+        risks.extend(self.anonymous_volumes(&live));
         risks
+    }
+
+    /// The risk of data in a volume without a name, which an image's `VOLUME` makes also inside another mount.
+    fn anonymous_volumes(&self, live: &[Arc<Task>]) -> Option<Finding> {
+        if is_node_scoped(&self.service.spec.labels) {
+            return None;
+        }
+        let containers = live.iter().filter_map(|task| task.status.container.as_ref());
+        let paths = containers.map(|container| &container.anonymous_volumes).find(|paths| !paths.is_empty())?;
+        let says = format!(
+            "The files at {} are in an anonymous volume. No move or backup has them, and each new task starts without \
+             them.",
+            list(paths)
+        );
+        let advice = "To keep them, save them with `docker cp`, and mount a named volume at exactly that path.";
+        Some(finding(Topic::Data, says, advice.to_owned()))
     }
 
     /// The risk of a task that writes to shared storage and may be replaced on another host.

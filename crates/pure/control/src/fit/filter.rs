@@ -29,6 +29,7 @@ pub(crate) enum Refusal {
     PodAffinity,
     PodAntiAffinity,
     Spread,
+    Files,
     /// Not in swarmkit. It comes last, so that it means that the node fits in every other way.
     Disk,
 }
@@ -54,6 +55,7 @@ impl Refusal {
             Self::PodAffinity => "pod affinity not satisfied",
             Self::PodAntiAffinity => "pod anti-affinity not satisfied",
             Self::Spread => "topology spread not satisfied",
+            Self::Files => "missing files of a volume or folder",
             Self::Disk => "disk nearly full",
         }
     }
@@ -113,7 +115,9 @@ impl Requirements {
             Some(Refusal::Apart)
         } else if let Some(refusal) = self.refusal_of_pod(node) {
             Some(refusal)
-        } else if load.is_nearly_full {
+        } else if self.with_files.as_ref().is_some_and(|nodes| !nodes.contains(&node.id)) {
+            Some(Refusal::Files)
+        } else if load.is_nearly_full && self.with_files.is_none() {
             Some(Refusal::Disk)
         } else {
             None

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use skep_model::ServiceId;
 use skep_model::constraint::Constraint;
 use skep_model::generic::GenericResource;
 use skep_model::kernel;
 use skep_model::service::{PortConfig, Protocol, PublishMode};
 use skep_model::task::{Mount, Platform, Resources, Task, TaskSpec};
 use skep_model::task_error::LACKS_TEMPLATE;
+use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 
 use super::constraint::Check;
@@ -42,6 +42,8 @@ pub(crate) struct Requirements {
     pub(crate) pod: Option<Arc<Newcomer>>,
     /// They hold for one task, until the next is placed: see `NodeLoads::among_pods`.
     pub(crate) verdicts: Option<Box<Verdicts>>,
+    /// The nodes that have the files that one task needs. `None` if any node will do.
+    pub(crate) with_files: Option<BTreeSet<NodeId>>,
 }
 
 impl Requirements {
@@ -98,6 +100,7 @@ impl Requirements {
             relation: None,
             pod: Newcomer::of(spec).map(Arc::new),
             verdicts: None,
+            with_files: None,
         })
     }
 }

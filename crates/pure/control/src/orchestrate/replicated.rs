@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::NodeId;
 use skep_model::service::Service;
+use skep_model::storage::written_by;
 use skep_model::task::TaskState;
 use skep_store::{SlotKey, View};
 
@@ -26,7 +27,7 @@ impl ServiceReconciler<'_> {
             });
         } else if have > replicas {
             let surplus = usize::try_from(have - replicas).unwrap_or(usize::MAX);
-            for slot in removal_order(self.plan.view(), occupied).into_iter().take(surplus) {
+            for slot in removal_order(self.plan.view(), service, occupied).into_iter().take(surplus) {
                 for task in &slot.tasks {
                     self.desire(&task.id, TaskState::Remove);
                 }
@@ -36,8 +37,13 @@ impl ServiceReconciler<'_> {
 }
 
 /// Sorts slots in the order in which they are removed: first those that do not run, then those on the nodes with the
-/// most of them, so that the rest stays spread (swarmkit's `slotsByIndex`).
-fn removal_order<'a>(view: &View, slots: Vec<&'a Slot>) -> Vec<&'a Slot> {
+/// most of them, so that the rest stays spread (swarmkit's `slotsByIndex`). If each slot has its own data, the highest
+/// go first, so that the same data stays in use whatever runs at that moment.
+fn removal_order<'a>(view: &View, service: &Service, mut slots: Vec<&'a Slot>) -> Vec<&'a Slot> {
+    if written_by(&service.spec.task).any(|storage| storage.is_per_slot) {
+        slots.sort_by(|a, b| b.key.cmp(&a.key));
+        return slots;
+    }
     let mut per_node: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut ranked: Vec<(bool, usize, &Slot)> = Vec::new();
     for slot in slots {

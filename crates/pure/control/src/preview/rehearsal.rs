@@ -119,7 +119,9 @@ impl Rehearsal<'_> {
             let status = TaskStatus { state, at: self.now, ..TaskStatus::default() };
             reports.push(TaskReport { task_id: task.id.clone(), status });
         }
-        !reports.is_empty() && self.apply(vec![Change::SetTaskStatus(reports)])
+        let mut changes = crate::volumes::assumed_answers(&view);
+        changes.extend((!reports.is_empty()).then_some(Change::SetTaskStatus(reports)));
+        !changes.is_empty() && self.apply(changes)
     }
 
     /// Whether a delay keeps the deploy from going on. A task without a node would only run into its deadline.

@@ -32,7 +32,7 @@ use spread::Candidates;
 
 use crate::fit::{NodeLoads, Refusal, Relations, Requirements, ServicePlacement};
 use crate::stacks::is_rolling_out;
-use crate::volumes::unusable_claim;
+use crate::volumes::{ASKING, Copies, silent_nodes, unusable_claim};
 
 /// Waiting tasks of one template, each with its position among all waiting tasks.
 #[derive(Default)]
@@ -52,6 +52,8 @@ enum Outcome {
     Placed(usize, Vec<GenericResource>),
     /// The reason why it has no node.
     Waits(String),
+    /// The nodes have yet to say which of them has its data.
+    Asks,
 }
 
 /// Assigns waiting tasks to nodes, or records why none fits. Only reads the View, and every returned change has an
@@ -116,6 +118,11 @@ fn change(nodes: &NodeLoads, task: &Task, outcome: Outcome) -> Option<Change> {
         Outcome::Placed(node, generic) => {
             Some(Change::AssignTask { task_id, node_id: nodes.loads()[node].node.id.clone(), generic })
         }
+        Outcome::Asks => (task.status.message != ASKING).then(|| Change::SetTaskRemark {
+            task_id,
+            message: ASKING.into(),
+            error: String::new(),
+        }),
         Outcome::Waits(explanation) => {
             let error = match explanation.as_str() {
                 "" => "no suitable node".to_owned(),
@@ -142,7 +149,11 @@ impl Placer {
     /// Places a task whose node is given and only has to fit.
     fn fixed(&mut self, view: &View, placement: &mut ServicePlacement, task: &Task) -> Option<Outcome> {
         let node = self.nodes.position(task.node_id.as_ref()?)?;
-        let checked = Requirements::of_task(view, task).and_then(|requirements| {
+        if !silent_nodes(view, task).is_empty() {
+            return Some(Outcome::Asks);
+        }
+        let checked = Requirements::of_task(view, task).and_then(|mut requirements| {
+            requirements.with_files = Copies::of(view, task).allowed;
             if let Some(reason) = unusable_claim(view, task) {
                 return Err(reason);
             }

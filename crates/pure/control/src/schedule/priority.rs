@@ -35,6 +35,7 @@ impl Placer {
             }
             let Ok(requirements) = Requirements::of_task(view, task) else { return };
             let mut requirements = self.nodes.among_pods(view, &requirements, task).unwrap_or(requirements);
+            requirements.with_files = volumes::Copies::of(view, task).allowed;
             let only_on = match volumes::place(view, task, &self.new_homes) {
                 Place::Anywhere => task.node_id.clone(),
                 Place::Home { node, .. } => Some(node),

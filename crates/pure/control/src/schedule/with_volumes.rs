@@ -12,10 +12,10 @@ use skep_store::{Change, View};
 use super::spread::Candidates;
 use super::{Outcome, Placer, explain};
 use crate::fit::{Refusal, Requirements, ServicePlacement};
-use crate::volumes::{self, Place};
+use crate::volumes::{self, Copies, Place};
 
 impl Placer {
-    /// Returns `None` if no home decides about the task.
+    /// Returns `None` if no data decides about the task.
     pub(super) fn with_volumes(
         &mut self,
         view: &View,
@@ -23,8 +23,18 @@ impl Placer {
         requirements: &Requirements,
         task: &Task,
     ) -> Option<Outcome> {
-        let (outcome, unplaced) = match volumes::place(view, task, &self.new_homes) {
-            Place::Anywhere => return None,
+        if !volumes::silent_nodes(view, task).is_empty() {
+            return Some(Outcome::Asks);
+        }
+        let place = volumes::place(view, task, &self.new_homes);
+        let mut copies = Copies::of(view, task);
+        copies.preferred.retain(|node| self.nodes.position(node).is_some_and(|node| placement.own[node] == 0));
+        if matches!(place, Place::Anywhere) && copies.allowed.is_none() && copies.preferred.is_empty() {
+            return None;
+        }
+        let requirements = &Requirements { with_files: copies.allowed, ..requirements.clone() };
+        let (outcome, unplaced) = match place {
+            Place::Anywhere => (self.anew(view, placement, requirements, task, &copies.preferred), Vec::new()),
             Place::Nowhere(reason) => return Some(Outcome::Waits(reason)),
             Place::Home { node, is_excused, volume, unplaced } => {
                 let placed = self.at_home(placement, requirements, &node, is_excused);
@@ -88,7 +98,10 @@ impl Placer {
         }
         match Candidates::new(&self.nodes, placement, requirements).next(&mut self.nodes, placement, requirements) {
             Some((node, generic)) => Outcome::Placed(node, generic),
-            None => Outcome::Waits(explain::all(&self.nodes, placement, requirements)),
+            None => {
+                let obstacle = volumes::obstacle(view, task);
+                Outcome::Waits(obstacle.unwrap_or_else(|| explain::all(&self.nodes, placement, requirements)))
+            }
         }
     }
 }

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::claims::VolumeClaim;
-use skep_model::volume::mounts;
+use skep_model::volume::mounts::{self, HomedMount};
 use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
 use skep_store::{SlotKey, View};
 
-use super::record::{Record, is_homeless_somewhere, reports};
+use super::copies::{candidates, has_run, holders};
+use super::record::{Record, is_homeless_somewhere, is_lost, report};
 use super::uses::{Use, Uses};
+use super::{claims, search};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
@@ -23,33 +25,92 @@ pub(crate) fn register(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) {
     }
     let view = plan.view().clone();
     let uses = Uses::of(&view);
-    for name in uses.names() {
-        let record = match view.get::<Volume>(name) {
-            None => new_record(&view, &uses, name, ids),
-            Some(stored) => (stored.status.home == Home::Unused).then(|| Record::of(&stored)),
-        };
-        let Some(mut record) = record else { continue };
-        if record.status.home == Home::Unused
-            && let [node] = &filled_copies(&view, &uses, &record)[..]
-        {
-            record.status.settle(node.clone(), Origin::Existing);
+    for name in uses.names().filter(|name| view.get::<Volume>(name).is_none()) {
+        if let Some(record) = new_record(&view, &uses, name, ids) {
+            plan.push(plan.view().put(record.into_resource()));
         }
-        plan.push(plan.view().put(record.into_resource()));
+    }
+    // The searches depend on the new records.
+    let view = plan.view().clone();
+    for volume in uses.names().filter_map(|name| view.get::<Volume>(name)) {
+        if volume.status.home == Home::Unused
+            && let Some((node, origin)) = existing_data(&view, &uses, volume.name)
+        {
+            let mut status = volume.status.clone();
+            status.settle(node, origin);
+            plan.push(plan.view().put(volume.with_status(status)));
+        }
     }
 }
 
-/// Returns `None` if the volume needs no home: no task writes to it, or its data is not in a folder of the engine.
+/// The only node that has the volume's data, once all have answered.
+fn existing_data(view: &View, uses: &Uses, name: &str) -> Option<(NodeId, Origin)> {
+    if let Some(folder) = mounts_of(uses, name).find_map(|mount| mount.folder.as_ref()) {
+        if !search::is_open(view, folder) || !search::is_answered(view, folder) || claims::names_its_nodes(view, name) {
+            return None;
+        }
+        // A folder cannot move, so a node that its services may not use would be a home that only a user can undo.
+        let fits = uses.group(view, name).fits();
+        let fitting = holders(view, folder).into_keys().filter(|node| view.node(node).is_some_and(|node| fits(node)));
+        let [node] = Vec::from_iter(fitting).try_into().ok()?;
+        return Some((node, Origin::Existing));
+    }
+    if !search::is_answered(view, name) {
+        return None;
+    }
+    let [node] = filled_copies(view, uses, name).try_into().ok()?;
+    if report(view, &node)?.volumes.contains_key(name) {
+        return Some((node, Origin::Existing));
+    }
+    // The host makes the volume of the one that Compose left, and its task is held back until then.
+    (!is_lost(view, &node)).then_some((node, Origin::FirstUse))
+}
+
+/// The mounts of the volume in slots that have a task.
+fn mounts_of<'a>(uses: &'a Uses, name: &'a str) -> impl Iterator<Item = &'a HomedMount> {
+    let mounts = uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(|used| &used.mounts);
+    mounts.filter(move |mount| mount.name == name)
+}
+
+/// Whether a volume that needs no home by its mounts gets one, because a user has filled it on a single node.
+fn is_filled_once(view: &View, uses: &Uses, name: &str) -> bool {
+    if !search::is_open(view, name) || !search::is_answered(view, name) {
+        return false;
+    }
+    let [holder] = &Vec::from_iter(holders(view, name).into_keys())[..] else { return false };
+    let is_of_tasks =
+        view.tasks_of_node(holder).any(|task| task.is_wanted() && task.spec.mounts().any(|mount| mount.source == name))
+            || uses.of_volume(name).any(|used| last_used_on(view, used, name).is_some());
+    // Writers that can run nowhere else share the files, as they would a new volume.
+    let fits = uses.group(view, name).fits();
+    let is_needless = mounts_of(uses, name).any(|mount| mount.is_written)
+        && view.nodes().all(|node| node.id == *holder || !fits(node));
+    !is_of_tasks && !is_needless && !is_barred_on(view, uses, holder, name)
+}
+
+/// Whether only operators mount the volume, and the node's copy is not theirs.
+fn is_barred_on(view: &View, uses: &Uses, node: &NodeId, name: &str) -> bool {
+    let copy = report(view, node).and_then(|report| report.volumes.get(name));
+    mounts_of(uses, name).all(|mount| mount.is_barred_from(copy.map_or("", |copy| &copy.stack)))
+}
+
+/// Returns `None` if the volume needs no home: each node may have its own, or its data is not in a folder of the engine.
 fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> Option<Record> {
-    let mut of_tasks = uses.of_volume(name).filter(|used| used.slot.is_some()).flat_map(|used| &used.mounts);
     // A claim's reader may come before its writer, and must be on the same node.
     let is_claim = view.get::<VolumeClaim>(name).is_some();
-    let writer = of_tasks.find(|mount| mount.name == name && (mount.is_written || is_claim))?;
+    let first = match mounts_of(uses, name).find(|mount| (mount.is_written && !mount.is_common) || is_claim) {
+        Some(writer) => writer,
+        None if is_filled_once(view, uses, name) => mounts_of(uses, name).next()?,
+        None => return None,
+    };
     if is_homeless_somewhere(view, name) {
         return None;
     }
     let mut status = VolumeStatus::default();
     // The volume is in use already after an upgrade, and when a service is scaled down to one replica.
-    let in_use_on: BTreeSet<&NodeId> = uses.of_volume(name).filter_map(|used| last_used_on(view, used, name)).collect();
+    let bound =
+        uses.of_volume(name).filter(|used| used.mounts.iter().any(|mount| mount.name == name && !mount.is_common));
+    let in_use_on: BTreeSet<&NodeId> = bound.filter_map(|used| last_used_on(view, used, name)).collect();
     match Vec::from_iter(in_use_on)[..] {
         [] => {}
         // Those tasks had an earlier claim of this name.
@@ -57,7 +118,7 @@ fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> O
         [node] => status.settle(node.clone(), Origin::Existing),
         [..] => status.home = Home::EveryHost,
     }
-    let spec = Volume { id: VolumeId::from_bits(ids.next_id()), labels: writer.labels.clone(), move_to: None };
+    let spec = Volume { id: VolumeId::from_bits(ids.next_id()), labels: first.labels.clone(), move_to: None };
     Some(Record { name: name.to_owned(), spec, status })
 }
 
@@ -65,7 +126,6 @@ fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> O
 fn last_used_on<'a>(view: &'a View, used: &Use, name: &str) -> Option<&'a NodeId> {
     let mounts_it = |task: &Task| mounts::of_task(&used.service, task).iter().any(|mount| mount.name == name);
     let may_run = |task: &Task| task.is_live() && task.status.state >= TaskState::Assigned;
-    let has_run = |task: &Task| task.ran_since.is_some() || task.status.container.is_some();
     let slot = SlotKey::Slot(used.slot?);
     let tasks = view.tasks_of_slot(&used.service.id, &slot);
     let tasks = tasks.filter(|task| (may_run(task) || has_run(task)) && mounts_it(task));
@@ -77,15 +137,12 @@ fn last_used_on<'a>(view: &'a View, used: &Use, name: &str) -> Option<&'a NodeId
     view.node(node).map(|node| &node.id)
 }
 
-/// The nodes that have files under the volume's name, and on which its services may run. Copies from an earlier epoch
-/// of this very volume are outdated, and do not count.
-pub(super) fn filled_copies(view: &View, uses: &Uses, record: &Record) -> Vec<NodeId> {
-    let fits = uses.group(view, &record.name).fits();
-    let filled = reports(view).filter(|(_, report)| {
-        report
-            .volumes
-            .get(&record.name)
-            .is_some_and(|copy| !copy.is_empty && copy.marker.as_ref().is_none_or(|marker| marker.id != record.spec.id))
-    });
-    filled.map(|(node, _)| node).filter(|node| view.node(node).is_some_and(|node| fits(node))).cloned().collect()
+/// The nodes whose files under the volume's name may be its data. If its services cannot run there, it moves.
+pub(super) fn filled_copies(view: &View, uses: &Uses, name: &str) -> Vec<NodeId> {
+    let fits = uses.group(view, name).fits();
+    let users = Vec::from_iter(uses.of_volume(name).map(|used| &used.service.id));
+    let found = candidates(view, name, holders(view, name), &fits, &users).into_keys();
+    found
+        .filter(|node| view.node(node).is_some_and(|node| fits(node)) || !is_barred_on(view, uses, node, name))
+        .collect()
 }

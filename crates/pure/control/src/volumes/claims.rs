@@ -27,6 +27,13 @@ pub(super) fn resolve(view: &View, template: &TaskSpec, mounts: Vec<HomedMount>)
     resolved.collect()
 }
 
+/// Whether a marker volume is that of a PersistentVolume with a node affinity. The same path on another node is
+/// another disk.
+pub(super) fn names_its_nodes(view: &View, name: &str) -> bool {
+    let mut with_affinity = view.all::<VolumeClaim>().filter(|claim| !claim.spec.nodes.0.is_empty());
+    with_affinity.any(|claim| matches!(&claim.spec.backing, Backing::Folder { marker, .. } if marker == name))
+}
+
 /// The reason why one of its claims keeps a task from being placed.
 pub(crate) fn unusable_claim(view: &View, task: &Task) -> Option<String> {
     task.spec.claimed_volumes(task.slot).find_map(|volume| {

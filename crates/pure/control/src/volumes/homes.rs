@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use skep_model::Timestamp;
-use skep_model::volume::{Home, HostVolumes, Origin, SpentCopy, Volume, VolumeStatus};
+use skep_model::volume::{Home, HostVolumes, Origin, SpentCopy, Volume};
 use skep_store::View;
 
 use super::backups::is_being_restored;
+use super::markers::follow_marker;
 use super::record::{Record, is_homeless_somewhere, is_lost, is_ready, report, reports};
 use super::uses::Uses;
 use crate::plan::Plan;
@@ -21,9 +22,7 @@ pub(super) fn follow_reports(view: &View, record: &mut Record, now: Timestamp) {
         // The day for which replaced data is kept begins when its replacement is in use.
         record.status.spent.iter_mut().for_each(|copy| copy.keep_a_day_longer(now));
     }
-    if !record.is_at_hand(view) {
-        follow_marker(view, record);
-    }
+    follow_marker(view, record);
     if record.home().is_none() {
         (record.spec.move_to, record.status.moving, record.status.failure) = (None, None, None);
         (record.status.standby, record.status.lacks_standby, record.status.failover) = (None, None, None);
@@ -48,21 +47,6 @@ fn follow_home(view: &View, record: &mut Record) {
             Some(Origin::Empty) => record.status.home = Home::Forgotten,
             Some(Origin::Existing | Origin::SetAside(_)) | None => {}
         }
-    }
-}
-
-/// Finds the data on another node. A host that joins again has a new node id and its old markers. An epoch that the
-/// record does not know yet means that the swarm's state was restored from a backup, and the volume had moved since.
-fn follow_marker(view: &View, record: &mut Record) {
-    let Some((home, marker)) = record.home() else { return };
-    let is_data = |epoch: u64| epoch > record.status.last_epoch || (epoch == marker.epoch && is_lost(view, home));
-    let copies = reports(view).filter(|(node, _)| is_ready(view, node)).filter_map(|(node, report)| {
-        let found = report.marker(&record.name).filter(|found| found.id == marker.id && is_data(found.epoch))?;
-        Some((found.epoch, node.clone()))
-    });
-    if let Some((epoch, node)) = copies.max() {
-        let (home, last_epoch) = (Home::Node { node, epoch, origin: None }, epoch.max(record.status.last_epoch));
-        record.status = VolumeStatus { home, last_epoch, moving: None, ..record.status.clone() };
     }
 }
 

@@ -4,13 +4,18 @@
 //! record in line with the hosts' reports, and `adopt` makes the records. `moves` takes a group to another node.
 //! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
 //! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
+//!
+//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `replicas` has the
+//! rules for a volume that several replicas name.
 
 mod adopt;
 mod backups;
 mod claims;
+mod copies;
 mod drain;
 mod homes;
 mod job_orders;
+mod markers;
 mod moves;
 mod notes;
 mod orders;
@@ -18,6 +23,8 @@ mod place;
 mod policies;
 mod record;
 mod removal;
+mod replicas;
+mod search;
 mod standby;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -33,6 +40,7 @@ use skep_store::{Change, Format, View};
 
 pub(crate) use self::adopt::register;
 pub(crate) use self::claims::unusable_claim;
+pub(crate) use self::copies::Copies;
 pub use self::drain::{Drained, preview_drain};
 pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
@@ -42,6 +50,8 @@ pub(crate) use self::place::{
     Place, has_home_elsewhere, has_home_on_its_node, holds_update, place, stays_for_its_move,
 };
 use self::record::Records;
+pub(crate) use self::search::{ASKING, assumed_answers, awaits_answers, silent_nodes};
+pub(crate) use self::uses::follows_volume;
 pub use self::uses::{User, users};
 use self::uses::{Uses, volumes_of};
 use crate::ctx::IdSource;
@@ -122,12 +132,21 @@ fn is_being_swapped(volume: &Stored<'_, Volume>) -> bool {
 pub(crate) fn record_report(view: &View, node: &NodeId, mut volumes: HostVolumes) -> Option<Change> {
     view.node(node)?;
     if view.format() < Format::THIRD {
+        volumes.found.clear();
         volumes.servers.clear();
         volumes.replaced.clear();
     }
-    let HostVolumes { volumes: present, set_aside, removed, arriving, problems, standbys, jobs, .. } = &volumes;
-    let tables =
-        [present.len(), set_aside.len(), removed.len(), arriving.len(), problems.len(), standbys.len(), jobs.len()];
+    let HostVolumes { volumes: present, set_aside, removed, arriving, problems, found, standbys, jobs, .. } = &volumes;
+    let tables = [
+        present.len(),
+        set_aside.len(),
+        removed.len(),
+        arriving.len(),
+        problems.len(),
+        found.len(),
+        standbys.len(),
+        jobs.len(),
+    ];
     if record::report(view, node) == Some(&volumes) || tables.into_iter().any(|entries| entries > MAX_REPORTED) {
         return None;
     }

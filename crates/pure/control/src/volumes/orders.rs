@@ -13,7 +13,9 @@ use skep_model::volume::{
 };
 use skep_store::View;
 
+use super::markers::is_superseded;
 use super::record::{Record, is_lost, report};
+use super::search;
 use super::uses::{Uses, tasks_on, volumes_of};
 use super::{claims, job_orders};
 
@@ -49,6 +51,7 @@ impl<'a> Orders<'a> {
     fn add_duties(&self, node: &NodeId, set: &mut AssignmentSet) {
         let view = self.view;
         let Some(report) = report(view, node) else { return };
+        set.searches = search::questions(view);
         let marked = report.volumes.iter().filter(|(_, volume)| volume.marker.is_some()).map(|(name, _)| name);
         let copies = marked.chain(report.set_aside.values().map(|copy| &copy.name));
         let copies = copies.chain(report.standbys.keys()).map(String::as_str);
@@ -151,14 +154,15 @@ fn standby_source<'a>(view: &'a View, standby: &'a Standby) -> Option<&'a NodeId
     homes.all(|home| home == Some(first)).then_some(first)
 }
 
-/// A node that has the home's own marker is a clone if the home is up. Otherwise it is the home, which has joined again
-/// under a new id and is about to be recognised. The home has no marker yet if its disk is mounted late.
+/// A node that has the home's own marker is a clone if the home is up. Otherwise it may be the home, which has joined
+/// again under a new id. The home has no marker yet if its disk is mounted late.
 fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
     let has = |marker: &Marker| report(view, node).is_some_and(|report| report.has(&record.name, marker));
     let has_no_marker = report(view, node).is_none_or(|report| report.marker(&record.name).is_none());
     match record.home() {
         Some((_, marker)) if has(&marker) && !record.is_at_hand(view) => marker.epoch.saturating_sub(1),
         Some((home, marker)) if has_no_marker && is_lost(view, home) => marker.epoch.saturating_sub(1),
+        Some((_, marker)) if is_superseded(view, record) => marker.epoch,
         Some(_) | None => record.status.last_epoch,
     }
 }

@@ -14,7 +14,11 @@ use skep_store::View;
 use super::adopt::filled_copies;
 use super::backups::is_being_restored;
 use super::claims::unusable_claim;
+use super::copies::Copies;
+use super::markers::twins;
 use super::record::{Record, is_lost, node_name, report, reports};
+use super::replicas::other_writer;
+use super::search::silent_nodes;
 use super::uses::{Group, Uses, is_closed_to_pod, volumes_of};
 use crate::fit::{fits_service, fits_statically, last_node};
 
@@ -54,7 +58,9 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     let uses = Uses::of(view);
     let home_of = |name: &str| view.get::<Volume>(name)?.status.home.node().or(chosen.get(name)).cloned();
     let unplaced: Vec<&Stored<'_, Volume>> = volumes.iter().filter(|volume| home_of(volume.name).is_none()).collect();
-    let mut reasons = volumes.iter().filter_map(|volume| out_of_reach(view, volume));
+    let mut reasons = volumes
+        .iter()
+        .filter_map(|volume| out_of_reach(view, volume).or_else(|| other_writer(view, task, volume.name)));
     if let Some(reason) = reasons.next().or_else(|| unplaced.iter().find_map(|volume| ambiguity(view, &uses, volume))) {
         return Place::Nowhere(reason);
     }
@@ -99,11 +105,15 @@ fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
     let home = home?;
     if is_lost(view, home) {
         let (home, state) = (node_name(view, home), if view.node(home).is_some() { "is down" } else { "was removed" });
-        let other_way = match &volume.status.standby {
-            Some(standby) => {
+        let other_way = match (twins(view, &Record::of(volume)).first(), &volume.status.standby) {
+            (Some(twin), _) => format!(
+                "take the copy on {}, which may be an older clone, with `skep volume promote {name} {twin}`",
+                node_name(view, twin)
+            ),
+            (None, Some(standby)) => {
                 format!("take the standby on {} with `skep volume promote {name}`", node_name(view, &standby.node))
             }
-            None => format!("see `skep volume inspect {name}` for other copies"),
+            (None, None) => format!("see `skep volume inspect {name}` for other copies"),
         };
         return Some(format!("the volume {name} is on {home}, which {state}; bring that host back, or {other_way}"));
     }
@@ -111,11 +121,22 @@ fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
     Some(format!("the rest of the volume {name} is being moved to {}", node_name(view, &moving.to)))
 }
 
-/// The reason why a volume gets no home, if several nodes have files under its name.
+/// The reason why a volume gets no home, although nodes have files under its name.
 fn ambiguity(view: &View, uses: &Uses, volume: &Stored<'_, Volume>) -> Option<String> {
-    let is_unused = volume.status.home == Home::Unused;
-    let copies = is_unused.then(|| filled_copies(view, uses, &Record::of(volume))).filter(|copies| copies.len() > 1)?;
-    let (name, nodes) = (volume.name, Vec::from_iter(copies.iter().map(|node| node_name(view, node))).join(", "));
+    if volume.status.home != Home::Unused {
+        return None;
+    }
+    let name = volume.name;
+    let nodes = match &filled_copies(view, uses, name)[..] {
+        [node] if is_lost(view, node) => {
+            return Some(format!(
+                "the data of the volume {name} is on {}, which is down; bring it back",
+                node_name(view, node)
+            ));
+        }
+        [] | [_] => return None,
+        several => Vec::from_iter(several.iter().map(|node| node_name(view, node))).join(", "),
+    };
     Some(format!(
         "several nodes have data in a volume {name}: {nodes}; choose one with `skep volume promote {name} NODE`, or \
          keep a copy on each node with the label {SCOPE_LABEL}=node"
@@ -184,10 +205,18 @@ pub fn obstacle(view: &View, task: &Task) -> Option<String> {
     if task.status.state >= TaskState::Assigned {
         return super::notes::other_writer(view, task);
     }
+    let silent = silent_nodes(view, task);
+    if !silent.is_empty() {
+        return Some(format!("the nodes are asked who has it, and no answer has come from {}", silent.join(", ")));
+    }
+    let copies = Copies::of(view, task);
     match place(view, task, &BTreeMap::new()) {
         Place::Nowhere(reason) => Some(reason),
-        Place::Home { node, is_excused: false, volume, .. } => unfit_home(view, task, &node, &volume),
-        Place::Home { .. } | Place::New { .. } | Place::Anywhere => None,
+        Place::Home { node, is_excused: false, volume, .. } => {
+            unfit_home(view, task, &node, &volume).or_else(|| copies.obstacle(view, task, Some(&node)))
+        }
+        Place::Home { .. } => None,
+        Place::New { .. } | Place::Anywhere => copies.obstacle(view, task, None),
     }
 }
 

@@ -10,6 +10,7 @@ use skep_model::volume::{Failover, Origin, Standby, Volume};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
+use super::markers::twins;
 use super::moves::can_keep;
 use super::policies::{self, StandbyWish};
 use super::record::{Record, Records, is_lost, is_ready, report};
@@ -145,6 +146,10 @@ fn fail_over(plan: &mut Plan, group: &Group<'_>, wish: &StandbyWish, volumes: &m
     let Some((node, moment)) = whole_copy(&view, volumes).filter(|(node, _)| can_take_over(&view, group, node)) else {
         return;
     };
+    // The home may be back under another id, with all its writes. Only a user can tell.
+    if volumes.iter().any(|volume| !twins(&view, volume).is_empty()) {
+        return;
+    }
     let Some(lease) = longest_lease(&view, group, &home.id) else { return };
     let last_write = home.status.since.plus(lease);
     if last_write.since(moment) > greatest_loss || moment > now.plus(CLOCK_MARGIN) {

@@ -7,6 +7,7 @@ mod homes;
 mod moves;
 mod removals;
 mod restores;
+mod search;
 mod standbys;
 
 use std::time::Duration;
@@ -15,7 +16,7 @@ use skep_model::ServiceId;
 use skep_model::service::ServiceSpec;
 use skep_model::task::{Mount, Placement, Task};
 use skep_model::volume::{Volume, VolumeStatus};
-use skep_store::Change;
+use skep_store::{Batch, Change, Format};
 
 pub(crate) use self::disks::Disk;
 use super::record::Record;
@@ -45,7 +46,7 @@ fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
 
 impl World {
     fn upgrade(&mut self) {
-        self.apply(vec![Change::Migrate]);
+        self.try_apply(Batch::new(self.now, vec![Change::Migrate]).needing(Format::THIRD)).unwrap();
         for node in self.hosts.keys() {
             self.disks.entry(node.clone()).or_default();
         }

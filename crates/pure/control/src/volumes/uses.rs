@@ -13,8 +13,8 @@ use skep_model::volume::{Home, Volume};
 use skep_model::{NodeId, STACK_LABEL, ServiceId};
 use skep_store::{SlotKey, View};
 
-use super::claims;
 use super::record::report;
+use super::{claims, replicas};
 use crate::fit::fits_service;
 
 /// A slot of a service that mounts a volume.
@@ -66,7 +66,7 @@ impl Uses {
                     let home = |name: &str| view.get::<Volume>(name)?.status.home.node();
                     mounts.extend(earlier.into_iter().filter(|mount| home(&mount.name).is_none()));
                 }
-                mounts.retain(|mount| !is_barred(view, mount));
+                mounts.retain(|mount| !is_barred(view, mount) && !replicas::write_apart(view, service, mount));
                 for mount in &mounts {
                     uses.by_name.entry(mount.name.clone()).or_default().push(uses.all.len());
                 }
@@ -191,15 +191,21 @@ fn homed_volume<'a>(view: &'a View, name: &str) -> Option<Stored<'a, Volume>> {
 pub(super) fn volumes_of<'a>(view: &'a View, task: &Task) -> Vec<Stored<'a, Volume>> {
     let service = view.service(&task.service_id).filter(|_| task.spec.mounts().next().is_some());
     let Some(service) = service else { return Vec::new() };
-    let mounts = claims::resolve(view, &task.spec, mounts::of_task(service, task));
+    let mut mounts = claims::resolve(view, &task.spec, mounts::of_task(service, task));
+    mounts.retain(|mount| !replicas::is_exempt(view, service, task, mount));
     let names: BTreeSet<String> = mounts.into_iter().map(|mount| mount.name).collect();
     names.iter().filter_map(|name| homed_volume(view, name)).collect()
+}
+
+/// Whether a task follows the home of this volume.
+pub(crate) fn follows_volume(view: &View, task: &Task, name: &str) -> bool {
+    volumes_of(view, task).iter().any(|volume| volume.name == name)
 }
 
 /// The node's tasks that mount the volume, also those that have ended.
 pub(super) fn tasks_on<'a>(view: &'a View, node: &'a NodeId, name: &'a str) -> impl Iterator<Item = &'a Task> {
     let tasks = view.tasks_of_node(node).map(|task| &**task);
-    tasks.filter(move |task| volumes_of(view, task).iter().any(|volume| volume.name == name))
+    tasks.filter(move |task| follows_volume(view, task, name))
 }
 
 /// The slots that mount each volume, by the volume's name.

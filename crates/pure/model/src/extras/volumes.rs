@@ -1,11 +1,11 @@
 //! Names for the anonymous volumes of a Compose service. Compose keeps their data across updates, and a task loses
 //! them when it ends. With a name they stay, and have a home like any other volume.
 
-use crate::STACK_LABEL;
 use crate::path::clean;
 use crate::pod::labels::SHARE;
 use crate::service::ServiceSpec;
 use crate::task::{ContainerSpec, Mount, MountKind, VolumeOptions};
+use crate::{Labels, STACK_LABEL};
 
 /// End of every such name. Each replica has its own volume, as each container has under Compose.
 pub const SLOT_SUFFIX: &str = ".{{.Task.Slot}}";
@@ -22,6 +22,17 @@ pub fn anonymous(stack: &str, service: &str, target: &str) -> Mount {
         volume: Some(VolumeOptions { labels, ..VolumeOptions::default() }),
         ..Mount::default()
     }
+}
+
+/// The name that a deploy gives to the anonymous volume that a container of `docker compose up` has at `target`.
+pub fn successor(container_labels: &Labels, target: &str) -> Option<String> {
+    let label = |key: &str| container_labels.get(&format!("com.docker.compose.{key}"));
+    if label("oneoff").is_some_and(|value| value == "True") {
+        return None;
+    }
+    let service = format!("{}_{}", label("project")?, label("service")?);
+    let name = name(&service, target).replace(SLOT_SUFFIX, &format!(".{}", label("container-number")?));
+    crate::names::is_volume_name(&name).then_some(name)
 }
 
 /// A path that its name does not show whole gets a hash, so that `/a/b` and `/a-b` are two volumes.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::search::SearchAnswer;
 use super::writers::PlainWriter;
 use super::{Marker, StandbyCopy};
 use crate::Timestamp;
@@ -34,6 +35,9 @@ pub struct HostVolumes {
     pub arriving: BTreeMap<String, Arrival>,
     /// The reason why the host cannot carry out its order, by the volume's name.
     pub problems: BTreeMap<String, String>,
+    /// Answers to the leader's searches, by subject.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub found: BTreeMap<String, SearchAnswer>,
     /// Standbys of other hosts' volumes, by name.
     pub standbys: BTreeMap<String, StandbyCopy>,
     /// Jobs of backups and restores, by the run's name and then by the volume's.

@@ -7,6 +7,8 @@ use sha2::{Digest as _, Sha256};
 use crate::error::{Invalid, invalid};
 use crate::path::clean;
 use crate::service::{Mode, Service, ServiceSpec};
+use crate::storage::data_folder;
+pub use crate::storage::{host_path, is_within};
 use crate::task::{Mount, MountKind, Task, TaskSpec};
 use crate::template::{SlotContext, expand};
 use crate::volume_owner::{CONFINED_LABEL, is_plain};
@@ -15,6 +17,7 @@ use crate::{Labels, STACK_LABEL};
 /// Label of a service or a volume. With the value `node`, every host keeps its own copy, as with Docker.
 pub const SCOPE_LABEL: &str = "skep.volume.scope";
 /// Label of a service. With the value `together`, a volume that all replicas use has a home, so they run on one node.
+/// With `apart`, each node has its own.
 pub const REPLICAS_LABEL: &str = "skep.volume.replicas";
 /// Label of a service: folders of the host, separated by commas, whose mounts follow a home. An empty *marker volume*
 /// stands for each. It has the home, and never moves, because the folder would stay behind.
@@ -28,6 +31,11 @@ pub struct HomedMount {
     /// Name of the volume, with templates filled in.
     pub name: String,
     pub is_written: bool,
+    /// True if several replicas use the name, and no label says whether they share the volume. They follow a home that
+    /// it has, but a new volume gets none for their sake.
+    pub is_common: bool,
+    /// The folder of the host that a marker volume stands for. Unlike the label, no user can set it on another volume.
+    pub folder: Option<String>,
     /// Labels of the volume, if this mount creates it.
     pub labels: Labels,
 }
@@ -37,7 +45,13 @@ impl HomedMount {
     pub fn marker(name: String, folder: &str) -> Self {
         // A backup of the marker would pass for one of the folder.
         let labels = [(FOLDER_LABEL, folder), ("skep.backup", "off")];
-        Self { name, is_written: true, labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into() }
+        Self {
+            name,
+            is_written: true,
+            is_common: false,
+            folder: Some(folder.to_owned()),
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        }
     }
 
     /// Whether an operator added the mount, and a volume of `stack` is not that operator's.
@@ -101,21 +115,6 @@ fn labelled_folders(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     spec.labels.get(FOLDERS_LABEL).into_iter().flat_map(|folders| folders.split(','))
 }
 
-/// The path of the host that a mount shows: the source of a bind mount, or the device of a volume with `o=bind`.
-pub fn host_path(mount: &Mount) -> Option<&str> {
-    if mount.kind == MountKind::Bind {
-        return Some(&mount.source);
-    }
-    let (driver, options) = mount.volume.as_ref()?.driver.as_ref()?;
-    let is_bind = options.get("o")?.split(',').any(|flag| matches!(flag, "bind" | "rbind"));
-    options.get("device").filter(|_| is_bind && matches!(driver.as_str(), "" | "local")).map(String::as_str)
-}
-
-/// Whether `path` is `folder` or below it. Both are clean.
-pub fn is_within(path: &str, folder: &str) -> bool {
-    path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
 /// The marker volumes of the folders in [`FOLDERS_LABEL`] that a task mounts. Services of one stack share them.
 fn folder_markers(spec: &ServiceSpec, template: &TaskSpec) -> Vec<HomedMount> {
     let stack = spec.labels.get(STACK_LABEL);
@@ -137,14 +136,19 @@ pub fn marker_name(stack: &str, folder: &str) -> String {
     format!("{stack}_host{shown}-{}", hex::encode(&Sha256::digest(folder)[..4]))
 }
 
-/// Whether the service has several replicas, and each host keeps its own copy of a volume that they all use.
+/// Whether the service has several replicas, and nothing says that they share a volume that they all use.
 fn has_slots_apart(spec: &ServiceSpec) -> bool {
     has_several_slots(spec.mode)
         && !has_single_copies(spec)
         && spec.labels.get(REPLICAS_LABEL).is_none_or(|value| value != "together")
 }
 
-fn has_several_slots(mode: Mode) -> bool {
+/// Whether a label asks for a copy on each node of a volume that several replicas use.
+fn wants_slots_apart(spec: &ServiceSpec) -> bool {
+    has_slots_apart(spec) && spec.labels.contains_key(REPLICAS_LABEL)
+}
+
+pub fn has_several_slots(mode: Mode) -> bool {
     match mode {
         Mode::Replicated { replicas } => replicas > 1,
         Mode::ReplicatedJob { total_completions, .. } => total_completions > 1,
@@ -155,7 +159,7 @@ fn has_several_slots(mode: Mode) -> bool {
 /// Whether a task with this template may have a mount that follows a home. Much cheaper than [`of_task`].
 pub fn may_have_homes(spec: &ServiceSpec, template: &TaskSpec) -> bool {
     spec.labels.contains_key(FOLDERS_LABEL)
-        || local_mounts(spec, template).any(|mount| !has_slots_apart(spec) || mount.source.contains("{{"))
+        || local_mounts(spec, template).any(|mount| !wants_slots_apart(spec) || mount.source.contains("{{"))
 }
 
 /// Whether the service's template writes to a volume that can have a home.
@@ -174,25 +178,53 @@ pub fn of_slot(service: &Service, slot: u64) -> Vec<HomedMount> {
     homed(service, &service.spec.task, &service.spec.labels, slot)
 }
 
-/// A name that depends on the node or on the task's id has no home. Nor has one that several replicas use: each host
-/// keeps its own copy, as with Docker, unless [`REPLICAS_LABEL`] keeps them together.
+/// A name that depends on the node or on the task's id has no home. Nor has one that several replicas use, if
+/// [`REPLICAS_LABEL`] keeps them apart.
 fn homed(service: &Service, template: &TaskSpec, service_labels: &Labels, slot: u64) -> Vec<HomedMount> {
     let (service_id, service_name) = (&service.id, service.spec.name.as_str());
     let fill = |text: &str, slot| expand(text, &SlotContext { service_id, service_name, service_labels, slot }).ok();
     let homed = local_mounts(&service.spec, template).filter_map(|mount| {
         let name = template.claimed_volume(mount, Some(slot)).or_else(|| fill(&mount.source, slot))?;
-        if has_slots_apart(&service.spec) && fill(&mount.source, slot.wrapping_add(1))? == name {
+        let is_common = has_slots_apart(&service.spec) && fill(&mount.source, slot.wrapping_add(1))? == name;
+        if is_common && wants_slots_apart(&service.spec) {
             return None;
         }
         let labels = mount.volume.iter().flat_map(|volume| &volume.labels);
         let labels = labels.filter_map(|(key, value)| Some((key.clone(), fill(value, slot)?)));
-        Some(HomedMount { name, is_written: !mount.read_only, labels: labels.collect() })
+        Some(HomedMount { name, is_written: !mount.read_only, is_common, folder: None, labels: labels.collect() })
     });
     let homed = homed.chain(folder_markers(&service.spec, template));
     homed.filter(|mount| crate::names::is_volume_name(&mount.name)).collect()
 }
 
-/// Names of the volumes that several replicas write to, each on its own host's copy.
+/// A task's mount of data in a folder of the host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FolderUse {
+    /// Clean, with templates filled in.
+    pub path: String,
+    pub is_written: bool,
+    /// True if the service's other replicas have the same path.
+    pub is_common: bool,
+}
+
+/// The data folders that a task mounts, unless a label or a template says that any node's will do.
+pub fn folders_of(service: &Service, task: &Task) -> Vec<FolderUse> {
+    let Some(slot) = task.slot else { return Vec::new() };
+    let spec = &service.spec;
+    let context =
+        SlotContext { service_id: &service.id, service_name: &spec.name, service_labels: &task.service_labels, slot };
+    let folders = task.spec.mounts().filter_map(|mount| {
+        let template = data_folder(mount)?;
+        if mount.volume.iter().map(|volume| &volume.labels).chain([&spec.labels]).any(is_node_scoped) {
+            return None;
+        }
+        let is_common = has_several_slots(spec.mode) && !template.contains(".Task.Slot");
+        Some(FolderUse { path: expand(&template, &context).ok()?, is_written: !mount.read_only, is_common })
+    });
+    folders.collect()
+}
+
+/// Names of the volumes that several replicas write to, although no label says that they share them.
 pub fn written_by_several(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let mounts = local_mounts(spec, &spec.task).filter(|_| has_slots_apart(spec));
     mounts.filter(|mount| !mount.read_only && !mount.source.contains("{{")).map(|mount| mount.source.as_str())
@@ -212,7 +244,8 @@ mod tests {
 
     fn names(service: &Service) -> Vec<String> {
         let template = &service.spec.task;
-        let names = Vec::from_iter(of_slot(service, 2).into_iter().map(|mount| mount.name));
+        let names =
+            Vec::from_iter(of_slot(service, 2).into_iter().filter(|mount| !mount.is_common).map(|mount| mount.name));
         assert!(names.is_empty() || may_have_homes(&service.spec, template));
         names
     }

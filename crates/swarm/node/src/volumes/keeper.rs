@@ -157,7 +157,8 @@ impl Keeper {
         self.standbys.fill_in(&mut new);
         report::limit(&mut new, self.orders.as_ref().unwrap_or(&Orders::new()));
         self.member.volume_report().send_if_modified(|sent| {
-            // `jobs::relay` writes this table.
+            // `search::relay` and `jobs::relay` write these tables.
+            new.found = sent.as_ref().map(|sent| sent.found.clone()).unwrap_or_default();
             new.jobs = sent.as_ref().map(|sent| sent.jobs.clone()).unwrap_or_default();
             let is_changed = sent.as_deref() != Some(&new);
             *sent = Some(Arc::new(new));

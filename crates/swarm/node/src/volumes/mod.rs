@@ -21,6 +21,7 @@ mod pace;
 mod pipe;
 mod replicas;
 mod report;
+mod search;
 mod serve;
 mod sizes;
 mod standbys;
@@ -73,6 +74,7 @@ impl Volumes {
         let keeper = Keeper::new(member.clone(), self.engine.volumes().clone(), self.executor.clone());
         let (surveys, survey_requests) = tokio::sync::mpsc::channel(1);
         member.spawn(Box::pin(keeper.run(survey_requests)));
+        member.spawn(search::relay(member.clone(), self.engine.volumes().clone(), surveys.clone()));
         member.spawn(jobs::relay(member.job_states().subscribe(), member.volume_report().clone(), surveys));
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use skep_agent::volumes::{Step, is_replaced, next_step};
+use skep_agent::volumes::{Step, is_first_use, is_replaced, next_step};
 use skep_engine::volume::{VolumeError, VolumeStore};
 use skep_model::error::sentence;
 use skep_model::volume::{HostVolumes, VolumeOrder};
@@ -95,6 +95,7 @@ impl Steps {
 
 fn take(store: &VolumeStore, name: &str, order: &VolumeOrder, step: &Step) -> Result<(), VolumeError> {
     match step {
+        Step::Create(labels) if is_first_use(order) => store.succeed_or_create(name, labels.clone()),
         Step::Create(labels) => store.create_anew(name, labels.clone()),
         Step::Mark(marker) => store.mark(name, marker),
         Step::SetAside if is_replaced(order) => store.set_aside_unused(name),

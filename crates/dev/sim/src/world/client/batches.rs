@@ -165,7 +165,7 @@ pub(super) fn make(wish: &Wish, number: u64, view: &View, at: Timestamp, ids: &m
         Wish::Migrate => {
             let (mut batch, evidence) = make(&Wish::Secret { name: format!("migrated{tag}") }, number, view, at, ids)?;
             batch.changes.push(Change::Migrate);
-            Some((batch, evidence))
+            Some((batch.needing(skep_store::Format::NEWEST), evidence))
         }
         Wish::Leave { .. } | Wish::Place | Wish::Backups(_) | Wish::Stack(_) | Wish::Kubectl(_) => None,
     }

@@ -129,6 +129,8 @@ fn is_held_up(view: &View, name: &str) -> bool {
         Some(Origin::SetAside(key)) => has_left || !is_set_aside(key),
         Some(Origin::Existing) => has_left,
         Some(Origin::FirstUse | Origin::Empty) => false,
+        // The host left unheard, so the leader cannot tell its new node from a clone.
+        None if has_left && node.is_some_and(|node| !node.status.has_left()) => true,
         None => {
             let is_up = |node: &&Arc<Node>| node.status.state == NodeState::Ready;
             let mut present = view.nodes().filter(is_up).filter_map(|node| view.get::<HostVolumes>(node.id.as_str()));

@@ -260,7 +260,7 @@ impl VolumeStore {
     }
 
     /// Makes `copy` the volume `name`. Needs the layout's lock.
-    fn put_in_place(&self, name: &str, copy: &Path) -> Result<()> {
+    pub(super) fn put_in_place(&self, name: &str, copy: &Path) -> Result<()> {
         let folder = self.folder(name)?;
         self.vacate(name, |is_mounted| {
             let is_vacant = !folder.exists() || (!is_mounted && remove_if_empty(&folder));
@@ -274,7 +274,7 @@ impl VolumeStore {
 
     /// Frees a name. The entry goes first, so that nothing mounts the volume while `clear` takes its folder away.
     /// `clear` is told whether the volume is mounted.
-    fn vacate(&self, name: &str, clear: impl FnOnce(bool) -> Result<()>) -> Result<()> {
+    pub(super) fn vacate(&self, name: &str, clear: impl FnOnce(bool) -> Result<()>) -> Result<()> {
         self.check_replaceable(name)?;
         let withdrawn = {
             let mut volumes = self.volumes();

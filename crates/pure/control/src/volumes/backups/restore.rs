@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_model::backup::{Job, JobResult, Part, Restoration};
+use skep_model::volume::claims::split_volume_name;
 use skep_model::volume::{Marker, Origin, SpentCopy, Volume, VolumeStatus};
-use skep_model::{NodeId, VolumeId};
+use skep_model::{NodeId, STACK_LABEL, VolumeId};
 use skep_store::View;
 
 use super::run::{HOST_AWAITED, Run, Scene};
@@ -26,7 +27,13 @@ pub(super) fn begin(
     let nodes = choose_nodes(scene, volumes, requested)?;
     for ((name, Restoration { from, snapshot }), node) in volumes.iter().zip(nodes) {
         let mut volume = scene.records.get(name).cloned().unwrap_or_else(|| {
-            let (id, labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
+            let (id, mut labels) = (VolumeId::from_bits(scene.ids.next_id()), snapshot.details.labels.clone());
+            // A claim binds only to a volume of its own namespace.
+            if name != from
+                && let Some((namespace, _)) = split_volume_name(name)
+            {
+                labels.insert(STACK_LABEL.to_owned(), namespace.to_owned());
+            }
             Record { name: name.clone(), spec: Volume { id, labels, move_to: None }, status: VolumeStatus::default() }
         });
         let (marker, labels) = (volume.spec.marker(volume.status.next_epoch()), volume.spec.labels.clone());

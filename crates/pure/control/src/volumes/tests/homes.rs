@@ -161,6 +161,9 @@ fn a_host_that_joins_again_is_known_by_its_marker() {
     world.work();
     world.work();
     world.settle();
+    assert_eq!(world.home("data"), "n1", "the old node may return");
+    world.apply(vec![Change::RemoveNode { node_id: node_id("n1") }]);
+    world.settle();
     assert_eq!([world.home("data"), world.spread(&db)], ["n7", "n7:1"]);
 }
 
@@ -183,6 +186,8 @@ fn a_home_that_returns_after_its_data_was_given_up_keeps_it_aside() {
 fn a_node_that_dies_before_it_has_made_the_volume_does_not_become_its_home() {
     let mut world = swarm(2);
     let db = world.create("db", |spec| mount(spec, "data"));
+    world.lead();
+    world.work();
     world.lead();
     assert_eq!(world.home("data"), "n1");
     assert!(crate::dispatch::assignments(world.view(), &node_id("n1")).tasks.is_empty());

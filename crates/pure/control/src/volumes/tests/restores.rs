@@ -127,3 +127,12 @@ fn the_changes_of_a_restore_are_not_split_between_batches() {
     let lengths = Vec::from_iter(split(changes.collect(), world.now, 1).iter().map(|batch| batch.changes.len()));
     assert_eq!(lengths, [MAX_CHANGES_PER_BATCH - 1, 3]);
 }
+
+#[test]
+fn a_claim_that_is_restored_for_another_namespace_belongs_to_that() {
+    let mut world = swarm_with_target(1);
+    let source = Restoration { from: "default_pvc.data".to_owned(), snapshot: snapshot(world.now) };
+    world.request("restore", Work::Restore { volumes: [("test_pvc.data".to_owned(), source)].into(), node: None });
+    let volume = world.view().get::<skep_model::volume::Volume>("test_pvc.data").unwrap();
+    assert_eq!(volume.spec.labels[skep_model::STACK_LABEL], "test");
+}

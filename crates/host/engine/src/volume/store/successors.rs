@@ -1,0 +1,69 @@
+//! Hands an anonymous volume of `docker compose up` over to the named volume that a deploy has in its place.
+//!
+//! Only the container knows the service and the path of such a volume, and `docker compose down` removes it. So a note
+//! under the successor's name has the name of the anonymous volume that Compose used last. The methods block.
+
+use std::fs;
+
+use skep_model::Labels;
+use skep_model::extras::volumes::successor;
+use skep_model::volume_owner::{CONFINED_LABEL, is_plain};
+use skep_os::locked;
+
+use super::{DESCRIPTION, VolumeStore, write_json};
+use crate::volume::types::Saved;
+use crate::volume::{Result, VolumeError, copy};
+
+/// Directory of the notes. Not a valid volume name.
+const SUCCESSORS: &str = ".successors";
+
+impl VolumeStore {
+    /// Notes that a container with these labels mounts `volume` at `target`, if a deploy would name that volume.
+    pub(crate) fn note_successor(&self, volume: &str, container_labels: &Labels, target: &str) {
+        let Some(name) = successor(container_labels, target) else { return };
+        let is_anonymous = self
+            .entry(volume)
+            .is_ok_and(|entry| entry.is_anonymous() && is_plain(entry.driver(), &entry.saved.options));
+        if !is_anonymous || self.read_successor_note(&name).is_some_and(|noted| noted == volume) {
+            return;
+        }
+        if let Err(error) = self.make_area(SUCCESSORS).and_then(|area| write_json(&area.join(&name), &volume)) {
+            tracing::warn!(volume, %error, "cannot note an anonymous volume of Compose, so a deploy will not find it");
+        }
+    }
+
+    fn read_successor_note(&self, name: &str) -> Option<String> {
+        self.folder(name).ok()?;
+        serde_json::from_slice(&fs::read(self.inner.root.join(SUCCESSORS).join(name)).ok()?).ok()
+    }
+
+    /// Returns the anonymous volume with files that would become the volume `name`, which does not exist yet.
+    pub fn predecessor(&self, name: &str) -> Option<String> {
+        let old = self.read_successor_note(name)?;
+        let is_due = self.entry(name).is_err() && self.entry(&old).is_ok();
+        (is_due && copy::is_empty(&self.data_dir(&old)).is_ok_and(|is_empty| !is_empty)).then_some(old)
+    }
+
+    /// Renames the volume's predecessor, or creates an empty volume if it has none.
+    pub fn succeed_or_create(&self, name: &str, labels: Labels) -> Result<()> {
+        let Some(old) = self.predecessor(name) else { return self.create_anew(name, labels) };
+        let refuse = |advice: &str| {
+            Err(VolumeError::Conflict(format!(
+                "its data is in Compose's anonymous volume {old}; {advice}, or start empty with `skep volume forget {name}`"
+            )))
+        };
+        if labels.contains_key(CONFINED_LABEL) {
+            return refuse("an operator may not take that over, so have an admin copy it");
+        }
+        let folder = self.folder(&old)?;
+        let saved = Saved { labels, ..self.entry(&old)?.saved };
+        let _layout = locked(&self.inner.layout);
+        self.vacate(&old, |is_mounted| {
+            if is_mounted {
+                return refuse("stop the container that uses it with `docker compose down`");
+            }
+            write_json(&folder.join(DESCRIPTION), &saved)?;
+            self.put_in_place(name, &folder)
+        })
+    }
+}

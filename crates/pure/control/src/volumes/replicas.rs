@@ -1,0 +1,66 @@
+//! The rules for a volume with a home that several replicas name, while no label says whether they share it.
+//!
+//! Readers all run on the home. One writer runs there and the others wait: elsewhere they would start empty, and
+//! beside it they would be a second server on its files.
+
+use skep_model::NodeId;
+use skep_model::service::Service;
+use skep_model::task::{Task, TaskState};
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::{self, HomedMount, REPLICAS_LABEL};
+use skep_store::View;
+
+use super::record::{report, reports};
+use crate::fit::last_node;
+
+/// Whether the node has a volume of this name that is no copy of the recorded one.
+fn has_own_copy(view: &View, node: &NodeId, name: &str) -> bool {
+    let is_elsewhere = view.get::<Volume>(name).is_some_and(|volume| volume.status.home.node() != Some(node));
+    is_elsewhere
+        && report(view, node).is_none_or(|report| report.volumes.get(name).is_some_and(|copy| copy.marker.is_none()))
+}
+
+fn was_given(service: &Service, task: &Task, name: &str) -> bool {
+    task.node_id.is_some() && names_it(service, task, name)
+}
+
+fn names_it(service: &Service, task: &Task, name: &str) -> bool {
+    mounts::of_task(service, task).iter().any(|mount| mount.name == name)
+}
+
+/// Whether the replicas write to copies of their own already, as they did before release 0.3.0. They keep them.
+pub(super) fn write_apart(view: &View, service: &Service, mount: &HomedMount) -> bool {
+    if !mount.is_common || !mount.is_written {
+        return false;
+    }
+    let nodes = reports(view).map(|(node, _)| node).filter(|node| has_own_copy(view, node, &mount.name));
+    let tasks = nodes.flat_map(|node| view.tasks_of_node(node));
+    let mut own = tasks.filter(|task| task.service_id == service.id && task.desired_state != TaskState::Remove);
+    own.any(|task| was_given(service, task, &mount.name) && last_node(view, task) == task.node_id)
+}
+
+/// Whether a task does not follow the volume's home. A reader that has its node's own copy keeps it until it ends.
+pub(super) fn is_exempt(view: &View, service: &Service, task: &Task, mount: &HomedMount) -> bool {
+    let is_on_own_copy = || task.node_id.as_ref().is_some_and(|node| has_own_copy(view, node, &mount.name));
+    mount.is_common && (is_on_own_copy() || write_apart(view, service, mount))
+}
+
+/// The reason why a task waits, if another replica is the writer of the volume `name`. A job says itself how many of
+/// its tasks run at once.
+pub(super) fn other_writer(view: &View, task: &Task, name: &str) -> Option<String> {
+    let service = view.service(&task.service_id).filter(|service| !service.spec.mode.is_job())?;
+    mounts::of_task(service, task).iter().find(|mount| mount.name == name && mount.is_common && mount.is_written)?;
+    let tasks = || view.tasks_of_service(&service.id);
+    let counts = |other: &Task| other.desired_state != TaskState::Remove || other.may_be_running();
+    let writers = Vec::from_iter(tasks().filter(|other| counts(other) && was_given(service, other, name)));
+    if writers.iter().any(|writer| writer.slot == task.slot) {
+        return None;
+    }
+    let is_ahead = |other: &Task| other.is_live() && other.slot < task.slot && names_it(service, other, name);
+    let writer = writers.first().copied().or_else(|| tasks().find(|other| is_ahead(other)))?;
+    Some(format!(
+        "{} writes to the volume {name}; set the label {REPLICAS_LABEL}=together if the replicas may share its files, \
+         or =apart for a copy on each node, which starts empty",
+        writer.slot_name()
+    ))
+}

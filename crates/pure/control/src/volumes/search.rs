@@ -1,0 +1,156 @@
+//! Asks the nodes who has a task's data, before a task is placed whose volume or folder has no home.
+//!
+//! The questions are derived from the waiting tasks, so they need no state and end with the wait. An answer repeats
+//! the time in its question, which proves that the host looked after the task was made.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use skep_model::Timestamp;
+use skep_model::node::{Node, NodeState};
+use skep_model::task::{Task, TaskState};
+use skep_model::volume::mounts::{self, is_within};
+use skep_model::volume::search::{Searches, Sighting, answer, is_folder};
+use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
+use skep_store::{Change, Format, View};
+
+use super::claims;
+use super::record::{is_homeless_somewhere, report};
+use crate::large_swarm::is_large;
+
+/// Message of a task while the nodes are asked.
+pub(crate) const ASKING: &str = "asking the nodes for its data";
+/// Major and minor version of the first release whose hosts answer.
+const FIRST_TO_ANSWER: [u32; 2] = [0, 3];
+
+/// A volume or a folder of a task that has no home.
+pub(super) struct Sought {
+    pub(super) subject: String,
+    pub(super) role: Role,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The task's node becomes the home.
+    Founder,
+    Reader,
+    OnlyWriter,
+    /// Several tasks write, each to its node's copy.
+    OneOfWriters,
+}
+
+impl Role {
+    fn of(is_written: bool, is_common: bool) -> Self {
+        match (is_written, is_common) {
+            (false, _) => Self::Reader,
+            (true, false) => Self::OnlyWriter,
+            (true, true) => Self::OneOfWriters,
+        }
+    }
+}
+
+/// Each answer is a write to the log, which is too much for a large swarm.
+fn is_on(view: &View) -> bool {
+    view.format() >= Format::THIRD && !is_large(view)
+}
+
+pub(super) fn sought_by(view: &View, task: &Task) -> Vec<Sought> {
+    if task.spec.mounts().next().is_none() || !is_on(view) {
+        return Vec::new();
+    }
+    let Some(service) = view.service(&task.service_id) else { return Vec::new() };
+    let mut folders = mounts::folders_of(service, task);
+    let mut sought = Vec::new();
+    for mount in claims::resolve(view, &task.spec, mounts::of_task(service, task)) {
+        let home = view.get::<Volume>(&mount.name).map(|volume| &volume.status.home);
+        let (subject, role) = match (mount.folder, home) {
+            (Some(_), None | Some(Home::EveryHost)) | (None, Some(Home::Node { .. } | Home::Forgotten)) => continue,
+            (Some(marked), Some(home)) => {
+                folders.retain(|folder| !is_within(&folder.path, &marked));
+                if *home != Home::Unused || claims::names_its_nodes(view, &mount.name) {
+                    continue;
+                }
+                (marked, Role::Founder)
+            }
+            (None, _) if is_homeless_somewhere(view, &mount.name) => continue,
+            (None, Some(Home::Unused)) => (mount.name, Role::Founder),
+            (None, Some(Home::EveryHost)) => (mount.name, Role::OneOfWriters),
+            (None, None) => (mount.name, Role::of(mount.is_written, mount.is_common)),
+        };
+        sought.push(Sought { subject, role });
+    }
+    for folder in folders {
+        sought.push(Sought { subject: folder.path, role: Role::of(folder.is_written, folder.is_common) });
+    }
+    sought
+}
+
+/// The subjects of all waiting tasks.
+struct Open(Searches);
+
+impl Open {
+    fn of(view: &View) -> Arc<Self> {
+        view.derived(|view| {
+            let mut searches = Searches::new();
+            for task in view.waiting_tasks().filter(|task| task.is_wanted()) {
+                for Sought { subject, .. } in sought_by(view, task) {
+                    let asked = searches.entry(subject).or_insert(Timestamp::ZERO);
+                    *asked = task.meta.created_at.max(*asked);
+                }
+            }
+            Self(searches)
+        })
+    }
+}
+
+/// The questions for every host. Beyond the limit of a report, the older ones wait for their turn.
+pub(super) fn questions(view: &View) -> Searches {
+    let mut open = Vec::from_iter(Open::of(view).0.clone());
+    open.sort_by_key(|(_, asked)| Reverse(*asked));
+    open.into_iter().take(MAX_REPORTED).collect()
+}
+
+/// The nodes whose answers are awaited, with their reports.
+fn asked_nodes(view: &View) -> impl Iterator<Item = (&Node, &HostVolumes)> {
+    let can_answer = |node: &Node| {
+        let version = node.description.engine_version.split('.').map_while(|part| part.parse::<u32>().ok());
+        node.status.state != NodeState::Down && version.ge(FIRST_TO_ANSWER)
+    };
+    view.nodes().filter(move |node| can_answer(node)).filter_map(|node| Some((&**node, report(view, &node.id)?)))
+}
+
+fn silent_about<'a>(view: &'a View, subject: &str) -> Vec<&'a str> {
+    let Some(asked) = Open::of(view).0.get(subject).copied() else { return Vec::new() };
+    let is_silent = |report: &HostVolumes| report.found.get(subject).is_none_or(|answer| answer.asked < asked);
+    let silent = asked_nodes(view).filter(|(_, report)| is_silent(report));
+    silent.map(|(node, _)| node.description.hostname.as_str()).collect()
+}
+
+/// Whether no answer about the subject is outstanding.
+pub(super) fn is_answered(view: &View, subject: &str) -> bool {
+    silent_about(view, subject).is_empty()
+}
+
+/// Whether a waiting task needs the subject.
+pub(super) fn is_open(view: &View, subject: &str) -> bool {
+    Open::of(view).0.contains_key(subject)
+}
+
+/// The host names of the nodes whose answer a waiting task needs next.
+pub(crate) fn silent_nodes<'a>(view: &'a View, task: &Task) -> Vec<&'a str> {
+    let mut by_subject = sought_by(view, task).into_iter().map(|sought| silent_about(view, &sought.subject));
+    by_subject.find(|nodes| !nodes.is_empty()).unwrap_or_default()
+}
+
+pub(crate) fn awaits_answers(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && task.status.message == ASKING
+}
+
+/// Answers for a rehearsal, which cannot ask: the reports are up to date, and all nodes share each folder.
+pub(crate) fn assumed_answers(view: &View) -> Vec<Change> {
+    let found =
+        answer(&questions(view), |subject| if is_folder(subject) { Sighting::Files(0) } else { Sighting::Nothing });
+    let behind = asked_nodes(view).filter(|(_, report)| report.found != found);
+    let answered = behind.map(|(node, report)| (node, HostVolumes { found: found.clone(), ..report.clone() }));
+    answered.filter_map(|(node, report)| super::record_report(view, &node.id, report)).collect()
+}

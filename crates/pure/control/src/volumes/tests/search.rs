@@ -1,0 +1,209 @@
+//! No task starts empty, or on an older copy, while a node has its data.
+
+use skep_model::node::Availability;
+use skep_model::task::MountKind;
+use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL};
+use skep_model::volume::search::Sighting;
+
+use super::*;
+use crate::tests::replicas;
+
+const FOLDER: &str = "/srv/db";
+
+fn bind(spec: &mut ServiceSpec) {
+    let bind = Mount { kind: MountKind::Bind, source: FOLDER.into(), target: "/db".into(), ..Mount::default() };
+    spec.task.container.mounts.push(bind);
+}
+
+fn bind_with_home(spec: &mut ServiceSpec) {
+    bind(spec);
+    label(spec, FOLDERS_LABEL, FOLDER);
+}
+
+fn read_media(spec: &mut ServiceSpec) {
+    mount(spec, "media");
+    spec.task.container.mounts[0].read_only = true;
+    replicas(spec, 4);
+}
+
+fn fill(world: &mut World, node: &str, identity: u64) {
+    world.disk(node).sightings.insert(FOLDER.into(), Sighting::Files(identity));
+}
+
+fn start(world: &mut World, name: &str, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceId {
+    let id = world.create(name, edit);
+    world.pass(SECOND);
+    id
+}
+
+fn change(world: &mut World, service: &ServiceId, edit: impl FnOnce(&mut ServiceSpec)) {
+    world.update(service, edit);
+    world.pass(30 * SECOND);
+}
+
+#[track_caller]
+fn assert_waits(world: &World, service: &ServiceId, words: &str) {
+    assert!(world.obstacle(service).contains(words), "{:?} on {}", world.obstacle(service), world.spread(service));
+}
+
+#[test]
+fn a_volume_that_was_filled_since_the_last_report_is_found() {
+    let mut world = swarm(3);
+    world.disk("n3").write("data");
+    let db = world.create("db", |spec| mount(spec, "data"));
+    world.lead();
+    assert_waits(&world, &db, "no answer has come from n1, n2, n3");
+    world.kill("n2");
+    world.settle();
+    assert_eq!(world.spread(&db), "n3:1");
+    assert!(world.disk("n1").report.found.is_empty());
+}
+
+#[test]
+fn data_on_a_node_that_misses_a_constraint_moves() {
+    let mut world = swarm(2);
+    world.disk("n1").write("data");
+    let db = world.database("db", "data", |spec| constrain(spec, "node.hostname==n2"));
+    assert_waits(&world, &db, "it is being moved to n2");
+    world.copy();
+    world.copy();
+    assert!(world.spread(&db) == "n2:1" && world.disk("n2").has_data("data"));
+}
+
+#[test]
+fn readers_run_only_on_the_nodes_that_have_the_files() {
+    for (filled, expected, home_count) in [(&["n3"][..], "n3:4", 1), (&["n2", "n3"], "n2:2 n3:2", 0)] {
+        let mut world = swarm(3);
+        filled.iter().for_each(|node| _ = world.disk(node).write("media"));
+        let web = start(&mut world, "web", read_media);
+        assert_eq!((world.spread(&web), world.view().all::<Volume>().count()), (expected.into(), home_count));
+    }
+}
+
+#[test]
+fn a_task_goes_to_the_files_of_its_folder_and_waits_while_their_node_is_away() {
+    for edit in [bind, bind_with_home] {
+        let mut world = swarm(3);
+        fill(&mut world, "n3", 1);
+        let db = start(&mut world, "db", edit);
+        assert_eq!(world.spread(&db), "n3:1");
+        world.kill("n3");
+        world.pass(120 * SECOND);
+        assert_waits(&world, &db, "on n3");
+        world.come_up("n3");
+        world.availability("n3", Availability::Drain);
+        world.pass(120 * SECOND);
+        assert_waits(&world, &db, "the folder /srv/db");
+        assert_eq!(world.containers(), 0);
+    }
+}
+
+#[test]
+fn a_task_follows_a_shared_folder_to_another_node_but_not_an_older_copy() {
+    for (identity, expected) in [(1, "n3:1"), (2, "")] {
+        let mut world = swarm(3);
+        let db = start(&mut world, "db", bind);
+        fill(&mut world, "n1", 1);
+        fill(&mut world, "n3", identity);
+        world.availability("n1", Availability::Drain);
+        world.pass(120 * SECOND);
+        assert_eq!(world.spread(&db), expected);
+    }
+}
+
+#[test]
+fn a_constraint_chooses_among_folders_with_different_files() {
+    let mut world = swarm(3);
+    fill(&mut world, "n2", 1);
+    fill(&mut world, "n3", 2);
+    let db = start(&mut world, "db", bind_with_home);
+    assert_waits(&world, &db, "different files on n2 and n3");
+    change(&mut world, &db, |spec| constrain(spec, "node.hostname==n3"));
+    assert_eq!(world.spread(&db), "n3:1");
+}
+
+#[test]
+fn services_that_are_pinned_to_different_nodes_each_have_their_own_folder() {
+    let mut world = swarm(2);
+    for node in ["n1", "n2"] {
+        let member = start(&mut world, node, |spec| {
+            bind(spec);
+            constrain(spec, &format!("node.hostname=={node}"));
+        });
+        assert_eq!(world.spread(&member), format!("{node}:1"));
+        fill(&mut world, node, 1);
+    }
+}
+
+#[test]
+fn a_second_writer_waits_until_a_label_says_what_is_meant() {
+    for (value, expected) in [("together", "n1:2"), ("apart", "n1:1 n2:1")] {
+        let mut world = swarm(2);
+        let app = world.database("app", "data", |_| {});
+        world.pass(SECOND);
+        change(&mut world, &app, |spec| replicas(spec, 2));
+        assert_waits(&world, &app, "app.1 writes to the volume data");
+        world.exit(&world.running(&app)[0].id, 1);
+        world.pass(30 * SECOND);
+        assert_eq!((world.spread(&app), world.running(&app)[0].slot), ("n1:1".into(), Some(1)));
+        change(&mut world, &app, |spec| label(spec, REPLICAS_LABEL, value));
+        assert_eq!(world.spread(&app), expected);
+    }
+}
+
+#[test]
+fn replicas_that_have_their_own_copies_already_keep_running() {
+    let mut world = swarm(2);
+    let app = world.database("app", "data", |spec| label(spec, REPLICAS_LABEL, "apart"));
+    change(&mut world, &app, |spec| replicas(spec, 2));
+    world.disk("n2").write("data");
+    world.settle();
+    change(&mut world, &app, |spec| spec.labels.clear());
+    assert_eq!((world.spread(&app), world.tasks(&app).len()), ("n1:1 n2:1".into(), 2));
+    change(&mut world, &app, |spec| spec.task.force_update += 1);
+    assert_eq!(world.spread(&app), "n1:1 n2:1");
+}
+
+#[test]
+fn scaling_down_keeps_the_first_slots_volume_even_while_its_task_restarts() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data-{{.Task.Slot}}", |spec| replicas(spec, 2));
+    world.exit(&world.running(&db)[0].id, 1);
+    change(&mut world, &db, |spec| replicas(spec, 1));
+    assert_eq!(world.running(&db)[0].slot, Some(1));
+}
+
+#[test]
+fn a_clone_of_the_home_does_not_take_over_while_the_home_is_down() {
+    let mut world = swarm(1);
+    let db = world.database("db", "data", |_| {});
+    world.cut_off("n1");
+    world.join("n2");
+    world.disk("n2").report = world.disk("n1").report.clone();
+    world.settle();
+    assert_waits(&world, &db, "may be an older clone");
+    world.come_up("n1");
+    world.settle();
+    assert_eq!((world.spread(&db), world.disk("n2").report.set_aside.len()), ("n1:1".into(), 1));
+}
+
+#[test]
+fn a_copy_that_is_newer_than_a_restored_state_becomes_the_home() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.disk("n2").write("data").marker = Some(world.view().get::<Volume>("data").unwrap().spec.marker(3));
+    world.pass(2 * DAY);
+    assert_eq!((world.spread(&db), world.disk("n1").report.set_aside.len()), ("n2:1".into(), 1));
+}
+
+#[test]
+fn a_state_that_was_saved_during_a_move_finds_the_data_on_the_target() {
+    let mut world = swarm(2);
+    let db = world.database("db", "data", |_| {});
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    let saved = Record::of(&world.view().get("data").unwrap());
+    world.copy();
+    world.copy();
+    world.command("data", |record| *record = saved);
+    assert_eq!((world.spread(&db), world.status("data").moving), ("n2:1".into(), None));
+}

@@ -1,0 +1,43 @@
+//! The leader's question which nodes have files in a volume or a folder, and their answers (ADR 0027).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// The subjects to look for, each with the creation time of the newest task that waits for it. A *subject* is the
+/// name of a volume, or an absolute path of the host.
+pub type Searches = BTreeMap<String, Timestamp>;
+
+/// A host's answer about one subject. The rest of its report is at least as new as the question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SearchAnswer {
+    /// The time in the question.
+    pub asked: Timestamp,
+    pub sighting: Sighting,
+}
+
+/// The result of a look beyond the host's named volumes, which its report lists anyway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Sighting {
+    Nothing,
+    /// The path has files. Hosts that share the folder report the same number.
+    Files(u64),
+    /// Compose left an anonymous volume with files, which the volume of this name succeeds.
+    LeftByCompose,
+    /// The look failed, or the file server did not answer.
+    Unreadable,
+}
+
+pub fn is_folder(subject: &str) -> bool {
+    subject.starts_with('/')
+}
+
+/// Returns the answers of a host that sees this at each subject.
+pub fn answer(searches: &Searches, look: impl Fn(&str) -> Sighting) -> BTreeMap<String, SearchAnswer> {
+    searches
+        .iter()
+        .map(|(subject, asked)| (subject.clone(), SearchAnswer { asked: *asked, sighting: look(subject) }))
+        .collect()
+}

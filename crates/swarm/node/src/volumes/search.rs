@@ -1,0 +1,135 @@
+//! Answers the leader's question whether this host has files in a volume or a folder. It runs beside the keeper's loop,
+//! because a folder may be on a file server that hangs.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use skep_engine::volume::VolumeStore;
+use skep_model::volume::search::{SearchAnswer, Searches, Sighting, is_folder};
+use skep_os::blocking;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::jobs::SurveyRequest;
+use crate::agent_loop::Assignments;
+use crate::member::Member;
+
+/// Period while a task waits: its user may be copying the files here.
+const PERIOD: Duration = Duration::from_secs(5);
+/// Time after which a folder counts as unreadable.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A tree with more folders than this counts as filled, even without a file.
+const MAX_EMPTY_FOLDERS: usize = 1_000;
+
+/// Returns `None` if no leader asks anything.
+fn asked(assignments: Option<&Assignments>) -> Option<&Searches> {
+    let fresh = assignments.filter(|assignments| assignments.fresh)?;
+    Some(&fresh.set.searches).filter(|searches| !searches.is_empty())
+}
+
+/// The answers are reported only after a new survey, because the leader reads the named volumes from that.
+pub(super) async fn relay(member: Arc<Member>, store: VolumeStore, surveys: mpsc::Sender<SurveyRequest>) {
+    let mut assignments = member.assignments();
+    let mut folders = Folders::default();
+    loop {
+        let searches = asked(assignments.borrow().as_ref()).cloned();
+        let mut found = BTreeMap::new();
+        for (subject, asked) in searches.clone().unwrap_or_default() {
+            let sighting = if is_folder(&subject) {
+                folders.look(&subject).await
+            } else {
+                left_by_compose(&store, &subject).await
+            };
+            found.insert(subject, SearchAnswer { asked, sighting });
+        }
+        if found.keys().any(|subject| !is_folder(subject)) {
+            let (request, done) = oneshot::channel();
+            if surveys.send(request).await.is_err() || done.await.is_err() {
+                return;
+            }
+        }
+        member.volume_report().send_if_modified(|sent| match sent {
+            Some(report) if report.found != found => {
+                Arc::make_mut(report).found = found;
+                true
+            }
+            Some(_) | None => false,
+        });
+        let differ = async { assignments.wait_for(|newest| asked(newest.as_ref()) != searches.as_ref()).await.is_ok() };
+        let goes_on = if searches.is_some() { timeout(PERIOD, differ).await.unwrap_or(true) } else { differ.await };
+        if !goes_on {
+            return;
+        }
+    }
+}
+
+async fn left_by_compose(store: &VolumeStore, name: &str) -> Sighting {
+    let (store, name) = (store.clone(), name.to_owned());
+    blocking(move || store.predecessor(&name)).await.map_or(Sighting::Nothing, |_| Sighting::LeftByCompose)
+}
+
+/// Looks at folders on threads of their own, which the daemon does not wait for when it ends.
+#[derive(Default)]
+struct Folders {
+    /// Looks that have not returned, by path. Such a folder gets no second thread.
+    hanging: BTreeMap<String, oneshot::Receiver<Sighting>>,
+}
+
+impl Folders {
+    async fn look(&mut self, folder: &str) -> Sighting {
+        self.hanging.retain(|_, result| result.try_recv() == Err(TryRecvError::Empty));
+        if self.hanging.contains_key(folder) {
+            return Sighting::Unreadable;
+        }
+        let (sender, mut result) = oneshot::channel();
+        let path = PathBuf::from(folder);
+        let look = move || _ = sender.send(look_at(&path).unwrap_or(Sighting::Unreadable));
+        if std::thread::Builder::new().name("look-at-folder".into()).spawn(look).is_err() {
+            return Sighting::Unreadable;
+        }
+        if let Ok(Ok(sighting)) = timeout(PATIENCE, &mut result).await {
+            return sighting;
+        }
+        self.hanging.insert(folder.to_owned(), result);
+        Sighting::Unreadable
+    }
+}
+
+/// A file server shows all hosts the same inode number and times, and a copy has others.
+fn look_at(path: &Path) -> io::Result<Sighting> {
+    let metadata = match path.metadata() {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(Sighting::Nothing);
+        }
+        other => other?,
+    };
+    // A server that maps root to nobody keeps the daemon out of a database's folder, and a busy folder loses entries.
+    let is_filled = |error: &io::Error| matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound);
+    if metadata.is_dir() && !has_files(path).or_else(|error| if is_filled(&error) { Ok(true) } else { Err(error) })? {
+        return Ok(Sighting::Nothing);
+    }
+    let time = metadata.created().or_else(|_| metadata.modified())?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(Sighting::Files(metadata.ino().rotate_left(32) ^ time.as_nanos() as u64))
+}
+
+/// Empty folders do not count, since `mkdir -p`, mounts and `lost+found` leave them.
+fn has_files(root: &Path) -> io::Result<bool> {
+    let mut unvisited = vec![root.to_owned()];
+    let mut seen = 0;
+    while let Some(folder) = unvisited.pop() {
+        for entry in folder.read_dir()? {
+            let entry = entry?;
+            seen += 1;
+            if !entry.file_type()?.is_dir() || seen > MAX_EMPTY_FOLDERS {
+                return Ok(true);
+            }
+            unvisited.push(entry.path());
+        }
+    }
+    Ok(false)
+}
