@@ -104,6 +104,7 @@ fn a_host_that_joins_again_and_mounts_its_data_late_is_the_home_again() {
     let (mut world, db) = moved();
     world.kill("n2");
     world.settle();
+    world.apply(vec![Change::RemoveNode { node_id: node_id("n2") }]);
     // n1 stands for that host: its old copy makes the leader send it an order.
     let data = world.disk("n2").report.volumes["data"].clone();
     world.disk("n1").report.volumes.insert("data".into(), data);
