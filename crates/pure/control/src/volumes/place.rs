@@ -17,7 +17,7 @@ use super::claims::unusable_claim;
 use super::copies::Copies;
 use super::markers::twins;
 use super::record::{Record, is_lost, node_name, report, reports};
-use super::replicas::other_writer;
+use super::replicas::writing_replica;
 use super::search::silent_nodes;
 use super::uses::{Group, Uses, is_closed_to_pod, volumes_of};
 use crate::fit::{fits_service, fits_statically, last_node};
@@ -60,7 +60,7 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
     let unplaced: Vec<&Stored<'_, Volume>> = volumes.iter().filter(|volume| home_of(volume.name).is_none()).collect();
     let mut reasons = volumes
         .iter()
-        .filter_map(|volume| out_of_reach(view, volume).or_else(|| other_writer(view, task, volume.name)));
+        .filter_map(|volume| out_of_reach(view, volume).or_else(|| writing_replica(view, task, volume.name)));
     if let Some(reason) = reasons.next().or_else(|| unplaced.iter().find_map(|volume| ambiguity(view, &uses, volume))) {
         return Place::Nowhere(reason);
     }

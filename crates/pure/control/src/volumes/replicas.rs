@@ -47,7 +47,7 @@ pub(super) fn is_exempt(view: &View, service: &Service, task: &Task, mount: &Hom
 
 /// The reason why a task waits, if another replica is the writer of the volume `name`. A job says itself how many of
 /// its tasks run at once.
-pub(super) fn other_writer(view: &View, task: &Task, name: &str) -> Option<String> {
+pub(super) fn writing_replica(view: &View, task: &Task, name: &str) -> Option<String> {
     let service = view.service(&task.service_id).filter(|service| !service.spec.mode.is_job())?;
     mounts::of_task(service, task).iter().find(|mount| mount.name == name && mount.is_common && mount.is_written)?;
     let tasks = || view.tasks_of_service(&service.id);
