@@ -58,7 +58,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("skep-mirror", &[]),
     ("skep-tarball", &[]),
     ("skep-installer", &["skep-os"]),
-    ("skep-backup", &["skep-os", "skep-model"]),
+    ("skep-backup", &["skep-mirror", "skep-os", "skep-model"]),
     ("skep-build", &["skep-model"]),
     ("skep-builder", &["skep-build", "skep-engine", "skep-image", "skep-tarball", "skep-os", "skep-model"]),
     ("skep-image", &["skep-build", "skep-tarball", "skep-os", "skep-model"]),

@@ -1,14 +1,13 @@
-//! A volume as the source of a backup, and the rule for when its change times can be trusted (docs/adr/0028).
+//! A volume as the source of a backup.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Take};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use jiff::Timestamp;
 use rustix::fs::{Mode, OFlags};
+use skep_mirror::ChangeTimes;
 
 use crate::archive::Item;
 use crate::entry::{Entry, timestamp};
@@ -16,20 +15,13 @@ use crate::error::{Error, Result};
 use crate::walk::{Found, Stat, Walk, Writers, has_vanished, path_of, unreadable};
 use crate::watch::Watch;
 
-/// Age that a change time needs before it is trusted: a file can change twice within one tick of its clock.
-pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(2);
-/// Magic numbers of ext4, XFS, Btrfs and F2FS, which set the ctime when a mapped page becomes dirty. tmpfs does not.
-const TRACKING_FILE_SYSTEMS: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 const READ_BUFFER_BYTES: u64 = 128 << 10;
 
 #[derive(Clone)]
 pub(crate) struct Volume {
     root: Arc<OwnedFd>,
     location: PathBuf,
-    /// The root's device, if its file system records every change in the ctime.
-    tracked_device: Option<u64>,
-    /// Change times before this are settled.
-    settled_before: Timestamp,
+    times: ChangeTimes,
     watch: Watch,
 }
 
@@ -37,12 +29,10 @@ impl Volume {
     pub(crate) fn open(location: &Path, watch: &Watch) -> Result<Self> {
         let open = || {
             let root = rustix::fs::open(location, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-            let is_tracked = TRACKING_FILE_SYSTEMS.contains(&(rustix::fs::fstatfs(&root)?.f_type as u32));
             Ok(Self {
-                tracked_device: is_tracked.then_some(Stat::of(&root)?.0.device),
+                times: ChangeTimes::of(&root)?,
                 root: Arc::new(root),
                 location: location.to_owned(),
-                settled_before: Timestamp::MIN,
                 watch: watch.clone(),
             })
         };
@@ -51,17 +41,12 @@ impl Volume {
 
     /// Returns false if no file can ever be proven unchanged.
     pub(crate) fn tracks_changes(&self) -> bool {
-        self.tracked_device.is_some()
+        self.times.are_tracked()
     }
 
-    /// Makes every page clean. A write through `mmap` changes a file's times only if its page is clean.
+    /// Settles the files that have not changed lately.
     pub(crate) fn sync(&mut self) -> Result<()> {
-        if self.tracks_changes() {
-            let began = Timestamp::now();
-            rustix::fs::syncfs(&self.root).map_err(|errno| self.unreadable(Path::new(""), &errno.into()))?;
-            self.settled_before = began - SETTLING_TIME;
-        }
-        Ok(())
+        self.times.sync(&self.root).map_err(|error| self.unreadable(Path::new(""), &error))
     }
 
     pub(crate) fn walk(&self, writers: Writers) -> Walk {
@@ -70,7 +55,7 @@ impl Volume {
 
     /// Returns true if the inode was last changed well before the last sync, so that its next change will show.
     pub(crate) fn is_settled(&self, stat: &Stat) -> bool {
-        self.tracked_device == Some(stat.device) && timestamp(stat.ctime) < self.settled_before
+        self.times.is_settled(stat.device, timestamp(stat.ctime).as_nanosecond())
     }
 
     pub(crate) fn read_entry(&self, found: &Found) -> io::Result<(Entry, OwnedFd)> {

@@ -19,6 +19,7 @@ mod error;
 mod metadata;
 mod protocol;
 mod round;
+mod settled;
 mod source;
 mod target;
 mod tree;
@@ -29,5 +30,6 @@ mod tests;
 
 pub use error::{Error, Result};
 pub use round::{Progress, RoundKind, RoundSummary};
+pub use settled::{ChangeTimes, SETTLING_TIME};
 pub use source::{Hooks, serve};
 pub use target::{Receiver, recover};

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::fs::FileType;
+use skep_mirror::SETTLING_TIME;
 use skep_model::Timestamp;
 
 use self::capture::{Captured, MANIFEST, capture};
@@ -27,7 +28,7 @@ use crate::job::{Event, Phase, Signal};
 use crate::repository::Session;
 use crate::scratch::{Scratch, unusable};
 use crate::snapshot::{Archived, DATA_FOLDER};
-use crate::volume::{SETTLING_TIME, Volume, buffered};
+use crate::volume::{Volume, buffered};
 use crate::walk::Writers;
 
 /// Name of the list of the last pass's entries.

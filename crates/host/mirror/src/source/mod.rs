@@ -17,6 +17,7 @@ use crate::error::{Context, Error, Result};
 use crate::metadata::{Inode, Status};
 use crate::protocol::{BATCH_BYTES, BATCH_MESSAGES, BLOCK_BYTES, Reply, Request, Span, VERSION, Wanted, shortened};
 use crate::round::RoundKind;
+use crate::settled::SETTLING_TIME;
 use crate::tree::Tree;
 use crate::wire::{Stream, Wire};
 use changes::Changes;
@@ -52,7 +53,7 @@ impl<F: FnMut(RoundKind) -> Result<(), String>> Hooks for F {
 /// A live round syncs the whole file system that holds `root`. `Ok` does not mean that the copy is complete:
 /// only the target knows that. Errors are also sent to the target.
 pub fn serve(root: &Path, mut stream: impl Read + Write, mut hooks: impl Hooks) -> Result<()> {
-    serve_with_margin(root, &mut stream, &mut hooks, changes::MARGIN)
+    serve_with_margin(root, &mut stream, &mut hooks, SETTLING_TIME)
 }
 
 pub(crate) fn serve_with_margin(

@@ -84,7 +84,7 @@ impl Walk {
                 FileType::RegularFile => {
                     let Status { metadata, size, allocated, .. } = status;
                     files.push(ListedFile { path, status });
-                    EntryKind::File(FileFacts { metadata, size, allocated, stamp: changes.stamp(&status, tree) })
+                    EntryKind::File(FileFacts { metadata, size, allocated, stamp: changes.stamp(&status) })
                 }
                 _ => match describe_special(tree, &path, &status)? {
                     Some(special) => EntryKind::Special(special),
