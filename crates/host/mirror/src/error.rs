@@ -19,6 +19,12 @@ pub enum Error {
     NoInodes { needed: u64, free: u64 },
     #[error("{path} changed during the last round of the copy: stop every process that writes to the folder")]
     Changed { path: String },
+    /// The source has a mount below its root. This path is the host's, as `umount` takes it.
+    #[error(
+        "{path} is a mount point, and the copy would lack its files: unmount it, and put the files that belong to the \
+         data in its place"
+    )]
+    Mount { path: String },
     #[error("cannot {action} {path}: {cause}")]
     File { action: &'static str, path: String, cause: io::Error },
     #[error("cannot copy {path}: it exceeds the limit of {limit} {unit}")]

@@ -9,7 +9,7 @@
 //!
 //! A copy keeps contents, holes, numeric owners, modes, modification times, hard links, extended attributes (with ACLs
 //! and capabilities), symbolic links, FIFOs, sockets and devices, and the root folder's own metadata. It leaves out
-//! mounts below the root and the flags of `chattr`.
+//! the flags of `chattr`. A mount below the root fails the round, on either side, and is never entered.
 //!
 //! Knows nothing of volumes, containers or swarms, and neither authenticates nor encrypts. Read first: `protocol`, then
 //! `source` and `target`. docs/adr/0028 has the reasons.

@@ -26,6 +26,8 @@ const CREATE: OFlags = OFlags::RDWR.union(OFlags::CREATE).union(OFlags::EXCL);
 pub(crate) struct Tree {
     root: OwnedFd,
     device: u64,
+    /// Path by which the root was opened.
+    location: Vec<u8>,
 }
 
 impl Tree {
@@ -34,11 +36,16 @@ impl Tree {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = fs::open(root, flags, Mode::empty()).context("open", path)?;
         let device = Status::of(&root).context("examine", path)?.identity.device;
-        Ok(Tree { root, device })
+        Ok(Tree { root, device, location: path.to_vec() })
     }
 
     pub(crate) fn root(&self) -> BorrowedFd<'_> {
         self.root.as_fd()
+    }
+
+    /// Returns the host's path of an entry, for a message.
+    pub(crate) fn on_host(&self, path: &[u8]) -> Vec<u8> {
+        join(&self.location, path)
     }
 
     /// Whether the inode is on the root's device, where its number alone identifies it.

@@ -129,10 +129,38 @@ fn a_host_that_dies_during_a_move_leaves_one_home_with_all_data() {
 }
 
 #[test]
+fn a_mount_inside_a_volume_fails_its_move_its_standby_and_a_drain_and_stops_no_task() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    swarm.create("db", "rows", "--stop-signal KILL busybox sleep 1d");
+    let home = swarm.host_of("db");
+    let tasks = || swarm.sh("docker service ps --quiet db").ok();
+    let first_task = tasks();
+    let disk = swarm.lab.data_root(home).join("disk").display().to_string();
+    let point = swarm.data(home, "rows").join("archive").display().to_string();
+    let on_home = |script: String| swarm.lab.on(home, &["sh", "-ec", &script]).ok();
+    on_home(format!("mkdir {disk} {point}; echo photo >{disk}/photo; mount --bind {disk} {point}"));
+    let reason = r#"rows/_data/archive" is a mount point"#;
+
+    swarm.lab.change(1, "service update --detach --no-resolve-image --label-add skep.volume.standby=1s db");
+    swarm.soon("skep volume inspect --format '{{.Standby.Problem}}' rows", reason);
+    swarm.lab.change(1, "service update --detach --no-resolve-image --label-rm skep.volume.standby db");
+    swarm.lab.change(1, &format!("node update --availability drain node{home}"));
+    swarm.soon("skep volume inspect rows | grep 'cannot copy the volume rows'", "is a mount point");
+    swarm.sh(&format!("skep volume move --quiet rows node{}", other(home))).fails(reason);
+    assert_eq!((tasks(), swarm.host_of("db")), (first_task, home));
+
+    swarm.lab.change(1, &format!("node update --availability active node{home}"));
+    on_home(format!("umount {point}; cp {disk}/photo {point}"));
+    swarm.sh(&format!("skep volume move --quiet rows node{}", other(home))).ok();
+    assert!(swarm.data(other(home), "rows").join("archive/photo").exists());
+}
+
+#[test]
 fn a_move_that_cannot_succeed_says_why_and_leaves_the_task_running() {
     const DISK_MIB: usize = 60;
     let Some(swarm) = Swarm::start(&["--disk", &format!("{DISK_MIB}M")]) else { return };
-    swarm.create("db", "rows", "--stop-signal KILL busybox sleep 1d");
+    // A mount that only the container has is no part of the volume, and hinders no move.
+    swarm.create("db", "rows", "--mount type=tmpfs,dst=/data/cache --stop-signal KILL busybox sleep 1d");
     let home = swarm.host_of("db");
     let (target, move_it) = (other(home), format!("skep volume move --quiet rows node{}", other(home)));
     let tasks = || swarm.sh("docker service ps --quiet db").ok();

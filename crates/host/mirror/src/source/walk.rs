@@ -66,8 +66,7 @@ impl Walk {
                 continue;
             };
             if status.is_mount {
-                tracing::warn!(path = %shown(&path), "leaving a mount out of the copy of a folder");
-                continue;
+                return Err(Error::Mount { path: shown(&tree.on_host(&path)) });
             }
             changes.check(&status, &path)?;
 

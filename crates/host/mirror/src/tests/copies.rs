@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use rustix::mount::mount_bind;
 
 use super::rig::{Connection, Disks, mount_tmpfs, noise, settle};
 use super::snapshot::{Snapshot, assert_same};
@@ -138,24 +139,62 @@ fn paths_beyond_path_max_are_copied_and_removed_up_to_the_stated_limit() {
     assert!(error.ends_with("exceeds the limit of 16384 bytes in a path") && error.len() < 400, "{error}");
 }
 
-#[test]
-fn mounts_below_the_root_are_neither_copied_nor_emptied() {
-    let disks = Disks::new();
-    let source = disks.ext4();
-    let target = disks.ext4();
-    let mount_in = |root: &Path| {
-        fs::create_dir_all(root.join("folder/mount")).unwrap();
-        mount_tmpfs(&root.join("folder/mount"), "");
-        fs::write(root.join("folder/mount/file"), "mounted").unwrap();
-    };
-    mount_in(&source);
-    Connection::open(&source, &target).last();
-    assert!(target.join("folder").exists() && !target.join("folder/mount").exists());
+/// Ways to mount something on the first path: another file system, and a folder or a file of the same one. The second
+/// path is free for the origin. Each returns the path of a mounted file.
+const MOUNTS: [fn(&Path, &Path) -> PathBuf; 3] = [
+    |point, _| {
+        fs::create_dir(point).unwrap();
+        mount_tmpfs(point, "");
+        point.join("file")
+    },
+    |point, origin| {
+        fs::create_dir(point).and(fs::create_dir(origin)).unwrap();
+        mount_bind(origin, point).unwrap();
+        point.join("file")
+    },
+    |point, origin| {
+        fs::write(point, "").and(fs::write(origin, "")).unwrap();
+        mount_bind(origin, point).unwrap();
+        point.to_owned()
+    },
+];
 
-    mount_in(&target);
-    let error = Connection::open(&disks.tmpfs(""), &target).round(RoundKind::Last).unwrap_err();
-    assert_eq!(error.to_string(), r#"cannot replace "folder/mount": it is a mount point on the target; unmount it"#);
-    assert!(target.join("folder/mount/file").exists());
+#[test]
+fn a_mount_in_the_source_fails_every_round_by_its_name() {
+    let disks = Disks::new();
+    for mount in MOUNTS {
+        let source = disks.tmpfs("");
+        let mut caught_up = Connection::open(&source, &disks.tmpfs(""));
+        caught_up.live();
+        let point = source.join("archive");
+        mount(&point, &source.join("origin"));
+        let first_round = Connection::open(&source, &disks.tmpfs("")).round(RoundKind::Live);
+        for round in [first_round, caught_up.round(RoundKind::Last)] {
+            let error = round.unwrap_err().to_string();
+            assert!(error.contains(&format!("{point:?} is a mount point")), "{error}");
+        }
+    }
+}
+
+#[test]
+fn a_mount_in_the_target_is_neither_emptied_nor_overwritten() {
+    let disks = Disks::new();
+    for mount in MOUNTS {
+        let (source, disk) = (disks.tmpfs(""), disks.tmpfs(""));
+        let target = disk.join("copy");
+        fs::create_dir_all(target.join("folder")).unwrap();
+        let file = mount(&target.join("folder/mount"), &disk.join("origin"));
+        fs::write(&file, "mounted").unwrap();
+        let assert_refused = || {
+            let error = Connection::open(&source, &target).round(RoundKind::Last).unwrap_err().to_string();
+            assert_eq!(error, r#"cannot replace "folder/mount": it is a mount point on the target; unmount it"#);
+            assert_eq!(fs::read_to_string(&file).unwrap(), "mounted");
+        };
+        assert_refused();
+        fs::create_dir(source.join("folder")).unwrap();
+        fs::write(source.join("folder/mount"), "other").unwrap();
+        assert_refused();
+    }
 }
 
 #[test]
