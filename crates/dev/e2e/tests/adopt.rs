@@ -35,6 +35,50 @@ fn adopt_copies_images_volumes_networks_and_containers_once() {
 }
 
 #[test]
+fn adopt_takes_no_copy_that_may_be_outdated_and_skips_only_what_is_equal() {
+    let lab = Lab::hosts(1);
+    if lab.is_dockerd() {
+        return;
+    }
+    let folder = tempfile::tempdir_in("/var/tmp").expect("a folder");
+    let (root, skep) = (folder.path().to_str().expect("a path"), skep_binary());
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/dockerd-root.tar.gz");
+    lab.on(1, &["tar", "--xattrs", "--xattrs-include=trusted.*", "-xf", archive, "-C", root]).ok();
+    let in_root = |script: &str| lab.on(1, &["sh", "-ec", &format!("cd {root}; {script}")]);
+    let adopt = |flags: &str| in_root(&format!("{} adopt --from . {flags}", skep.display()));
+    let row = |volume: &str| std::fs::read_to_string(lab.data_root(1).join(format!("volumes/{volume}/_data/row"))).ok();
+
+    in_root("mkdir swarm; touch swarm/docker-state.json").ok();
+    adopt("--current date").fails("dockerd has no volume");
+    adopt("--skip data").fails("takes KIND/NAME");
+    adopt("").fails("volume data: it may be outdated");
+    adopt("--skip volume/data").fails("container db: its volume data is not adopted");
+    assert_eq!(row("data"), None);
+    lab.docker(1, "volume create data").ok();
+    assert!(adopt("--current data").ok().contains("volume data: copied"));
+    assert!(!adopt("").ok().contains("copied"));
+
+    // dockerd has run again. The row keeps its size and its time.
+    in_root("row=volumes/data/_data/row; touch -r $row then; echo changed >$row; touch -r then $row").ok();
+    adopt("--current data").fails(r#"volume data: skep has other data under this name ("./row" has other content)"#);
+    adopt("--skip volume/data").ok();
+    assert!(adopt("--current data --replace data --dry-run").ok().contains("volume data: would be replaced"));
+    lab.docker(1, "start db").ok();
+    adopt("--current data --replace data").fails("the container db uses skep's volume");
+    assert_eq!(row("data").as_deref(), Some("written\n"));
+    lab.docker(1, "stop -t 0 db").ok();
+    assert!(adopt("--current data --replace data --skip container/db").ok().contains("in the volume data-replaced"));
+    assert_eq!(row("data-replaced").as_deref(), Some("written\n"));
+    lab.docker(1, "start db").ok();
+    assert_eq!(lab.docker_words(1, &["exec", "db", "/sh", "-c", "cat /data/row; echo again >/ran"]).ok(), "changed");
+
+    adopt("").fails("container db: skep has another container with this name");
+    in_root("sed -i s/A=b/A=c/ containers/*/config.v2.json").ok();
+    lab.docker(1, "tag base app:1").ok();
+    assert!(adopt("").fails("(Env differs)").contains("skep has another image as app:1"));
+}
+
+#[test]
 fn adopt_reads_containerds_image_store() {
     let lab = Lab::hosts(1);
     if lab.is_dockerd() {

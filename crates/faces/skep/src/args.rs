@@ -137,6 +137,15 @@ pub(crate) struct AdoptFlags {
     /// Root of the containerd that holds dockerd's images [default: dockerd's own, or else /var/lib/containerd]
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) containerd_root: Option<PathBuf>,
+    /// Copy these volumes of a swarm's host: they were last used here, so no other host has newer data
+    #[arg(long, value_name = "VOLUME", value_delimiter = ',')]
+    pub(crate) current: Vec<String>,
+    /// Replace the files that skep has in these volumes, and keep them as VOLUME-replaced
+    #[arg(long, value_name = "VOLUME", value_delimiter = ',')]
+    pub(crate) replace: Vec<String>,
+    /// Leave out these objects, such as volume/data, container/db, network/front or image/app:1
+    #[arg(long, value_name = "KIND/NAME", value_delimiter = ',')]
+    pub(crate) skip: Vec<String>,
     /// List what would be copied, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

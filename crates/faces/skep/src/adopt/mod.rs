@@ -1,12 +1,17 @@
 //! `skep adopt`: copies the images, volumes, networks and stopped containers of a stopped dockerd into the skep daemon
-//! of the same host. dockerd's files stay as they are. The command can be repeated: it skips what skep already has.
+//! of the same host. dockerd's files stay as they are. The command can be repeated: it skips what is equal in skep,
+//! and fails by name for what differs.
 
 mod bolt;
+mod choice;
+mod compare;
 mod containerd;
 mod images;
+mod kind;
 mod source;
+mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -18,7 +23,9 @@ use serde_json::Value;
 use skep_cli::escaped;
 use skep_client::{BlockingClient, Client};
 
-use self::source::{Object, Source, text};
+use self::choice::Traces;
+use self::kind::{CONTAINER, Kind, NETWORK, VOLUME};
+use self::source::{Object, Source, is_task, name_of, text, volumes_of};
 use crate::args::AdoptFlags;
 
 struct Adoption<'a> {
@@ -27,10 +34,27 @@ struct Adoption<'a> {
     api: BlockingClient,
     /// Directory in skep's data root for files on their way.
     scratch: PathBuf,
-    failures: usize,
+    /// The objects and lists that have failed, such as "volume data".
+    failed: Vec<String>,
 }
 
-const SKIPPED: &str = "skipped, because skep has it";
+/// One of dockerd's images.
+struct Image {
+    /// Its target in containerd's store, or its id in overlay2.
+    key: String,
+    is_in_containerd: bool,
+    tags: Vec<String>,
+}
+
+impl Image {
+    fn name(&self) -> &str {
+        self.tags.first().unwrap_or(&self.key)
+    }
+}
+
+const SKIPPED: &str = "skipped, because skep has the same";
+const COPIED: &str = "copied";
+const WOULD_BE_COPIED: &str = "would be copied";
 
 pub(crate) fn run(flags: &AdoptFlags) -> anyhow::Result<ExitCode> {
     ensure!(flags.host.starts_with("unix://"), "skep adopt copies files, so --host must be a socket of this host");
@@ -42,55 +66,96 @@ pub(crate) fn run(flags: &AdoptFlags) -> anyhow::Result<ExitCode> {
         flags.host
     );
     let scratch = Path::new(text(&api.call("GET", "/info", None)?["DockerRootDir"])).join("adopt");
-    let mut adoption = Adoption { flags, source, api, scratch, failures: 0 };
-    adoption.all();
+    let mut adoption = Adoption { flags, source, api, scratch, failed: Vec::new() };
+    adoption.all()?;
     if !flags.dry_run {
         let _ = std::fs::remove_dir_all(&adoption.scratch);
     }
-    ensure!(adoption.failures == 0, "{} failed: correct the causes above and run this again", adoption.failures);
+    ensure!(
+        adoption.failed.is_empty(),
+        "{} failed: correct the causes above and run this again",
+        adoption.failed.len()
+    );
     Ok(ExitCode::SUCCESS)
 }
 
 impl Adoption<'_> {
-    fn all(&mut self) {
-        // These come first, because they are newer than images with the same tags in overlay2.
+    fn all(&mut self) -> anyhow::Result<()> {
+        let images = self.list_images();
+        let volumes = self.or_report("volumes", self.source.volumes()).unwrap_or_default();
+        let networks = self.or_report("networks", self.source.networks()).unwrap_or_default();
+        let saved = self.source.containers().into_iter().filter_map(|saved| self.or_report("container", saved));
+        let (tasks, containers): (Vec<Value>, Vec<Value>) = saved.partition(is_task);
+
+        let mut known: BTreeSet<String> = images.iter().map(|image| format!("image/{}", image.name())).collect();
+        known.extend(volumes.iter().map(|volume| format!("volume/{}", volume.name)));
+        known.extend(networks.iter().map(|network| format!("network/{}", network.name)));
+        known.extend(containers.iter().map(|saved| format!("container/{}", name_of(saved))));
+        self.check_flags(&known)?;
+
+        for image in &images {
+            self.step("image", image.name(), |this| {
+                if !image.is_in_containerd {
+                    return this.image(&image.key, None, &image.tags);
+                }
+                let blobs = this.source.containerd.as_ref().context("no store")?.image(&image.key)?;
+                this.image(blobs.id.hex(), Some(&blobs), &image.tags)
+            });
+        }
+        let traces = Traces { was_in_swarm: self.source.was_in_swarm(), containers: &containers, tasks: &tasks };
+        for volume in &volumes {
+            self.step(VOLUME.name, &volume.name, |this| this.volume(volume, traces.may_be_outdated(volume)));
+        }
+        for network in &networks {
+            self.step(NETWORK.name, &network.name, |this| this.create_unless_equal(&NETWORK, network));
+        }
+        for saved in &containers {
+            self.step(CONTAINER.name, name_of(saved), |this| this.container(saved, &containers));
+        }
+        Ok(())
+    }
+
+    /// A tag that both stores have goes to containerd's image, which is the newer one.
+    fn list_images(&mut self) -> Vec<Image> {
         let mut by_target: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, target) in self.source.containerd.iter().flat_map(|containerd| &containerd.targets) {
             by_target.entry(target.clone()).or_default().extend(containerd::tag_of(name));
         }
-        for (target, tags) in by_target {
-            self.step(&format!("image {}", tags.first().unwrap_or(&target)), |this| {
-                let image = this.source.containerd.as_ref().context("no store")?.image(&target)?;
-                this.image(image.id.hex(), Some(&image), &tags)
-            });
+        let taken: BTreeSet<String> = by_target.values().flatten().cloned().collect();
+        let mut images: Vec<Image> =
+            by_target.into_iter().map(|(key, tags)| Image { key, is_in_containerd: true, tags }).collect();
+        for (key, mut tags) in self.or_report("images", self.source.images()).unwrap_or_default() {
+            tags.retain(|tag| !taken.contains(tag));
+            images.push(Image { key, is_in_containerd: false, tags });
         }
-        for (id, tags) in self.or_report("images", self.source.images()).unwrap_or_default() {
-            self.step(&format!("image {}", tags.first().unwrap_or(&id)), |this| this.image(&id, None, &tags));
-        }
-        for volume in self.or_report("volumes", self.source.volumes()).unwrap_or_default() {
-            self.step(&format!("volume {}", volume.name), |this| this.create("volumes", "", &volume, "/Mountpoint"));
-        }
-        for network in self.or_report("networks", self.source.networks()).unwrap_or_default() {
-            self.step(&format!("network {}", network.name), |this| this.create("networks", "", &network, ""));
-        }
-        let all: Vec<Value> =
-            self.source.containers().into_iter().filter_map(|saved| self.or_report("container", saved)).collect();
-        for saved in &all {
-            self.step(&format!("container {}", text(&saved["Name"]).trim_start_matches('/')), |this| {
-                this.container(saved, &all)
-            });
-        }
+        images
     }
 
-    fn step(&mut self, what: &str, work: impl FnOnce(&mut Self) -> anyhow::Result<&'static str>) {
-        let result = work(self);
-        if let Some(outcome) = self.or_report(what, result) {
-            println!("{what}: {outcome}");
+    /// `known` has dockerd's objects, as `--skip` names them.
+    fn check_flags(&self, known: &BTreeSet<String>) -> anyhow::Result<()> {
+        for object in &self.flags.skip {
+            ensure!(known.contains(object), "dockerd has no {object:?}: --skip takes KIND/NAME, such as volume/data");
+        }
+        for name in self.flags.current.iter().chain(&self.flags.replace) {
+            let object = format!("volume/{name}");
+            ensure!(known.contains(&object), "dockerd has no volume {name:?}: --dry-run lists its volumes");
+            ensure!(!self.flags.skip.contains(&object), "the volume {name} is to be copied and skipped: name it once");
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, kind: &str, name: &str, work: impl FnOnce(&mut Self) -> anyhow::Result<String>) {
+        let is_left_out = self.flags.skip.contains(&format!("{kind}/{name}"));
+        let result = if is_left_out { Ok("skipped, because of --skip".into()) } else { work(self) };
+        if let Some(outcome) = self.or_report(&format!("{kind} {name}"), result) {
+            println!("{kind} {name}: {outcome}");
         }
     }
 
     fn or_report<T>(&mut self, what: &str, result: anyhow::Result<T>) -> Option<T> {
-        self.failures += usize::from(result.is_err());
+        if result.is_err() {
+            self.failed.push(what.to_owned());
+        }
         result.inspect_err(|error| eprintln!("{what}: {error:#}")).ok()
     }
 
@@ -103,18 +168,24 @@ impl Adoption<'_> {
     }
 
     /// Without `blobs`, the image is in overlay2.
-    fn image(&mut self, id: &str, blobs: Option<&containerd::Image>, tags: &[String]) -> anyhow::Result<&'static str> {
-        // A tag that skep has keeps its image.
+    fn image(&mut self, id: &str, blobs: Option<&containerd::Image>, tags: &[String]) -> anyhow::Result<String> {
         let mut free = Vec::new();
         for tag in tags {
-            free.extend(self.inspect(&format!("/images/{tag}/json"))?.is_none().then(|| tag.clone()));
+            match self.inspect(&format!("/images/{tag}/json"))? {
+                None => free.push(tag.clone()),
+                Some(found) => ensure!(
+                    found["Id"] == format!("sha256:{id}"),
+                    "skep has another image as {tag}: remove that tag with `docker rmi`, or add `--skip image/{}`",
+                    tags[0]
+                ),
+            }
         }
         let path = format!("/images/sha256:{id}/json");
         if free.is_empty() && self.inspect(&path)?.is_some() {
-            return Ok(SKIPPED);
+            return Ok(SKIPPED.into());
         }
         if self.flags.dry_run {
-            return Ok("would be copied");
+            return Ok(WOULD_BE_COPIED.into());
         }
         let mut archive = std::fs::File::create_new(self.empty_scratch()?.join("image.tar"))?;
         match self.source.containerd.as_ref().zip(blobs) {
@@ -128,7 +199,7 @@ impl Adoption<'_> {
             anyhow::Ok(Client::new(&self.flags.host).send(request).await?.collect().await?.to_bytes())
         })?;
         if self.inspect(&path)?.is_some() {
-            return Ok("copied");
+            return Ok(COPIED.into());
         }
         // The answer is a sequence of messages, of which the last one has the error.
         let mut messages = serde_json::Deserializer::from_slice(&answer).into_iter::<Value>().map_while(Result::ok);
@@ -138,60 +209,72 @@ impl Adoption<'_> {
         }
     }
 
-    fn container(&mut self, saved: &Value, all: &[Value]) -> anyhow::Result<&'static str> {
+    fn container(&mut self, saved: &Value, all: &[Value]) -> anyhow::Result<String> {
         let mut container = self.source.container(saved, all)?;
-        if !self.flags.dry_run {
-            // The daemon would create an empty volume in place of one that could not be copied.
-            for mount in saved["MountPoints"]
-                .as_object()
-                .into_iter()
-                .flat_map(|all| all.values())
-                .filter(|mount| mount["Type"] == "volume")
-            {
-                self.api.call("GET", &format!("/volumes/{}", text(&mount["Name"])), None)?;
-            }
+        // The container would start on an empty volume, or on other data.
+        for volume in volumes_of(saved) {
+            let has_failed = self.failed.contains(&format!("volume {volume}"));
+            ensure!(
+                !has_failed && (self.flags.dry_run || self.find(&VOLUME, volume)?.is_some()),
+                "its volume {volume} is not adopted: adopt that, or add `--skip container/{}`",
+                container.name
+            );
         }
         // The name may stand for a newer image by now.
         let named = self.inspect(&format!("/images/{}/json", text(&container.request["Image"])))?;
         let manifest = saved["ImageManifest"]["digest"].as_str().unwrap_or_else(|| text(&saved["Image"]));
         let blobs = self.source.containerd_of(saved)?.map(|containerd| containerd.image(manifest)).transpose()?;
         let id = blobs.as_ref().map_or_else(|| text(&saved["Image"]), |image| image.id.as_str());
+        if self.find(&CONTAINER, &container.name)?.is_some_and(|found| found["Image"] != id) {
+            return Err(CONTAINER.conflict(&container.name, "its image differs"));
+        }
         if named.is_none_or(|image| image["Id"] != id) {
             self.image(&id.replace("sha256:", ""), blobs.as_ref(), &[])?;
             container.request["Image"] = id.into();
         }
-        self.create("containers", "/json", &container, "/GraphDriver/Data/UpperDir")
+        self.create_unless_equal(&CONTAINER, &container)
     }
 
-    /// `files_at` points to the member of the object's inspection that names the directory for its files.
-    fn create(&mut self, kind: &str, suffix: &str, object: &Object, files_at: &str) -> anyhow::Result<&'static str> {
-        let path = format!("/{kind}/{}{suffix}", escaped(&object.name));
+    fn find(&mut self, kind: &Kind, name: &str) -> anyhow::Result<Option<Value>> {
         // A name may also be the beginning of another object's id.
-        if self.inspect(&path)?.is_some_and(|found| text(&found["Name"]).trim_start_matches('/') == object.name) {
-            return Ok(SKIPPED);
+        Ok(self.inspect(&(kind.path(name) + kind.inspection))?.filter(|found| name_of(found) == name))
+    }
+
+    fn create_unless_equal(&mut self, kind: &Kind, object: &Object) -> anyhow::Result<String> {
+        let Some(found) = self.find(kind, &object.name)? else { return self.create(kind, object) };
+        match kind.difference(object, &found)? {
+            None => Ok(SKIPPED.into()),
+            Some(difference) => Err(kind.conflict(&object.name, &difference)),
         }
+    }
+
+    fn create(&mut self, kind: &Kind, object: &Object) -> anyhow::Result<String> {
         if self.flags.dry_run {
-            return Ok("would be copied");
+            return Ok(WOULD_BE_COPIED.into());
         }
         // The files are copied first, so that an interrupted copy never looks like a complete object.
-        let copy = self.empty_scratch()?.join("files");
-        if let Some(files) = &object.files {
-            execute(
-                Command::new("cp").args(["--archive", "--preserve=xattr", "--reflink=auto", "--"]).args([files, &copy]),
-            )?;
-            execute(Command::new("sync").arg("--file-system").arg(&copy))?;
-        }
-        self.api.call("POST", &format!("/{kind}/create?name={}", escaped(&object.name)), Some(&object.request))?;
-        if object.files.is_some() {
-            let created = self.api.call("GET", &path, None)?;
-            let target = created.pointer(files_at).map(text).context("the daemon named no directory")?;
-            // Unlike a rename, `mv` also reaches volumes on another file system.
-            if let Err(error) = execute(Command::new("mv").arg("--no-target-directory").arg(&copy).arg(target)) {
-                self.api.call("DELETE", path.strip_suffix(suffix).unwrap_or(&path), None)?;
+        let copy = object.files.as_deref().map(|files| self.copy_to_scratch(files)).transpose()?;
+        // The request would return a volume that exists, and a failure below would remove it.
+        ensure!(self.find(kind, &object.name)?.is_none(), "it was created in skep during the copy");
+        let path = format!("/{}s/create?name={}", kind.name, escaped(&object.name));
+        self.api.call("POST", &path, Some(&object.request))?;
+        if let Some(copy) = copy {
+            let created = self.find(kind, &object.name)?.context("it was removed from skep during the copy")?;
+            if let Err(error) = move_into_place(&copy, kind.directory(&created)?) {
+                self.api.call("DELETE", &kind.path(&object.name), None)?;
                 return Err(error);
             }
         }
-        Ok("copied")
+        Ok(COPIED.into())
+    }
+
+    fn copy_to_scratch(&self, files: &Path) -> anyhow::Result<PathBuf> {
+        let copy = self.empty_scratch()?.join("files");
+        execute(
+            Command::new("cp").args(["--archive", "--preserve=xattr", "--reflink=auto", "--"]).arg(files).arg(&copy),
+        )?;
+        sync(&copy)?;
+        Ok(copy)
     }
 
     fn empty_scratch(&self) -> anyhow::Result<&Path> {
@@ -203,6 +286,16 @@ impl Adoption<'_> {
             .with_context(|| format!("cannot create {}", self.scratch.display()))?;
         Ok(&self.scratch)
     }
+}
+
+/// Fails unless `target` is empty. Unlike a rename, `mv` also reaches volumes on another file system.
+fn move_into_place(copy: &Path, target: &Path) -> anyhow::Result<()> {
+    execute(Command::new("mv").arg("--no-target-directory").args([copy, target]))?;
+    sync(target)
+}
+
+fn sync(path: &Path) -> anyhow::Result<()> {
+    execute(Command::new("sync").arg("--file-system").arg(path))
 }
 
 fn execute(command: &mut Command) -> anyhow::Result<()> {

@@ -11,6 +11,10 @@ use super::containerd::Containerd;
 
 /// Root of a containerd that runs as a service of its own.
 const SYSTEM_CONTAINERD: &str = "/var/lib/containerd";
+const NETWORKS: &str = "network/files/local-kv.db";
+const NETWORK_PREFIX_BYTES: usize = 8;
+/// The local network that dockerd makes when it joins a swarm.
+const GATEWAY: &str = "docker_gwbridge";
 
 pub(super) struct Source {
     root: PathBuf,
@@ -53,6 +57,21 @@ fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
 
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+/// Name of a container, from its saved state or its inspection.
+pub(super) fn name_of(saved: &Value) -> &str {
+    text(&saved["Name"]).trim_start_matches('/')
+}
+
+/// Names of the volumes in a container's saved state.
+pub(super) fn volumes_of(saved: &Value) -> impl Iterator<Item = &str> {
+    let mounts = members(&saved["MountPoints"]).map(|(_, mount)| mount);
+    mounts.filter(|mount| mount["Type"] == "volume").map(|mount| text(&mount["Name"]))
+}
+
+pub(super) fn is_task(saved: &Value) -> bool {
+    saved["Managed"] == true
 }
 
 fn is_in_containerd(saved: &Value) -> bool {
@@ -162,9 +181,9 @@ impl Source {
 
     /// Networks that users made on this host, configuration networks first.
     pub(super) fn networks(&self) -> anyhow::Result<Vec<Object>> {
-        let saved = self.database("network/files/local-kv.db", 8)?.into_iter();
+        let saved = self.database(NETWORKS, NETWORK_PREFIX_BYTES)?.into_iter();
         let is_users = |saved: &Value| {
-            saved["dynamic"] != true && !matches!(text(&saved["name"]), "bridge" | "host" | "none" | "docker_gwbridge")
+            saved["dynamic"] != true && !matches!(text(&saved["name"]), "bridge" | "host" | "none" | GATEWAY)
         };
         let mut all: Vec<Object> = saved
             .filter(|(key, saved)| key.contains("/v1.0/network/") && is_users(saved))
@@ -174,7 +193,13 @@ impl Source {
         Ok(all)
     }
 
-    /// Saved state of all containers but tasks, oldest first, because they refer to older ones.
+    /// Whether dockerd is or may have been in a swarm. Leaving one empties `swarm/`, but keeps the gateway's network.
+    pub(super) fn was_in_swarm(&self) -> bool {
+        let Ok(networks) = self.database(NETWORKS, NETWORK_PREFIX_BYTES) else { return true };
+        self.root.join("swarm/docker-state.json").exists() || networks.values().any(|saved| saved["name"] == GATEWAY)
+    }
+
+    /// Saved state of all containers and tasks, oldest first, because they refer to older ones.
     pub(super) fn containers(&self) -> Vec<anyhow::Result<Value>> {
         let directory = self.root.join("containers");
         let load = |id: &String| {
@@ -187,15 +212,13 @@ impl Source {
             Ok(ids) => ids,
             Err(error) => return vec![Err(error)],
         };
-        let mut all: Vec<_> =
-            ids.iter().map(load).filter(|saved| !saved.as_ref().is_ok_and(|saved| saved["Managed"] == true)).collect();
+        let mut all: Vec<_> = ids.iter().map(load).collect();
         all.sort_by_key(|saved| saved.as_ref().ok().map(|saved| text(&saved["Created"]).to_owned()));
         all
     }
 
     /// `all` has the other containers, whose ids are replaced by their names.
     pub(super) fn container(&self, saved: &Value, all: &[Value]) -> anyhow::Result<Object> {
-        let name_of = |saved: &Value| text(&saved["Name"]).trim_start_matches('/').to_owned();
         let mut request = saved["Config"].clone();
         let host = &mut request["HostConfig"];
         let mut endpoints = json!({});
@@ -239,7 +262,7 @@ impl Source {
             Some(containerd) => containerd.files(text(&saved["ID"]))?,
             None => self.files(&self.store().join("layerdb/mounts").join(text(&saved["ID"])).join("mount-id"))?,
         };
-        Ok(Object { name: name_of(saved), request, files: Some(files) })
+        Ok(Object { name: name_of(saved).to_owned(), request, files: Some(files) })
     }
 }
 
