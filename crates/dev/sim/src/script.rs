@@ -19,6 +19,7 @@
 //! promote-standby local-db | cancel local-db
 //! ambush frozen source crash 2s  the moments of backups, restores and standbys are in `volumes/stage.rs`
 //! no-room n4 | next-day          the host has no room for volumes until `calm`; all clocks are set ahead
+//! trouble 50                     this percentage of the engines' effects and freezes fails until `calm`
 //! drain n4 | pause n4 | activate n4 | promote n4 | demote leader
 //! leave n4 | remove-node n4      the host joins again soon
 //! restart n4 8s                  stops the daemon in order, and starts it again after this time
@@ -174,6 +175,7 @@ fn act(world: &mut World, words: &[&str]) -> Result<(), String> {
             let host = host(world, node)?;
             world.fault(Fault::NoRoom { host });
         }
+        ["trouble", percent] => world.fault(Fault::Engine { trouble: number(percent)? }),
         ["next-day"] => world.fault(Fault::NextDay),
         ["remove", service] => return wish(world, Wish::Remove { name: name(service) }),
         [word @ ("drain" | "pause" | "activate"), node] => {

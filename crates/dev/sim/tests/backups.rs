@@ -141,6 +141,12 @@ fn a_standby_that_is_too_old_waits_for_a_user() {
 }
 
 #[test]
+fn an_update_whose_freeze_did_not_hold_does_not_count() {
+    let story = play(&format!("{WITH_STANDBY}> trouble 100\n> run 9s\n> power n4 30s\n> run 8s\n"));
+    assert!(story.contains("has a whole standby") && !story.contains("is promoted"), "{story}");
+}
+
+#[test]
 fn a_stack_that_is_deployed_again_is_promoted_only_when_its_old_task_has_stopped() {
     let again = "> remove db\n> run 100ms\n> create db volumes=data,wal failover\n";
     let story = play(&format!("{WITH_STANDBY}> isolate n4\n{again}> run 9s\n> calm\n"));

@@ -3,9 +3,13 @@
 //! Each function compares the leader's order with the host's own report of its disk. The caller takes steps only for
 //! orders that a leader has sent to this daemon, never for those that it read from the disk.
 
+pub mod fetch;
+mod pace;
+pub mod round;
 pub mod standby;
 #[cfg(test)]
 mod tests;
+pub mod update;
 
 use std::collections::BTreeMap;
 

@@ -142,7 +142,7 @@ fn a_mount_inside_a_volume_fails_its_move_its_standby_and_a_drain_and_stops_no_t
     let reason = r#"rows/_data/archive" is a mount point"#;
 
     swarm.lab.change(1, "service update --detach --no-resolve-image --label-add skep.volume.standby=1s db");
-    swarm.soon("skep volume inspect --format '{{.Standby.Problem}}' rows", reason);
+    swarm.soon("skep volume inspect --format '{{.Standby.Summary}}' rows", reason);
     swarm.lab.change(1, "service update --detach --no-resolve-image --label-rm skep.volume.standby db");
     swarm.lab.change(1, &format!("node update --availability drain node{home}"));
     swarm.soon("skep volume inspect rows | grep 'cannot copy the volume rows'", "is a mount point");

@@ -13,6 +13,7 @@ mod disk;
 mod events;
 mod freezer;
 mod jobs;
+mod link;
 mod mirroring;
 mod records;
 mod replacements;
@@ -32,13 +33,13 @@ use skep_model::{TaskId, Timestamp};
 use skep_store::View;
 
 pub(crate) use self::containers::local_volumes;
-use self::copying::{Fetch, Round};
+use self::copying::{FetchDue, Fetcher};
 use self::disk::VolumeDisk;
 pub(crate) use self::disk::{Capture, Folder, Writes};
 pub(crate) use self::events::{CopyEvent, DataEvent, FirstHome, Mounter, Restored};
 use self::freezer::Freeze;
 use self::jobs::{Foreman, JobDue};
-use self::mirroring::{Mirrors, Update};
+use self::mirroring::{Mirrors, UpdateDue};
 use self::records::Records;
 pub(crate) use self::records::choice_label;
 pub(crate) use self::stage::Stage;
@@ -57,8 +58,8 @@ const STOP_AWAITED: Duration = Duration::from_secs(15);
 pub(crate) enum VolumeDue {
     /// The daemon takes its next step, and reports.
     Keep,
-    Round(Round),
-    Update(Update),
+    Fetch(FetchDue),
+    Update(UpdateDue),
     Job(JobDue),
 }
 
@@ -107,7 +108,7 @@ pub(crate) struct Volumes {
 struct Keeper {
     /// The orders that a leader has sent to this daemon; `None` until one has.
     orders: Option<BTreeMap<String, VolumeOrder>>,
-    fetches: BTreeMap<String, Fetch>,
+    fetches: BTreeMap<String, Fetcher>,
     mirrors: Mirrors,
     foreman: Foreman,
     /// Time since which each swap has waited for containers.
@@ -172,7 +173,7 @@ impl World {
     pub(crate) fn volumes_due(&mut self, host: HostId, what: VolumeDue) {
         match what {
             VolumeDue::Keep => self.keep_volumes(host),
-            VolumeDue::Round(round) => self.round_due(host, round),
+            VolumeDue::Fetch(fetch) => self.fetch_due(host, fetch),
             VolumeDue::Update(update) => self.update_due(host, update),
             VolumeDue::Job(what) => self.job_due(host, what),
         }

@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_agent::volumes::fetch::Fetch;
 use skep_agent::volumes::must_fetch;
 use skep_engine::volume::{VolumeError, VolumeStore};
-use skep_mirror::Progress;
 use skep_model::error::sentence;
 use skep_model::volume::{Arrival, ArrivalState, Duty, HostVolumes, Marker, VolumeOrder};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::fetch::{Fetch, ROUNDS_AT_ONCE, copying};
+use super::fetch::{Fetcher, ROUNDS_AT_ONCE};
 use super::orders::{FreshOrders, Orders};
 use crate::agent_loop::EngineExecutor;
 use crate::member::Member;
@@ -45,7 +45,7 @@ pub(super) struct Arrivals {
     /// Fetches that have not ended, cancelled or not. They may write to their staging folders.
     running: BTreeSet<Marker>,
     fetches: JoinSet<()>,
-    /// A fetch sends at most two a second.
+    /// A fetch sends a few for each round, and two a second during it.
     news: mpsc::UnboundedReceiver<News>,
     news_sender: mpsc::UnboundedSender<News>,
 }
@@ -101,7 +101,9 @@ impl Arrivals {
             move |event| _ = sender.send(News { name: name.clone(), marker: marker.clone(), event })
         };
         let (cancel, send_progress) = (CancellationToken::new(), send.clone());
-        let fetch = Fetch {
+        let fetch = Fetch::new(skep_os::clock::since_boot());
+        let state = fetch.state();
+        let fetcher = Fetcher {
             member: self.member.clone(),
             store: self.store.clone(),
             executor: self.executor.clone(),
@@ -110,14 +112,13 @@ impl Arrivals {
             marker: marker.clone(),
             from: from.clone(),
             images: images.clone(),
-            report: Arc::new(move |state| send_progress(Event::Progressed(state))),
+            report: Box::new(move |state| send_progress(Event::Progressed(state))),
             cancel: cancel.clone(),
         };
         self.fetches.spawn(async move {
-            let outcome = fetch.run().await;
+            let outcome = fetcher.run(fetch).await;
             send(Event::Ended(outcome));
         });
-        let state = copying(&[], Progress::default());
         self.moves.insert(name.to_owned(), Move { marker, state, _cancels_fetch: cancel.drop_guard() });
     }
 

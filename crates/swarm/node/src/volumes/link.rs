@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use skep_agent::volumes::round::{Failure, Round};
 use skep_cluster::message::{CopyRequest, VolumeDescription};
 use skep_cluster::transport::{Connection, pack, unpack};
 use skep_engine::volume::VolumeError;
+use skep_mirror::RoundKind;
 use skep_model::NodeId;
 use skep_model::cluster::GOSSIP_PORT;
 use skep_model::error::sentence;
@@ -22,57 +24,37 @@ use crate::member::Member;
 /// Time limit for the home's first answer. It may wait five seconds for its grant.
 const OPEN_DEADLINE: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
-pub(super) enum Failure {
-    /// The connection failed, and a new one may work.
-    Broken(String),
-    /// The text is for the user.
-    Final(String),
+pub(super) fn kind_of(round: Round) -> RoundKind {
+    match round {
+        Round::Live => RoundKind::Live,
+        Round::Last => RoundKind::Last,
+    }
 }
 
-impl Failure {
-    pub(super) fn lost_thread() -> Self {
-        Self::Final("the thread of the copy ended; see the daemon's log on the target".to_owned())
-    }
+pub(super) fn lost_thread() -> Failure {
+    Failure::Final("the thread of the copy ended; see the daemon's log on the target".to_owned())
+}
 
-    /// Returns the text for a user.
-    pub(super) fn into_text(self) -> String {
-        match self {
-            Self::Broken(cause) => format!(
-                "cannot copy from the volume's home: {cause}; check that its daemon runs, and that this node reaches \
-                 it on port {GOSSIP_PORT}/tcp"
-            ),
-            Self::Final(text) => text,
+pub(super) fn call_failed(status: Status) -> Failure {
+    match status.code() {
+        Code::FailedPrecondition => Failure::Final(status.message().to_owned()),
+        Code::Unimplemented => Failure::Final("the volume's home runs an older release; upgrade it".to_owned()),
+        _ => Failure::Broken(cause(&status)),
+    }
+}
+
+pub(super) fn copy_failed(error: skep_mirror::Error) -> Failure {
+    match error {
+        skep_mirror::Error::Connection(cause) => Failure::Broken(cause.to_string()),
+        skep_mirror::Error::NoRoom { .. } | skep_mirror::Error::NoInodes { .. } => {
+            Failure::Final(format!("{error}; free some space there, or choose another node"))
         }
+        _ => Failure::Final(error.to_string()),
     }
 }
 
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        match status.code() {
-            Code::FailedPrecondition => Self::Final(status.message().to_owned()),
-            Code::Unimplemented => Self::Final("the volume's home runs an older release; upgrade it".to_owned()),
-            _ => Self::Broken(cause(&status)),
-        }
-    }
-}
-
-impl From<skep_mirror::Error> for Failure {
-    fn from(error: skep_mirror::Error) -> Self {
-        match error {
-            skep_mirror::Error::Connection(cause) => Self::Broken(cause.to_string()),
-            skep_mirror::Error::NoRoom { .. } | skep_mirror::Error::NoInodes { .. } => {
-                Self::Final(format!("{error}; free some space there, or choose another node"))
-            }
-            _ => Self::Final(error.to_string()),
-        }
-    }
-}
-
-impl From<VolumeError> for Failure {
-    fn from(error: VolumeError) -> Self {
-        Self::Final(sentence(&error))
-    }
+pub(super) fn store_failed(error: VolumeError) -> Failure {
+    Failure::Final(sentence(&error))
 }
 
 /// Returns a connection for one call at a time. It connects on first use.
@@ -88,7 +70,7 @@ pub(super) async fn opened<T>(
     open: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Failure> {
     let opened = cancel.run_until_cancelled(timeout(OPEN_DEADLINE, open)).await.and_then(Result::ok);
-    Ok(opened.ok_or_else(|| Failure::Broken("it does not answer".to_owned()))??)
+    opened.ok_or_else(|| Failure::Broken("it does not answer".to_owned()))?.map_err(call_failed)
 }
 
 /// Opens the byte stream for the rounds of a volume. `cancel` ends it.

@@ -17,7 +17,6 @@ mod keeper;
 mod line;
 mod link;
 mod orders;
-mod pace;
 mod pipe;
 mod replicas;
 mod report;

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use skep_agent::volumes::round::Failure;
 use skep_engine::volume::{StandbyFolder, VolumeStore};
 use skep_mirror::{Progress, Receiver, RoundKind};
 use skep_model::Timestamp;
 use tokio_util::sync::CancellationToken;
 
-use super::link::Failure;
-use super::pace;
+use super::link::{copy_failed, lost_thread, store_failed};
 
 /// Takes the progress of a volume's first copy.
 pub(super) type ShowProgress<'a> = &'a (dyn Fn(&str, Progress) + Sync);
@@ -35,8 +35,8 @@ pub(super) struct Replicas<S> {
 
 /// Brings a standby to its last committed update. No [`Replicas`] may have it open.
 pub(super) fn recover(store: &VolumeStore, name: &str) -> Result<StandbyFolder, Failure> {
-    let folder = store.standby_folder(name)?;
-    skep_mirror::recover(&folder.data, &folder.journal, folder.committed)?;
+    let folder = store.standby_folder(name).map_err(store_failed)?;
+    skep_mirror::recover(&folder.data, &folder.journal, folder.committed).map_err(copy_failed)?;
     Ok(folder)
 }
 
@@ -51,8 +51,8 @@ impl<S: Read + Write> Replica<S> {
             if let Some(show) = show {
                 show(&self.name, progress);
             }
-        })?;
-        self.bytes = summary.total_bytes;
+        });
+        self.bytes = summary.map_err(copy_failed)?.total_bytes;
         Ok(())
     }
 }
@@ -67,44 +67,34 @@ impl<S: Read + Write + Send> Replicas<S> {
         let mut replicas = Vec::new();
         for (name, stream) in streams {
             let folder = recover(&store, &name)?;
-            let receiver = Receiver::new(&folder.data, stream)?;
+            let receiver = Receiver::new(&folder.data, stream).map_err(copy_failed)?;
             replicas.push(Replica { name, folder, receiver, bytes: 0 });
         }
         Ok(Self { store, replicas, stop })
     }
 
-    /// Begins an update, and copies while the writers run until more rounds would not shorten the freeze.
-    pub(super) fn catch_up(&mut self, show: ShowProgress<'_>) -> Result<(), Failure> {
+    /// Begins an update: opens the journal of each standby that is whole.
+    pub(super) fn begin(&mut self) -> Result<(), Failure> {
         for replica in &mut self.replicas {
             // The receiver would go on writing to the folder that it has opened.
-            if self.store.standby_folder(&replica.name)? != replica.folder {
+            if self.store.standby_folder(&replica.name).map_err(store_failed)? != replica.folder {
                 return Err(Failure::Broken(format!("the standby of the volume {} was made anew", replica.name)));
             }
             if replica.is_whole() {
-                replica.receiver.begin_update(&replica.folder.journal, replica.folder.committed + 1)?;
+                let number = replica.folder.committed + 1;
+                replica.receiver.begin_update(&replica.folder.journal, number).map_err(copy_failed)?;
             }
         }
-        let mut rounds = Vec::new();
-        while pace::is_another_round_useful(&rounds) {
-            let began = Instant::now();
-            self.round(RoundKind::Live, rounds.is_empty().then_some(show))?;
-            rounds.push(began.elapsed());
-        }
         Ok(())
-    }
-
-    /// Copies the rest, and syncs it. The writers must be frozen.
-    pub(super) fn finish(&mut self) -> Result<(), Failure> {
-        self.round(RoundKind::Last, None)
     }
 
     /// Makes the update count. The freeze must have held.
     pub(super) fn commit(&mut self, moment: Timestamp, pause: Duration) -> Result<(), Failure> {
         let sizes: BTreeMap<_, _> = self.replicas.iter().map(|replica| (replica.name.clone(), replica.bytes)).collect();
-        self.store.commit_standbys(&sizes, moment, pause)?;
+        self.store.commit_standbys(&sizes, moment, pause).map_err(store_failed)?;
         for replica in &mut self.replicas {
             if replica.is_whole() {
-                replica.receiver.commit()?;
+                replica.receiver.commit().map_err(copy_failed)?;
             }
             replica.folder.committed += 1;
         }
@@ -112,7 +102,7 @@ impl<S: Read + Write + Send> Replicas<S> {
     }
 
     /// Copies all volumes at once, so that the freeze lasts only as long as the slowest takes.
-    fn round(&mut self, kind: RoundKind, show: Option<ShowProgress<'_>>) -> Result<(), Failure> {
+    pub(super) fn round(&mut self, kind: RoundKind, show: Option<ShowProgress<'_>>) -> Result<(), Failure> {
         let stop = &self.stop;
         let outcomes: Vec<Result<(), Failure>> = std::thread::scope(|scope| {
             let mut threads = Vec::new();
@@ -122,7 +112,7 @@ impl<S: Read + Write + Send> Replicas<S> {
                 threads.push(thread.inspect_err(|_| stop.cancel()).ok());
             }
             let outcomes = threads.into_iter().map(|thread| thread?.join().ok());
-            outcomes.map(|outcome| outcome.unwrap_or_else(|| Err(Failure::lost_thread()))).collect()
+            outcomes.map(|outcome| outcome.unwrap_or_else(|| Err(lost_thread()))).collect()
         });
         // The failure of one volume breaks the streams of the others.
         let failures = outcomes.into_iter().filter_map(Result::err);
@@ -180,8 +170,9 @@ mod tests {
         /// Writes `text` on the home, and copies it without a commit.
         fn copy(&self, replicas: &mut Replicas<UnixStream>, text: &str) -> Result<(), Failure> {
             NAMES.iter().for_each(|name| std::fs::write(self.root.path().join(name).join("file"), text).unwrap());
-            replicas.catch_up(&|_, _| {})?;
-            replicas.finish()
+            replicas.begin()?;
+            replicas.round(RoundKind::Live, None)?;
+            replicas.round(RoundKind::Last, None)
         }
 
         fn recovered(&self) -> [String; 2] {

@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::link::Failure;
+use super::link::lost_thread;
 use super::orders::Orders;
 use super::replicas::recover;
-use super::update::{Event, Limits, Report, Updater};
+use super::update::{Limits, Notice, Report, Updater};
 use crate::member::Member;
 
 /// Delay after an unfinished update could not be undone.
@@ -42,7 +42,7 @@ impl Job {
 pub(super) struct News {
     job: Job,
     /// `None` once the job has ended.
-    event: Option<Event>,
+    notice: Option<Notice>,
 }
 
 struct Running {
@@ -68,9 +68,9 @@ async fn recover_in_the_end(store: VolumeStore, name: String, report: Report, ca
     loop {
         let (own_store, own_name) = (store.clone(), name.clone());
         let recovered = in_background("update-standby", move || recover(&own_store, &own_name)).await;
-        match recovered.unwrap_or_else(|| Err(Failure::lost_thread())) {
-            Ok(_) => return report(Event::Succeeded),
-            Err(failure) => report(Event::Failed(failure.into_text())),
+        match recovered.unwrap_or_else(|| Err(lost_thread())) {
+            Ok(_) => return report(Notice::Succeeded),
+            Err(failure) => report(Notice::Failed(failure.into_text())),
         }
         if cancel.run_until_cancelled(tokio::time::sleep(RECOVERY_RETRY)).await.is_none() {
             return;
@@ -113,10 +113,10 @@ impl Standbys {
     fn start(&mut self, job: Job) {
         let send = {
             let (sender, job) = (self.news_sender.clone(), job.clone());
-            move |event| _ = sender.send(News { job: job.clone(), event })
+            move |notice| _ = sender.send(News { job: job.clone(), notice })
         };
-        let send_event = send.clone();
-        let report: Report = Arc::new(move |event| send_event(Some(event)));
+        let send_notice = send.clone();
+        let report: Report = Arc::new(move |notice| send_notice(Some(notice)));
         let cancel = CancellationToken::new();
         let running = Running { cancels: Some(cancel.clone().drop_guard()), progress: BTreeMap::new(), problem: None };
         self.running.insert(job.clone(), running);
@@ -138,19 +138,19 @@ impl Standbys {
     }
 
     /// Returns true if the disk must be read again.
-    pub(super) fn take(&mut self, News { job, event }: News) -> bool {
-        let Some(event) = event else {
+    pub(super) fn take(&mut self, News { job, notice }: News) -> bool {
+        let Some(notice) = notice else {
             self.running.remove(&job);
             return true;
         };
         let Some(running) = self.running.get_mut(&job) else { return false };
-        match event {
-            Event::Progressed(progress) => {
+        match notice {
+            Notice::Progressed(progress) => {
                 running.progress = progress;
                 return false;
             }
-            Event::Failed(problem) => running.problem = Some(problem),
-            Event::Succeeded => {
+            Notice::Failed(problem) => running.problem = Some(problem),
+            Notice::Succeeded => {
                 running.problem = None;
                 if let Job::Recover(name) = job {
                     self.recovered.insert(name);

@@ -1,11 +1,15 @@
-//! Updates the standbys of one group again and again: live rounds, last rounds within one freeze, one commit.
+//! Updates the standbys of one group again and again, in the steps that `agent::volumes::update` decides.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use skep_agent::volumes::standby::{Attempt, Group, rest_after};
+use futures_util::future::{BoxFuture, OptionFuture};
+use skep_agent::volumes::round::{Failure, Round};
+use skep_agent::volumes::standby::Group;
+use skep_agent::volumes::update::{Answer, Event, Step, Updates};
+use skep_agent::worker::Now;
 use skep_cluster::message::{CopyRequest, UpdateAnswer, UpdateRequest};
 use skep_cluster::transport::Connection;
 use skep_engine::volume::VolumeStore;
@@ -16,10 +20,10 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::line::{self, Incoming, Outgoing, SILENCE};
-use super::link::{self, Failure};
+use super::link::{self, call_failed, kind_of, lost_thread, store_failed};
 use super::orders::FreshOrders;
 use super::pipe::Pipe;
-use super::replicas::{Replicas, recover};
+use super::replicas::{Replicas, ShowProgress, recover};
 use crate::member::Member;
 
 /// Each report of progress is a write to the swarm's log.
@@ -37,7 +41,7 @@ impl Default for Limits {
     }
 }
 
-pub(super) enum Event {
+pub(super) enum Notice {
     /// Progress of the volumes that were never whole, by name.
     Progressed(BTreeMap<String, Progress>),
     Succeeded,
@@ -45,7 +49,7 @@ pub(super) enum Event {
     Failed(String),
 }
 
-pub(super) type Report = Arc<dyn Fn(Event) + Send + Sync>;
+pub(super) type Report = Arc<dyn Fn(Notice) + Send + Sync>;
 
 pub(super) struct Updater {
     pub(super) member: Arc<Member>,
@@ -56,88 +60,153 @@ pub(super) struct Updater {
     pub(super) cancel: CancellationToken,
 }
 
-/// The connections to the home. They outlast an update, because a new one has to compare all files by their hashes.
+/// The connections to the home, and the work that uses them. The default is closed.
+#[derive(Default)]
 struct Links {
-    connection: Connection,
-    replicas: Replicas<Pipe>,
+    connection: Option<Connection>,
+    /// `None` while `work` has them, and after it has failed.
+    replicas: Option<Replicas<Pipe>>,
     /// Ends the streams of `replicas`.
     stop: CancellationToken,
+    work: Option<BoxFuture<'static, Result<Replicas<Pipe>, Failure>>>,
+    /// The two directions of the present update's call.
+    requests: Option<Outgoing>,
+    answers: Option<Incoming>,
+    /// True until the update's first round. Later rounds would count the same bytes again.
+    shows_progress: bool,
 }
 
-/// Runs `work` on a thread. After an error the replicas are closed.
-async fn work_on(
-    mut replicas: Replicas<Pipe>,
-    work: impl FnOnce(&mut Replicas<Pipe>) -> Result<(), Failure> + Send + 'static,
-) -> Result<Replicas<Pipe>, Failure> {
-    let worked = in_background("update-standby", move || work(&mut replicas).map(|()| replicas)).await;
-    worked.ok_or_else(Failure::lost_thread)?
+fn now() -> Now {
+    Now { wall: skep_os::clock::now(), since_boot: skep_os::clock::since_boot() }
 }
 
-/// Returns the failure that an answer other than the expected one stands for.
-fn failure_of(answer: Result<UpdateAnswer, Failure>) -> Failure {
-    match answer {
-        Err(failure) => failure,
-        Ok(UpdateAnswer::Failed(text)) => Failure::Final(text),
-        Ok(UpdateAnswer::Frozen | UpdateAnswer::Thawed { .. } | UpdateAnswer::Abandoned) => {
-            Failure::Broken("it gave the update up".to_owned())
+fn closed() -> Failure {
+    Failure::Broken("the connection is closed".to_owned())
+}
+
+async fn next_answer(answers: &mut Incoming, cancel: &CancellationToken) -> Answer {
+    match cancel.run_until_cancelled(answers.receive(SILENCE)).await {
+        Some(Ok(UpdateAnswer::Frozen)) => Answer::Frozen,
+        Some(Ok(UpdateAnswer::Thawed { pause })) => Answer::Thawed { pause },
+        Some(Ok(UpdateAnswer::Abandoned)) | None => Answer::Abandoned,
+        Some(Ok(UpdateAnswer::Failed(text))) => Answer::Failed(Failure::Final(text)),
+        Some(Err(status)) => Answer::Failed(call_failed(status)),
+    }
+}
+
+impl Links {
+    /// Hands the replicas to `work`, which runs on a thread. After an error they are closed.
+    fn start(&mut self, work: impl FnOnce(&mut Replicas<Pipe>) -> Result<(), Failure> + Send + 'static) {
+        let replicas = self.replicas.take();
+        self.work = Some(Box::pin(async move {
+            let mut replicas = replicas.ok_or_else(closed)?;
+            let worked = in_background("update-standby", move || work(&mut replicas).map(|()| replicas)).await;
+            worked.ok_or_else(lost_thread)?
+        }));
+    }
+
+    /// Waits for the end of the work, and leaves the home's answers for later.
+    async fn finish(&mut self) -> Result<(), Failure> {
+        self.replicas = Some(self.work.take().ok_or_else(closed)?.await?);
+        Ok(())
+    }
+
+    fn send(&self, request: &UpdateRequest) {
+        if let Some(requests) = &self.requests {
+            requests.send(request);
+        }
+    }
+
+    /// Waits for the end of the work or for an answer of the home, whichever comes first.
+    async fn next_event(&mut self, cancel: &CancellationToken) -> Event {
+        tokio::select! {
+            biased;
+            Some(worked) = OptionFuture::from(self.work.as_mut()) => {
+                self.work = None;
+                Event::Done(worked.map(|replicas| self.replicas = Some(replicas)))
+            }
+            Some(answer) = OptionFuture::from(self.answers.as_mut().map(|answers| next_answer(answers, cancel))) => {
+                if !matches!(answer, Answer::Frozen) {
+                    (self.requests, self.answers) = (None, None);
+                }
+                Event::Answered(answer)
+            }
+            else => Event::Done(Err(closed())),
         }
     }
 }
 
 impl Updater {
-    /// Returns after `cancel`, as soon as nothing writes to the standbys.
+    /// Returns after `cancel`, as soon as nothing writes to the standbys: it fails the step that is under way.
     pub(super) async fn run(self) {
-        let mut links = None;
-        let mut failures = 0_u32;
+        let (mut updates, mut step) = Updates::start(self.group.every, now());
+        let mut links = Links::default();
+        let mut turn = None;
         let mut last_problem = None;
         loop {
-            let began = Instant::now();
-            let mut pause = Duration::ZERO;
-            let mut outcome = self.update(links.take(), &mut pause).await;
-            if outcome.is_err() {
-                outcome = self.undo().await.and(outcome);
-            }
-            if self.cancel.is_cancelled() {
-                return;
-            }
-            match outcome {
-                Ok(kept) => {
-                    links = Some(kept);
-                    failures = 0;
-                    last_problem = None;
-                    (self.report)(Event::Succeeded);
+            let event = match step {
+                Step::Prepare => match self.prepare().await {
+                    Ok(are_whole) => Event::Prepared { are_whole },
+                    Err(failure) => Event::Done(Err(failure)),
+                },
+                Step::AwaitTurn { is_first_copy } => {
+                    let limit = if is_first_copy { &self.limits.first_copies } else { &self.limits.updates };
+                    turn = self.cancel.run_until_cancelled(limit.acquire()).await;
+                    Event::Done(Ok(()))
                 }
-                Err(failure) => {
-                    let problem = failure.into_text();
-                    if last_problem.as_ref() != Some(&problem) {
-                        let volumes = self.group.volumes.keys();
-                        tracing::warn!(?volumes, error = problem, "cannot update a standby");
+                Step::Connect => {
+                    // The old replicas have their journals locked.
+                    links = Links::default();
+                    Event::Done(self.connect().await.map(|new| links = new))
+                }
+                Step::Begin => Event::Done(self.begin(&mut links).await),
+                Step::Copy(round) => {
+                    self.start_round(round, &mut links);
+                    links.next_event(&self.cancel).await
+                }
+                Step::Freeze => {
+                    links.send(&UpdateRequest::Freeze);
+                    links.next_event(&self.cancel).await
+                }
+                Step::StopRound => {
+                    links.stop.cancel();
+                    Event::Done(links.finish().await)
+                }
+                Step::GiveUp => {
+                    links.send(&UpdateRequest::GiveUp);
+                    links.next_event(&self.cancel).await
+                }
+                Step::Wait => links.next_event(&self.cancel).await,
+                Step::Commit { moment, pause } => {
+                    tracing::debug!(volumes = ?self.group.volumes.keys(), ?pause, "committing an update of a standby");
+                    links.start(move |replicas| replicas.commit(moment, pause));
+                    Event::Done(links.finish().await)
+                }
+                Step::Undo => {
+                    links = Links::default();
+                    Event::Done(self.undo().await)
+                }
+                Step::Rest { time, problem } => {
+                    drop(turn.take());
+                    let rest = self.report_and_rest(problem, &mut last_problem, time);
+                    if self.cancel.is_cancelled() || self.cancel.run_until_cancelled(rest).await.is_none() {
+                        return;
                     }
-                    failures = failures.saturating_add(1);
-                    last_problem = Some(problem.clone());
-                    (self.report)(Event::Failed(problem));
+                    Event::Done(Ok(()))
                 }
-            }
-            let rest = rest_after(Attempt { took: began.elapsed(), pause, failures }, self.group.every);
-            if self.cancel.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
-                return;
-            }
+            };
+            step = updates.note(event, now());
         }
     }
 
-    /// Sets `pause` to the length of the freeze, also after a failure.
-    async fn update(&self, kept: Option<Links>, pause: &mut Duration) -> Result<Links, Failure> {
-        let limit = if self.prepare().await? { &self.limits.updates } else { &self.limits.first_copies };
-        let _turn = self.cancel.run_until_cancelled(limit.acquire()).await;
-        if let Some(links) = kept {
-            match self.update_over(links, pause).await {
-                // The connections may have broken while they were idle, as when the home's daemon was restarted.
-                Err(Failure::Broken(_)) if pause.is_zero() => {}
-                outcome => return outcome,
-            }
+    /// A problem that repeats is logged once.
+    async fn report_and_rest(&self, problem: Option<String>, last_problem: &mut Option<String>, time: Duration) {
+        if problem.is_some() && problem != *last_problem {
+            tracing::warn!(volumes = ?self.group.volumes.keys(), error = problem, "cannot update a standby");
         }
-        let links = self.connect().await?;
-        self.update_over(links, pause).await
+        last_problem.clone_from(&problem);
+        (self.report)(problem.map_or(Notice::Succeeded, Notice::Failed));
+        tokio::time::sleep(time).await;
     }
 
     /// Creates the standbys that are missing. Returns true if all are whole.
@@ -150,8 +219,8 @@ impl Updater {
                 let Some(Duty::Standby { labels, .. }) = orders.of(name).map(|order| order.duty) else {
                     return Err(Failure::Final(format!("the standby of the volume {name} has ended")));
                 };
-                store.prepare_standby(name, marker, labels)?;
-                are_whole &= store.standby_folder(name)?.committed > 0;
+                store.prepare_standby(name, marker, labels).map_err(store_failed)?;
+                are_whole &= store.standby_folder(name).map_err(store_failed)?.committed > 0;
             }
             Ok(are_whole)
         })
@@ -170,52 +239,29 @@ impl Updater {
         let open = move || {
             let mut streams = Vec::new();
             for (name, (description, stream)) in opened {
-                store.describe_standby(&name, description.created_at, description.labels)?;
+                store.describe_standby(&name, description.created_at, description.labels).map_err(store_failed)?;
                 streams.push((name, stream));
             }
             Replicas::open(store, streams, own_stop)
         };
-        let replicas = in_background("update-standby", open).await.ok_or_else(Failure::lost_thread)??;
-        Ok(Links { connection, replicas, stop })
+        let replicas = in_background("update-standby", open).await.ok_or_else(lost_thread)??;
+        Ok(Links { connection: Some(connection), replicas: Some(replicas), stop, ..Links::default() })
     }
 
-    async fn update_over(&self, links: Links, pause: &mut Duration) -> Result<Links, Failure> {
-        let Links { connection, replicas, stop } = links;
-        let (outgoing, requests) = line::outgoing();
-        outgoing.send(&UpdateRequest::Begin(self.group.volumes.clone()));
-        let answers = link::opened(&self.cancel, Box::pin(connection.volumes().update(requests))).await?;
-        let mut incoming = Incoming(answers.into_inner().boxed());
-        let replicas = self.catch_up(replicas, &mut incoming, &stop).await?;
-
-        // The freeze begins after this, so the copy is never older than it says.
-        let moment = skep_os::clock::now();
-        outgoing.send(&UpdateRequest::Freeze);
-        match self.answer(&mut incoming).await {
-            Ok(UpdateAnswer::Frozen) => {}
-            other => return Err(failure_of(other)),
-        }
-        let frozen_at = Instant::now();
-        let finished = self.finish(replicas, &mut incoming, &outgoing, &stop).await;
-        *pause = finished.as_ref().map_or_else(|_| frozen_at.elapsed(), |(_, frozen_for)| *frozen_for);
-        let (replicas, frozen_for) = finished?;
-
-        let replicas = work_on(replicas, move |replicas| replicas.commit(moment, frozen_for)).await?;
-        tracing::debug!(volumes = ?self.group.volumes.keys(), pause = ?frozen_for, "updated a standby");
-        Ok(Links { connection, replicas, stop })
+    async fn begin(&self, links: &mut Links) -> Result<(), Failure> {
+        let mut home = links.connection.as_ref().ok_or_else(closed)?.volumes();
+        let (requests, stream) = line::outgoing();
+        requests.send(&UpdateRequest::Begin(self.group.volumes.clone()));
+        let answers = link::opened(&self.cancel, Box::pin(home.update(stream))).await?;
+        links.requests = Some(requests);
+        links.answers = Some(Incoming(answers.into_inner().boxed()));
+        links.shows_progress = true;
+        links.start(Replicas::begin);
+        links.finish().await
     }
 
-    async fn answer(&self, incoming: &mut Incoming) -> Result<UpdateAnswer, Failure> {
-        let answer = self.cancel.run_until_cancelled(incoming.receive(SILENCE)).await;
-        Ok(answer.unwrap_or(Ok(UpdateAnswer::Abandoned))?)
-    }
-
-    /// Copies the live rounds, for as long as the home sends heartbeats.
-    async fn catch_up(
-        &self,
-        replicas: Replicas<Pipe>,
-        incoming: &mut Incoming,
-        stop: &CancellationToken,
-    ) -> Result<Replicas<Pipe>, Failure> {
+    fn start_round(&self, round: Round, links: &mut Links) {
+        let shows_progress = std::mem::take(&mut links.shows_progress);
         let report = self.report.clone();
         let shown = Mutex::new((Instant::now(), BTreeMap::new()));
         let show = move |name: &str, progress: Progress| {
@@ -223,58 +269,21 @@ impl Updater {
             volumes.insert(name.to_owned(), progress);
             if shown_at.elapsed() >= PROGRESS_PERIOD {
                 *shown_at = Instant::now();
-                report(Event::Progressed(volumes.clone()));
+                report(Notice::Progressed(volumes.clone()));
             }
         };
-        let mut copying = std::pin::pin!(work_on(replicas, move |replicas| replicas.catch_up(&show)));
-        tokio::select! {
-            biased;
-            copied = &mut copying => copied,
-            answer = self.answer(incoming) => {
-                stop.cancel();
-                drop(copying.await);
-                Err(failure_of(answer))
-            }
-        }
+        links.start(move |replicas| {
+            let show: ShowProgress<'_> = &show;
+            replicas.round(kind_of(round), shows_progress.then_some(show))
+        });
     }
 
-    /// Copies the last rounds, while the writers are frozen. Returns the length of a freeze that has held.
-    async fn finish(
-        &self,
-        replicas: Replicas<Pipe>,
-        incoming: &mut Incoming,
-        outgoing: &Outgoing,
-        stop: &CancellationToken,
-    ) -> Result<(Replicas<Pipe>, Duration), Failure> {
-        let copying = async {
-            let copied = work_on(replicas, Replicas::finish).await;
-            copied.inspect_err(|_| outgoing.send(&UpdateRequest::GiveUp))
-        };
-        let verdict = async {
-            let verdict = self.answer(incoming).await;
-            match verdict {
-                Ok(UpdateAnswer::Thawed { .. }) => {}
-                // The round that has failed on the home is about to bring the reason.
-                Ok(UpdateAnswer::Abandoned) => {}
-                Ok(UpdateAnswer::Frozen | UpdateAnswer::Failed(_)) | Err(_) => stop.cancel(),
-            }
-            verdict
-        };
-        let (copied, verdict) = tokio::join!(copying, verdict);
-        match verdict {
-            Ok(UpdateAnswer::Thawed { pause }) => Ok((copied?, pause)),
-            Ok(UpdateAnswer::Abandoned) => Err(copied.err().unwrap_or_else(|| failure_of(verdict))),
-            Ok(UpdateAnswer::Frozen | UpdateAnswer::Failed(_)) | Err(_) => Err(failure_of(verdict)),
-        }
-    }
-
-    /// Brings the standbys back to their last update, so that a promotion need not do it.
     async fn undo(&self) -> Result<(), Failure> {
         let (store, volumes) = (self.store.clone(), self.group.volumes.clone());
         let undo = move || {
             let mut present = volumes.keys().filter(|name| store.standby_folder(name).is_ok());
             present.try_for_each(|name| recover(&store, name).map(drop))
         };
-        in_background("update-standby", undo).await.ok_or_else(Failure::lost_thread)?
+        in_background("update-standby", undo).await.ok_or_else(lost_thread)?
     }
 }
