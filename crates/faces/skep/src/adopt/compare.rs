@@ -74,16 +74,17 @@ fn have_same_content(dockerd: &Path, skep: &Path, size: u64) -> io::Result<bool>
     }
 }
 
-/// Whether an inspection has everything that a request sets. A daemon adds defaults, so it may have more.
+/// Whether an inspection has everything that a request sets. A daemon adds defaults for the rest.
 pub(super) fn has_setting(found: &Value, wanted: &Value) -> bool {
     match wanted {
         Value::Null => true,
         Value::String(text) if text.is_empty() => true,
         Value::Bool(false) if found.is_null() => true,
         Value::Object(members) => members.iter().all(|(key, member)| has_setting(&found[key], member)),
-        Value::Array(items) => {
-            items.iter().all(|item| found.as_array().into_iter().flatten().any(|found| has_setting(found, item)))
-        }
+        Value::Array(items) if items.is_empty() => true,
+        Value::Array(items) => found.as_array().is_some_and(|found| {
+            found.len() == items.len() && found.iter().zip(items).all(|(found, item)| has_setting(found, item))
+        }),
         Value::String(_) | Value::Bool(_) | Value::Number(_) => found == wanted,
     }
 }
