@@ -1,6 +1,6 @@
 //! The target's part in a move (ADR 0027): which round it copies next, when it has caught up, and when it gives up.
 //!
-//! The caller asks for a step, takes it, notes what has happened, and asks again. Times are on a clock that never jumps.
+//! The caller asks for a step, takes it, notes what has happened, and asks again. Times are on a monotonic clock.
 
 #[cfg(test)]
 mod tests;
