@@ -48,9 +48,11 @@ pub struct FileRules {
     pub owners: BTreeMap<String, FileOwner>,
     /// Paths of the volume that hold data. A seed may fill them once, and never changes them.
     pub kept: BTreeSet<String>,
-    /// Paths of the volume that a user lets the seed replace although a task has written them. Each has the
+    /// Paths of the volume that a user lets the seed replace although they may be data. Each has the
     /// fingerprint that was last seeded there, or 0, so that the consent holds for one change only.
     pub replaced: BTreeMap<String, u64>,
+    /// The epoch of the volume's copy for which `replaced` holds.
+    pub consent_epoch: u64,
 }
 
 /// The ids to which a user has given a file. 0 leaves the choice to the node.
@@ -61,6 +63,15 @@ pub struct FileOwner {
 }
 
 impl FileRules {
+    /// Returns the rules for the copy with this epoch. An undo or a restore brings another, whose files must stay.
+    #[must_use]
+    pub fn for_epoch(mut self, epoch: Option<u64>) -> Self {
+        if epoch != Some(self.consent_epoch) {
+            self.kept.extend(std::mem::take(&mut self.replaced).into_keys());
+        }
+        self
+    }
+
     pub fn owner_of(&self, path: &str) -> FileOwner {
         ancestors(path).find_map(|step| self.owners.get(step)).copied().unwrap_or_default()
     }

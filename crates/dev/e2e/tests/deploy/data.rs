@@ -113,7 +113,7 @@ fn files_that_may_be_data_stop_a_deploy_until_the_file_or_a_flag_settles_it() {
     has(&project.deploy(1), &["--replace-files ./data/app.conf"]);
     project.exits(0, &format!("{DEPLOY} --replace-files data/app.conf"));
     assert_eq!(project.inside("app", read), "three real");
-    project.exits(0, "skep volume undo --force shop_files.data");
+    project.exits(0, "skep volume undo shop_files.data");
     shell.soon("docker exec shop_app.1 cat /data/app.conf", "task");
 }
 

@@ -14,6 +14,7 @@ use hyper::body::Frame;
 use skep_api::volume_home::Effect;
 use skep_api::volume_transfer::TransferTarget;
 use skep_model::Labels;
+use skep_model::seed::SINGLE_FILE;
 use skep_os::blocking;
 use skep_tarball::folder::{self, Survey, Tree};
 use tokio::sync::mpsc;
@@ -23,8 +24,6 @@ use super::meter::Meter;
 use crate::api::{Api, decode, escaped};
 use crate::{complete, consent};
 
-/// Name in the volume of an [`Import::root`] that is a regular file.
-const SINGLE_FILE: &str = "file";
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_AHEAD: usize = 16;
 
@@ -85,13 +84,6 @@ pub(crate) async fn into_new_volume(api: &Api, import: &Import) -> anyhow::Resul
         if root.is_file() { Tree::file(root, SINGLE_FILE) } else { Tree::folder(root).and_then(|all| all.only(parts)) };
     let target = TransferTarget { name: volume.clone(), node: node.clone(), labels: labels.clone(), replace: false };
     send(api, &target, Input::Files(tree.map_err(|error| advised(error, volume))?), *is_quiet).await.map(drop)
-}
-
-/// Has the volume's home copy it at one moment, and set that copy aside for a day. Its tasks go on.
-pub(crate) async fn keep_copy(api: &Api, volume: &str) -> anyhow::Result<()> {
-    let request = api.request("POST", &format!("/skep/volumes/{}/keep-copy", escaped(volume)), Bytes::new())?;
-    api.0.send(request).await?;
-    Ok(())
 }
 
 async fn send(api: &Api, target: &TransferTarget, input: Input, is_quiet: bool) -> anyhow::Result<Effect> {

@@ -112,7 +112,8 @@ impl Engine {
             let nested = nested_folders(record, &files.target);
             let target = files.target.clone();
             let part = mount.map(|mount| mount.subpath.clone()).unwrap_or_default();
-            let rules = files.rules.clone();
+            let marker = mount.and_then(|mount| self.inner.volumes.marker(&mount.name));
+            let rules = files.rules.clone().for_epoch(marker.map(|marker| marker.epoch));
             let rootfs = rootfs.to_owned();
             let user = record.config.user.clone();
             try_blocking(move || {

@@ -26,6 +26,7 @@ use crate::error::{ApiError, Result};
 use crate::extract::{Params, Path, RawJson, header};
 use crate::route::manual::Manual;
 use crate::route::{FORM_BYTES, Need, Route, doc, post};
+use crate::routes::volume_transfers::keep_copy;
 use crate::state::ServerState;
 
 const MAX_MONITOR: Duration = Duration::from_hours(24);
@@ -190,6 +191,12 @@ pub(super) async fn plan_of(state: &ServerState, door: &Door, mut ready: Ready, 
 pub(super) async fn submit(state: &ServerState, door: &Door, mut ready: Ready, query: &Params) -> Result<DeployReply> {
     query.text("basis").clone_into(&mut ready.deployment.basis);
     ready.deployment.consent = consent(query);
+    if !ready.deployment.consent.replace_files.is_empty() {
+        let plan = state.node().stack_plan(&door.caller(), ready.deployment.clone()).await;
+        for volume in plan.map_err(|error| door.error(error))?.data.copies {
+            keep_copy(state, door, &volume).await?;
+        }
+    }
     let accepted = state.node().stack_deploy(&door.caller(), ready.deployment).await;
     let reply = reply(state, accepted.map_err(|error| door.error(error))?)?;
     Ok(DeployReply { warnings: [ready.warnings, reply.warnings].concat(), commit: ready.commit, ..reply })

@@ -11,7 +11,7 @@ use skep_model::stack::tree::{Tree, TreeWish};
 use skep_model::task::{ContainerSpec, Mount};
 use skep_store::Format;
 
-use super::swarm::{describe, exists, home, is_forgotten, list, survey};
+use super::swarm::{describe, epoch, exists, home, is_forgotten, list, survey};
 use super::verdict::{Judge, Verdict};
 use crate::denied::{Denied, Result};
 use crate::intent::{Consent, Deployment};
@@ -226,7 +226,7 @@ fn compare(
     refusals: &mut Vec<String>,
 ) -> Result<FileRules> {
     let TreeWish { tree, seed, .. } = wish;
-    let mut rules = FileRules::default();
+    let mut rules = FileRules { consent_epoch: epoch(request.view, &tree.volume), ..FileRules::default() };
     let Some(survey) = survey(request, &tree.volume, seed.query(), true)? else { return Ok(rules) };
     let plain = |path: &str| Vec::from_iter(path.split('/').filter(|name| !matches!(*name, "" | "."))).join("/");
     let consented = BTreeSet::from_iter(consent.replace_files.iter().map(|path| plain(path)));
@@ -238,7 +238,8 @@ fn compare(
         let has_consent = is_in_any(&plain(&tree.shown(path)), &consented);
         // The node would take a declared database for data.
         let is_declared_database = wish.declared_files.contains(path) && seed.binaries.contains(path);
-        if (verdict == Verdict::Conflict && has_consent) || (verdict == Verdict::Arrives && is_declared_database) {
+        let needs_consent = !matches!(verdict, Verdict::Arrives | Verdict::HasNoEffect);
+        if (needs_consent && has_consent) || (verdict == Verdict::Arrives && is_declared_database) {
             rules.replaced.insert(path.to_owned(), difference.consent_key());
         }
         match verdict {
@@ -253,7 +254,7 @@ fn compare(
     if rules.replaced.len() > MAX_REPLACED {
         let advice = format!("replace all its files with `skep volume import --replace {} FOLDER`", tree.volume);
         refusals
-            .push(format!("--replace-files may replace {MAX_REPLACED} files that tasks wrote in {volume}: {advice}"));
+            .push(format!("--replace-files may replace {MAX_REPLACED} files in {volume}: {advice}"));
     }
     if !conflicts.is_empty() || !unclear.is_empty() {
         refusals.push(refusal(tree, &volume, &conflicts, &unclear));
@@ -299,7 +300,10 @@ fn set_rules(files: &mut Shipped, part: &str, wish: &TreeWish, compared: &FileRu
     let overlaps = |path: &String| is_in(path, part) || is_in(part, path);
     let mut rules = files.rules.clone().unwrap_or_default();
     rules.kept = wish.tree.data.iter().chain(&compared.kept).filter(|path| overlaps(path)).cloned().collect();
-    rules.replaced.extend(compared.replaced.clone().into_iter().filter(|(path, _)| overlaps(path)));
+    if compared.replaced.keys().any(overlaps) {
+        rules.replaced = compared.replaced.clone().into_iter().filter(|(path, _)| overlaps(path)).collect();
+        rules.consent_epoch = compared.consent_epoch;
+    }
     if files.rules.is_some() || rules != FileRules::default() {
         files.rules = Some(rules);
     }

@@ -17,6 +17,13 @@ pub(super) fn home<'a>(view: &'a View, volume: &str) -> Option<&'a NodeId> {
     view.get::<Volume>(volume)?.status.home.node()
 }
 
+pub(super) fn epoch(view: &View, volume: &str) -> u64 {
+    match view.get::<Volume>(volume).map(|stored| &stored.status.home) {
+        Some(Home::Node { epoch, .. }) => *epoch,
+        Some(_) | None => 0,
+    }
+}
+
 /// Whether a task would find anything but a new volume under this name.
 pub(super) fn exists(view: &View, volume: &str) -> bool {
     let has_files =
