@@ -134,7 +134,7 @@ fn a_tree_is_one_volume_whichever_parts_are_mounted_and_wherever_the_file_moves(
     project.exits(0, &format!("cd deploy; {DEPLOY} -p shop"));
     project.exits(0, &format!("cp -a . ../clone; cd ../clone/deploy; {DEPLOY} -p shop"));
     assert_eq!(project.tasks("app"), tasks);
-    project.edit("compose.yaml", ":/data]", ":/data:ro]");
+    project.write("compose.yaml", &compose(&[("app", "./data:/data:ro")]));
     has(&project.deploy(1), &["read-only copy", "--leave-data shop_files.data"]);
 }
 
@@ -154,9 +154,10 @@ fn a_plan_begins_with_what_starts_empty_or_moves() {
     for (volume, node) in [("shop_one", "node1"), ("shop_two", "node2")] {
         project.exits(0, &format!("skep volume ls | grep '{volume} *{node}' || skep volume move {volume} {node}"));
     }
+    shell.soon("echo $(docker service ls --format '{{.Replicas}}')", "1/1 1/1");
     let backup = ("backup", "'one:/a:ro', 'two:/b:ro'");
     project.write("compose.yaml", &compose(&[("db", "'one:/data'"), ("mail", "'two:/data'"), backup]));
-    let plan = project.exits(2, "skep stack plan");
+    let plan = project.exits(2, "skep stack plan --monitor 500ms");
     has(&plan, &["moves from", "~ restart", "downtime"]);
     assert!(!plan.contains("problem"), "{plan}");
 }
