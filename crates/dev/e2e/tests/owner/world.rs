@@ -20,6 +20,8 @@ pub(crate) const NODES: [usize; 3] = [MANAGER, 2, 3];
 const PATIENCE: Duration = Duration::from_secs(90);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Errors that ask to run the command again.
+const OVERTAKEN: [&str; 2] = ["update out of sequence", "has changed since this plan was made"];
 
 /// Starts a host's daemon. The hosts share this machine's files, so each first gets its own `$SRV` and witness.
 const BOOT: &str = r#"#!/bin/sh -e
@@ -137,7 +139,8 @@ impl World {
         let outcome = self.find(Rule::Consent, "the command gets its turn", || {
             let outcome = self.ask(command);
             self.last_output.replace(outcome.output.clone());
-            (!outcome.output.contains("update out of sequence")).then_some(outcome)
+            let is_overtaken = OVERTAKEN.iter().any(|text| outcome.output.contains(text));
+            (!is_overtaken).then_some(outcome)
         })?;
         if outcome.code != 0 {
             self.note(as_comment(&format!("{}exit {}", self.last_output.take(), outcome.code)));
