@@ -60,7 +60,7 @@ fn the_largest_part_of_a_tree_that_is_too_large_to_ship_is_data() {
 
 #[test]
 fn a_declaration_that_would_have_no_effect_is_refused() {
-    let with = |section: &str| web_file("volumes: ['./app:/app']") + "x-skep: " + section;
+    let with = |section: &str| folder(&(web_file("volumes: ['./app:/app']") + "x-skep: " + section), &[]);
     assert_refused(&with("{ data: [./ap] }"), "no service mounts this path");
     assert_refused(&with("{ date: [./app] }"), "has the lists");
     assert_refused(&with("{ data: ./app }"), "has the lists");
