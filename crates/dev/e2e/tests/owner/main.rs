@@ -112,7 +112,7 @@ mod with_compose {
 
     #[test]
     fn the_owner_of_a_stack_loses_no_data() {
-        check(1);
+        check(13);
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod with_compose {
 
     #[test]
     fn the_owner_of_docker_services_loses_no_data() {
-        check(4);
+        check(34);
     }
 
     #[test]
