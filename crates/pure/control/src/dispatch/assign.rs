@@ -88,12 +88,14 @@ impl<'a> Assigner<'a> {
                 set.tasks.insert(task.id.clone(), task.clone());
             }
         }
+        // A task that is held back for its volume keeps its networks here. Its address is in them already, so it could
+        // otherwise join one that the host is just removing.
+        self.add_networks(node_id, &mut set);
         self.orders.add(node_id, &mut set);
         set.homes.clone_from(&volumes::home_notes(self.view));
         set.images.clone_from(ImageOrders::of(self.view).of_node(node_id));
         set.meters.clone_from(&Meters::of(self.view).0);
         add_guards(self.view, self.absences, &mut set);
-        self.add_networks(node_id, &mut set);
         self.records.add(&mut set);
         pod_network::assign(self.view, node_id, &mut set);
         self.add_files(&mut set);
