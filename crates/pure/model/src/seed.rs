@@ -196,6 +196,9 @@ impl Seed {
         let has_consent = |step: &Difference<'_>| rules.replaced.get(step.path) == Some(&step.consent_key());
         let mut differences = self.differences(survey);
         differences.retain(|step| has_consent(step) || !is_in_any(step.path, &kept));
+        if !filled.is_empty() {
+            differences.retain(|step| rules.replaced.get(step.path) != Some(&FileRules::WITHDRAWN));
+        }
         let (conflicts, mut steps): (Vec<_>, Vec<_>) =
             differences.into_iter().partition(|step| step.state == State::Written && !has_consent(step));
         // Some files of one state beside some of another would damage a store that has several.

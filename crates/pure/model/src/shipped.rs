@@ -63,11 +63,14 @@ pub struct FileOwner {
 }
 
 impl FileRules {
+    /// The value in `replaced` of a path whose consent was for another copy of the volume.
+    pub(crate) const WITHDRAWN: u64 = u64::MAX;
+
     /// Returns the rules for the copy with this epoch. An undo or a restore brings another, whose files must stay.
     #[must_use]
     pub fn for_epoch(mut self, epoch: Option<u64>) -> Self {
         if epoch != Some(self.consent_epoch) {
-            self.kept.extend(std::mem::take(&mut self.replaced).into_keys());
+            self.replaced.values_mut().for_each(|key| *key = Self::WITHDRAWN);
         }
         self
     }

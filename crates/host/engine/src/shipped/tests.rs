@@ -192,6 +192,15 @@ fn a_consent_replaces_a_tasks_file_once() {
 }
 
 #[test]
+fn a_consent_does_not_hold_for_the_copy_that_an_undo_brings_back() {
+    let volume = seeded(&["conf=1"]);
+    write(&volume, "rows", "task");
+    let replaced = [("rows".into(), 0), ("more".into(), 0)].into();
+    let rules = FileRules { replaced, consent_epoch: 1, ..FileRules::default() }.for_epoch(Some(2));
+    assert_eq!(seed_part(&volume, "", &rules, &["conf=2", "more=local", "rows=local"]), ["conf=2", "rows=task"]);
+}
+
+#[test]
 fn data_is_filled_once_and_never_changed() {
     let rules = FileRules { kept: ["photos".into()].into(), ..FileRules::default() };
     let volume = tempfile::tempdir().unwrap();
