@@ -115,6 +115,11 @@ fn files_that_may_be_data_stop_a_deploy_until_the_file_or_a_flag_settles_it() {
     assert_eq!(project.inside("app", read), "three real");
     project.exits(0, "skep volume undo shop_files.data");
     shell.soon("docker exec shop_app.1 cat /data/app.conf", "task");
+
+    project.exits(0, "skep volume import outside data; docker volume rm outside");
+    shell.soon("skep volume ls", "removed");
+    let external = compose(&[("app", "'one:/one'")]).replace("one: ,", "one: { name: outside, external: true },");
+    has(&Project::new(&shell, "other", &external).deploy(1), &["skep volume undo outside"]);
 }
 
 #[test]

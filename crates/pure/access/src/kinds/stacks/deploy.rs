@@ -9,7 +9,7 @@ use skep_model::shipped::{Archive, Shipped};
 use skep_model::stack::wish::{ArchiveWish, ServiceWish, StackWish};
 use skep_model::stack::{Content, MAX_SERVICES, StackService};
 use skep_model::task::{ConfigReference, SecretReference};
-use skep_model::volume::{HostVolumes, MAX_REPORTED, Volume};
+use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_model::{Labels, NodeId, STACK_LABEL};
 use skep_store::View;
 
@@ -134,9 +134,17 @@ fn check_external_volumes(view: &View, wish: &StackWish) -> Result<()> {
         let volumes = view.get::<HostVolumes>(node.as_str()).map(|report| &report.spec.volumes);
         volumes.is_none_or(|volumes| volumes.len() >= MAX_REPORTED || volumes.contains_key(name))
     };
+    // The record of a removed volume stays for as long as its data is set aside.
+    let is_recorded = |name: &str| view.get::<Volume>(name).is_some_and(|volume| volume.status.home != Home::Unused);
     let may_exist =
-        |name: &str| view.get::<Volume>(name).is_some() || view.nodes().any(|node| may_have(&node.id, name));
+        |name: &str| is_recorded(name) || view.nodes().any(|node| may_have(&node.id, name));
     let Some(name) = wish.external_volumes.iter().find(|name| !may_exist(name)) else { return Ok(()) };
+    if view.all::<HostVolumes>().any(|report| report.spec.set_aside_of(name).next().is_some()) {
+        return Err(Denied::BadRequest(format!(
+            "the external volume {name} was removed: bring it back with `skep volume undo {name}`, or run `docker \
+             volume create {name}` to start empty"
+        )));
+    }
     Err(Denied::BadRequest(format!(
         "no node has the external volume {name}: check its name, or run `docker volume create {name}` first"
     )))
