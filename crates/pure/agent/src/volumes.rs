@@ -86,7 +86,7 @@ pub fn settled_removals(orders: &BTreeMap<String, VolumeOrder>, disk: &HostVolum
     disk.removed.iter().filter(|marker| !is_still_home(marker)).cloned().collect()
 }
 
-/// Whether [`Step::Create`] takes over an anonymous volume that Compose left. It does not after a user gave the data up.
+/// Whether [`Step::Create`] takes over an anonymous volume that Compose left. It does not after `forget`.
 pub fn is_first_use(order: &VolumeOrder) -> bool {
     matches!(order.duty, Duty::Keep { origin: Some(Origin::FirstUse), .. })
 }

@@ -28,7 +28,7 @@ use crate::shared_map::{self, SharedMap};
 use crate::task::{Task, TaskStatus};
 use crate::traffic::Traffic;
 use crate::volume::VolumeOrder;
-use crate::volume::occupancy::HomeNotes;
+use crate::volume::occupancy::{HomeNotes, KnownHomes};
 use crate::volume::search::Searches;
 use crate::{ConfigId, Labels, NetworkId, NodeId, SecretId, ServiceId, TaskId, Timestamp};
 
@@ -346,6 +346,12 @@ macro_rules! each_table {
 }
 
 impl AssignmentSet {
+    /// `node` is the one that has these assignments.
+    pub fn known_homes(&self, node: &NodeId) -> KnownHomes {
+        let ordered = self.volumes.keys().cloned().collect();
+        KnownHomes { node: Some(node.clone()), notes: self.homes.clone(), ordered }
+    }
+
     /// The period of this node's heartbeats, if the swarm is large (ADR 0042).
     pub fn large_swarm_period(&self) -> Option<Duration> {
         self.heartbeats.values().next().copied()

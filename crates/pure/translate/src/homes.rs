@@ -82,7 +82,8 @@ fn keep_replicas_together(input: &Input<'_>, services: &mut [Service<'_>]) {
     }
 }
 
-/// Whether all these services have constraints, and not the same. The members of a cluster use one path on several nodes.
+/// Whether all these services have constraints, and not the same. The members of a cluster use one path on
+/// several nodes.
 fn are_placed_apart<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> bool {
     let placements = BTreeSet::from_iter(specs.map(|spec| BTreeSet::from_iter(spec.task.constraints())));
     placements.len() > 1 && placements.iter().all(|constraints| !constraints.is_empty())

@@ -75,8 +75,7 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}: use a whole number")))
 }
 
-#[test]
-#[ignore = "runs by hand, for as long as its variables say"]
+/// Runs by hand, for as long as the variables say.
 fn search() {
     let shrinking = Duration::from_mins(number("SKEP_OWNER_SHRINK_MINUTES").unwrap_or(SHRINK_MINUTES));
     let mut failed = Vec::new();
@@ -112,7 +111,8 @@ mod with_compose {
 
     #[test]
     fn the_owner_of_a_stack_loses_no_data() {
-        check(13);
+        let variables = ["SKEP_OWNER_SEED", "SKEP_OWNER_MINUTES", "SKEP_OWNER_STORY"];
+        if variables.iter().any(|name| std::env::var_os(name).is_some()) { super::search() } else { check(13) }
     }
 
     #[test]

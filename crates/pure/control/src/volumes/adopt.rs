@@ -94,7 +94,7 @@ fn is_barred_on(view: &View, uses: &Uses, node: &NodeId, name: &str) -> bool {
     mounts_of(uses, name).all(|mount| mount.is_barred_from(copy.map_or("", |copy| &copy.stack)))
 }
 
-/// Returns `None` if the volume needs no home: each node may have its own, or its data is not in a folder of the engine.
+/// Returns `None` if the volume needs no home: each node may have its own, or its data is outside the engine.
 fn new_record(view: &View, uses: &Uses, name: &str, ids: &mut dyn IdSource) -> Option<Record> {
     // A claim's reader may come before its writer, and must be on the same node.
     let is_claim = view.get::<VolumeClaim>(name).is_some();

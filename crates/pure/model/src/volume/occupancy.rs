@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::mounts::is_within;
 use super::writers::{HomeNote, PlainWriter, TaskWriter, UNGUARDED_LABEL, described};
 use crate::NodeId;
-use crate::assignment::AssignmentSet;
 
 /// The homes of a swarm, by the volume's name.
 pub type HomeNotes = BTreeMap<String, Arc<HomeNote>>;
@@ -51,10 +50,6 @@ pub struct Occupants {
 }
 
 impl KnownHomes {
-    pub fn of(node: &NodeId, set: &AssignmentSet) -> Self {
-        Self { node: Some(node.clone()), notes: set.homes.clone(), ordered: set.volumes.keys().cloned().collect() }
-    }
-
     fn is_own(&self, note: &HomeNote) -> bool {
         self.node.as_ref() == Some(&note.node)
     }

@@ -9,7 +9,6 @@ use skep_agent::spec::NodeFacts;
 use skep_agent::task::{Effect, TaskEvent};
 use skep_agent::worker::{Effects, Now, Worker};
 use skep_model::task::TaskState;
-use skep_model::volume::occupancy::KnownHomes;
 use skep_model::{NodeId, TaskId};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -159,7 +158,7 @@ impl WorkerLoop {
             networks: assignments.set.networks.iter().map(|(id, n)| (id.clone(), n.spec.clone())).collect(),
         });
         self.homed.clone_from(&assignments.set.homed);
-        self.executor.follow_homes(KnownHomes::of(&self.names.0, &assignments.set), assignments.fresh);
+        self.executor.follow_homes(assignments.set.known_homes(&self.names.0), assignments.fresh);
         match assignments.fresh {
             true => self.worker.assign(&assignments.set, now(), effects),
             false => self.worker.resume((*assignments.set).clone(), now(), effects),

@@ -12,8 +12,8 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs while this manager leads, and ends when the swarm has this program's format.
 ///
-/// Only managers must read the new format. The migration still waits for the workers, because it ends the way back to the older
-/// release, and an upgrade may yet fail on a worker.
+/// Only managers must read the new format. The migration still waits for the workers, because it ends the way back
+/// to the older release, and an upgrade may yet fail on a worker.
 pub(super) async fn run(consensus: Consensus, term: u64) {
     let newest = consensus.own_format();
     while batch_to(&consensus.view(), newest).is_some() {

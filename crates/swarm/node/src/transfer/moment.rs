@@ -1,6 +1,6 @@
 //! Copies a volume that is in use to a folder of the same host, as it is at one moment.
 //!
-//! The rounds are those of a standby (ADR 0031): the writers are frozen only for the last, which reads what has changed.
+//! The rounds are those of a standby (ADR 0031): the writers are frozen only for the last, which reads the changes.
 
 use std::os::unix::net::UnixStream;
 use std::path::Path;

@@ -15,14 +15,13 @@ use skep_model::{Labels, Timestamp};
 use skep_os::locked;
 
 use super::deletion::check_has_no_mount;
-use super::markers::{MARKER, REMOVED, read_marker, sync};
+use super::markers::{MARKER, REMOVED, SET_ASIDE, read_marker, sync};
 use super::scratch::delete_in_background;
 use super::{DATA, DESCRIPTION, DRIVER, VolumeStore, make_folder, read_description, write_json};
 use crate::volume::types::Saved;
 use crate::volume::{Result, VolumeError, copy};
 
-/// Directories of the copies, by key. Neither is a valid volume name.
-pub(super) const SET_ASIDE: &str = ".aside";
+/// Directory of the copies that are on their way, by key. Not a valid volume name.
 const ARRIVING: &str = ".arriving";
 const ASIDE_NOTE: &str = "aside.json";
 /// Length of a container's id as `docker ps` shows it.

@@ -18,6 +18,8 @@ use crate::volume::{Result, VolumeError, local};
 pub(super) const MARKER: &str = "marker.json";
 /// Directory with the markers of volumes that a user removed, by key. Not a valid volume name.
 pub(super) const REMOVED: &str = ".removed";
+/// Directory of the copies that are set aside, by key. Not a valid volume name.
+pub(super) const SET_ASIDE: &str = ".aside";
 const MAX_KEY_BYTES: usize = 100;
 
 /// Content of `volumes/<name>/marker.json`.
@@ -128,7 +130,7 @@ impl VolumeStore {
         fs::metadata(&data).map_err(VolumeError::io("find", &data))?;
         // Made now, so that a user can remove the volume when the disk is full.
         self.make_area(REMOVED)?;
-        self.make_area(super::copies::SET_ASIDE)?;
+        self.make_area(SET_ASIDE)?;
         let file = MarkerFile { marker: marker.clone(), is_mount_point: local::is_mount_point(&data) };
         write_json(&folder.join(MARKER), &file)
     }

@@ -136,8 +136,7 @@ fn check_external_volumes(view: &View, wish: &StackWish) -> Result<()> {
     };
     // The record of a removed volume stays for as long as its data is set aside.
     let is_recorded = |name: &str| view.get::<Volume>(name).is_some_and(|volume| volume.status.home != Home::Unused);
-    let may_exist =
-        |name: &str| is_recorded(name) || view.nodes().any(|node| may_have(&node.id, name));
+    let may_exist = |name: &str| is_recorded(name) || view.nodes().any(|node| may_have(&node.id, name));
     let Some(name) = wish.external_volumes.iter().find(|name| !may_exist(name)) else { return Ok(()) };
     if view.all::<HostVolumes>().any(|report| report.spec.set_aside_of(name).next().is_some()) {
         return Err(Denied::BadRequest(format!(

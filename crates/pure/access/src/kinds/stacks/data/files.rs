@@ -253,8 +253,7 @@ fn compare(
     let volume = describe(request.view, &tree.volume);
     if rules.replaced.len() > MAX_REPLACED {
         let advice = format!("replace all its files with `skep volume import --replace {} FOLDER`", tree.volume);
-        refusals
-            .push(format!("--replace-files may replace {MAX_REPLACED} files in {volume}: {advice}"));
+        refusals.push(format!("--replace-files may replace {MAX_REPLACED} files in {volume}: {advice}"));
     }
     if !conflicts.is_empty() || !unclear.is_empty() {
         refusals.push(refusal(tree, &volume, &conflicts, &unclear));
