@@ -90,8 +90,8 @@ fn a_tar_that_is_cut_anywhere_or_has_a_second_one_behind_it_is_refused() {
 #[test]
 fn no_member_reaches_a_file_beside_the_folder() {
     use EntryType::{Directory, Link, Regular, Symlink};
-    type Case = (&[(EntryType, &str, &str)], bool);
-    let cases: [Case; 6] = [
+    type Case<'a> = (&'a [(EntryType, &'a str, &'a str)], bool);
+    let cases: [Case<'_>; 6] = [
         (&[(Regular, "../beside", "")], false),
         (&[(Link, "hard", "../beside")], false),
         (&[(Symlink, "up", ".."), (Regular, "up/beside", "")], false),
