@@ -14,7 +14,7 @@ const MAX_LEVELS_MOVED: usize = 3;
 pub(crate) struct History {
     /// Names of the volumes that the swarm has.
     volumes: BTreeSet<String>,
-    /// One for each volume, the most recently used first.
+    /// The tree of each volume, the most recently used first.
     trees: Vec<Tree>,
 }
 

@@ -1,4 +1,4 @@
-//! What a task wrote stays in use, whatever the project's folder has at the next deploy.
+//! A task's files stay in use, whatever the project's folder has at the next deploy.
 
 use skep_e2e::Lab;
 use skep_e2e::database::image;

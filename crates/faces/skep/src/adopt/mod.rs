@@ -38,7 +38,7 @@ struct Adoption<'a> {
     failed: Vec<String>,
 }
 
-/// One of dockerd's images.
+/// An image in dockerd's data root.
 struct Image {
     /// Its target in containerd's store, or its id in overlay2.
     key: String,

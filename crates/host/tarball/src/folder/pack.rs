@@ -31,7 +31,7 @@ type FirstNames = HashMap<(u64, u64), Vec<u8>>;
 /// The state of a tree before it is packed.
 pub struct Survey {
     tree: Tree,
-    /// One for each entry, in the order of the walk.
+    /// The fingerprint of each entry, in the order of the walk.
     fingerprints: Vec<u64>,
     /// Estimated size of the tar.
     pub bytes: u64,

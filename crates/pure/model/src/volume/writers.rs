@@ -33,7 +33,7 @@ pub struct HomeNote {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskWriter {
     pub service: String,
-    /// One for each container of its tasks.
+    /// The program of each container of its tasks.
     pub programs: Vec<Program>,
 }
 
