@@ -37,6 +37,13 @@ struct Made {
     diff_id: DiffId,
 }
 
+/// Returns the file in which daemons of one machine share this binary's digest, if `SKEP_DIGEST_CACHE` names a folder.
+/// The tests start a thousand hosts, and without SHA instructions each would hash for two seconds.
+fn shared_digest(exe: &fs::Metadata) -> Option<PathBuf> {
+    let folder = PathBuf::from(std::env::var_os("SKEP_DIGEST_CACHE")?);
+    Some(folder.join(format!("{}-{}-{}-{}.{}", exe.dev(), exe.ino(), exe.len(), exe.mtime(), exe.mtime_nsec())))
+}
+
 impl ImageStore {
     /// Creates the image `name`, whose only file is the binary at `exe`, if it does not exist. From then on, a pull of
     /// `name` restores the image if it was removed, and no prune removes it.
@@ -112,8 +119,15 @@ impl ImageStore {
         self.drop_overwritten(&meta)?;
         // A hard link shares the inode, so the binary's owner and mode must be those in the tar.
         let link = meta.uid() == 0 && meta.gid() == 0 && meta.mode() & 0o7777 == 0o755;
-        let layer = self.inner.layers.register_single_file(FILE, exe, link)?;
+        let shared = shared_digest(&meta);
+        let known = shared.as_ref().and_then(|file| serde_json::from_slice(&fs::read(file).ok()?).ok());
+        let is_new = known.is_none();
+        let layer = self.inner.layers.register_single_file(FILE, exe, link, known)?;
         let lease = self.lease(std::slice::from_ref(&layer.diff_id));
+        if is_new && let Some(file) = shared {
+            // A missing or half-written file only costs the next daemon the time to hash.
+            let _ = fs::write(file, serde_json::json!([layer.diff_id, layer.tar_bytes]).to_string());
+        }
         let made = Made {
             device: meta.dev(),
             inode: meta.ino(),

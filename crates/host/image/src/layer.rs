@@ -240,7 +240,14 @@ impl Layers {
 
     /// Creates a layer with a single file. If possible, the file is a hard link to `exe`, so that containers and the
     /// daemon share its memory pages.
-    pub(super) fn register_single_file(&self, name: &str, exe: &Path, link: bool) -> Result<Arc<Layer>, ImageError> {
+    /// `known` is the digest and length of the layer's tar, if the caller has them.
+    pub(super) fn register_single_file(
+        &self,
+        name: &str,
+        exe: &Path,
+        link: bool,
+        known: Option<(DiffId, u64)>,
+    ) -> Result<Arc<Layer>, ImageError> {
         let scratch = self.scratch()?;
         let diff = scratch.join("diff");
         make_root(&diff)?;
@@ -251,8 +258,10 @@ impl Layers {
             fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o755))
                 .map_err(ImageError::io("change the mode of", &file))?;
         }
-        let tar = pack::single_file(name, &file)?;
-        let (diff_id, tar_bytes) = HashReader::new(tar).finish().map_err(ImageError::io("read", &file))?;
+        let (diff_id, tar_bytes) = match known {
+            Some(known) => known,
+            None => HashReader::new(pack::single_file(name, &file)?).finish().map_err(ImageError::io("read", &file))?,
+        };
         let size_bytes = fs::metadata(&file).map_err(ImageError::io("read", &file))?.len();
         let source = Source::SingleFile { name: name.to_owned() };
         let layer = self.place(&scratch, Layer { diff_id, size_bytes, tar_bytes, source, boot: None })?;
