@@ -7,7 +7,9 @@ use skep_model::backup::BackupRun;
 use skep_model::cluster::Cluster;
 use skep_model::inventory::Inventory;
 use skep_model::network::{INGRESS_NETWORK_NAME, Network, NetworkSpec};
-use skep_model::node::{Availability, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role};
+use skep_model::node::{
+    Availability, LEFT_THE_SWARM, ManagerInfo, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role,
+};
 use skep_model::{Labels, Meta, NetworkId, NodeId, Timestamp};
 use skep_store::{Batch, Change, Event, Object, ObjectKey, View};
 
@@ -85,7 +87,9 @@ pub fn ready(
 /// Marks a node as down because it fell silent (`heartbeat failure`) or left.
 pub fn down(view: &View, node_id: &NodeId, message: &str, now: Timestamp) -> Option<Change> {
     let node = view.node(node_id)?;
-    (node.status.state != NodeState::Down).then(|| Change::SetNodeStatus {
+    // A host ends its session before it says goodbye, so it may be down already.
+    let is_news = node.status.state != NodeState::Down || (message == LEFT_THE_SWARM && !node.status.has_left());
+    is_news.then(|| Change::SetNodeStatus {
         node_id: node_id.clone(),
         status: NodeStatus {
             state: NodeState::Down,

@@ -166,7 +166,8 @@ fn a_move_that_cannot_succeed_says_why_and_leaves_the_task_running() {
     let tasks = || swarm.sh("docker service ps --quiet db").ok();
     let first_task = tasks();
 
-    swarm.lab.docker(home, "run --detach --name intruder --volume rows:/data busybox sleep 1d").ok();
+    let intruder = "--name intruder --label skep.volume.unguarded=rows --volume rows:/data";
+    swarm.lab.docker(home, &format!("run --detach {intruder} busybox sleep 1d")).ok();
     swarm.sh(&move_it).fails("the container intruder writes to the volume rows");
     swarm.lab.docker(home, "rm --force intruder").ok();
 

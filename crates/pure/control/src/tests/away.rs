@@ -137,7 +137,11 @@ fn a_task_is_given_up_when_its_node_leaves_is_drained_or_is_removed() {
         world.cut_off("n2");
         world.apply(vec![Change::RemoveNode { node_id: node_id("n2") }]);
     };
-    let deeds: [fn(&mut World); 3] = [leave, drain, remove];
+    let leave_late = |world: &mut World| {
+        world.cut_off("n2");
+        leave(world);
+    };
+    let deeds: [&dyn Fn(&mut World); 4] = [&leave, &leave_late, &drain, &remove];
     for deed in deeds {
         let (mut world, _, old) = swarm_with(|spec| pin(spec, "n2"));
         deed(&mut world);
