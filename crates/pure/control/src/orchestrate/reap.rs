@@ -11,6 +11,7 @@ use skep_store::{Change, SlotKey, View};
 use super::slot::slots;
 use super::{fence, is_over, on_lost_node};
 use crate::plan::Plan;
+use crate::volumes::bars_promotion;
 
 /// A task is given up when its node has been gone for this long (swarmkit's `defaultOrphanTaskTimeout`).
 const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -19,10 +20,9 @@ const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 pub(super) fn removed_service(plan: &mut Plan, id: &ServiceId) {
     let tasks: Vec<_> = plan.view().tasks_of_service(id).cloned().collect();
     for task in tasks {
+        let is_needed = fence::holds_its_name(plan.view(), &task) || bars_promotion(plan, &task);
         // No node will report about a task that was never assigned.
-        if (is_over(plan.view(), &task) && !fence::holds_its_name(plan.view(), &task))
-            || task.status.state < TaskState::Assigned
-        {
+        if (is_over(plan.view(), &task) && !is_needed) || task.status.state < TaskState::Assigned {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
         } else {
             plan.push(Change::SetTaskDesired { task_id: task.id.clone(), desired_state: TaskState::Remove });
@@ -36,7 +36,10 @@ pub(super) fn stopped(plan: &mut Plan, service: &Service, tasks: &[Arc<Task>]) {
         let unwanted = !task.is_wanted();
         let lingers = still_needed(plan, service, task);
         lingers.into_iter().for_each(|at| plan.wake(at));
-        let removing = task.desired_state >= TaskState::Remove && is_over(plan.view(), task) && lingers.is_none();
+        let removing = task.desired_state >= TaskState::Remove
+            && is_over(plan.view(), task)
+            && lingers.is_none()
+            && !bars_promotion(plan, task);
         if removing || (unwanted && task.node_id.is_none()) || (unwanted && task.status.state < TaskState::Assigned) {
             plan.push(Change::RemoveTask { task_id: task.id.clone() });
         } else if unwanted && !task.status.state.is_terminal() {

@@ -51,6 +51,7 @@ pub(crate) use self::place::{
 };
 use self::record::Records;
 pub(crate) use self::search::{ASKING, assumed_answers, awaits_answers, silent_nodes};
+pub(crate) use self::standby::bars_promotion;
 pub(crate) use self::uses::follows_volume;
 pub use self::uses::{User, users};
 use self::uses::{Uses, volumes_of};

@@ -166,17 +166,36 @@ fn fail_over(plan: &mut Plan, group: &Group<'_>, wish: &StandbyWish, volumes: &m
     }
 }
 
-/// The longest `stop-after` of the group's services and of their tasks on the home. `None` if any of them lacks it. A
-/// task of a removed service counts if it mounts any volume, since its volumes' names are no longer known for sure.
+/// The longest `stop-after` of the group's services and of their tasks on the home. `None` if any of them lacks it.
 fn longest_lease(view: &View, group: &Group<'_>, home: &NodeId) -> Option<Duration> {
     let may_write = |task: &Task| match view.service(&task.service_id) {
         Some(_) => volumes_of(view, task).iter().any(|volume| group.names.contains(volume.name)),
-        None => task.spec.mounts().any(|mount| mount.kind == MountKind::Volume && !mount.read_only),
+        None => group.names.iter().any(|name| may_write_to(task, name)),
     };
     let tasks = view.tasks_of_node(home).filter(|task| task.may_be_running() && may_write(task));
     let of_services = group.services().into_iter().map(|service| stop_after(&service.spec.labels).ok().flatten());
     let mut leases = tasks.map(|task| task.stop_after()).chain(of_services);
     leases.try_fold(Duration::ZERO, |longest, lease| Some(longest.max(lease?)))
+}
+
+/// Whether a task that is being removed must stay in the store for [`longest_lease`]: it may still write on a home that
+/// is cut off and has a standby.
+pub(crate) fn bars_promotion(plan: &mut Plan, task: &Task) -> bool {
+    let view = plan.view().clone();
+    let Some(node) = task.node_id.as_ref().and_then(|node| view.node(node)) else { return false };
+    if node.status.state != NodeState::Down || !task.may_be_running() {
+        return false;
+    }
+    let mut at_home = view.all::<Volume>().filter(|volume| volume.status.home.node() == Some(&node.id));
+    let may_write = at_home.any(|volume| volume.status.standby.is_some() && may_write_to(task, volume.name));
+    let killed_at = task.stop_after().map(|lease| plan.at_the_latest(node.status.since).plus(killed_within(lease)));
+    may_write && !node.status.has_left() && killed_at.is_none_or(|at| !plan.has_come(at))
+}
+
+/// Without the task's service, a template or a claim may stand for any volume.
+fn may_write_to(task: &Task, volume: &str) -> bool {
+    let mut written = task.spec.mounts().filter(|mount| mount.kind == MountKind::Volume && !mount.read_only);
+    written.any(|mount| mount.source == volume || mount.source.contains("{{") || task.spec.pod.is_some())
 }
 
 /// The node and the moment of the standby, if it has all the volumes at the same moment.

@@ -166,3 +166,23 @@ fn a_volume_whose_mount_is_removed_leaves_the_group_of_its_standby() {
         assert_eq!(Vec::from_iter(world.status(name).standby.unwrap().group), [name]);
     }
 }
+
+#[test]
+fn a_writer_without_a_lease_that_is_removed_during_the_outage_still_bars_the_promotion() {
+    let removals: [fn(&mut World, &ServiceId); 2] =
+        [World::remove, |world, cleaner| world.update(cleaner, |spec| crate::tests::replicas(spec, 0))];
+    for remove in removals {
+        let mut world = swarm(2);
+        world.guarded_database();
+        let cleaner = world.database("cleaner", "data", |_| {});
+        let home = world.home("data");
+        world.update_standby(&["data", "wal"]);
+        world.cut_off(&home);
+        remove(&mut world, &cleaner);
+        world.pass(600 * SECOND);
+        assert_eq!(world.home("data"), home);
+        world.come_up(&home);
+        world.pass(60 * SECOND);
+        assert!(world.tasks(&cleaner).is_empty());
+    }
+}
