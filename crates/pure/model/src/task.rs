@@ -148,6 +148,11 @@ impl Task {
         !self.status.state.is_terminal() || self.status.state == TaskState::Orphaned
     }
 
+    /// Whether its container was ever reported, so that it may have written to its mounts.
+    pub fn has_run(&self) -> bool {
+        self.ran_since.is_some() || self.status.container.is_some()
+    }
+
     /// Time between its stop signal and its kill.
     pub fn stop_grace_period(&self) -> Duration {
         self.deletion_grace.unwrap_or_else(|| self.spec.stop_grace_period())

@@ -43,4 +43,5 @@ fn tasks_find_the_data_that_nodes_had_before_and_none_starts_without_it() {
     swarm.lab.change(1, "node update --availability drain node3");
     swarm.soon("docker service ps --no-trunc shop_folder", "disk/folder stays on its host");
     swarm.soon("docker service ps --no-trunc bound", "disk/bound has its files on node3");
+    swarm.sh("docker node rm node3").fails("disk/bound");
 }

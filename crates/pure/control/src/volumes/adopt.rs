@@ -9,7 +9,7 @@ use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
 use skep_store::{SlotKey, View};
 
-use super::copies::{candidates, has_run, holders};
+use super::copies::{candidates, holders};
 use super::record::{Record, is_homeless_somewhere, is_lost, report};
 use super::uses::{Use, Uses};
 use super::{claims, search};
@@ -128,7 +128,7 @@ fn last_used_on<'a>(view: &'a View, used: &Use, name: &str) -> Option<&'a NodeId
     let may_run = |task: &Task| task.is_live() && task.status.state >= TaskState::Assigned;
     let slot = SlotKey::Slot(used.slot?);
     let tasks = view.tasks_of_slot(&used.service.id, &slot);
-    let tasks = tasks.filter(|task| (may_run(task) || has_run(task)) && mounts_it(task));
+    let tasks = tasks.filter(|task| (may_run(task) || task.has_run()) && mounts_it(task));
     let rank = |task: &Task| {
         let runs = task.is_live() && task.status.state == TaskState::Running;
         (runs, task.ran_since.is_some(), task.meta.created_at)

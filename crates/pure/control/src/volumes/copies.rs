@@ -109,6 +109,9 @@ impl Copies {
             _ if allowed.is_empty() => "choose a node with a constraint".to_owned(),
             Some(home) => format!("its volumes are on {}, so move them, copy the files there", node_name(view, home)),
             None if allowed.iter().any(takes_it) => return None,
+            None if allowed.iter().all(|node| view.node(node).is_none()) => {
+                "join that host again, copy the files to a node".to_owned()
+            }
             None => {
                 "the task cannot run there, so check the node's state and the constraints, copy the files".to_owned()
             }
@@ -174,12 +177,15 @@ fn takes_tasks(view: &View, node: &NodeId) -> bool {
 }
 
 fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
-    let mut names = Vec::from_iter(nodes.map(|node| node_name(view, node)));
+    let mut names = Vec::from_iter(nodes.map(|node| match view.node(node) {
+        Some(_) => node_name(view, node),
+        None => format!("the removed node {node}"),
+    }));
     names.sort();
     names.join(" and ")
 }
 
-/// The node on which the task's predecessor ran with the subject, unless it was removed. The only pod of a Kubernetes
+/// The node on which the task's predecessor ran with the subject, also if it is removed. The only pod of a Kubernetes
 /// workload may change its slot.
 fn last_node<'a>(view: &'a View, task: &Task, subject: &str) -> Option<&'a NodeId> {
     let service = view.service(&task.service_id)?;
@@ -188,11 +194,7 @@ fn last_node<'a>(view: &'a View, task: &Task, subject: &str) -> Option<&'a NodeI
         mounts::folders_of(service, other).iter().any(|folder| folder.path == subject)
             || mounts::of_task(service, other).iter().any(|mount| mount.name == subject)
     };
-    let earlier = view.tasks_of_service(&service.id).filter(|other| is_predecessor(other) && has_run(other));
+    let earlier = view.tasks_of_service(&service.id).filter(|other| is_predecessor(other) && other.has_run());
     let last = earlier.filter(|other| had_it(other)).max_by_key(|other| other.meta.created_at)?;
-    view.node(last.node_id.as_ref()?).map(|node| &node.id)
-}
-
-pub(super) fn has_run(task: &Task) -> bool {
-    task.ran_since.is_some() || task.status.container.is_some()
+    last.node_id.as_ref()
 }

@@ -1,5 +1,7 @@
 //! Names the data that the swarm loses with a node, for `docker node rm` and `docker swarm leave`.
 
+use std::collections::BTreeSet;
+
 use super::HostVolumes;
 use super::mounts::FOLDER_LABEL;
 use super::writers::described;
@@ -9,17 +11,23 @@ use crate::Labels;
 const MAX_NAMED: usize = 10;
 
 /// Returns the reason why a node leaves only with `--force`. `homes` has the names and labels of the volumes whose home
-/// it is. Those that its report shows as empty do not count.
+/// it is. Those that its report shows as empty do not count. `folders` are further ones that tasks write to.
 pub fn objection<'a>(
     host: &str,
     homes: impl IntoIterator<Item = (&'a str, &'a Labels)>,
+    mut folders: BTreeSet<String>,
     report: Option<&HostVolumes>,
 ) -> Option<String> {
     let is_empty = |name: &str| report.and_then(|report| report.volumes.get(name)).is_some_and(|found| found.is_empty);
-    let mut data = Vec::from_iter(homes.into_iter().filter_map(|(name, labels)| match labels.get(FOLDER_LABEL) {
-        Some(folder) => Some(described(folder)),
-        None => (!is_empty(name)).then(|| described(name)),
-    }));
+    let mut data = Vec::new();
+    for (name, labels) in homes {
+        match labels.get(FOLDER_LABEL) {
+            Some(folder) => _ = folders.insert(folder.clone()),
+            None if is_empty(name) => {}
+            None => data.push(described(name)),
+        }
+    }
+    data.extend(folders.iter().map(|folder| described(folder)));
     if data.is_empty() {
         return None;
     }

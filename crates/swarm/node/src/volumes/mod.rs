@@ -49,7 +49,7 @@ pub(crate) fn objection_to_leaving(member: &Member) -> Option<String> {
         Duty::Keep { labels, .. } => Some((name.as_str(), labels)),
         Duty::Fetch { .. } | Duty::Standby { .. } | Duty::Release { .. } => None,
     });
-    departure::objection("This node", homes, report.as_deref())
+    departure::objection("This node", homes, [].into(), report.as_deref())
 }
 
 pub(crate) struct Volumes {

@@ -207,3 +207,18 @@ fn a_state_that_was_saved_during_a_move_finds_the_data_on_the_target() {
     world.command("data", |record| *record = saved);
     assert_eq!((world.spread(&db), world.status("data").moving), ("n2:1".into(), None));
 }
+
+#[test]
+fn a_task_waits_for_the_folder_of_a_removed_node_until_its_host_joins_again() {
+    let mut world = swarm(2);
+    fill(&mut world, "n2", 1);
+    let db = start(&mut world, "db", bind);
+    world.kill("n2");
+    world.apply(vec![Change::RemoveNode { node_id: node_id("n2") }]);
+    world.pass(2 * DAY);
+    assert_waits(&world, &db, "has its files on the removed node n2; join that host again");
+    world.join("n3");
+    fill(&mut world, "n3", 1);
+    world.pass(60 * SECOND);
+    assert_eq!(world.spread(&db), "n3:1");
+}
