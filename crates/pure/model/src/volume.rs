@@ -208,6 +208,14 @@ impl VolumeStatus {
         *self = Self { home: Home::Forgotten, last_epoch: self.last_epoch, ..Self::default() };
     }
 
+    /// Returns the home's copy and the standby's, to be kept for a day when a command replaces or gives up the data.
+    pub fn data_as_spent(&self, spec: &Volume, now: Timestamp) -> Vec<SpentCopy> {
+        let Home::Node { node, epoch, .. } = &self.home else { return Vec::new() };
+        let standby = self.standby.iter().map(|standby| (&standby.node, standby.epoch));
+        let copies = standby.chain([(node, *epoch)]);
+        copies.map(|(node, epoch)| SpentCopy::for_a_day(node.clone(), &spec.marker(epoch), now)).collect()
+    }
+
     /// Has `node` remove a copy that it has set aside.
     pub fn discard(&mut self, node: NodeId, key: String) {
         self.spent.retain(|copy| copy.node != node || copy.key != key);

@@ -72,16 +72,12 @@ fn keep(request: &Request<'_>, plan: &TransferPlan, staged: &Marker) -> Result<A
     Ok(request.admit_as("volume.keep-copy", &plan.name, vec![change]).creating(&plan.node))
 }
 
-/// Data that is out of reach was not given up knowingly, so it stays until a user deletes it.
-fn with_data_spent(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> VolumeStatus {
+/// Returns the status in which the present data is kept for a day. Data that is out of reach was not given up
+/// knowingly, so it stays until a user deletes it.
+pub(super) fn with_data_spent(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> VolumeStatus {
     let mut status = volume.status.clone();
-    if let Home::Node { node, epoch, .. } = &volume.status.home
-        && is_at_home(view, volume)
-    {
-        status.spent.push(SpentCopy::for_a_day(node.clone(), &volume.spec.marker(*epoch), now));
-        if let Some(standby) = status.standby.take() {
-            status.spent.push(SpentCopy::for_a_day(standby.node, &volume.spec.marker(standby.epoch), now));
-        }
+    if is_at_home(view, volume) {
+        status.spent.extend(volume.status.data_as_spent(volume.spec, now));
     }
     status.failure = None;
     status

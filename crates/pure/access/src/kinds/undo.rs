@@ -6,6 +6,7 @@ use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
 use super::restores::check_restorable;
+use super::transfers::with_data_spent;
 use super::volumes::{cannot, describe, find, hostname, is_at_home, report_of, without_move};
 use crate::admitted::Admitted;
 use crate::denied::Result;
@@ -56,24 +57,16 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
         )));
     }
 
-    let mut status = volume.status.clone();
+    let mut status = with_data_spent(view, &volume, now);
     let mut consequences = vec![format!("The volume {name} goes on with {taken}.")];
     status.spent.retain(|spent| !kept.is(spent));
-    if let Home::Node { node, epoch, .. } = &volume.status.home {
-        // Data that is out of reach stays until a user deletes it, as after a restore.
-        if is_at_home(view, &volume) {
-            let standby = volume.status.standby.iter().map(|standby| (&standby.node, standby.epoch));
-            for (node, epoch) in standby.chain([(node, *epoch)]) {
-                status.spent.push(SpentCopy::for_a_day(node.clone(), &volume.spec.marker(epoch), now));
-            }
-        }
+    if let Some(node) = volume.status.home.node() {
         consequences.push(format!(
             "Its tasks restart. The present data on {} is set aside, and another `skep volume undo {name}` brings it \
              back.",
             hostname(view, node)
         ));
     }
-    status.failure = None;
     status.settle(kept.node.clone(), Origin::SetAside(kept.key.clone()));
     let admitted = without_move(request, "volume.undo", format!("{name} on {host}"), &volume, status);
     Ok(admitted.creating(kept.node).warning(consequences))

@@ -5,7 +5,7 @@ use skep_kubeapi::Status;
 use skep_model::resource::Resource;
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::claims::{Backing, VolumeClaim};
-use skep_model::volume::{Home, SpentCopy, Volume};
+use skep_model::volume::{Home, Volume};
 use skep_store::View;
 
 use super::binding::{self, class_of, volume_of};
@@ -70,7 +70,7 @@ impl Kind for Claims {
         let (Some(Backing::Own { outlives_claim }), Some(volume)) = (backing, view.get::<Volume>(&name)) else {
             return Ok(());
         };
-        let Home::Node { node, epoch, .. } = &volume.status.home else { return Ok(()) };
+        let Home::Node { .. } = &volume.status.home else { return Ok(()) };
         if binding::is_of_docker(view, object) {
             return Ok(());
         }
@@ -78,11 +78,8 @@ impl Kind for Claims {
         let mut status = volume.status.clone();
         status.forget();
         if !outlives_claim {
-            let standby = volume.status.standby.iter().map(|standby| (&standby.node, standby.epoch));
             status.spent.clone_from(&volume.status.spent);
-            for (node, epoch) in standby.chain([(node, *epoch)]) {
-                status.spent.push(SpentCopy::for_a_day(node.clone(), &volume.spec.marker(epoch), write.now));
-            }
+            status.spent.extend(volume.status.data_as_spent(volume.spec, write.now));
         }
         let period = if *outlives_claim { "until an admin deletes it" } else { "for a day" };
         write.warn(format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_model::backup::{Job, JobResult, Part, Restoration};
 use skep_model::volume::claims::split_volume_name;
-use skep_model::volume::{Marker, Origin, SpentCopy, Volume, VolumeStatus};
+use skep_model::volume::{Marker, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, STACK_LABEL, VolumeId};
 use skep_store::View;
 
@@ -114,9 +114,9 @@ pub(super) fn swap(scene: &mut Scene<'_>, run: &mut Run) {
         moves::cancel(&mut volume, now);
         volume.retire_standby(now);
         // Data that is out of reach was not given up knowingly, so it stays until a user deletes it.
-        if let Some((node, old)) = volume.home().filter(|_| volume.is_at_hand(scene.view)) {
-            let spent = SpentCopy::for_a_day(node.clone(), &old, now);
-            volume.status.spent.push(spent);
+        if volume.is_at_hand(scene.view) {
+            let replaced = volume.status.data_as_spent(&volume.spec, now);
+            volume.status.spent.extend(replaced);
         }
         (volume.spec.move_to, volume.status.failure) = (None, None);
         volume.status.settle(part.node.clone(), Origin::SetAside(marker.key()));
