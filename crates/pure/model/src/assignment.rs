@@ -349,7 +349,7 @@ impl AssignmentSet {
     /// `node` is the one that has these assignments.
     pub fn known_homes(&self, node: &NodeId) -> KnownHomes {
         let ordered = self.volumes.keys().cloned().collect();
-        KnownHomes { node: Some(node.clone()), notes: self.homes.clone(), ordered }
+        KnownHomes { node: Some(node.clone()), notes: self.homes.clone(), ordered, ..KnownHomes::default() }
     }
 
     /// The period of this node's heartbeats, if the swarm is large (ADR 0042).

@@ -19,6 +19,7 @@ use skep_cluster::transport::{LiveTls, TlsMaterial};
 use skep_cluster::{NodeError, Result};
 use skep_engine::Engine;
 use skep_model::node::Role;
+use skep_model::volume::occupancy::KnownHomes;
 use skep_net::Net;
 use tokio_util::sync::CancellationToken;
 
@@ -220,7 +221,8 @@ impl Inner {
     /// Ends the engine's care for the data of a swarm.
     fn forget_homes(&self) {
         if let Some(host) = &self.host {
-            host.engine.volumes().follow_homes(Default::default());
+            let volumes = host.engine.volumes();
+            volumes.follow_homes(KnownHomes { awaited: volumes.homes().awaited.clone(), ..KnownHomes::default() });
         }
     }
 
@@ -371,9 +373,14 @@ impl Inner {
                 return Err(NodeError::LeaveRefused(objections.join(" ")));
             }
         }
+        let swarm_goes_on = !member.is_last_manager();
         member.leave().await;
         if let Some(host) = &self.host {
             host.volumes.discard_arriving().await;
+            if swarm_goes_on {
+                let volumes = host.engine.volumes();
+                volumes.follow_homes(volumes.homes().after_leaving());
+            }
         }
         self.forget()?;
         self.set(Membership::Outside);

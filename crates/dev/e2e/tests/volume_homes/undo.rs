@@ -37,4 +37,6 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     swarm.await_volume("rows", 2, "unreachable");
     swarm.sh("docker node rm node2").fails("node2 is the home of the volume rows");
     swarm.sh("docker node rm --force node2").ok();
+    lab.docker(2, "volume rm rows").fails("may be the only copy");
+    lab.docker(2, "volume rm --force rows").ok();
 }

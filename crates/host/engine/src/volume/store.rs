@@ -5,6 +5,7 @@ mod deletion;
 mod homes;
 mod markers;
 mod plugins;
+mod removal;
 mod scratch;
 mod standbys;
 mod successors;
@@ -20,7 +21,6 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use serde_json::json;
 use skep_image::{EventSink, Filter, Filters, ObjectEvent, ObjectKind};
-use skep_model::Labels;
 use skep_model::names::is_volume_name;
 use skep_model::volume::mounts::is_homeless;
 use skep_os::file::{Durability, sync_directory, write};
@@ -30,7 +30,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 pub use self::scratch::ScratchFolder;
 pub use self::standbys::StandbyFolder;
 use super::gate::Gate;
-use super::types::{Access, Populate, Saved, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
+use super::types::{Access, Populate, Saved, Seals, Volume, VolumeSpec, VolumeUsage};
 use super::{Result, VolumeError, copy, fill, local};
 use crate::boxed;
 
@@ -42,7 +42,6 @@ const DESCRIPTION: &str = "volume.json";
 /// Directory for volumes that are being created or removed. Not a valid volume name.
 const SCRATCH: &str = ".tmp";
 const LIST_FILTERS: [&str; 5] = ["dangling", "name", "label", "label!", "driver"];
-const PRUNE_FILTERS: [&str; 3] = ["all", "label", "label!"];
 
 /// Handle for this host's volumes, cheap to clone.
 #[derive(Clone)]
@@ -301,120 +300,6 @@ impl VolumeStore {
     /// Whether neither a container nor a swarm needs the volume.
     fn is_dangling(&self, name: &str, entry: &Entry) -> bool {
         entry.references.is_empty() && !self.has_marker_file(name)
-    }
-
-    /// Removes a volume at a user's request. The data of a swarm's volume is set aside. With `force`, a missing volume
-    /// is no error.
-    #[boxed]
-    pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
-        self.remove_if(name, force, IfMarked::Remove).await?;
-        self.await_end_of_home(name).await;
-        Ok(())
-    }
-
-    /// Removes a volume that the engine made for a container, unless it has got a marker since.
-    pub(crate) async fn remove_unmarked(&self, name: &str) -> Result<()> {
-        self.remove_if(name, true, IfMarked::Keep).await
-    }
-
-    async fn remove_if(&self, name: &str, force: bool, if_marked: IfMarked) -> Result<()> {
-        let entry = match self.entry(name) {
-            Err(VolumeError::NoSuchVolume(_)) if force => return Ok(()),
-            found => found?,
-        };
-        let _alone = entry.busy.lock().await;
-        let removed = {
-            let mut volumes = self.volumes();
-            match volumes.get(name) {
-                None => return Ok(()),
-                Some(entry) if !entry.references.is_empty() || !entry.mounts.is_empty() => {
-                    let containers = entry.references.union(&entry.mounts.keys().cloned().collect()).cloned().collect();
-                    return Err(VolumeError::InUse { name: name.to_owned(), containers });
-                }
-                Some(entry) => {
-                    self.check_unsealed(name, entry)?;
-                    volumes.remove(name)
-                }
-            }
-        };
-        let Some(removed) = removed else { return Ok(()) };
-        let store = self.clone();
-        let (mut options, path_name) = (removed.saved.options.clone(), name.to_owned());
-        let outcome = async {
-            if let Some(driver) = &entry.saved.plugin {
-                options.clear();
-                // With `force`, this host forgets the volume of a plugin that is gone.
-                if let Err(error) = plugins::call(driver, "Remove", name, json!({})).await
-                    && !force
-                {
-                    return Err(error);
-                }
-            }
-            try_blocking(move || store.remove_files(&path_name, &options, if_marked)).await
-        };
-        if let Err(error) = outcome.await {
-            // Its files are still there, so the volume still exists.
-            self.volumes().entry(name.to_owned()).or_insert(removed);
-            self.note_change();
-            return Err(error);
-        }
-        self.emit("destroy", name, entry.driver(), BTreeMap::new());
-        Ok(())
-    }
-
-    fn remove_files(&self, name: &str, options: &BTreeMap<String, String>, if_marked: IfMarked) -> Result<()> {
-        let data = self.data_dir(name);
-        local::unmount_options(options, &data)?;
-        deletion::check_has_no_mount(&self.inner.root.join(name))?;
-        if if_marked == IfMarked::Remove && self.homes().ordered.contains(name) && self.set_aside_removed(name)? {
-            return Ok(());
-        }
-        let scratch = self.scratch();
-        self.take_away(name, &scratch, if_marked)?;
-        // Otherwise a power failure could bring the volume back with a part of its files.
-        match sync_directory(&self.inner.root) {
-            Ok(()) => deletion::delete(&scratch),
-            Err(error) => {
-                tracing::warn!(volume = name, %error, "could not delete the files of a removed volume, the next start will");
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes anonymous volumes that no container references; with `all=true`, named ones, too. Volumes with a
-    /// marker stay. Supported filters: all, label, label!.
-    #[boxed]
-    pub async fn prune(&self, filters: &Filters) -> Result<VolumePruneReport> {
-        let filter = Filter::new(filters, &PRUNE_FILTERS).map_err(VolumeError::Invalid)?;
-        let all = filter.flag("all", false).map_err(VolumeError::Invalid)?;
-        let candidates: Vec<String> = {
-            let volumes = self.volumes();
-            let unused = |name: &str, entry: &Entry| {
-                let labels: &Labels = &entry.saved.labels;
-                // A volume with options or of a plugin stays, as in Docker: its data may be elsewhere.
-                self.is_dangling(name, entry)
-                    && entry.saved.options.is_empty()
-                    && entry.saved.plugin.is_none()
-                    && (all || labels.contains_key(ANONYMOUS_LABEL))
-                    && filter.labels_match(labels)
-            };
-            volumes.iter().filter(|(name, entry)| unused(name, entry)).map(|(name, _)| name.clone()).collect()
-        };
-        let mut report = VolumePruneReport::default();
-        for name in candidates {
-            let size = self.usage(&name).await.map_or(0, |usage| usage.size_bytes);
-            match self.remove_if(&name, false, IfMarked::Keep).await {
-                Ok(()) => {
-                    report.deleted.push(name);
-                    report.reclaimed_bytes += size;
-                }
-                Err(error) => tracing::warn!(volume = name, %error, "could not prune a volume"),
-            }
-        }
-        let attributes = BTreeMap::from([("reclaimed".to_owned(), report.reclaimed_bytes.to_string())]);
-        let event = ObjectEvent { kind: ObjectKind::Volume, action: "prune", id: String::new(), attributes };
-        (self.inner.events)(event);
-        Ok(report)
     }
 
     /// Records that a container uses a volume. Only in memory.

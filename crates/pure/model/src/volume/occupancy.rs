@@ -22,6 +22,8 @@ pub struct KnownHomes {
     pub notes: HomeNotes,
     /// The volumes about which this host has an order. The swarm lists their copies.
     pub ordered: BTreeSet<String>,
+    /// The volumes whose home this host was when it left a swarm that goes on.
+    pub awaited: BTreeSet<String>,
 }
 
 /// A container that asks to run.
@@ -60,6 +62,24 @@ impl KnownHomes {
 
     pub fn is_elsewhere(&self, name: &str) -> bool {
         self.notes.get(name).is_some_and(|note| !self.is_own(note))
+    }
+
+    /// Returns what a host keeps when it leaves a swarm that goes on.
+    #[must_use]
+    pub fn after_leaving(&self) -> Self {
+        let own = self.notes.iter().filter(|(_, note)| self.is_own(note) && note.folder.is_none());
+        Self { awaited: own.map(|(name, _)| name.clone()).collect(), ..Self::default() }
+    }
+
+    /// Refuses to delete data that a swarm waits for. Outside the swarm nothing could undo that.
+    pub fn check_removal(&self, name: &str) -> Result<(), String> {
+        if !self.awaited.contains(name) {
+            return Ok(());
+        }
+        Err(format!(
+            "remove {name}: this host was the volume's home when it left its swarm, so this may be the only copy. Join \
+             the swarm again, or delete the data for good with `docker volume rm --force {name}`"
+        ))
     }
 
     /// The services that write on this host, each with its data.
@@ -183,7 +203,7 @@ mod tests {
             })
         };
         let notes = [("data".to_owned(), note(None)), ("marker".to_owned(), note(Some("/srv/db")))].into();
-        KnownHomes { node: own.parse().ok(), notes, ordered: BTreeSet::new() }
+        KnownHomes { node: own.parse().ok(), notes, ..KnownHomes::default() }
     }
 
     fn of_compose(source: &str) -> PlainWriter {

@@ -13,6 +13,10 @@ const GOODBYE_DEADLINE: Duration = Duration::from_secs(5);
 const ANNOUNCE_DEADLINE: Duration = Duration::from_secs(2);
 
 impl Member {
+    pub(crate) fn is_last_manager(&self) -> bool {
+        self.manager().is_some_and(|manager| manager.consensus().members().len() <= 1)
+    }
+
     /// Announces the departure, removes this host's tasks and stops.
     pub(crate) async fn leave(&self) {
         // An open session would make the node ready again.
@@ -21,8 +25,7 @@ impl Member {
             manager.hand_over().await;
         }
         let managers = self.managers.borrow().clone();
-        let alone = self.manager().is_some_and(|m| m.consensus().members().len() <= 1);
-        if !alone {
+        if !self.is_last_manager() {
             let goodbye = self.goodbye(&managers);
             let _ = tokio::time::timeout(GOODBYE_DEADLINE, goodbye).await;
         }
