@@ -181,6 +181,12 @@ pub const ALL: &[Label] = &[
          them](../howto/containers-beside-services.md), or their home is another node",
     ),
     by_user(
+        "skep.volume.leave",
+        Object::Service,
+        "volumes and absolute paths, separated by commas",
+        "`docker service update` and `docker stack deploy` may put other storage in the place of this data",
+    ),
+    by_user(
         "skep.volume.replicas",
         Object::Service,
         "`apart`, `together`",

@@ -40,3 +40,17 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     lab.docker(2, "volume rm rows").fails("may be the only copy");
     lab.docker(2, "volume rm --force rows").ok();
 }
+
+#[test]
+fn an_update_puts_an_empty_volume_in_the_place_of_data_only_if_a_label_names_that() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    swarm.create("db", "rows", "--stop-signal KILL busybox sleep 1d");
+    swarm.soon("docker exec db.1 touch /data/orders && echo written", "written");
+    let swap = "docker service update --detach --mount-add src=other,dst=/data db";
+    swarm.sh(swap).fails("would get the new, empty volume other. Its data is in the volume rows on node");
+    swarm.sh(&format!("{swap} --label-add skep.volume.leave=row")).fails("skep.volume.leave=rows");
+    swarm.says(&format!("{swap} --label-add skep.volume.leave=rows"), "Its data stays in the volume rows");
+    swarm.soon("docker exec db.1 sh -c 'test ! -e /data/orders && touch /data/later' && echo written", "written");
+    swarm.soon("docker service rollback --detach db", "Its data stays in the volume other");
+    swarm.soon("docker exec db.1 ls /data", "orders");
+}

@@ -13,6 +13,7 @@ use skep_store::{Change, ObjectKey};
 
 use super::accounts::has_operator;
 use super::quotas;
+use super::stacks::data;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::operator::{Operator, labelled_objects};
@@ -36,7 +37,8 @@ pub(crate) fn on_request(request: &Request<'_>, reference: &str, version: u64) -
     };
     let change = Change::RollbackService { service_id: service.id.clone(), status, automatic: false };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
-    Ok(request.owning(labelled_objects(previous), admitted))
+    let left_data = data::check_rollback(request, &service.spec, previous)?;
+    Ok(request.owning(labelled_objects(previous), admitted).warning(left_data))
 }
 
 pub(crate) fn after_failure(request: &Request<'_>, service_id: &ServiceId, status: &UpdateStatus) -> Result<Admitted> {

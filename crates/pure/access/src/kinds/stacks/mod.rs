@@ -7,7 +7,7 @@
 //! Read first: [`deploy`].
 
 mod clashes;
-mod data;
+pub(super) mod data;
 pub(crate) mod deploy;
 pub(crate) mod edits;
 pub(crate) mod image_update;

@@ -1,0 +1,230 @@
+//! Finds the paths in a service's containers that a new spec would part from their data.
+
+use std::collections::BTreeSet;
+
+use skep_model::path::clean;
+use skep_model::seed::SurveyQuery;
+use skep_model::service::ServiceSpec;
+use skep_model::shipped::{is_in, is_in_any, join};
+use skep_model::task::{ContainerSpec, Mount, MountKind};
+use skep_model::volume::Volume;
+use skep_model::volume::claims::ORDINAL;
+use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
+use skep_store::View;
+
+use super::files::{is_same_part, subpath};
+use super::swarm::{describe, exists, home, survey};
+use crate::denied::{Denied, Result};
+use crate::request::Request;
+
+/// Label of a service: `--leave-data` for Docker's clients, which have no such flag.
+const LEAVE_LABEL: &str = "skep.volume.leave";
+
+/// The storage behind a path in a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Backing {
+    /// A volume with a name for each slot stands here with that of the first.
+    Volume {
+        name: String,
+        part: String,
+    },
+    HostFolder(String),
+    ShippedFiles,
+    /// A volume that ends with its task.
+    Anonymous,
+    /// The image, or memory.
+    Nothing,
+}
+
+/// The volumes and folders whose data a user lets go out of use, by the way in which that is said.
+pub(super) enum Permit<'a> {
+    Flag(&'a [String]),
+    Label(&'a str),
+    /// `docker service rollback` can carry no consent, and a second one reverses it.
+    Rollback,
+}
+
+pub(super) struct Check<'a> {
+    request: &'a Request<'a>,
+    permit: Permit<'a>,
+    /// The volumes of earlier revisions, whose data is older.
+    pub(super) earlier: BTreeSet<String>,
+    pub(super) changes: Vec<String>,
+    refusals: Vec<String>,
+    /// The volumes and folders that a sentence names already.
+    pub(super) named: BTreeSet<String>,
+}
+
+/// Returns what an update through Docker's API takes out of use, or refuses it.
+pub(in crate::kinds) fn check_update(
+    request: &Request<'_>,
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+) -> Result<Vec<String>> {
+    let mut check = Check::new(request, Permit::Label(new.labels.get(LEAVE_LABEL).map_or("", String::as_str)));
+    check.service(old, new)?;
+    check.verdict()?;
+    Ok(check.changes)
+}
+
+/// Returns what the rollback of one service takes out of use.
+pub(in crate::kinds) fn check_rollback(
+    request: &Request<'_>,
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+) -> Result<Vec<String>> {
+    let mut check = Check::new(request, Permit::Rollback);
+    check.service(old, new)?;
+    Ok(check.changes)
+}
+
+impl Permit<'_> {
+    /// Returns what the user must add to leave this data, or `None` if that is permitted.
+    fn missing(&self, name: &str) -> Option<String> {
+        match self {
+            Self::Flag(names) if !names.iter().any(|left| left == name) => Some(format!("add: --leave-data {name}")),
+            Self::Label(names) if !names.split(',').any(|left| left == name) => Some(format!(
+                "label the service (--label-add, or deploy.labels; commas separate names): {LEAVE_LABEL}={name}"
+            )),
+            Self::Flag(_) | Self::Label(_) | Self::Rollback => None,
+        }
+    }
+}
+
+pub(super) fn volume_name(mount: &Mount) -> Option<String> {
+    (mount.kind == MountKind::Volume && host_path(mount).is_none()).then(|| mount.source.replace(ORDINAL, "1"))
+}
+
+fn targets(container: &ContainerSpec) -> impl Iterator<Item = String> {
+    let shipped = container.shipped.iter().map(|files| &files.target);
+    container.mounts.iter().map(|mount| &mount.target).chain(shipped).map(|target| clean(target))
+}
+
+/// Returns the storage behind a path, and the innermost mount that has the path.
+fn backing<'a>(container: &'a ContainerSpec, path: &str) -> (Backing, Option<&'a Mount>) {
+    let Some(target) = targets(container).filter(|target| is_within(path, target)).max_by_key(String::len) else {
+        let mut of_image = container.extras.iter().flat_map(|extras| &extras.image_volumes);
+        return (if of_image.any(|volume| volume == path) { Backing::Anonymous } else { Backing::Nothing }, None);
+    };
+    let Some(mount) = container.mounts.iter().find(|mount| clean(&mount.target) == target) else {
+        return (Backing::ShippedFiles, None);
+    };
+    let rest = path[target.len()..].trim_start_matches('/');
+    let backing = match (volume_name(mount), host_path(mount)) {
+        (Some(name), _) if name.is_empty() => Backing::Anonymous,
+        (Some(name), _) => {
+            Backing::Volume { name, part: clean(&format!("/{}/{rest}", subpath(mount)))[1..].to_owned() }
+        }
+        (None, Some(folder)) => Backing::HostFolder(clean(&join(folder, rest))),
+        (None, None) => Backing::Nothing,
+    };
+    (backing, Some(mount))
+}
+
+fn is_homed_folder(view: &View, path: &str) -> bool {
+    let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
+    homed.filter_map(|volume| volume.spec.labels.get(FOLDER_LABEL)).any(|folder| is_within(path, folder))
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn new(request: &'a Request<'a>, permit: Permit<'a>) -> Self {
+        Self { request, permit, earlier: [].into(), changes: Vec::new(), refusals: Vec::new(), named: [].into() }
+    }
+
+    pub(super) fn service(&mut self, old: &ServiceSpec, new: &ServiceSpec) -> Result<()> {
+        for (name, container) in new.task.clone().containers_mut() {
+            if let Some(old) = old.task.container_named(name) {
+                self.container(&new.name, old, container)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn verdict(&self) -> Result<()> {
+        if self.refusals.is_empty() { Ok(()) } else { Err(Denied::BadRequest(self.refusals.join("\n\n"))) }
+    }
+
+    fn container(&mut self, service: &str, old: &ContainerSpec, new: &ContainerSpec) -> Result<()> {
+        if old.mounts == new.mounts {
+            return Ok(());
+        }
+        for path in BTreeSet::from_iter(targets(old).chain(targets(new))) {
+            let (before, Some(mount)) = backing(old, &path) else { continue };
+            let (after, new_mount) = backing(new, &path);
+            let is_same = match (&before, &after) {
+                (Backing::Volume { name, part }, Backing::Volume { name: new_name, part: new_part }) => {
+                    name == new_name && is_same_part(part, new_part)
+                }
+                _ => before == after,
+            };
+            let is_inner = clean(&mount.target) != path;
+            // A read-only file over a part of a volume is the usual way to override a setting.
+            let is_override = is_inner && new_mount.is_none_or(|mount| mount.read_only);
+            if is_same || is_override || mount.read_only {
+                continue;
+            }
+            let view = self.request.view;
+            let (name, place) = match &before {
+                Backing::Volume { name, part } if self.has_data(old, name, part)? => (name, describe(view, name)),
+                Backing::HostFolder(folder) if !is_inner && is_homed_folder(view, folder) => {
+                    (folder, format!("the host's folder {folder}"))
+                }
+                _ => continue,
+            };
+            self.part(&format!("{path} of {service}"), name, &place, &before, &after);
+        }
+        Ok(())
+    }
+
+    /// Whether a part of a volume has more than the project's files. Without an answer it may.
+    fn has_data(&self, container: &ContainerSpec, volume: &str, part: &str) -> Result<bool> {
+        let query = SurveyQuery { paths: [part.to_owned()].into() };
+        let Some(survey) = survey(self.request, volume, query, false)? else {
+            return Ok(home(self.request.view, volume).is_some());
+        };
+        let is_of_volume = |target: &str| container.mounts.iter().any(|m| m.source == volume && m.target == target);
+        let seeds = container.shipped.iter().filter(|files| is_of_volume(&files.target));
+        let kept = BTreeSet::from_iter(seeds.flat_map(|files| &files.rules).flat_map(|rules| rules.kept.clone()));
+        let seeded_files = survey.record.iter().filter(|(_, seeded)| !seeded.content.is_folder());
+        let seeded_data = seeded_files.map(|(path, _)| path.as_str()).filter(|path| is_in_any(path, &kept));
+        Ok(survey.written().chain(seeded_data).any(|path| is_in(path, part)))
+    }
+
+    /// Notes that `subject` loses the data `name`, which is in `place`.
+    fn part(&mut self, subject: &str, name: &str, place: &str, before: &Backing, after: &Backing) {
+        let view = self.request.view;
+        let (gets, needs_consent) = match after {
+            Backing::Volume { name: new, .. } if new == name => ("another folder of its volume".to_owned(), true),
+            Backing::Volume { name: new, .. } if !exists(view, new) => (format!("the new, empty volume {new}"), true),
+            Backing::Volume { name: new, .. } if self.earlier.contains(new) => {
+                (format!("other data, in the volume {new}"), true)
+            }
+            // Somebody has filled it for this purpose.
+            Backing::Volume { name: new, .. } => (describe(view, new), false),
+            Backing::HostFolder(folder) => (format!("the host's folder {folder}, which may be empty"), true),
+            Backing::ShippedFiles => ("a read-only copy of the project's files".to_owned(), true),
+            Backing::Anonymous => ("an empty volume that ends with its task".to_owned(), true),
+            Backing::Nothing => ("no volume".to_owned(), false),
+        };
+        self.named.insert(name.to_owned());
+        if let Backing::Volume { name: new, .. } = after {
+            self.named.insert(new.clone());
+        }
+        let (true, Some(consent)) = (needs_consent, self.permit.missing(name)) else {
+            self.changes.push(format!("{subject} gets {gets}. Its data stays in {place}."));
+            return;
+        };
+        let outcome = match self.permit {
+            Permit::Flag(_) => "nothing was deployed",
+            Permit::Label(_) | Permit::Rollback => "the service was not changed",
+        };
+        let mut text = format!("{outcome}, because {subject} would get {gets}. Its data is in {place}.");
+        if let (Backing::Volume { part, .. }, Backing::Volume { name: new, part: new_part }) = (before, after)
+            && is_same_part(part, new_part)
+            && !exists(view, new)
+        {
+            text += &format!("\nTo take the data along, stop its writers and run: skep volume copy {name} {new}");
+        }
+        self.refusals.push(text + &format!("\nTo go on without it, and keep it where it is, {consent}"));
+    }
+}
