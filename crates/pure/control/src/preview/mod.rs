@@ -34,6 +34,7 @@ pub fn preview(before: &View, after: &View, stack: &str, data: DataPlan, now: Ti
     note_overwritten(before, after, wanted, &mut plan.services);
     let end = rehearsal::run(after, stack, now, &mut plan.services);
     plan.data.changes.extend(moves::sentences(before, &end));
+    plan.data.moves = moves::volumes(before, &end);
     for import in &mut plan.data.imports {
         let home = end.get::<Volume>(&import.volume).and_then(|volume| end.node(volume.status.home.node()?));
         import.node = home.map(|node| node.id.to_string()).unwrap_or_default();

@@ -25,6 +25,13 @@ pub(super) fn next_report(view: &View) -> Option<Change> {
     })
 }
 
+/// Names the volumes that have another home in the second view.
+pub(super) fn volumes(before: &View, after: &View) -> Vec<String> {
+    let new_home = |name: &str| after.get::<Volume>(name)?.status.home.node();
+    let homes = before.all::<Volume>().filter_map(|volume| Some((volume.name, volume.status.home.node()?)));
+    homes.filter(|(name, home)| new_home(name) != Some(home)).map(|(name, _)| name.to_owned()).collect()
+}
+
 /// Describes the moves between two views, but for those that were under way already.
 pub(super) fn sentences(before: &View, after: &View) -> Vec<String> {
     let users = users(before);

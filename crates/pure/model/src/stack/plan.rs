@@ -30,6 +30,21 @@ pub struct DataPlan {
     pub imports: Vec<PlannedImport>,
     /// Volumes of which the deploy first sets a copy aside.
     pub copies: Vec<String>,
+    /// Volumes that get another home.
+    pub moves: Vec<String>,
+}
+
+impl DataPlan {
+    /// Refuses to replace files in a volume that moves: a consent holds for one copy, and the move makes another.
+    pub fn check(&self) -> Result<(), String> {
+        match self.copies.iter().find(|volume| self.moves.contains(volume)) {
+            None => Ok(()),
+            Some(volume) => Err(format!(
+                "nothing was deployed, because --replace-files cannot change the volume {volume} while it moves. \
+                 Deploy the files first and the new constraints afterwards, or wait for the end of the move"
+            )),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
