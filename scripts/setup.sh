@@ -14,9 +14,7 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/skep
 SKEP_TARGET=$(rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 [ -n "$SKEP_TARGET" ] || die "Rust is not installed: see https://rustup.rs"
 # SKEP_PROFILE=release runs the demo or the tests with the fully optimised program, which takes much longer to build.
-SKEP_PROFILE=${SKEP_PROFILE:-quick}
-case $SKEP_PROFILE in quick | release) ;; *) die "SKEP_PROFILE is $SKEP_PROFILE: use quick or release" ;; esac
-export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/$SKEP_PROFILE/skep
+case ${SKEP_PROFILE:-} in '' | quick | release) ;; *) die "SKEP_PROFILE is $SKEP_PROFILE: use quick or release" ;; esac
 
 [ "$(id -u)" = 0 ] || die "run this as root: it makes network namespaces, mounts and cgroups"
 
@@ -87,7 +85,10 @@ setup_released() {
     fi
 }
 
+# Builds the optimised program, and names it in SKEP_BIN.
 build() {
+    SKEP_PROFILE=${SKEP_PROFILE:-quick}
+    export SKEP_BIN=$CARGO_TARGET_DIR/$SKEP_TARGET/$SKEP_PROFILE/skep
     stage "building skep (profile $SKEP_PROFILE)"
     if [ ! -x "$SKEP_BIN" ] && [ "$SKEP_PROFILE" = quick ]; then
         say "the first build compiles every dependency: up to 10 minutes on two cores, less on more"
@@ -95,3 +96,6 @@ build() {
     cargo build --profile "$SKEP_PROFILE" --locked --package skep
     say "the program is $SKEP_BIN"
 }
+
+# In one command: built apart, the programs would have other variants of their dependencies than the tests.
+build_tests() { cargo build --workspace --locked --tests --bins; }

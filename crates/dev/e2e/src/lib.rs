@@ -80,10 +80,11 @@ impl Ran {
 /// Polls `done` until it is true. Panics after `limit`, with `what` in the message.
 #[track_caller]
 pub fn eventually(limit: Duration, what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + limit;
+    let begun = Instant::now();
     while !done() {
-        assert!(Instant::now() < deadline, "{what}: not within {limit:?}");
-        std::thread::sleep(Duration::from_millis(50));
+        assert!(begun.elapsed() < limit, "{what}: not within {limit:?}");
+        // Most polls start a client, so a long wait polls less often.
+        std::thread::sleep((begun.elapsed() / 10).clamp(Duration::from_millis(50), Duration::from_millis(200)));
     }
 }
 
