@@ -195,3 +195,19 @@ fn a_node_that_dies_before_it_has_made_the_volume_does_not_become_its_home() {
     world.settle();
     assert_eq!(world.spread(&db), "n2:1");
 }
+
+#[test]
+fn a_host_has_the_networks_of_a_task_that_is_held_back_for_its_volume() {
+    let mut world = swarm(1);
+    world.apply(vec![crate::tests::overlay("back", "back", "10.9.0.0/24")]);
+    let db = world.create("db", |spec| {
+        mount(spec, "data");
+        crate::tests::join(spec, "back");
+    });
+    world.lead();
+    while world.wanted_task(&db).node_id.is_none() {
+        assert!(world.work() | world.lead());
+    }
+    let told = crate::dispatch::assignments(world.view(), &node_id("n1"));
+    assert!(told.tasks.is_empty() && told.networks.values().any(|network| network.spec.name == "back"));
+}
