@@ -143,7 +143,7 @@ impl Node {
         let preview = move || skep_control::preview::preview(&before, scratch.read(), &stack, data, now());
         let plan = tokio::task::spawn_blocking(preview).await;
         let plan = plan.map_err(|error| NodeError::Internal(format!("cannot make the plan: {error}")))?;
-        plan.data.check().map_err(skep_access::Denied::BadRequest)?;
+        plan.data.check().map_err(NodeError::BadRequest)?;
         Ok(StackPlan { basis, warnings, ..plan })
     }
 

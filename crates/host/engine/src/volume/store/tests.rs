@@ -6,7 +6,10 @@ use std::os::unix::fs::MetadataExt as _;
 
 use skep_image::no_events;
 
+use skep_model::Labels;
+
 use super::*;
+use crate::volume::VolumePruneReport;
 
 async fn store() -> (tempfile::TempDir, VolumeStore) {
     let dir = tempfile::tempdir().unwrap();
