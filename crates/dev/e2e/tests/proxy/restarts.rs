@@ -142,8 +142,12 @@ fn ipv6_clients_of_published_ports_lose_nothing_while_the_daemon_restarts_dies_a
     check(&loads, "after a restart");
     lab.kill_daemon(1);
     check(&loads, "after kill -9");
+    // A locked manager has its containers at once, but no plan for the mesh: like a daemon that is slow to start.
+    let key = swarm.sh("docker swarm update --autolock >/dev/null; docker swarm unlock-key --quiet").ok();
     program.replace();
     lab.lab(&["restart", "node1"]).ok();
+    check(&loads, "while the new daemon is locked");
+    swarm.sh(&format!("echo {key} | docker swarm unlock")).ok();
     eventually(LATER, "a new relay beside the old one", || pids(lab, 1, "skep-relay").len() == 2);
     for mut stream in slow {
         stream.write_all(b"y").unwrap();

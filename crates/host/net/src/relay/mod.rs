@@ -52,6 +52,23 @@ struct State {
     amendments: usize,
     /// The next commit must send all sockets and routes.
     needs_all: bool,
+    /// A socket has come or gone since this daemon began.
+    has_other_sockets: bool,
+}
+
+impl State {
+    /// True while another build's process must go on. A new one gets no routes from it, so it would keep the clients of
+    /// a socket waiting until this daemon has given that socket a route.
+    fn needs_predecessor(&self) -> bool {
+        let lacks_routes = self.sockets.len() > self.routes.len();
+        let is_upgrading = matches!(&self.place, Place::Apart(companion) if companion.is_of_other_build());
+        lacks_routes && !self.has_other_sockets && is_upgrading
+    }
+
+    fn sockets_changed(&mut self) {
+        self.needs_all = true;
+        self.has_other_sockets = true;
+    }
 }
 
 #[derive(Debug)]
@@ -86,6 +103,7 @@ impl Relay {
             rerouted: Routes::new(),
             amendments: 0,
             needs_all: false,
+            has_other_sockets: false,
         })))
     }
 
@@ -97,7 +115,9 @@ impl Relay {
     pub(crate) fn put(&self, name: String, socket: Arc<OwnedFd>, route: Route) {
         let mut state = locked(&self.0);
         let earlier = state.sockets.insert(name.clone(), socket.clone());
-        state.needs_all |= !earlier.is_some_and(|earlier| Arc::ptr_eq(&earlier, &socket));
+        if !earlier.is_some_and(|earlier| Arc::ptr_eq(&earlier, &socket)) {
+            state.sockets_changed();
+        }
         state.needs_all |= state.routes.insert(name.clone(), route.clone()).is_none();
         state.rerouted.insert(name, route);
     }
@@ -105,21 +125,28 @@ impl Relay {
     pub(crate) fn remove(&self, name: &str) {
         let mut state = locked(&self.0);
         state.routes.remove(name);
-        state.needs_all |= state.sockets.remove(name).is_some();
+        if state.sockets.remove(name).is_some() {
+            state.sockets_changed();
+        }
     }
 
     /// Removes this owner's sockets that an earlier daemon has left, and that have not been given a route again.
     pub(crate) fn remove_stale(&self, owner: Owner) {
-        let State { sockets, routes, needs_all, .. } = &mut *locked(&self.0);
-        if sockets.len() > routes.len() {
-            let is_stale = |name: &str| name.starts_with(owner.prefix()) && !routes.contains_key(name);
-            *needs_all |= sockets.extract_if(.., |name, _| is_stale(name)).count() > 0;
+        let mut state = locked(&self.0);
+        let State { sockets, routes, .. } = &mut *state;
+        let is_stale = |name: &str| name.starts_with(owner.prefix()) && !routes.contains_key(name);
+        if sockets.len() > routes.len() && sockets.extract_if(.., |name, _| is_stale(name)).count() > 0 {
+            state.sockets_changed();
         }
     }
 
     /// Blocks until the changes are in force, and removed ports are free. After a failure the next call tries again.
     pub(crate) fn commit(&self) -> io::Result<()> {
-        let State { place, sockets, routes, rerouted, amendments, needs_all } = &mut *locked(&self.0);
+        let mut state = locked(&self.0);
+        if state.needs_predecessor() {
+            return Ok(());
+        }
+        let State { place, sockets, routes, rerouted, amendments, needs_all, .. } = &mut *state;
         let rerouted = std::mem::take(rerouted);
         if !*needs_all && !rerouted.is_empty() {
             *amendments += rerouted.len();

@@ -108,6 +108,11 @@ impl Companion {
         locked(&self.0.state).process.is_some()
     }
 
+    /// Returns true if the next inputs will replace the running process.
+    pub fn is_of_other_build(&self) -> bool {
+        locked(&self.0.state).process.as_ref().is_some_and(|process| !process.is_own_build)
+    }
+
     /// Returns true if the process still runs with the inputs of an earlier daemon.
     pub fn has_earlier_inputs(&self) -> bool {
         let state = locked(&self.0.state);
