@@ -23,9 +23,22 @@ pub(super) fn follow_reports(view: &View, record: &mut Record, now: Timestamp) {
         record.status.spent.iter_mut().for_each(|copy| copy.keep_a_day_longer(now));
     }
     follow_marker(view, record);
+    make_way_for_homeless(view, record);
     if record.home().is_none() {
         (record.spec.move_to, record.status.moving, record.status.failure) = (None, None, None);
         (record.status.standby, record.status.lacks_standby, record.status.failover) = (None, None, None);
+    }
+}
+
+/// While a volume with a driver or options has the name, tasks must not follow the record. It stays all the same, until
+/// the copies that it lists are gone.
+fn make_way_for_homeless(view: &View, record: &mut Record) {
+    let is_homeless = || is_homeless_somewhere(view, &record.name);
+    match record.status.home {
+        Home::Unused if is_homeless() => record.status.home = Home::EveryHost,
+        // A volume that has been on every host from the start has no epoch.
+        Home::EveryHost if record.status.last_epoch > 0 && !is_homeless() => record.status.home = Home::Unused,
+        Home::Unused | Home::EveryHost | Home::Forgotten | Home::Node { .. } => {}
     }
 }
 
@@ -90,7 +103,9 @@ pub(super) fn is_obsolete(view: &View, uses: &Uses, record: &Record) -> bool {
     match record.status.home {
         Home::Node { .. } => false,
         _ if is_being_restored(view, name) => false,
-        Home::Unused => is_homeless_somewhere(view, name) || is_unneeded(),
-        Home::Forgotten | Home::EveryHost => is_unneeded(),
+        Home::EveryHost if is_homeless_somewhere(view, name) => {
+            reports(view).all(|(_, report)| report.set_aside_of(name).next().is_none())
+        }
+        Home::Unused | Home::Forgotten | Home::EveryHost => is_unneeded(),
     }
 }
