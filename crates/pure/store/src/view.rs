@@ -301,6 +301,10 @@ impl View {
         }
     }
 
+    pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
+        self.services.get(self.service_names.get(&folded(name))?)
+    }
+
     /// Finds a service by its full id, else by name, else by an unambiguous prefix of the id.
     pub fn find_service(&self, reference: &str) -> Result<&Arc<Service>, LookupError> {
         let named = self.service_names.get(&folded(reference)).cloned().into_iter().collect();

@@ -6,7 +6,8 @@ use skep_model::cluster::GossipKey;
 use skep_model::node::{Node, NodeSpec, NodeState, Role};
 use skep_model::secret::SecretBytes;
 use skep_model::validate;
-use skep_model::volume::{HostVolumes, Volume, departure, mounts};
+use skep_model::volume::search::WrittenFolders;
+use skep_model::volume::{HostVolumes, Volume, departure};
 use skep_store::{Change, ObjectKey, View};
 
 use crate::admitted::Admitted;
@@ -66,17 +67,9 @@ fn objection_of_data(view: &View, node: &Node) -> Option<String> {
     departure::objection(&node.description.hostname, homes, written_folders(view, node), report)
 }
 
-/// The folders that a slot's only writer had on the node, unless the slot has run elsewhere since.
+/// The folders to which services have last written on the node.
 fn written_folders(view: &View, node: &Node) -> BTreeSet<String> {
-    let mut folders = BTreeSet::new();
-    for task in view.tasks_of_node(&node.id).filter(|task| task.has_run()) {
-        let Some(service) = view.service(&task.service_id) else { continue };
-        let mut own = mounts::folders_of(service, task);
-        own.retain(|folder| folder.is_written && !folder.is_common);
-        let mut of_slot = view.tasks_of_service(&service.id).filter(|other| other.slot == task.slot);
-        if !own.is_empty() && !of_slot.any(|other| other.has_run() && other.meta.created_at > task.meta.created_at) {
-            folders.extend(own.into_iter().map(|folder| folder.path));
-        }
-    }
-    folders
+    let records = view.all::<WrittenFolders>().filter(|record| view.service_named(record.name).is_some());
+    let here = records.flat_map(|record| &record.spec.nodes).filter(|(_, writer)| **writer == node.id);
+    here.map(|(path, _)| path.clone()).collect()
 }

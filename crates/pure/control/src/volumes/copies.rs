@@ -11,7 +11,8 @@ use skep_model::volume::{LocalVolume, Volume};
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 
-use super::record::{is_lost, is_ready, node_name, report, reports};
+use super::folders::last_writer;
+use super::record::{is_ready, node_name, report, reports};
 use super::search::{Role, Sought, sought_by};
 use crate::fit::fits_statically;
 
@@ -31,21 +32,32 @@ pub(crate) struct Copies {
 
 impl Copies {
     pub(crate) fn of(view: &View, task: &Task) -> Self {
+        Self::without(view, task, None)
+    }
+
+    /// Decides as if the node `failed` were down.
+    pub(super) fn without(view: &View, task: &Task, failed: Option<&NodeId>) -> Self {
         let mut copies = Self::default();
         for sought in sought_by(view, task) {
-            copies.add(view, task, &sought);
+            copies.add(view, task, &sought, failed);
         }
         copies
     }
 
-    fn add(&mut self, view: &View, task: &Task, Sought { subject, role }: &Sought) {
+    fn add(&mut self, view: &View, task: &Task, Sought { subject, role }: &Sought, failed: Option<&NodeId>) {
         let fits = fits_statically(&task.spec);
-        let last = last_node(view, task, subject);
+        let of_predecessor = last_node(view, task, subject);
+        let last = of_predecessor.or_else(|| last_writer(view, task, subject));
+        let is_last_open = last != failed && last.is_some_and(|last| takes_tasks(view, last));
         let mut found = holders(view, subject);
+        // The volume has a home, and other replicas have copies of their own.
+        if let Some(home) = view.get::<Volume>(subject).and_then(|volume| volume.status.home.node()) {
+            found.entry(home.clone()).or_default();
+        }
         // A node that cannot answer has the folder that the task had there.
         if let Some(last) = last
             && is_folder(subject)
-            && (is_lost(view, last) || matches!(sighting(view, last, subject), None | Some(Sighting::Unreadable)))
+            && matches!(sighting(view, last, subject), None | Some(Sighting::Unreadable))
         {
             found.entry(last.clone()).or_default();
         }
@@ -55,7 +67,7 @@ impl Copies {
         match role {
             Role::OneOfWriters if found.len() > 1 && are_one(&found) => return,
             Role::OneOfWriters => {
-                match last.filter(|last| found.contains_key(*last) && takes_tasks(view, last)) {
+                match last.filter(|last| is_last_open && found.contains_key(*last)) {
                     Some(last) => self.preferred.extend([last.clone()]),
                     None => self.preferred.extend(found.into_keys()),
                 }
@@ -68,18 +80,17 @@ impl Copies {
                 return self.narrow(BTreeSet::new(), reason);
             }
             // Another copy is older, unless the task has to leave and its user has put one on every node.
-            Role::OnlyWriter => {
-                if let Some(last) = last
-                    && let Some(own) = found.get(last).copied().flatten()
-                    && (takes_tasks(view, last) || !is_everywhere(&found))
-                {
+            Role::OnlyWriter => match last.and_then(|last| found.get(last)).copied() {
+                Some(Some(own)) if is_last_open || !is_everywhere(&found) => {
                     found.retain(|_, identity| *identity == Some(own));
                 }
-            }
+                Some(None) if is_last_open => found.retain(|node, _| Some(node) == last),
+                Some(_) | None => {}
+            },
             Role::Founder | Role::Reader => {}
         }
         // A task may always return to what it had, even if that is nothing.
-        let mut allowed = BTreeSet::from_iter(last.cloned());
+        let mut allowed = BTreeSet::from_iter(of_predecessor.cloned());
         if found.is_empty() {
             let is_unreadable = |node: &&NodeId| sighting(view, node, subject) == Some(Sighting::Unreadable);
             if let Some(node) = view.nodes().filter(|node| fits(node)).map(|node| &node.id).find(is_unreadable) {
@@ -99,6 +110,11 @@ impl Copies {
         self.reasons.push(reason);
     }
 
+    /// Says where the files are, unless any node will do.
+    pub(super) fn reason(&self) -> Option<String> {
+        self.allowed.is_some().then(|| self.reasons.join(", and "))
+    }
+
     /// The reason why the task waits, if no node with its files takes it. `home` is that of its other volumes.
     pub(super) fn obstacle(&self, view: &View, task: &Task, home: Option<&NodeId>) -> Option<String> {
         let allowed = self.allowed.as_ref()?;
@@ -116,7 +132,7 @@ impl Copies {
                 "the task cannot run there, so check the node's state and the constraints, copy the files".to_owned()
             }
         };
-        let reasons = self.reasons.join(", and ");
+        let reasons = self.reason()?;
         Some(format!("{reasons}; {advice}, or take any node's copy with the label {SCOPE_LABEL}=node"))
     }
 }

@@ -5,14 +5,15 @@
 //! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
 //! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
 //!
-//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `replicas` has the
-//! rules for a volume that several replicas name.
+//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `folders` remembers
+//! where a folder of the host was written. `replicas` has the rules for a volume that several replicas name.
 
 mod adopt;
 mod backups;
 mod claims;
 mod copies;
 mod drain;
+mod folders;
 mod homes;
 mod job_orders;
 mod markers;
@@ -42,6 +43,7 @@ pub(crate) use self::adopt::register;
 pub(crate) use self::claims::unusable_claim;
 pub(crate) use self::copies::Copies;
 pub use self::drain::{Drained, preview_drain};
+pub(crate) use self::folders::remember_folders;
 pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};

@@ -263,7 +263,8 @@ fn unfit_home(view: &View, task: &Task, home: &NodeId, name: &str) -> Option<Str
             let group = uses.group(view, name);
             let mut volumes = group.names.iter().filter_map(|name| view.get::<Volume>(name));
             let tie = volumes.find_map(|volume| Record::of(&volume).tie_to_host());
-            tie.or_else(|| conflict(view, &group, name)).unwrap_or_else(|| "no other node can take it".to_owned())
+            let cause = tie.or_else(|| conflict(view, &group, name)).or_else(|| Copies::of(view, task).reason());
+            cause.unwrap_or_else(|| "no other node can take it".to_owned())
         }
     };
     Some(format!("the volume {name} is on {home}, which {state}; {outlook}"))

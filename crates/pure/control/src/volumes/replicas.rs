@@ -1,16 +1,20 @@
 //! The rules for a volume with a home that several replicas name, while no label says whether they share it.
 //!
 //! Readers all run on the home. One writer runs there and the others wait: elsewhere they would start empty, and
-//! beside it they would be a second server on its files.
+//! beside it they would be a second server on its files. Replicas that begin together, on a volume that another service
+//! writes to as well, are meant to share it.
+
+use std::collections::BTreeSet;
 
 use skep_model::NodeId;
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
 use skep_model::volume::Volume;
-use skep_model::volume::mounts::{self, HomedMount, REPLICAS_LABEL};
+use skep_model::volume::mounts::{self, HomedMount, REPLICAS_LABEL, has_several_slots};
 use skep_store::View;
 
 use super::record::{report, reports};
+use super::uses::Uses;
 use crate::fit::last_node;
 
 /// Whether the node has a volume of this name that is no copy of the recorded one.
@@ -52,8 +56,13 @@ pub(super) fn writing_replica(view: &View, task: &Task, name: &str) -> Option<St
     mounts::of_task(service, task).iter().find(|mount| mount.name == name && mount.is_common && mount.is_written)?;
     let tasks = || view.tasks_of_service(&service.id);
     let counts = |other: &Task| other.desired_state != TaskState::Remove || other.may_be_running();
-    let writers = Vec::from_iter(tasks().filter(|other| counts(other) && was_given(service, other, name)));
-    if writers.iter().any(|writer| writer.slot == task.slot) {
+    let home = view.get::<Volume>(name).and_then(|volume| volume.status.home.node());
+    let is_on_home = |other: &Task| home.is_none() || other.node_id.as_ref() == home;
+    let writers = tasks().filter(|other| counts(other) && is_on_home(other) && was_given(service, other, name));
+    let writers = Vec::from_iter(writers);
+    let slots = BTreeSet::from_iter(writers.iter().map(|writer| writer.slot));
+    // Several slots on the home share the files already.
+    if slots.contains(&task.slot) || slots.len() > 1 || (slots.is_empty() && begin_together(view, service, name)) {
         return None;
     }
     let is_ahead = |other: &Task| other.is_live() && other.slot < task.slot && names_it(service, other, name);
@@ -63,4 +72,12 @@ pub(super) fn writing_replica(view: &View, task: &Task, name: &str) -> Option<St
          or =apart for a copy on each node, which starts empty",
         writer.slot_name()
     ))
+}
+
+/// Whether the service was not scaled up from one replica, and another service writes to the volume, too.
+fn begin_together(view: &View, service: &Service, name: &str) -> bool {
+    let uses = Uses::of(view);
+    let of_others = uses.of_volume(name).filter(|used| used.service.id != service.id && used.slot.is_some());
+    let is_shared = of_others.flat_map(|used| &used.mounts).any(|mount| mount.name == name && mount.is_written);
+    is_shared && service.previous_spec.as_ref().is_none_or(|earlier| has_several_slots(earlier.mode))
 }

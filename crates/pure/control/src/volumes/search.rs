@@ -1,6 +1,7 @@
-//! Asks the nodes who has a task's data, before a task is placed whose volume or folder has no home.
+//! Asks the nodes who has a task's data, before a task is placed whose volume or folder has no home, and
+//! before its other volumes go to another node.
 //!
-//! The questions are derived from the waiting tasks, so they need no state and end with the wait. An answer repeats
+//! The questions are derived from these tasks, so they need no state and end with the wait. An answer repeats
 //! the time in its question, which proves that the host looked after the task was made.
 
 use std::cmp::Reverse;
@@ -14,8 +15,8 @@ use skep_model::volume::search::{Searches, Sighting, answer, is_folder};
 use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_store::{Change, Format, View};
 
-use super::claims;
 use super::record::{is_homeless_somewhere, report};
+use super::{claims, folders, replicas};
 use crate::large_swarm::is_large;
 
 /// Message of a task while the nodes are asked.
@@ -50,7 +51,7 @@ impl Role {
 }
 
 /// Each answer is a write to the log, which is too much for a large swarm.
-fn is_on(view: &View) -> bool {
+pub(super) fn is_on(view: &View) -> bool {
     view.format() >= Format::THIRD && !is_large(view)
 }
 
@@ -63,7 +64,9 @@ pub(super) fn sought_by(view: &View, task: &Task) -> Vec<Sought> {
     let mut sought = Vec::new();
     for mount in claims::resolve(view, &task.spec, mounts::of_task(service, task)) {
         let home = view.get::<Volume>(&mount.name).map(|volume| &volume.status.home);
+        let is_apart = replicas::write_apart(view, service, &mount);
         let (subject, role) = match (mount.folder, home) {
+            (None, Some(Home::Node { .. })) if is_apart => (mount.name, Role::OneOfWriters),
             (Some(_), None | Some(Home::EveryHost)) | (None, Some(Home::Node { .. } | Home::Forgotten)) => continue,
             (Some(marked), Some(home)) => {
                 folders.retain(|folder| !is_within(&folder.path, &marked));
@@ -85,14 +88,16 @@ pub(super) fn sought_by(view: &View, task: &Task) -> Vec<Sought> {
     sought
 }
 
-/// The subjects of all waiting tasks.
+/// The subjects of all tasks that wait, or that would after their volumes have left.
 struct Open(Searches);
 
 impl Open {
     fn of(view: &View) -> Arc<Self> {
         view.derived(|view| {
             let mut searches = Searches::new();
-            for task in view.waiting_tasks().filter(|task| task.is_wanted()) {
+            let successors = if is_on(view) { folders::all_successors(view) } else { Vec::new() };
+            let waiting = view.waiting_tasks().filter(|task| task.is_wanted()).map(|task| &**task);
+            for task in waiting.chain(&successors) {
                 for Sought { subject, .. } in sought_by(view, task) {
                     let asked = searches.entry(subject).or_insert(Timestamp::ZERO);
                     *asked = task.meta.created_at.max(*asked);
@@ -134,6 +139,11 @@ pub(super) fn is_answered(view: &View, subject: &str) -> bool {
 /// Whether a waiting task needs the subject.
 pub(super) fn is_open(view: &View, subject: &str) -> bool {
     Open::of(view).0.contains_key(subject)
+}
+
+/// Whether the nodes were asked about all of a task's subjects, and have answered.
+pub(super) fn has_answers(view: &View, task: &Task) -> bool {
+    sought_by(view, task).iter().all(|Sought { subject, .. }| is_open(view, subject) && is_answered(view, subject))
 }
 
 /// The host names of the nodes whose answer a waiting task needs next.

@@ -10,6 +10,7 @@ use skep_model::volume::{Failover, Origin, Standby, Volume};
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
+use super::folders::Folders;
 use super::markers::twins;
 use super::moves::can_keep;
 use super::policies::{self, StandbyWish};
@@ -92,9 +93,18 @@ fn provide(
     let (view, now) = (plan.view().clone(), plan.now());
     let Some(home) = resting_home(volumes) else { return };
     let present = volumes.iter().find_map(|volume| view.node(&volume.status.standby.as_ref()?.node));
+    let folders = Folders::of(&view, group, Some(home));
+    let has_folders = |node: &NodeId| folders.refusal(node).is_none();
     let node = match present {
-        Some(node) if can_keep(group)(node) && !is_given_up(plan, node) => Some(node.id.clone()),
-        _ => choose(&view, group, home, destinations).or(present.map(|node| node.id.clone())),
+        Some(node) if can_keep(group)(node) && !is_given_up(plan, node) => {
+            let others = if has_folders(&node.id) { Vec::new() } else { ranked(&view, group, home, destinations) };
+            others.into_iter().find(has_folders).or(Some(node.id.clone()))
+        }
+        _ => {
+            let others = ranked(&view, group, home, destinations);
+            let best = others.iter().find(|node| has_folders(node)).or(others.first());
+            best.or(present.map(|node| &node.id)).cloned()
+        }
     };
     let names = BTreeSet::from_iter(volumes.iter().map(|volume| volume.name.clone()));
     for volume in volumes {
@@ -105,6 +115,7 @@ fn provide(
             volume.status.lacks_standby = Some("no other node can run all services that use it".to_owned());
             continue;
         };
+        volume.status.lacks_standby = folders.refusal(&node);
         let (epoch, since) = match &volume.status.standby {
             Some(standby) => (standby.epoch, standby.since),
             None => (volume.status.next_epoch(), now),
@@ -122,8 +133,8 @@ fn is_given_up(plan: &mut Plan, node: &Node) -> bool {
     node.status.has_left() || plan.has_come(awaited_until)
 }
 
-/// The node with the fewest standbys, among those that could run the group's services.
-fn choose(view: &View, group: &Group<'_>, home: &NodeId, destinations: &mut Destinations<'_>) -> Option<NodeId> {
+/// The nodes that could run the group's services, those with the fewest standbys first.
+fn ranked(view: &View, group: &Group<'_>, home: &NodeId, destinations: &mut Destinations<'_>) -> Vec<NodeId> {
     let standbys_on = |node: &NodeId| {
         let standbys = view.all::<Volume>().filter_map(|volume| volume.status.standby.as_ref());
         standbys.filter(|standby| standby.node == *node).count()
@@ -131,7 +142,9 @@ fn choose(view: &View, group: &Group<'_>, home: &NodeId, destinations: &mut Dest
     let fits = |node: &NodeId| view.node(node).is_some_and(|node| can_keep(group)(node));
     let nodes = destinations.ranked(&group.slots()).into_iter();
     let others = nodes.filter(|node| node != home && is_ready(view, node) && report(view, node).is_some());
-    others.filter(fits).min_by_key(standbys_on)
+    let mut fitting = Vec::from_iter(others.filter(fits));
+    fitting.sort_by_cached_key(standbys_on);
+    fitting
 }
 
 /// Promotes the standby if a label allows it, the home's tasks have surely stopped, and the copy lacks no more of
@@ -210,5 +223,6 @@ fn whole_copy(view: &View, volumes: &[Record]) -> Option<(NodeId, Timestamp)> {
 
 fn can_take_over(view: &View, group: &Group<'_>, node: &NodeId) -> bool {
     let is_fit = |node: &Node| node.spec.availability == Availability::Active && group.fits()(node);
-    is_ready(view, node) && view.node(node).is_some_and(|node| is_fit(node))
+    let has_folders = Folders::of(view, group, None).refusal(node).is_none();
+    has_folders && is_ready(view, node) && view.node(node).is_some_and(|node| is_fit(node))
 }

@@ -30,6 +30,9 @@ pub(super) fn row(view: &View, volume: &Stored<'_, Volume>, now: Timestamp) -> O
         (Some(problem), _) => {
             ("failing", true, format!("Its standby on {host} cannot be updated: {}.", problem.trim_end_matches('.')))
         }
+        _ if let Some(reason) = &volume.status.lacks_standby => {
+            ("failing", true, format!("Its tasks could not start on its standby on {host}: {reason}."))
+        }
         (None, Some(moment)) if is_old(moment) => {
             let every = in_words(standby.every);
             let since = moment.whole_seconds();

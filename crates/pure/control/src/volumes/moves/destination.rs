@@ -6,6 +6,7 @@ use skep_model::volume::MoveCause;
 use skep_store::View;
 
 use crate::fit::Destinations;
+use crate::volumes::folders::Folders;
 use crate::volumes::record::{Record, is_lost, is_ready, node_name, report, too_old};
 use crate::volumes::uses::{Group, is_closed_to_pod};
 
@@ -38,16 +39,22 @@ pub(in crate::volumes) fn choose(
     if let Some(verdict) = leaving.iter().find_map(|volume| source_problem(view, volume)) {
         return verdict;
     }
+    // The copying may begin before the nodes have answered. It stops no task until they have.
+    let folders = Folders::of(view, group, None);
     let Some(to) = gathering_place else {
         // A node that has failed may fail again, so each attempt tries the next.
         let attempts = volumes.iter().filter_map(|volume| Some(volume.status.failure.as_ref()?.attempts)).max();
         let mut nodes = destinations.ranked(&group.slots());
         nodes.retain(|node| report(view, node).is_some() && !would_strand(view, group, volumes, node));
+        let of_folder = nodes.iter().find_map(|node| folders.refusal(node));
+        nodes.retain(|node| folders.refusal(node).is_none());
         // The standby would have to make way, and leave the volume without one during the move.
         nodes.sort_by_key(|node| volumes.iter().filter_map(Record::standby).any(|(standby, _)| standby == node));
         return match nodes.into_iter().cycle().nth(attempts.unwrap_or(0) as usize % 1024) {
             Some(to) => Verdict::Move(to, cause_of_leaving(view, volumes)),
-            None => Verdict::Impossible("no other node can run all services that use it".to_owned()),
+            None => Verdict::Impossible(
+                of_folder.unwrap_or_else(|| "no other node can run all services that use it".to_owned()),
+            ),
         };
     };
     let is_home_already = leaving.len() < volumes.len();
@@ -64,6 +71,9 @@ pub(in crate::volumes) fn choose(
         }
         None if would_strand(view, group, volumes, to) => {
             Verdict::Impossible(format!("{target} is paused; make it active"))
+        }
+        None if let Some(reason) = folders.refusal(to) => {
+            Verdict::Impossible(format!("its tasks could not start on {target}: {reason}, and folders do not move"))
         }
         None => Verdict::Move(to.clone(), if requested.is_some() { MoveCause::Request } else { MoveCause::Companion }),
     }

@@ -10,6 +10,7 @@ use skep_store::{SlotKey, View};
 use super::destination::{best_home, can_keep, would_strand};
 use super::{cancel, fail};
 use crate::plan::Plan;
+use crate::volumes::folders::Folders;
 use crate::volumes::orders::stop_within;
 use crate::volumes::record::{Record, Records, is_lost, is_ready, node_name, report};
 use crate::volumes::uses::{Group, Use, Uses};
@@ -46,9 +47,11 @@ pub(super) fn advance(plan: &mut Plan, uses: &Uses, records: &Records, group: &G
     if leading.is_finishing() {
         return;
     }
-    if is_outdated(&view, group, volumes, &leading) {
+    let folders = Folders::of(&view, group, None);
+    let is_ready_to_finish = folders.is_answered && moving(volumes).all(|(v, m)| has_caught_up(&view, v, m));
+    if is_outdated(&view, group, volumes, &leading) || folders.refusal(&leading.to).is_some() {
         volumes.iter_mut().for_each(|volume| drop(cancel(volume, now)));
-    } else if moving(volumes).all(|(v, m)| has_caught_up(&view, v, m)) && may_pause(plan, uses, records, group) {
+    } else if is_ready_to_finish && may_pause(plan, uses, records, group) {
         for moving in volumes.iter_mut().filter_map(|volume| volume.status.moving.as_mut()) {
             moving.phase = Phase::Finishing(now);
         }

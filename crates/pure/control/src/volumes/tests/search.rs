@@ -222,3 +222,93 @@ fn a_task_waits_for_the_folder_of_a_removed_node_until_its_host_joins_again() {
     world.pass(60 * SECOND);
     assert_eq!(world.spread(&db), "n3:1");
 }
+
+#[test]
+fn a_service_returns_to_the_folder_that_it_wrote_to_after_all_its_tasks_were_removed() {
+    let mut world = swarm(3);
+    fill(&mut world, "n3", 1);
+    let db = start(&mut world, "db", bind);
+    fill(&mut world, "n1", 2);
+    change(&mut world, &db, |spec| replicas(spec, 0));
+    change(&mut world, &db, |spec| replicas(spec, 1));
+    assert_eq!(world.spread(&db), "n3:1");
+
+    world.remove(&db);
+    world.disk("n1").sightings.clear();
+    world.kill("n3");
+    let db = start(&mut world, "db", bind);
+    assert_waits(&world, &db, "has its files on n3");
+}
+
+#[test]
+fn a_folder_that_its_owner_has_moved_is_found_on_the_new_node() {
+    let mut world = swarm(2);
+    let db = start(&mut world, "db", bind);
+    change(&mut world, &db, |spec| replicas(spec, 0));
+    fill(&mut world, "n2", 1);
+    change(&mut world, &db, |spec| replicas(spec, 1));
+    assert_eq!(world.spread(&db), "n2:1");
+}
+
+#[test]
+fn a_volume_moves_only_to_a_node_that_has_the_folders_of_its_tasks() {
+    let mut world = swarm(3);
+    fill(&mut world, "n1", 1);
+    let db = world.database("db", "data", bind);
+    let task = world.running(&db)[0].id.clone();
+    world.command("data", |record| record.spec.move_to = Some(node_id("n2")));
+    world.copy();
+    world.copy();
+    assert!(world.status("data").failure.unwrap().reason.contains("the folder /srv/db has its files on n1"));
+    assert_eq!(world.running(&db)[0].id, task);
+
+    fill(&mut world, "n3", 1);
+    world.availability("n1", Availability::Drain);
+    world.settle();
+    world.copy();
+    world.copy();
+    world.pass(30 * SECOND);
+    assert_eq!((world.spread(&db), world.home("data")), ("n3:1".into(), "n3".into()));
+}
+
+#[test]
+fn a_standby_goes_to_a_node_that_has_the_folders_of_its_tasks_or_says_that_none_has() {
+    let mut world = swarm(3);
+    fill(&mut world, "n1", 1);
+    world.database("db", "data", |spec| {
+        bind(spec);
+        label(spec, "skep.volume.standby", "5s");
+    });
+    assert_eq!(world.status("data").lacks_standby.unwrap(), "the folder /srv/db has its files on n1");
+    fill(&mut world, "n3", 1);
+    world.pass(30 * SECOND);
+    let status = world.status("data");
+    assert_eq!((status.standby.unwrap().node, status.lacks_standby), (node_id("n3"), None));
+}
+
+#[test]
+fn a_replica_that_loses_its_own_copy_does_not_join_the_writer_on_the_home() {
+    let mut world = swarm(3);
+    let app = world.database("app", "data", |spec| label(spec, REPLICAS_LABEL, "apart"));
+    change(&mut world, &app, |spec| replicas(spec, 2));
+    world.disk("n2").write("data");
+    world.settle();
+    change(&mut world, &app, |spec| spec.labels.clear());
+    world.availability("n2", Availability::Drain);
+    world.pass(120 * SECOND);
+    assert!(world.spread(&app).starts_with("n1:1"), "{}", world.spread(&app));
+}
+
+#[test]
+fn replicas_that_begin_beside_another_writer_share_its_volume_and_a_database_still_does_not() {
+    for (first_replicas, expected) in [(3, "n1:4"), (1, "n1:1")] {
+        let mut world = swarm(2);
+        world.database("worker", "uploads", |_| {});
+        let web = start(&mut world, "web", |spec| {
+            mount(spec, "uploads");
+            replicas(spec, first_replicas);
+        });
+        change(&mut world, &web, |spec| replicas(spec, 4));
+        assert_eq!(world.spread(&web), expected);
+    }
+}
