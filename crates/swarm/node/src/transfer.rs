@@ -158,6 +158,7 @@ impl Stage {
         if !self.is_swapped_in {
             return Ok(());
         }
+        engine.volumes().check_can_be_swapped(&self.name)?;
         let running = engine.list(Default::default());
         let mut plain = running.iter().filter(|container| container.task.is_none());
         match plain.find(|container| container.mounts.iter().any(|mount| mount.name == self.name)) {

@@ -38,7 +38,12 @@ fn a_removed_volume_is_listed_and_comes_back_also_after_a_task_has_started_empty
     swarm.sh("docker node rm node2").fails("node2 is the home of the volume rows");
     swarm.sh("docker node rm --force node2").ok();
     lab.docker(2, "volume rm rows").fails("may be the only copy");
+    // `docker compose down --volumes` always forces.
     lab.docker(2, "volume rm --force rows").ok();
+    let token = swarm.sh("docker swarm join-token --quiet worker").ok();
+    lab.docker(2, &format!("swarm join --token {token} {}:2377", lab.address(1))).ok();
+    swarm.soon("skep volume undo rows && echo undone", "undone");
+    await_files("orders");
 }
 
 #[test]

@@ -71,14 +71,19 @@ impl KnownHomes {
         Self { awaited: own.map(|(name, _)| name.clone()).collect(), ..Self::default() }
     }
 
-    /// Refuses to delete data that a swarm waits for. Outside the swarm nothing could undo that.
-    pub fn check_removal(&self, name: &str) -> Result<(), String> {
+    /// Whether a removed volume is set aside. `force` changes nothing about that, because Compose always sends it.
+    pub fn keeps_removed(&self, name: &str) -> bool {
+        self.ordered.contains(name) || self.awaited.contains(name)
+    }
+
+    /// Refuses to remove data that a swarm waits for. `aside` is the folder of the copies that are set aside.
+    pub fn check_removal(&self, name: &str, aside: &str) -> Result<(), String> {
         if !self.awaited.contains(name) {
             return Ok(());
         }
         Err(format!(
             "remove {name}: this host was the volume's home when it left its swarm, so this may be the only copy. Join \
-             the swarm again, or delete the data for good with `docker volume rm --force {name}`"
+             the swarm again, or add `--force`: the data is then kept in {aside} until you delete it there"
         ))
     }
 

@@ -121,6 +121,7 @@ impl VolumeStore {
     /// Like [`Self::set_aside`], but fails while a running container has the volume. Such a container would go on
     /// writing to the old files after a restore.
     pub fn set_aside_unused(&self, name: &str) -> Result<()> {
+        self.check_can_be_swapped(name)?;
         match self.entry(name).ok().and_then(|entry| entry.mounts.into_keys().next()) {
             None => self.set_aside(name),
             Some(user) => Err(VolumeError::Conflict(format!(
@@ -128,6 +129,12 @@ impl VolumeStore {
                 user.get(..SHORT_ID).unwrap_or(&user)
             ))),
         }
+    }
+
+    /// Fails if something is mounted in the volume. After the next boot it would cover the files that took its place.
+    pub fn check_can_be_swapped(&self, name: &str) -> Result<()> {
+        self.check_replaceable(name)?;
+        check_has_no_mount(&self.folder(name)?)
     }
 
     /// Turns `folder` into a copy of the volume `name` that was set aside at `since`, under the key of `marker`. The

@@ -25,7 +25,7 @@ pub(super) fn check_has_no_mount(folder: &Path) -> Result<()> {
     let mut points = lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(MOUNT_POINT_FIELD)).map(unescaped);
     match points.find(|point| point.starts_with(&folder)) {
         Some(point) => Err(VolumeError::Conflict(format!(
-            "something else is mounted on {}, and its files are not deleted with a volume; unmount it first",
+            "something else is mounted on {}, and its files are not deleted or replaced with a volume; unmount it first",
             point.display()
         ))),
         None => Ok(()),

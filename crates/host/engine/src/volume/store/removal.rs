@@ -8,6 +8,7 @@ use skep_model::Labels;
 use skep_os::file::sync_directory;
 use skep_os::try_blocking;
 
+use super::markers::SET_ASIDE;
 use super::{ANONYMOUS_LABEL, Entry, IfMarked, VolumeStore, deletion, plugins};
 use crate::boxed;
 use crate::volume::types::VolumePruneReport;
@@ -21,7 +22,9 @@ impl VolumeStore {
     #[boxed]
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
         if !force && self.has_marker_file(name) {
-            self.homes().check_removal(name).map_err(VolumeError::Conflict)?;
+            self.homes()
+                .check_removal(name, &self.inner.root.join(SET_ASIDE).to_string_lossy())
+                .map_err(VolumeError::Conflict)?;
         }
         self.remove_if(name, force, IfMarked::Remove).await?;
         self.await_end_of_home(name).await;
@@ -82,7 +85,7 @@ impl VolumeStore {
         let data = self.data_dir(name);
         local::unmount_options(options, &data)?;
         deletion::check_has_no_mount(&self.inner.root.join(name))?;
-        if if_marked == IfMarked::Remove && self.homes().ordered.contains(name) && self.set_aside_removed(name)? {
+        if if_marked == IfMarked::Remove && self.homes().keeps_removed(name) && self.set_aside_removed(name)? {
             return Ok(());
         }
         let scratch = self.scratch();

@@ -213,7 +213,7 @@ async fn a_restored_copy_replaces_the_data_once_no_container_runs_on_it() {
 }
 
 #[tokio::test]
-async fn nothing_is_deleted_across_a_bind_mount_of_the_same_file_system() {
+async fn nothing_is_deleted_or_replaced_across_a_bind_mount_of_the_same_file_system() {
     let (dir, store) = store().await;
     marked(&store, "rows").await;
     let (disk, point) = (dir.path().join("disk"), store.data_dir("data").join("old photos"));
@@ -221,13 +221,14 @@ async fn nothing_is_deleted_across_a_bind_mount_of_the_same_file_system() {
     fs::write(disk.join("photo"), "bee").unwrap();
     rustix::mount::mount_bind(&disk, &point).unwrap();
     let removed = store.remove("data", true).await;
+    let replaced = store.set_aside_unused("data");
     store.set_aside("data").unwrap();
     let discarded = store.discard(&marker(1).key());
     let scratch = store.scratch();
     fs::rename(dir.path().join("volumes/.aside").join(marker(1).key()), &scratch).unwrap();
     reopen(dir.path()).await;
     rustix::mount::unmount(scratch.join("_data/old photos"), rustix::mount::UnmountFlags::DETACH).unwrap();
-    for outcome in [removed, discarded] {
+    for outcome in [removed, replaced, discarded] {
         assert!(outcome.unwrap_err().to_string().contains("_data/old photos"));
     }
     assert!(disk.join("photo").exists());
