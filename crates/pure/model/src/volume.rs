@@ -50,7 +50,7 @@ pub struct VolumeStatus {
     /// Copies that are no longer needed, and are removed in time.
     pub spent: Vec<SpentCopy>,
     pub standby: Option<Standby>,
-    /// The reason why it has no standby although a label asks for one.
+    /// The reason why it has no standby, or none where its tasks could start, although a label asks for one.
     pub lacks_standby: Option<String>,
     /// The last automatic promotion, for a day.
     pub failover: Option<Failover>,
@@ -157,6 +157,15 @@ impl SpentCopy {
 }
 
 impl Marker {
+    /// The marker of files that a transfer brings. No home has its epoch, and they get another when they become the data.
+    pub fn staged(id: VolumeId) -> Self {
+        Self { id, epoch: 0 }
+    }
+
+    pub fn is_staged(&self) -> bool {
+        self.epoch == 0
+    }
+
     /// Key that a copy with this marker has once it is set aside.
     pub fn key(&self) -> String {
         format!("{}-{}", self.id, self.epoch)

@@ -139,8 +139,7 @@ impl Work {
             .map_err(|denied| door.error(node_error(denied)))?;
         let stage = Stage {
             name: plan.name.clone(),
-            // No home has this epoch. The copy gets its home's marker when it is put in place.
-            marker: Marker { id: VolumeId::from_bits(rand::random()), epoch: 0 },
+            marker: Marker::staged(VolumeId::from_bits(rand::random())),
             labels: plan.labels.clone(),
             is_swapped_in: !matches!(transfer, Transfer::KeepCopy { .. }),
         };

@@ -28,6 +28,12 @@ impl Kept<'_> {
         describe(&self.key, &self.copy, &hostname(request.view, self.node), request.facts.now)
     }
 
+    /// Whether a transfer brought it and then failed. It has never been the data.
+    fn is_abandoned(&self, volume: &Stored<'_, Volume>) -> bool {
+        let is_staged = self.copy.marker.as_ref().is_some_and(Marker::is_staged);
+        is_staged && !volume.status.spent.iter().any(|spent| self.is(spent))
+    }
+
     /// Whether the last move left it behind. A move replaces nothing, so this copy is only older than the data.
     fn is_source_of_move(&self, volume: &Stored<'_, Volume>) -> bool {
         let Some((marker, moved_at)) = self.copy.marker.as_ref().zip(volume.status.moved_at) else { return false };
@@ -41,8 +47,10 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
     let volume = find(view, name)?;
     let refuse = |reason: String| cannot("bring back the data of", name, &reason);
     check_is_at_rest(view, &volume).map_err(refuse)?;
-    let newest = kept_copies(view, &volume, key, now).into_iter().max_by_key(|kept| kept.copy.since);
-    let kept = newest.ok_or_else(|| refuse(none_kept(name, key)))?;
+    let mut copies = kept_copies(view, &volume, key, now);
+    copies.retain(|kept| key.is_some() || !kept.is_abandoned(&volume));
+    copies.sort_by_key(|kept| kept.copy.since);
+    let kept = copies.pop().ok_or_else(|| refuse(none_kept(name, key)))?;
     let (host, taken) = (hostname(view, kept.node), kept.described(request));
     let report = report_of(view, kept.node)
         .map_err(|reason| refuse(format!("{reason}, and has the copy; bring it back, or name another with --copy")))?;
@@ -50,11 +58,15 @@ pub(crate) fn undo(request: &Request<'_>, name: &str, key: Option<&str>) -> Resu
         return Err(refuse(format!("{host} has another kind of volume with this name; remove that first")));
     }
     if key.is_none() && kept.is_source_of_move(&volume) {
-        return Err(refuse(format!(
+        let mut reason = format!(
             "a move left {taken}, which lacks all later writes. `skep volume move {name} {host}` takes the present \
              data back there; `--copy {}` goes on with the older data",
             kept.key
-        )));
+        );
+        if let Some(earlier) = copies.last() {
+            reason += &format!(". `--copy {}` goes further back, to {}", earlier.key, earlier.described(request));
+        }
+        return Err(refuse(reason));
     }
 
     let mut status = with_data_spent(view, &volume, now);

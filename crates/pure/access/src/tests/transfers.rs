@@ -16,7 +16,7 @@ fn over(name: &str) -> Destination {
 }
 
 fn staged() -> Marker {
-    Marker { id: VolumeId::from_bits(77), epoch: 0 }
+    Marker::staged(VolumeId::from_bits(77))
 }
 
 #[track_caller]
@@ -29,7 +29,7 @@ impl Swarm {
     /// Plans a transfer and has its node report the files. Returns the intent that completes it.
     fn stage_transfer(&mut self, role: &str, transfer: Transfer) -> Result<Intent, Denied> {
         let plan = plan_transfer(self.view(), &caller(role), &transfer)?;
-        let copy = SetAsideCopy { name: plan.name.clone(), ..SetAsideCopy::default() };
+        let copy = SetAsideCopy { name: plan.name.clone(), marker: Some(staged()), ..SetAsideCopy::default() };
         self.report(plan.node.as_str(), |report| drop(report.set_aside.insert(staged().key(), copy)));
         Ok(Intent::CompleteTransfer { transfer: Box::new(transfer), plan: Box::new(plan), staged: staged() })
     }
@@ -101,4 +101,11 @@ fn no_service_starts_empty_under_the_old_name_of_a_volume() {
     assert_refused(swarm.deploy(ADMIN, old_spec()), "was renamed to shop_rows");
     swarm.transfer(SHOP, Transfer::Import(to(DATA))).unwrap();
     swarm.deploy(ADMIN, old_spec()).unwrap();
+}
+
+#[test]
+fn an_undo_does_not_take_the_files_of_an_import_that_failed() {
+    let mut swarm = shop();
+    swarm.stage_transfer(ADMIN, Transfer::Import(over(DATA))).unwrap();
+    swarm.refuses(&Intent::UndoVolume { name: DATA.into(), copy: None }, "no copy of it is set aside");
 }
