@@ -259,7 +259,14 @@ impl Adoption<'_> {
         let path = format!("/{}s/create?name={}", kind.name, escaped(&object.name));
         self.api.call("POST", &path, Some(&object.request))?;
         if let Some(copy) = copy {
-            let created = self.find(kind, &object.name)?.context("it was removed from skep during the copy")?;
+            // A host creates no volume whose home is another node.
+            let created = self.find(kind, &object.name)?.with_context(|| {
+                let (name, files) = (&object.name, object.files.as_deref().unwrap_or(&copy).display());
+                format!(
+                    "the swarm has it on another node, or it was removed during the copy. To replace the swarm's data \
+                     with this host's, run `skep volume import --replace {name} {files}` against a manager"
+                )
+            })?;
             if let Err(error) = move_into_place(&copy, kind.directory(&created)?) {
                 self.api.call("DELETE", &kind.path(&object.name), None)?;
                 return Err(error);
