@@ -53,7 +53,16 @@ impl Change {
     }
 
     async fn plan(&self, api: &Api) -> anyhow::Result<StackPlan> {
-        decode(&self.post(api, self.routes[0], "").await?)
+        let reply = self.post(api, self.routes[0], "").await?;
+        // A daemon of 0.2.0 has no plan for data, and would take what is not in the body for deleted.
+        if !self.local_data.is_empty() && decode::<serde_json::Value>(&reply)?.get("Data").is_none() {
+            anyhow::bail!(
+                "nothing was deployed, because the manager runs skep 0.2.0, which cannot tell that {} is data: \
+                 upgrade the swarm first",
+                self.local_data.join(", ")
+            );
+        }
+        decode(&reply)
     }
 
     /// Prints the plan, and returns the exit code.
