@@ -138,6 +138,20 @@ test("an edit keeps the hidden .env, and the history shows its changes and rolls
   assert.equal(sh(colour), "red");
 });
 
+test("an edit that leaves data behind is refused until an option names the volume", async () => {
+  await soon("docker exec blog_db.1 touch /data/post && echo written", "written");
+  await follow("Edit");
+  await write(BLOG.replaceAll("posts", "drafts"));
+  await press("Review plan");
+  await sees("--leave-data blog_posts");
+  await page.getByText("Options", { exact: true }).click();
+  await page.getByLabel("Volumes to go on without").fill("blog_posts");
+  await press("Review plan");
+  await sees("Its data stays in the volume blog_posts", "dialog");
+  await page.keyboard.press("Escape");
+  await press("Discard");
+});
+
 test("a new version of a secret reaches its service at the same path", async () => {
   await open("Secrets");
   await press("New version of blog_key");
