@@ -51,6 +51,9 @@ impl Fingerprint {
 pub struct Seeded {
     pub content: Fingerprint,
     pub mode: u32,
+    /// Only in a record: a task had made the same file before it was shipped. Edits arrive, but nothing removes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_task: bool,
 }
 
 /// The entries that were seeded, by path.
@@ -106,7 +109,9 @@ pub enum State {
 impl Survey {
     /// The files that tasks have made or changed, without those that nobody would miss.
     pub fn written(&self) -> impl Iterator<Item = &str> {
-        self.unrecorded().filter(|path| !names::is_disposable(path))
+        let shipped_later =
+            self.record.iter().filter(|(path, old)| old.is_of_task && self.found.get(*path) == Some(&old.content));
+        self.unrecorded().chain(shipped_later.map(|(path, _)| path.as_str())).filter(|path| !names::is_disposable(path))
     }
 
     fn unrecorded(&self) -> impl Iterator<Item = &str> {
@@ -129,7 +134,7 @@ impl Seed {
             if matches!(entry, Entry::File { .. }) && names::is_binary(content) {
                 self.binaries.insert(path.clone());
             }
-            self.entries.insert(path, Seeded { content: Fingerprint::of(kind, content), mode });
+            self.entries.insert(path, Seeded { content: Fingerprint::of(kind, content), mode, is_of_task: false });
         }
     }
 
@@ -141,7 +146,8 @@ impl Seed {
     pub fn changed_paths<'a>(&'a self, record: &'a Record) -> BTreeSet<&'a str> {
         let recorded = record.keys().filter(|path| is_in_any(path, &self.parts));
         let paths = recorded.chain(self.entries.keys());
-        paths.filter(|path| self.entries.get(*path) != record.get(*path)).map(String::as_str).collect()
+        let at = |entries: &Record, path: &str| entries.get(path).map(|entry| (entry.content, entry.mode));
+        paths.filter(|path| at(&self.entries, path) != at(record, path)).map(String::as_str).collect()
     }
 
     pub fn differences<'a>(&'a self, survey: &'a Survey) -> Vec<Difference<'a>> {
@@ -152,9 +158,10 @@ impl Seed {
             let [old_content, new_content] = [old, new].map(|entry| entry.map(|entry| entry.content));
             let found = survey.found.get(path).copied();
             let is_blocked = above_written.contains(path) || ancestors(path).any(|step| written.contains(step));
+            let removes_file_of_task = new.is_none() && old.is_some_and(|old| old.is_of_task);
             let state = if found == new_content || old_content == new_content {
                 State::Settled
-            } else if found == old_content && !is_blocked {
+            } else if found == old_content && !is_blocked && !removes_file_of_task {
                 State::Untouched
             } else {
                 State::Written
@@ -221,6 +228,13 @@ impl Difference<'_> {
     /// The value in [`FileRules::replaced`] that consents to this difference.
     pub fn consent_key(&self) -> u64 {
         self.old.map_or(0, |old| old.content.0)
+    }
+
+    /// The record's entry after this step. The files that a volume had before its first seeding count as shipped.
+    pub fn recorded(&self, is_first_seeding: bool) -> Option<Seeded> {
+        let new = self.new?;
+        let was_there = self.old.map_or(!is_first_seeding && !new.content.is_folder(), |old| old.is_of_task);
+        Some(Seeded { is_of_task: self.state == State::Settled && was_there, ..new })
     }
 
     /// Whether only a folder comes or goes.

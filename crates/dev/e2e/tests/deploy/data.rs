@@ -141,6 +141,9 @@ fn a_tree_is_one_volume_whichever_parts_are_mounted_and_wherever_the_file_moves(
     assert_eq!(project.tasks("app"), tasks);
     project.write("compose.yaml", &compose(&[("app", "./data:/data:ro")]));
     has(&project.deploy(1), &["read-only copy", "--leave-data shop_files.data"]);
+    project.write("data/photos/local", "");
+    project.write("compose.yaml", &compose(&[("web", "./data/photos:/www:ro")]));
+    has(&project.deploy(1), &["/www of shop_web would get a read-only copy"]);
 }
 
 #[test]
@@ -165,4 +168,20 @@ fn a_plan_begins_with_what_starts_empty_or_moves() {
     let plan = project.exits(2, "skep stack plan --monitor 500ms");
     has(&plan, &["moves from", "~ restart", "downtime"]);
     assert!(!plan.contains("problem"), "{plan}");
+}
+
+#[test]
+fn a_failed_deploy_that_has_replaced_a_tasks_file_names_the_way_back() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let file = compose(&[("app", "./data:/data")]);
+    let fails_if_bad = "\"sh -c '! grep bad /data/app.conf && exec sleep 600'\"";
+    let project = Project::new(&shell, "shop", &file.replace("sleep 600", fails_if_bad));
+    project.write("data/app.conf", "good");
+    project.deploy(0);
+    project.inside("app", "printf task >/data/app.conf");
+    project.write("data/app.conf", "bad");
+    let deploy = "skep deploy --monitor 3s --replace-files data/app.conf";
+    has(&project.exits(4, deploy), &["`skep volume undo shop_files.data` brings them back"]);
+    project.exits(0, "skep volume undo shop_files.data");
+    shell.soon("docker exec shop_app.1 cat /data/app.conf", "task");
 }

@@ -15,6 +15,8 @@ const ATTRIBUTE: &str = "trusted.skep.seed";
 /// ext4 has one block for all attributes of a folder, and a volume may move there from any file system.
 const MAX_ATTRIBUTE_BYTES: usize = 2048;
 const MAX_FILE_BYTES: usize = MAX_TREE_ENTRIES * (MAX_PATH_BYTES + 32);
+/// The bit of a stored mode that stands for [`Seeded::is_of_task`]. No file's mode has it.
+const OF_TASK: u32 = 1 << 16;
 
 pub(super) fn fingerprint(found: Found) -> io::Result<Fingerprint> {
     Ok(match found {
@@ -51,7 +53,8 @@ fn parse(bytes: &[u8]) -> Option<Record> {
         let (content, rest) = text.split_once(' ')?;
         let (mode, path) = rest.split_once(' ')?;
         let content = Fingerprint(u64::from_str_radix(content, 16).ok()?);
-        let seeded = Seeded { content, mode: u32::from_str_radix(mode, 8).ok()? };
+        let mode = u32::from_str_radix(mode, 8).ok()?;
+        let seeded = Seeded { content, mode: mode & !OF_TASK, is_of_task: mode & OF_TASK != 0 };
         // A task can write the file, and its paths decide what is removed.
         path.split('/').all(|name| !matches!(name, "" | "." | "..")).then(|| (path.to_owned(), seeded))
     };
@@ -60,7 +63,10 @@ fn parse(bytes: &[u8]) -> Option<Record> {
 
 /// Returns once the record is on disk.
 pub(super) fn store(volume: &Folder, record: &Record) -> io::Result<()> {
-    let entries = record.iter().map(|(path, Seeded { content, mode })| format!("{:x} {mode:o} {path}\0", content.0));
+    let entries = record.iter().map(|(path, Seeded { content, mode, is_of_task })| {
+        let mode = if *is_of_task { mode | OF_TASK } else { *mode };
+        format!("{:x} {mode:o} {path}\0", content.0)
+    });
     let text = String::from_iter(entries);
     let is_attribute = text.len() <= MAX_ATTRIBUTE_BYTES
         && rustix::fs::fsetxattr(&volume.0, ATTRIBUTE, text.as_bytes(), XattrFlags::empty()).is_ok();

@@ -63,7 +63,7 @@ pub(crate) fn seed(tree: &FileTree, root: &Path, part: &str, rules: &FileRules, 
             continue;
         }
         changed_folders.insert(split(path).0);
-        match step.new {
+        match step.recorded(last.is_none()) {
             Some(new) => record.insert(path.to_owned(), new),
             None => record.remove(path),
         };

@@ -239,3 +239,14 @@ fn a_container_that_starts_as_root_gets_the_owners_that_the_files_were_given() {
         assert_eq!(owner_and_mode(&volume.path().join(path)).0, uid, "{path}");
     }
 }
+
+#[test]
+fn a_rollback_keeps_the_files_of_tasks_that_a_later_revision_has_shipped_too() {
+    let volume = seeded(&["index=1"]);
+    write(&volume, "photo", "real");
+    write(&volume, "plugin", "1");
+    seed_with(&volume, &["index=1", "logo=1", "photo=real", "plugin=1"]);
+    seed_with(&volume, &["index=1", "logo=1", "photo=real", "plugin=2"]);
+    assert!(listing(volume.path()).contains(&"plugin=2".to_owned()), "edits arrive");
+    assert_eq!(seed_with(&volume, &["index=1"]), ["index=1", "photo=real"]);
+}

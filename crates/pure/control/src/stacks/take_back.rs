@@ -9,6 +9,7 @@ use skep_model::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use skep_model::stack::{Condition, Failure, Outcome, Revision, Rollout};
 use skep_model::task::ContainerSpec;
 use skep_model::task::TaskState;
+use skep_model::volume::{HostVolumes, Marker};
 use skep_store::{Change, View};
 
 use super::Next;
@@ -53,6 +54,9 @@ pub(super) fn step(
     if !work.is_done {
         return Next::Wait;
     }
+    work.left.extend(replaced_volumes(view, failed).into_iter().map(|volume| {
+        format!("--replace-files may have replaced files in {volume}: `skep volume undo {volume}` brings them back.")
+    }));
     let migrations = migrations_that_ran(view, failed, good);
     if work.left.is_empty() {
         return Next::End(Outcome::TakenBack { failure, migrations });
@@ -60,6 +64,23 @@ pub(super) fn step(
     let stays =
         migrations.iter().map(|name| format!("The migration {name} has run, and its changes to the data stay."));
     Next::End(Outcome::NotRestored { failure, left: work.left.into_iter().chain(stays).collect() })
+}
+
+/// The volumes in which the revision may replace files that tasks wrote. A copy of each was set aside before.
+fn replaced_volumes<'a>(view: &View, revision: &'a Revision) -> BTreeSet<&'a str> {
+    let has_copy = |name: &str| {
+        let mut copies = view.all::<HostVolumes>().flat_map(|report| report.spec.set_aside_of(name));
+        copies.any(|(_, copy)| copy.marker.as_ref().is_some_and(Marker::is_staged))
+    };
+    let mut volumes = BTreeSet::new();
+    for container in revision.content.services.values().flat_map(|entry| entry.spec.task.containers()) {
+        for files in container.shipped.iter().filter(|files| files.rules.iter().any(|rules| !rules.replaced.is_empty()))
+        {
+            let mount = container.mounts.iter().find(|mount| mount.target == files.target);
+            volumes.extend(mount.map(|mount| mount.source.as_str()).filter(|name| has_copy(name)));
+        }
+    }
+    volumes
 }
 
 impl<'a> TakeBack<'a> {

@@ -18,7 +18,7 @@ const SOURCE_NAMES: &str = "Caddyfile Corefile Dockerfile Gemfile Makefile Procf
 /// Files that only make git or a file manager know a folder.
 const PLACEHOLDERS: &str = ".gitkeep .gitignore .keep .DS_Store";
 /// Folders and endings of files that tools make again.
-const DISPOSABLE_FOLDERS: &str = "__pycache__ node_modules .cache .pytest_cache .mypy_cache";
+const DISPOSABLE_FOLDERS: &str = "__pycache__ node_modules .git .cache .pytest_cache .mypy_cache";
 const DISPOSABLE_ENDINGS: &str = "pid pyc sock";
 /// Git looks at as many bytes to tell text from other content.
 const TEXT_SAMPLE_BYTES: usize = 8000;

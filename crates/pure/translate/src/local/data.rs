@@ -75,8 +75,16 @@ impl Data {
         is_in(&self.all, path)
     }
 
+    /// A declaration above data does not turn it into shipped files: a clone that lacks them would remove them.
     fn touches_declared_files(&self, path: &str) -> bool {
-        is_in(&self.declared_files, path) || self.declared_files.iter().any(|inner| path::inside(path, inner).is_some())
+        self.declared_files.iter().any(|inner| path::inside(path, inner).is_some())
+    }
+
+    /// Whether a declaration covers the file. It does not reach into a folder such as `uploads` from above.
+    fn is_declared_file(&self, path: &str) -> bool {
+        let is_declared = |step: &str| self.declared_files.contains(step);
+        let nearest = upwards(path).find(|step| is_declared(step) || names::is_data_folder(path::file_name(step)));
+        nearest.is_some_and(is_declared)
     }
 
     fn declared(input: &Input<'_>, paths: &Paths<'_>) -> Result<Self> {
@@ -198,7 +206,7 @@ impl Scan<'_> {
         Summary {
             bytes: own.bytes.saturating_add(entry.size),
             has_files,
-            has_own_files: has_files && (tracking == Some(Tracking::Tracked) || is_in(&self.data.declared_files, path)),
+            has_own_files: has_files && (tracking == Some(Tracking::Tracked) || self.data.is_declared_file(path)),
             has_sources: tracking != Some(Tracking::Ignored) && names::is_source(name),
             ..own
         }
@@ -231,7 +239,7 @@ impl Scan<'_> {
             }
         }
         // Packages and git itself have folders of such names, too.
-        let is_of_tool = names::is_disposable(&path[self.root.len()..]) || path.contains("/.git/");
+        let is_of_tool = names::is_disposable(&path[self.root.len()..]);
         if total.is_authored() {
             self.unauthored.extend(unauthored);
         } else if self.imports && total.has_files && names::is_data_folder(path::file_name(path)) && !is_of_tool {

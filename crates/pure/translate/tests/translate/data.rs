@@ -66,3 +66,12 @@ fn a_declaration_that_would_have_no_effect_is_refused() {
     assert_refused(&with("{ data: ./app }"), "has the lists");
     assert_refused(&with("{ data: [./app], files: [./app/a] }"), "within one under `data`");
 }
+
+#[test]
+fn uploads_stay_data_unless_they_are_declared_by_their_own_path() {
+    let files = [("site/logo.png", ""), ("site/uploads/1.jpg", "")];
+    for (declared, importable) in [("./site", &["uploads"][..]), ("./site/uploads", &[])] {
+        let compose = web_file("volumes: ['./site:/site']") + &format!("x-skep: {{ files: [{declared}] }}");
+        assert_eq!(Vec::from_iter(sent(&compose, &files).1.importable), importable);
+    }
+}

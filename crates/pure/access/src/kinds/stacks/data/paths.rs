@@ -160,7 +160,9 @@ impl<'a> Check<'a> {
             let is_inner = clean(&mount.target) != path;
             // A read-only file over a part of a volume is the usual way to override a setting.
             let is_override = is_inner && new_mount.is_none_or(|mount| mount.read_only);
-            if is_same || is_override || mount.read_only {
+            // Without its last writer, a path of the project would show the client's files again.
+            let is_free_reader = mount.read_only && after != Backing::ShippedFiles;
+            if is_same || is_override || is_free_reader {
                 continue;
             }
             let view = self.request.view;

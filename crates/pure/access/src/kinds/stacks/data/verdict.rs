@@ -50,10 +50,14 @@ impl<'a> Judge<'a> {
             State::Settled => Verdict::HasNoEffect,
             State::Written if is_removal || names::is_disposable(path) => Verdict::HasNoEffect,
             State::Written => Verdict::Conflict,
-            State::Untouched if is_in_any(path, &self.wish.declared_files) => Verdict::Arrives,
             State::Untouched if is_removal => self.of_removal(difference),
             State::Untouched => self.of_new_content(difference),
         }
+    }
+
+    fn is_never_data(&self, difference: &Difference<'_>) -> bool {
+        let path = difference.path;
+        difference.is_of_folder() || names::is_disposable(path) || is_in_any(path, &self.wish.declared_files)
     }
 
     fn have_tasks_written(&self) -> bool {
@@ -62,7 +66,7 @@ impl<'a> Judge<'a> {
 
     fn of_new_content(&self, difference: &Difference<'_>) -> Verdict<'a> {
         let (tree, path) = (&self.wish.tree, difference.path);
-        if difference.is_of_folder() || names::is_disposable(path) || tree.is_tracked(path) {
+        if self.is_never_data(difference) || tree.is_tracked(path) {
             return Verdict::Arrives;
         }
         let is_edit_of_text = difference.old.is_some() && !self.wish.seed.binaries.contains(path);
@@ -83,7 +87,7 @@ impl<'a> Judge<'a> {
         if let Some(ignored) = ancestors(path).filter(is_absent).last() {
             return Verdict::Stays(ignored);
         }
-        if difference.is_of_folder() || names::is_disposable(path) {
+        if self.is_never_data(difference) {
             return Verdict::Arrives;
         }
         let was_tracked = earlier.as_ref().is_some_and(|earlier| earlier.is_tracked(path));
@@ -188,5 +192,12 @@ mod tests {
         check(other_clone, "1.jpg=1 2.jpg=2", "", "1.jpg=1", Unclear);
         check(other_clone, "plugin.php=1", "", "", Unclear);
         check(ignored, "plugin.php=1", "", "", Stays(""));
+        let ignored_and_declared = |wish: &mut TreeWish| [ignored, declared].iter().for_each(|setting| setting(wish));
+        check(ignored_and_declared, "1.jpg=1", "", "", Stays(""));
+    }
+
+    #[test]
+    fn a_commit_stops_no_deploy_of_a_project_that_mounts_its_own_folder() {
+        check(same_clone, ".git/index=\0one", "rows", ".git/index=\0two", Arrives);
     }
 }
