@@ -116,6 +116,9 @@ mod tests {
     fn seed(files: &str) -> Seed {
         let mut tree = FileTree::folder(0o755);
         for (name, text) in files.split(' ').filter_map(|file| file.split_once('=')) {
+            if let Some((folder, _)) = name.rsplit_once('/') {
+                tree.add(folder, Entry::Folder { mode: 0o755 }).unwrap();
+            }
             tree.add(name, Entry::File { mode: 0o644, data: text.into() }).unwrap();
         }
         let mut seed = Seed::default();
