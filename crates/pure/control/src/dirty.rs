@@ -49,6 +49,7 @@ impl Dirty {
                 (Some(old), Some(new))
                     if old.spec == new.spec
                         && old.status.state == new.status.state
+                        && old.status.has_left() == new.status.has_left()
                         && old.role == new.role
                         && old.status.address == new.status.address
                         && old.description == new.description => {}

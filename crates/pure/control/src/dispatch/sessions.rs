@@ -162,6 +162,8 @@ pub struct Sessions<S> {
     probed: BTreeMap<NodeId, Timestamp>,
     /// Nodes whose session broke, and when.
     broken: BTreeMap<NodeId, Timestamp>,
+    /// Nodes that have left, with the reason. The view may not show that yet, and no later verdict must replace it.
+    departed: BTreeMap<NodeId, String>,
     balancers: Balancers,
     records: Records,
     absences: Absences,
@@ -199,6 +201,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             answers: Answers::new(heartbeat_period, live),
             probed: BTreeMap::new(),
             broken: BTreeMap::new(),
+            departed: BTreeMap::new(),
             balancers: Balancers::default(),
             records: Records::default(),
             absences: Absences::default(),
@@ -276,6 +279,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
         self.liveness.heard(node, live.plus(slack));
         self.news.needs_all = true;
         self.broken.remove(node);
+        self.departed.remove(node);
         self.answers.forget(node);
         self.balancers.opened(node.clone());
         let session = Session {
@@ -379,6 +383,8 @@ impl<S: Clone + PartialEq> Sessions<S> {
     /// Records that a node leaves the swarm, or must not be in it.
     pub fn left(&mut self, view: &View, node: &NodeId, why: &str, now: Timestamp) -> Option<Change> {
         self.open.remove(node);
+        self.broken.remove(node);
+        self.departed.insert(node.clone(), why.to_owned());
         self.liveness.forget(node);
         self.is_calm = false;
         membership::down(view, node, why, now)
@@ -452,6 +458,7 @@ impl<S: Clone + PartialEq> Sessions<S> {
             |node: &Node| is_large(view) && node.status.state == NodeState::Down && !self.open.contains_key(&node.id);
         self.liveness.retain(|id| view.node(id).is_some_and(|node| !is_given_up(node)));
         self.probed.retain(|id, _| view.node(id).is_some());
+        self.departed.retain(|id, _| view.node(id).is_some());
         let mut ended: Vec<S> =
             self.open.iter().filter(|(id, _)| view.node(id).is_none()).map(|(_, s)| s.id.clone()).collect();
         self.open.retain(|id, _| view.node(id).is_some());
@@ -480,6 +487,9 @@ impl<S: Clone + PartialEq> Sessions<S> {
         for change in &mut changes {
             if let Change::SetNodeStatus { node_id, status } = change {
                 status.since = now;
+                if let Some(why) = self.departed.get(node_id) {
+                    status.message.clone_from(why);
+                }
                 ended.extend(self.open.remove(node_id).map(|session| session.id));
                 self.liveness.forget(node_id);
                 // Or the node would be marked as only disconnected, after this verdict.

@@ -1,3 +1,5 @@
+use skep_model::node::LEFT_THE_SWARM;
+
 use super::*;
 use crate::tests::{World, node_id};
 
@@ -150,4 +152,17 @@ fn a_broken_session_does_not_undo_the_verdict_that_its_node_is_down() {
     let due = sessions.look(world.view(), None, &BTreeMap::new(), (at + silence, world.now));
     world.apply(due.changes);
     assert!(world.view().is_down(&node));
+}
+
+#[test]
+fn a_look_at_a_view_that_lags_does_not_take_a_node_that_has_left_for_failed() {
+    let mut leader = Leader::with_node();
+    let (view, now) = (leader.world.store.view(), leader.world.now);
+    leader.sessions.closed(&node_id("n1"), &1, leader.at);
+    let mut changes = Vec::from_iter(leader.sessions.left(&view, &node_id("n1"), LEFT_THE_SWARM, now));
+    for look in 1..=200 {
+        changes.extend(leader.sessions.look(&view, None, &BTreeMap::new(), (leader.at + PERIOD * look, now)).changes);
+    }
+    assert!(changes.len() > 1, "the silence is noticed");
+    assert!(changes.iter().all(|change| matches!(change, Change::SetNodeStatus { status, .. } if status.has_left())));
 }
