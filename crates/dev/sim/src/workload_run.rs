@@ -82,7 +82,8 @@ fn apply_all(world: &mut World, objects: &[Value]) {
 fn remove_lost_nodes(world: &mut World) {
     for node in list(world, "nodes") {
         if !world.hosts.iter().any(|host| node["status"]["nodeInfo"]["machineID"] == host.node_id.as_str()) {
-            world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: node, grace_seconds: None }));
+            // This is `--force`, which the home of a volume needs.
+            world.ask_leader(Wish::Kubectl(Kubectl::Delete { object: node, grace_seconds: Some(0) }));
             world.run_for(SECOND);
         }
     }
