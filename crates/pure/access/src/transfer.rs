@@ -32,6 +32,8 @@ pub struct Destination {
     pub labels: Labels,
     /// Consent to replace the data that it has.
     pub replaces: bool,
+    /// A deploy brings the files. They replace those of an earlier deploy, if no service has mounted them.
+    pub is_provisional: bool,
 }
 
 /// The work of the hosts: `node` stages the files as a copy of the volume `name`.

@@ -18,6 +18,8 @@ pub struct TransferTarget {
     pub labels: Labels,
     /// Consent to replace the data that it has.
     pub replace: bool,
+    /// The files are for a deploy. Until a service mounts the volume, another such import may replace them.
+    pub provisional: bool,
 }
 
 /// A line of the answer to a copy or a rename. The last one has `Effect` or `Error`.

@@ -54,6 +54,10 @@ pub struct VolumeStatus {
     pub lacks_standby: Option<String>,
     /// The last automatic promotion, for a day.
     pub failover: Option<Failover>,
+    /// A deploy has imported the data, and no service has mounted it since. If that deploy has failed, the next one
+    /// imports again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,7 +161,7 @@ impl SpentCopy {
 }
 
 impl Marker {
-    /// The marker of files that a transfer brings. No home has its epoch, and they get another when they become the data.
+    /// The marker of files that a transfer brings. No home has its epoch; they get another as the data.
     pub fn staged(id: VolumeId) -> Self {
         Self { id, epoch: 0 }
     }
@@ -202,6 +206,7 @@ impl VolumeStatus {
     /// Makes `node` the home, in a new epoch. A standby of the earlier data is set aside, not overwritten.
     pub fn settle(&mut self, node: NodeId, origin: Origin) {
         self.standby = None;
+        self.is_provisional = false;
         self.home = Home::Node { node, epoch: self.next_epoch(), origin: Some(origin) };
     }
 

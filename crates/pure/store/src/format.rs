@@ -121,6 +121,7 @@ pub(crate) static ADDITIONS: LazyLock<Vec<Addition>> = LazyLock::new(|| {
         ("Task.deletion_grace", Needs::of_all(Format(2))),
         ("TaskSpec.pod", Needs::of_all(Format(2))),
         ("TaskStatus.pod", Needs::of_all(Format(2))),
+        ("VolumeStatus.is_provisional", Needs::of_managers(Format::THIRD)),
     ];
     let kinds = KIND_FORMATS.iter().map(|(name, format)| (*name, Needs::of_managers(Format(*format))));
     // A kind that is as old as the table needs nothing more than the table does.

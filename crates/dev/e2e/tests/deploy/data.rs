@@ -185,3 +185,33 @@ fn a_failed_deploy_that_has_replaced_a_tasks_file_names_the_way_back() {
     project.exits(0, "skep volume undo shop_files.data");
     shell.soon("docker exec shop_app.1 cat /data/app.conf", "task");
 }
+
+#[test]
+fn the_data_of_a_deploy_that_failed_is_imported_again_until_a_service_has_used_it() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = Project::new(&shell, "shop", &compose(&[("db", "./logs:/logs, ./uploads:/uploads, 'one:/one'")]));
+    project.write("logs/rows", "early");
+    // The second import fails, because this folder is too deep.
+    project.write(&format!("uploads/{}1.jpg", "a/".repeat(300)), "");
+    has(&project.deploy(1), &["start empty: shop_one", "skep volume import shop_one", "nothing was deployed"]);
+    shell.soon("skep volume ls", "shop_files.logs");
+
+    project.exits(0, "rm -r uploads/a; printf later >logs/rows");
+    has(&project.deploy(0), &["./logs is imported again"]);
+    assert_eq!(project.inside("db", "cat /logs/rows; printf task >/logs/rows"), "later");
+    project.exits(0, "skep stack rm shop");
+    has(&project.deploy(0), &["./logs is not sent"]);
+    assert_eq!(project.inside("db", "cat /logs/rows"), "task");
+}
+
+#[test]
+fn neither_a_volume_at_another_path_nor_a_tmpfs_hides_data_without_consent() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let project = Project::new(&shell, "shop", &compose(&[("db", "/data")]));
+    project.deploy(0);
+    project.inside("db", "mkdir /data/17; touch /data/17/rows");
+    for (changed, gets) in [("[/data/18]", "the new, empty volume"), ("[/data], tmpfs: [/data/17]", "in memory")] {
+        project.write("compose.yaml", &compose(&[("db", "/data")]).replace("[/data]", changed));
+        has(&project.deploy(1), &[gets, "--leave-data shop_db_data.1"]);
+    }
+}

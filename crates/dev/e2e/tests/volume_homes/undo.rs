@@ -56,6 +56,8 @@ fn an_update_puts_an_empty_volume_in_the_place_of_data_only_if_a_label_names_tha
     swarm.sh(&format!("{swap} --label-add skep.volume.leave=row")).fails("skep.volume.leave=rows");
     swarm.says(&format!("{swap} --label-add skep.volume.leave=rows"), "Its data stays in the volume rows");
     swarm.soon("docker exec db.1 sh -c 'test ! -e /data/orders && touch /data/later' && echo written", "written");
-    swarm.soon("docker service rollback --detach db", "Its data stays in the volume other");
+    swarm.sh("docker service rollback --detach db").fails("--label-add skep.volume.leave=other");
+    let back = "docker service update --detach --mount-add src=rows,dst=/data --label-add skep.volume.leave=other db";
+    swarm.soon(back, "Its data stays in the volume other");
     swarm.soon("docker exec db.1 ls /data", "orders");
 }

@@ -44,6 +44,7 @@ impl TargetFlags {
             node: self.node.clone().unwrap_or_default(),
             labels: Labels::from_iter(self.stack.clone().map(|stack| (STACK_LABEL.to_owned(), stack))),
             replace: self.replace,
+            provisional: false,
         }
     }
 }

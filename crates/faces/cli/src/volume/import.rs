@@ -77,12 +77,19 @@ pub(super) async fn run(api: &Api, ImportArgs { volume, source, flags }: ImportA
     Ok(())
 }
 
-/// Returns when the volume has its home. Fails if it has data anywhere in the swarm.
+/// Returns when the volume has its home. Fails if it has data anywhere in the swarm, but for what a failed deploy has
+/// imported.
 pub(crate) async fn into_new_volume(api: &Api, import: &Import) -> anyhow::Result<()> {
     let Import { volume, node, labels, root, parts, is_quiet } = import;
     let tree =
         if root.is_file() { Tree::file(root, SINGLE_FILE) } else { Tree::folder(root).and_then(|all| all.only(parts)) };
-    let target = TransferTarget { name: volume.clone(), node: node.clone(), labels: labels.clone(), replace: false };
+    let target = TransferTarget {
+        name: volume.clone(),
+        node: node.clone(),
+        labels: labels.clone(),
+        replace: false,
+        provisional: true,
+    };
     send(api, &target, Input::Files(tree.map_err(|error| advised(error, volume))?), *is_quiet).await.map(drop)
 }
 

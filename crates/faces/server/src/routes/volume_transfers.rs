@@ -39,7 +39,7 @@ pub(crate) fn routes() -> Vec<Route> {
     let mut routes = vec![
         post("/skep/volume-imports", Need::AnyStack, import).names_objects_in_body().upload().manual(
             doc("Makes the files of a tar the data of a volume. The tar may be compressed.")
-                .query("target", "The volume, as JSON with Name, Node, Labels and Replace.")
+                .query("target", "The volume, as JSON with Name, Node, Labels, Replace and Provisional.")
                 .query("dry-run", "Only checks the request, and needs no body.")
                 .takes_bytes()
                 .returns::<Effect>(),
@@ -63,8 +63,8 @@ pub(crate) fn routes() -> Vec<Route> {
     routes
 }
 
-fn destination(TransferTarget { name, node, labels, replace }: TransferTarget) -> Destination {
-    Destination { name, node, labels, replaces: replace }
+fn destination(TransferTarget { name, node, labels, replace, provisional }: TransferTarget) -> Destination {
+    Destination { name, node, labels, replaces: replace, is_provisional: provisional }
 }
 
 fn source(reading: &Reading, is_given_up: bool) -> Source {

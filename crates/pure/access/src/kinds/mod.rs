@@ -18,6 +18,7 @@ pub(crate) mod proxy;
 pub(crate) mod quotas;
 pub(crate) mod resources;
 pub(crate) mod restores;
+mod rollback_choice;
 pub(crate) mod rollbacks;
 pub(crate) mod services;
 pub(crate) mod sessions;

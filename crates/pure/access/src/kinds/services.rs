@@ -16,7 +16,7 @@ use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
 use super::stacks::data;
-use super::{automation, backup_target, followed_images, networks, pods, rollbacks};
+use super::{automation, backup_target, followed_images, networks, pods, rollback_choice};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -43,7 +43,7 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
     check(request.view, &spec)?;
     resolve(request.view, &mut spec)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
-    rollbacks::record_chooser(request, &mut spec, None);
+    rollback_choice::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
     let mut pitfalls = pitfalls(request, &spec);
     pitfalls.extend(followed_images::pin(request, &mut spec, None, false)?);
@@ -89,7 +89,7 @@ pub(crate) fn update(
         spec.task.force_update = spec.task.force_update.wrapping_add(1);
     }
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
-    rollbacks::record_chooser(request, &mut spec, Some(present));
+    rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
     pitfalls.extend(data::check_update(request, present, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);

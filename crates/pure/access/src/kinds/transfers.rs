@@ -11,10 +11,11 @@ mod presence;
 use skep_model::resource::{Resource, Stored};
 use skep_model::volume::{Home, Marker, Origin, SpentCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
-use skep_store::{Change, View};
+use skep_store::{Change, Format, View};
 
 use self::plan::plan_on;
-use self::presence::holders;
+pub(crate) use self::presence::is_provisional;
+use self::presence::{holders, users};
 use super::volumes::{cannot, find, hostname, is_at_home, report_of};
 use crate::admitted::Admitted;
 use crate::denied::Result;
@@ -55,6 +56,8 @@ pub(crate) fn complete(
     };
     spec.labels.extend(plan.labels.clone());
     status.settle(plan.node.clone(), Origin::SetAside(staged.key()));
+    status.is_provisional =
+        view.format() >= Format::THIRD && matches!(transfer, Transfer::Import(to) if to.is_provisional);
     let mut changes = Vec::new();
     if let Some(old) = &renamed {
         former_names::inherit(&mut spec.labels, old, name);
@@ -105,6 +108,17 @@ fn consequences(view: &View, plan: &TransferPlan) -> Vec<String> {
             None if *node == plan.node => format!("The volume of this name that {host} had is set aside, not deleted."),
             None => format!("The volume of this name on {host} stays there, and services do not use it."),
         });
+    }
+    if let Some(source) = &plan.source {
+        let mut writers = users(view, &source.name).into_iter().filter(|(_, mount)| !mount.read_only);
+        let runs = |name: &str| {
+            view.service_named(name)
+                .is_some_and(|service| view.tasks_of_service(&service.id).any(|task| task.is_live()))
+        };
+        if let Some((writer, _)) = writers.find(|(spec, _)| runs(&spec.name)) {
+            let (writer, source) = (&writer.name, &source.name);
+            sentences.push(format!("{writer} goes on writing to {source}, and this copy lacks those writes."));
+        }
     }
     sentences
 }

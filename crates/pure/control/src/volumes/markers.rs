@@ -13,6 +13,7 @@ pub(super) fn follow_marker(view: &View, record: &mut Record) {
     status.standby.take_if(|standby| standby.node == node);
     status.last_epoch = epoch.max(status.last_epoch);
     status.moving = None;
+    status.is_provisional = false;
     status.home = Home::Node { node, epoch, origin: None };
 }
 

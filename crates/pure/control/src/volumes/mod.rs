@@ -5,8 +5,9 @@
 //! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
 //! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
 //!
-//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `folders` remembers
-//! where a folder of the host was written. `replicas` has the rules for a volume that several replicas name.
+//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `last_writers` has
+//! the node on which a folder of the host was written, and `folders` keeps volumes from leaving such a folder behind.
+//! `replicas` has the rules for a volume that several replicas name.
 
 mod adopt;
 mod backups;
@@ -16,6 +17,7 @@ mod drain;
 mod folders;
 mod homes;
 mod job_orders;
+mod last_writers;
 mod markers;
 mod moves;
 mod notes;
@@ -27,6 +29,7 @@ mod removal;
 mod replicas;
 mod search;
 mod standby;
+mod successors;
 #[cfg(test)]
 pub(crate) mod tests;
 mod uses;
@@ -43,7 +46,7 @@ pub(crate) use self::adopt::register;
 pub(crate) use self::claims::unusable_claim;
 pub(crate) use self::copies::Copies;
 pub use self::drain::{Drained, preview_drain};
-pub(crate) use self::folders::remember_folders;
+pub(crate) use self::last_writers::remember_folders;
 pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};
@@ -75,6 +78,7 @@ pub(crate) fn reconcile(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource) 
     let uses = Uses::of(&view);
     let mut records = Records::of(&view);
     for record in records.iter_mut() {
+        record.status.is_provisional &= uses.of_volume(&record.name).next().is_none();
         removal::keep_for_a_day(&view, record, plan.now());
         homes::follow_reports(&view, record, plan.now());
         homes::expire(plan, record);

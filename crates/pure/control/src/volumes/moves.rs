@@ -16,7 +16,7 @@ use std::time::Duration;
 use skep_model::volume::{Move, MoveCause, MoveFailure, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 
-pub(super) use self::destination::{Verdict, can_keep, choose};
+pub(super) use self::destination::{Verdict, choose};
 use super::record::{Record, Records};
 use super::uses::Uses;
 use crate::fit::Destinations;

@@ -14,7 +14,6 @@ use skep_model::volume::mounts::{self, HomedMount, REPLICAS_LABEL, has_several_s
 use skep_store::View;
 
 use super::record::{report, reports};
-use super::uses::Uses;
 use crate::fit::last_node;
 
 /// Whether the node has a volume of this name that is no copy of the recorded one.
@@ -76,8 +75,8 @@ pub(super) fn writing_replica(view: &View, task: &Task, name: &str) -> Option<St
 
 /// Whether the service was not scaled up from one replica, and another service writes to the volume, too.
 fn begin_together(view: &View, service: &Service, name: &str) -> bool {
-    let uses = Uses::of(view);
-    let of_others = uses.of_volume(name).filter(|used| used.service.id != service.id && used.slot.is_some());
-    let is_shared = of_others.flat_map(|used| &used.mounts).any(|mount| mount.name == name && mount.is_written);
-    is_shared && service.previous_spec.as_ref().is_none_or(|earlier| has_several_slots(earlier.mode))
+    let writes_it =
+        |other: &Service| mounts::of_slot(other, 1).iter().any(|mount| mount.name == name && mount.is_written);
+    service.previous_spec.as_ref().is_none_or(|earlier| has_several_slots(earlier.mode))
+        && view.services().any(|other| other.id != service.id && writes_it(other))
 }

@@ -16,7 +16,7 @@ use skep_model::volume::{Home, HostVolumes, MAX_REPORTED, Volume};
 use skep_store::{Change, Format, View};
 
 use super::record::{is_homeless_somewhere, report};
-use super::{claims, folders, replicas};
+use super::{claims, replicas, successors};
 use crate::large_swarm::is_large;
 
 /// Message of a task while the nodes are asked.
@@ -95,7 +95,7 @@ impl Open {
     fn of(view: &View) -> Arc<Self> {
         view.derived(|view| {
             let mut searches = Searches::new();
-            let successors = if is_on(view) { folders::all_successors(view) } else { Vec::new() };
+            let successors = if is_on(view) { successors::all_successors(view) } else { Vec::new() };
             let waiting = view.waiting_tasks().filter(|task| task.is_wanted()).map(|task| &**task);
             for task in waiting.chain(&successors) {
                 for Sought { subject, .. } in sought_by(view, task) {

@@ -12,10 +12,9 @@ use skep_store::View;
 
 use super::folders::Folders;
 use super::markers::twins;
-use super::moves::can_keep;
 use super::policies::{self, StandbyWish};
 use super::record::{Record, Records, is_lost, is_ready, report};
-use super::uses::{Group, Uses, volumes_of};
+use super::uses::{Group, Uses, can_keep, volumes_of};
 use crate::claim::killed_within;
 use crate::fit::Destinations;
 use crate::plan::Plan;

@@ -151,6 +151,18 @@ impl Group<'_> {
     }
 }
 
+/// Whether a node is not drained, and meets the constraints of all the group's services. A cordoned node keeps the
+/// data of a Kubernetes pod only until that pod is replaced.
+pub(super) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
+    let fits = group.fits();
+    let waiting = Vec::from_iter(group.uses.iter().filter_map(|used| used.waiting_pod.clone()));
+    move |node| {
+        node.spec.availability != Availability::Drain
+            && fits(node)
+            && !waiting.iter().any(|pod| is_closed_to_pod(node, pod))
+    }
+}
+
 fn waiting_pod(view: &View, service: &Service, slot: Option<u64>) -> Option<Arc<Task>> {
     service.spec.task.scheduling()?;
     let key = SlotKey::Slot(slot?);

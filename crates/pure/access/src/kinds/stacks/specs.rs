@@ -8,7 +8,7 @@ use skep_model::volume_owner::CONFINED_LABEL;
 
 use super::present::{Present, replicas};
 use crate::denied::Result;
-use crate::kinds::{rollbacks, services};
+use crate::kinds::{rollback_choice, services};
 use crate::request::Request;
 
 /// Checks the entry against the caller's role and the View, and keeps of the live service whatever means the same.
@@ -38,7 +38,7 @@ pub(super) fn admit(
         if live.is_some() { Ok(()) } else { operator.may_name(&spec.name) }
     })?;
     services::check(request.view, spec)?;
-    rollbacks::record_chooser(request, spec, live);
+    rollback_choice::record_chooser(request, spec, live);
     Ok(())
 }
 

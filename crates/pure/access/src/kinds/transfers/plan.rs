@@ -13,7 +13,7 @@ use skep_model::{Labels, NodeId, STACK_LABEL};
 use skep_store::{LookupError, View};
 
 use super::former_names;
-use super::presence::{holders, home_of, namesakes, users, volume_on};
+use super::presence::{holders, home_of, is_provisional, namesakes, users, volume_on};
 use crate::caller::Caller;
 use crate::denied::{Denied, Result};
 use crate::kinds::backups::list;
@@ -275,7 +275,8 @@ fn check_fillable(view: &View, to: &Destination) -> Verdict {
         }
     }
     let holders = holders(view, name);
-    if !holders.is_empty() && !to.replaces {
+    let is_repeated = to.is_provisional && is_provisional(view, name);
+    if !holders.is_empty() && !to.replaces && !is_repeated {
         return Err(format!(
             "it has data on {}. Choose another name, or add --replace, which restarts its tasks and sets that data \
              aside for a day",

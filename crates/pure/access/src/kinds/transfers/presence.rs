@@ -50,3 +50,8 @@ pub(super) fn mount_of<'a>(spec: &'a ServiceSpec, name: &str) -> Option<&'a Moun
 pub(super) fn users<'a>(view: &'a View, name: &str) -> Vec<(&'a ServiceSpec, &'a Mount)> {
     view.services().filter_map(|service| Some((&service.spec, mount_of(&service.spec, name)?))).collect()
 }
+
+/// Whether the volume has only what a deploy imported that then failed.
+pub(crate) fn is_provisional(view: &View, name: &str) -> bool {
+    view.get::<Volume>(name).is_some_and(|volume| volume.status.is_provisional) && users(view, name).is_empty()
+}

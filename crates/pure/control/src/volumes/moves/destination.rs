@@ -1,14 +1,14 @@
 //! Decides whether a group of volumes has to move, and to which node.
 
 use skep_model::NodeId;
-use skep_model::node::{Availability, Node};
+use skep_model::node::Availability;
 use skep_model::volume::MoveCause;
 use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::folders::Folders;
 use crate::volumes::record::{Record, is_lost, is_ready, node_name, report, too_old};
-use crate::volumes::uses::{Group, is_closed_to_pod};
+use crate::volumes::uses::{Group, can_keep};
 
 pub(in crate::volumes) enum Verdict {
     /// The group is on one node, and may stay there.
@@ -87,18 +87,6 @@ pub(super) fn best_home<'a>(view: &View, group: &Group<'_>, volumes: &'a [Record
     let homes = volumes.iter().filter_map(|volume| Some((weight(volume), volume.status.home.node()?)));
     let fitting = homes.filter(|(_, home)| group.uses.is_empty() || view.node(home).is_some_and(|node| can_keep(node)));
     fitting.max().map(|(_, home)| home)
-}
-
-/// Whether a node is not drained, and meets the constraints of all the group's services. A cordoned node keeps the
-/// data of a Kubernetes pod only until that pod is replaced.
-pub(in crate::volumes) fn can_keep(group: &Group<'_>) -> impl Fn(&Node) -> bool + use<> {
-    let fits = group.fits();
-    let waiting = Vec::from_iter(group.uses.iter().filter_map(|used| used.waiting_pod.clone()));
-    move |node| {
-        node.spec.availability != Availability::Drain
-            && fits(node)
-            && !waiting.iter().any(|pod| is_closed_to_pod(node, pod))
-    }
 }
 
 /// Whether a move would stop the group's tasks for a paused node, which starts no others. A group that has data there

@@ -7,13 +7,13 @@ use skep_model::volume::{ArrivalState, Home, Move, MoveCause, Phase, SpentCopy};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{SlotKey, View};
 
-use super::destination::{best_home, can_keep, would_strand};
+use super::destination::{best_home, would_strand};
 use super::{cancel, fail};
 use crate::plan::Plan;
 use crate::volumes::folders::Folders;
 use crate::volumes::orders::stop_within;
 use crate::volumes::record::{Record, Records, is_lost, is_ready, node_name, report};
-use crate::volumes::uses::{Group, Use, Uses};
+use crate::volumes::uses::{Group, Use, Uses, can_keep};
 
 /// The hosts report a last round that fails. This limit is for one that hangs: so long, and as much longer as reading
 /// the whole volume takes at [`SLOWEST_BYTES_PER_SECOND`].

@@ -16,6 +16,7 @@ use super::verdict::{Judge, Verdict};
 use crate::denied::{Denied, Result};
 use crate::intent::{Consent, Deployment};
 use crate::kinds::stacks::present::Present;
+use crate::kinds::transfers::is_provisional;
 use crate::request::Request;
 
 /// Limit of the files that one consent replaces. The specs of the tasks list them.
@@ -195,7 +196,9 @@ fn shown(tree: &Tree, paths: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
 fn plan_import(request: &Request<'_>, wish: &TreeWish, plan: &mut DataPlan) -> Result<()> {
     let TreeWish { tree, importable, .. } = wish;
     let volume = &tree.volume;
-    if exists(request.view, volume) || is_forgotten(request.view, volume) {
+    // Only the plan leads to an import, and the deploy itself finds the volume still unused.
+    let is_repeated = request.facts.is_plan && !importable.is_empty() && is_provisional(request.view, volume);
+    if (exists(request.view, volume) && !is_repeated) || is_forgotten(request.view, volume) {
         if !tree.data.is_empty() {
             let (data, volume) = (shown(tree, &tree.data), describe(request.view, volume));
             plan.notes.push(format!("The data in {data} is not sent: tasks use what is in {volume}."));
@@ -211,7 +214,11 @@ fn plan_import(request: &Request<'_>, wish: &TreeWish, plan: &mut DataPlan) -> R
             "the data in {data} is not in the volume {volume} yet: run `skep deploy` again, which imports it"
         )));
     }
-    plan.changes.push(format!("The data in {data} is imported into the new volume {volume}, this once only."));
+    plan.changes.push(if is_repeated {
+        format!("The data in {data} is imported again into the volume {volume}, which no service has used yet.")
+    } else {
+        format!("The data in {data} is imported into the new volume {volume}, this once only.")
+    });
     let parts = if tree.is_file { vec![String::new()] } else { importable.iter().cloned().collect() };
     plan.imports.push(PlannedImport { volume: volume.clone(), root: tree.path.clone(), parts, node: String::new() });
     Ok(())

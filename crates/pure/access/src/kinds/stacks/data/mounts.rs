@@ -1,11 +1,12 @@
 //! Checks the mounts of all services of a new revision, and names the volumes that start empty while the swarm has data
 //! that may be meant.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::service::ServiceSpec;
 use skep_model::stack::Content;
 use skep_model::stack::plan::DataPlan;
+use skep_model::volume::claims::ORDINAL;
 use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
@@ -56,8 +57,8 @@ fn volumes_of(content: &Content) -> BTreeSet<String> {
     content.services.values().flat_map(|entry| entry.spec.task.mounts()).filter_map(volume_name).collect()
 }
 
-/// Names the volumes that start empty if the swarm has data that may be meant: a volume of this stack that is no
-/// longer mounted, or one that differs only in the stack's name.
+/// Names the volumes that start empty if there is data that may be meant: a volume of this stack that is no longer
+/// mounted, one that differs only in the stack's name, or one on the client's machine.
 fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan: &DataPlan, check: &mut Check<'_>) {
     let stack = present.name;
     let mounted = volumes_of(content);
@@ -72,26 +73,90 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
         let other = new.strip_prefix(stack).filter(|key| key.starts_with('_')).and_then(|key| old.strip_suffix(key));
         other.is_some_and(|other| may_be_same_project(view, other, stack, content))
     };
-    let mut meant = BTreeSet::new();
+    let (mut left, mut namesakes) = (BTreeSet::new(), BTreeSet::new());
     for (name, found) in view.all::<HostVolumes>().flat_map(|report| &report.spec.volumes) {
-        let is_left = live.contains(name) || (is_new_stack && found.stack == stack);
-        let is_meant = is_left || (is_new_stack && new.iter().any(|new| is_namesake(name, new)));
         let is_marker = view.get::<Volume>(name).is_some_and(|old| old.spec.labels.contains_key(FOLDER_LABEL));
-        if is_meant && !is_marker && exists(view, name) && !mounted.contains(name) && !check.named.contains(name) {
-            meant.insert(describe(view, name));
+        let is_named = mounted.contains(name) || check.named.contains(name);
+        if is_marker || is_named || found.is_empty || !exists(view, name) {
+            continue;
+        }
+        if live.contains(name) || check.earlier.contains(name) || (is_new_stack && found.stack == stack) {
+            left.insert(describe(view, name));
+        } else if is_new_stack && new.iter().any(|new| is_namesake(name, new)) {
+            namesakes.insert(describe(view, name));
         }
     }
-    if meant.is_empty() {
+    // A project with data has run on the client, and Compose keeps its named volumes there.
+    let has_run_locally = !plan.imports.is_empty();
+    if left.is_empty() && namesakes.is_empty() && !has_run_locally {
         return;
     }
-    let (imported, empty): (Vec<String>, Vec<String>) =
-        new.into_iter().cloned().partition(|name| plan.imports.iter().any(|import| import.volume == *name));
-    for (names, state) in [(empty, "empty"), (imported, "with the local data")] {
-        if !names.is_empty() {
-            check.changes.push(format!("These volumes are new, and start {state}: {}.", list(names)));
+    let mut starts = BTreeMap::<Start, Vec<String>>::new();
+    for name in new {
+        starts.entry(Start::of(content, plan, name)).or_default().push(name.clone());
+    }
+    if left.is_empty() && namesakes.is_empty() {
+        starts.retain(|start, _| matches!(start, Start::Empty | Start::AsLeftByCompose));
+    }
+    let named_volume = starts.get(&Start::Empty).and_then(|names| names.first()).cloned();
+    for (start, names) in starts {
+        check.changes.push(format!("These volumes are new, and start {}: {}.", start.words(), list(names)));
+    }
+    if let Some(name) = named_volume.filter(|_| has_run_locally) {
+        check.changes.push(format!(
+            "Volumes of `docker compose up` on a machine outside the swarm do not come along. To bring one: `docker \
+             run --rm -v {name}:/v busybox tar -C /v -c . >data.tar` there, then `skep volume import {name} data.tar \
+             --replace`."
+        ));
+    }
+    if !left.is_empty() {
+        check.changes.push(format!("The earlier data stays in {}; `skep volume copy` copies it.", list(left)));
+    }
+    if !namesakes.is_empty() {
+        let places = list(namesakes);
+        check
+            .changes
+            .push(format!("If this stack had another name, its data stays in {places}; `skep volume copy` copies it."));
+    }
+}
+
+/// The content with which a new volume begins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Start {
+    Empty,
+    AsLeftByCompose,
+    Shipped,
+    Imported,
+}
+
+impl Start {
+    fn of(content: &Content, plan: &DataPlan, name: &str) -> Self {
+        if plan.imports.iter().any(|import| import.volume == name) {
+            return Self::Imported;
+        }
+        let mut start = Self::Empty;
+        for container in content.services.values().flat_map(|entry| entry.spec.task.containers()) {
+            for mount in container.mounts.iter().filter(|mount| volume_name(mount).is_some_and(|own| own == name)) {
+                if container.shipped.iter().any(|files| files.target == mount.target) {
+                    return Self::Shipped;
+                }
+                // Only the volumes that Compose leaves anonymous get a name for each slot.
+                if mount.source.contains(ORDINAL) {
+                    start = Self::AsLeftByCompose;
+                }
+            }
+        }
+        start
+    }
+
+    fn words(self) -> &'static str {
+        match self {
+            Self::Empty => "empty",
+            Self::AsLeftByCompose => "empty, unless Compose has left their data on a node",
+            Self::Shipped => "with the project's files",
+            Self::Imported => "with the local data",
         }
     }
-    check.changes.push(format!("The earlier data stays in {}; `skep volume copy` copies it.", list(meant)));
 }
 
 /// Whether another stack is gone, or has only services that the new one has, too.

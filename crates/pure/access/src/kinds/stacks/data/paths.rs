@@ -32,7 +32,8 @@ enum Backing {
     ShippedFiles,
     /// A volume that ends with its task.
     Anonymous,
-    /// The image, or memory.
+    Memory,
+    /// The image.
     Nothing,
 }
 
@@ -40,8 +41,8 @@ enum Backing {
 pub(super) enum Permit<'a> {
     Flag(&'a [String]),
     Label(&'a str),
-    /// `docker service rollback` can carry no consent, and a second one reverses it.
-    Rollback,
+    /// `docker service rollback` can carry no consent of its own, so the label of the earlier spec counts.
+    Rollback(&'a str),
 }
 
 pub(super) struct Check<'a> {
@@ -61,21 +62,27 @@ pub(in crate::kinds) fn check_update(
     old: &ServiceSpec,
     new: &ServiceSpec,
 ) -> Result<Vec<String>> {
-    let mut check = Check::new(request, Permit::Label(new.labels.get(LEAVE_LABEL).map_or("", String::as_str)));
+    let mut check = Check::new(request, Permit::Label(left_by_label(new)));
     check.service(old, new)?;
     check.verdict()?;
     Ok(check.changes)
 }
 
-/// Returns what the rollback of one service takes out of use.
+/// Returns what the rollback of one service takes out of use, or refuses it.
 pub(in crate::kinds) fn check_rollback(
     request: &Request<'_>,
     old: &ServiceSpec,
     new: &ServiceSpec,
 ) -> Result<Vec<String>> {
-    let mut check = Check::new(request, Permit::Rollback);
+    let mut check = Check::new(request, Permit::Rollback(left_by_label(new)));
+    check.earlier.extend(new.task.mounts().filter_map(volume_name));
     check.service(old, new)?;
+    check.verdict()?;
     Ok(check.changes)
+}
+
+fn left_by_label(spec: &ServiceSpec) -> &str {
+    spec.labels.get(LEAVE_LABEL).map_or("", String::as_str)
 }
 
 impl Permit<'_> {
@@ -86,7 +93,10 @@ impl Permit<'_> {
             Self::Label(names) if !names.split(',').any(|left| left == name) => Some(format!(
                 "label the service (--label-add, or deploy.labels; commas separate names): {LEAVE_LABEL}={name}"
             )),
-            Self::Flag(_) | Self::Label(_) | Self::Rollback => None,
+            Self::Rollback(names) if !names.split(',').any(|left| left == name) => Some(format!(
+                "set the earlier mount with `docker service update --mount-add … --label-add {LEAVE_LABEL}={name}`"
+            )),
+            Self::Flag(_) | Self::Label(_) | Self::Rollback(_) => None,
         }
     }
 }
@@ -95,9 +105,15 @@ pub(super) fn volume_name(mount: &Mount) -> Option<String> {
     (mount.kind == MountKind::Volume && host_path(mount).is_none()).then(|| mount.source.replace(ORDINAL, "1"))
 }
 
+fn paths_in_memory(container: &ContainerSpec) -> impl Iterator<Item = &String> {
+    let mounts = container.mounts.iter().filter(|mount| mount.kind == MountKind::Tmpfs);
+    mounts.map(|mount| &mount.target).chain(container.extras.iter().flat_map(|extras| extras.tmpfs.keys()))
+}
+
 fn targets(container: &ContainerSpec) -> impl Iterator<Item = String> {
     let shipped = container.shipped.iter().map(|files| &files.target);
-    container.mounts.iter().map(|mount| &mount.target).chain(shipped).map(|target| clean(target))
+    let mounted = container.mounts.iter().map(|mount| &mount.target);
+    mounted.chain(shipped).chain(paths_in_memory(container)).map(|target| clean(target))
 }
 
 /// Returns the storage behind a path, and the innermost mount that has the path.
@@ -106,6 +122,9 @@ fn backing<'a>(container: &'a ContainerSpec, path: &str) -> (Backing, Option<&'a
         let mut of_image = container.extras.iter().flat_map(|extras| &extras.image_volumes);
         return (if of_image.any(|volume| volume == path) { Backing::Anonymous } else { Backing::Nothing }, None);
     };
+    if paths_in_memory(container).any(|path| clean(path) == target) {
+        return (Backing::Memory, None);
+    }
     let Some(mount) = container.mounts.iter().find(|mount| clean(&mount.target) == target) else {
         return (Backing::ShippedFiles, None);
     };
@@ -145,9 +164,12 @@ impl<'a> Check<'a> {
     }
 
     fn container(&mut self, service: &str, old: &ContainerSpec, new: &ContainerSpec) -> Result<()> {
-        if old.mounts == new.mounts {
+        if old.mounts == new.mounts && paths_in_memory(old).eq(paths_in_memory(new)) {
             return Ok(());
         }
+        let volumes = BTreeSet::from_iter(new.mounts.iter().filter_map(volume_name));
+        let is_added = |name: &&String| old.mounts.iter().filter_map(volume_name).all(|earlier| earlier != **name);
+        let empty_volume = volumes.iter().filter(is_added).find(|name| !exists(self.request.view, name));
         for path in BTreeSet::from_iter(targets(old).chain(targets(new))) {
             let (before, Some(mount)) = backing(old, &path) else { continue };
             let (after, new_mount) = backing(new, &path);
@@ -159,7 +181,7 @@ impl<'a> Check<'a> {
             };
             let is_inner = clean(&mount.target) != path;
             // A read-only file over a part of a volume is the usual way to override a setting.
-            let is_override = is_inner && new_mount.is_none_or(|mount| mount.read_only);
+            let is_override = is_inner && after != Backing::Memory && new_mount.is_none_or(|mount| mount.read_only);
             // Without its last writer, a path of the project would show the client's files again.
             let is_free_reader = mount.read_only && after != Backing::ShippedFiles;
             if is_same || is_override || is_free_reader {
@@ -173,7 +195,9 @@ impl<'a> Check<'a> {
                 }
                 _ => continue,
             };
-            self.part(&format!("{path} of {service}"), name, &place, &before, &after);
+            // An image that moves its `VOLUME` would start on the new one.
+            let successor = empty_volume.filter(|_| !volumes.contains(name)).map(String::as_str);
+            self.part(&format!("{path} of {service}"), name, &place, [&before, &after], successor);
         }
         Ok(())
     }
@@ -192,8 +216,16 @@ impl<'a> Check<'a> {
         Ok(survey.written().chain(seeded_data).any(|path| is_in(path, part)))
     }
 
-    /// Notes that `subject` loses the data `name`, which is in `place`.
-    fn part(&mut self, subject: &str, name: &str, place: &str, before: &Backing, after: &Backing) {
+    /// Notes that `subject` loses the data `name`, which is in `place`. `successor` is a new, empty volume that the
+    /// container has at another path.
+    fn part(
+        &mut self,
+        subject: &str,
+        name: &str,
+        place: &str,
+        [before, after]: [&Backing; 2],
+        successor: Option<&str>,
+    ) {
         let view = self.request.view;
         let (gets, needs_consent) = match after {
             Backing::Volume { name: new, .. } if new == name => ("another folder of its volume".to_owned(), true),
@@ -206,7 +238,11 @@ impl<'a> Check<'a> {
             Backing::HostFolder(folder) => (format!("the host's folder {folder}, which may be empty"), true),
             Backing::ShippedFiles => ("a read-only copy of the project's files".to_owned(), true),
             Backing::Anonymous => ("an empty volume that ends with its task".to_owned(), true),
-            Backing::Nothing => ("no volume".to_owned(), false),
+            Backing::Memory => ("an empty folder in memory".to_owned(), true),
+            Backing::Nothing => match successor {
+                Some(new) => (format!("no volume, and another path the new, empty volume {new}"), true),
+                None => ("no volume".to_owned(), false),
+            },
         };
         self.named.insert(name.to_owned());
         if let Backing::Volume { name: new, .. } = after {
@@ -218,7 +254,7 @@ impl<'a> Check<'a> {
         };
         let outcome = match self.permit {
             Permit::Flag(_) => "nothing was deployed",
-            Permit::Label(_) | Permit::Rollback => "the service was not changed",
+            Permit::Label(_) | Permit::Rollback(_) => "the service was not changed",
         };
         let mut text = format!("{outcome}, because {subject} would get {gets}. Its data is in {place}.");
         if let (Backing::Volume { part, .. }, Backing::Volume { name: new, part: new_part }) = (before, after)

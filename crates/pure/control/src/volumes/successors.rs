@@ -1,0 +1,44 @@
+//! The tasks that would need their folders of the host on another node, if their volumes went there.
+
+use std::sync::Arc;
+
+use skep_model::service::Service;
+use skep_model::storage::data_folder;
+use skep_model::task::Task;
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::may_have_homes;
+use skep_store::{SlotKey, View};
+
+use super::policies;
+use super::uses::{Group, Uses, can_keep};
+
+pub(super) fn has_data_folder(service: &Service) -> bool {
+    service.spec.task.mounts().any(|mount| data_folder(mount).is_some())
+}
+
+/// The tasks with a folder that would start after a group's volumes have gone to another node.
+pub(super) fn successors(view: &View, group: &Group<'_>) -> Vec<Task> {
+    let with_folders = group.uses.iter().filter(|used| has_data_folder(&used.service));
+    let successors = with_folders.filter_map(|used| {
+        let slot = SlotKey::Slot(used.slot?);
+        let present = view.tasks_of_slot(&used.service.id, &slot).find(|task| task.is_wanted())?;
+        Some(Task { spec: Arc::new(used.service.spec.task.clone()), ..Task::clone(present) })
+    });
+    successors.collect()
+}
+
+/// The [`successors`] of all groups that are to move, or that have a standby. The nodes are asked for their folders.
+pub(super) fn all_successors(view: &View) -> Vec<Task> {
+    if !view.services().any(|service| has_data_folder(service) && may_have_homes(&service.spec, &service.spec.task)) {
+        return Vec::new();
+    }
+    let uses = Uses::of(view);
+    let may_leave = |group: &&Group<'_>| {
+        let volumes = Vec::from_iter(group.names.iter().filter_map(|name| view.get::<Volume>(name)));
+        let homes = Vec::from_iter(volumes.iter().filter_map(|volume| view.node(volume.status.home.node()?)));
+        volumes.iter().any(|volume| volume.spec.move_to.is_some() || volume.status.moving.is_some())
+            || homes.iter().any(|home| home.id != homes[0].id || !can_keep(group)(home))
+            || policies::for_standby(&uses, group).is_some()
+    };
+    uses.groups(view).iter().filter(may_leave).flat_map(|group| successors(view, group)).collect()
+}
