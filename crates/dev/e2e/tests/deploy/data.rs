@@ -136,6 +136,7 @@ fn a_tree_is_one_volume_whichever_parts_are_mounted_and_wherever_the_file_moves(
 
     let tasks = project.tasks("app");
     project.write("deploy/compose.yaml", &both.replace("./", "../"));
+    shell.soon("cd shop/deploy; skep stack plan || true", "its data stays in the volume shop_files.data");
     project.exits(0, &format!("cd deploy; {DEPLOY} -p shop"));
     project.exits(0, &format!("cp -a . ../clone; cd ../clone/deploy; {DEPLOY} -p shop"));
     assert_eq!(project.tasks("app"), tasks);

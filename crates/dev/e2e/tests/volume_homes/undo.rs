@@ -61,3 +61,14 @@ fn an_update_puts_an_empty_volume_in_the_place_of_data_only_if_a_label_names_tha
     swarm.soon(back, "Its data stays in the volume other");
     swarm.soon("docker exec db.1 ls /data", "orders");
 }
+
+#[test]
+fn an_update_names_the_folder_or_the_anonymous_volume_that_an_empty_volume_would_replace() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    let mounts = "--mount type=bind,src=$PWD/rows,dst=/data --mount dst=/cache";
+    swarm.sh(&format!("mkdir rows; docker service create --detach --name db {mounts} busybox sleep 1d")).ok();
+    swarm.soon("docker exec db.1 touch /data/orders && echo written", "written");
+    swarm.soon("docker service ps db", "Running");
+    swarm.soon("docker service update --detach --mount-add src=cache,dst=/cache db", "in an anonymous volume");
+    swarm.soon("docker service update --detach --mount-add src=fresh,dst=/data db 2>&1", "is in the host's folder");
+}

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_model::STACK_LABEL;
 use skep_model::service::ServiceSpec;
 use skep_model::stack::Content;
 use skep_model::stack::plan::DataPlan;
@@ -62,7 +63,9 @@ fn volumes_of(content: &Content) -> BTreeSet<String> {
 fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan: &DataPlan, check: &mut Check<'_>) {
     let stack = present.name;
     let mounted = volumes_of(content);
-    let new = Vec::from_iter(mounted.iter().filter(|name| !exists(view, name) && !check.named.contains(*name)));
+    let new = Vec::from_iter(
+        mounted.iter().filter(|name| !name.is_empty() && !exists(view, name) && !check.named.contains(*name)),
+    );
     if new.is_empty() {
         return;
     }
@@ -73,6 +76,7 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
         let other = new.strip_prefix(stack).filter(|key| key.starts_with('_')).and_then(|key| old.strip_suffix(key));
         other.is_some_and(|other| may_be_same_project(view, other, stack, content))
     };
+    let of_twins = if is_new_stack { volumes_of_twins(view, stack, content, &new) } else { BTreeSet::new() };
     let (mut left, mut namesakes) = (BTreeSet::new(), BTreeSet::new());
     for (name, found) in view.all::<HostVolumes>().flat_map(|report| &report.spec.volumes) {
         let is_marker = view.get::<Volume>(name).is_some_and(|old| old.spec.labels.contains_key(FOLDER_LABEL));
@@ -82,7 +86,7 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
         }
         if live.contains(name) || check.earlier.contains(name) || (is_new_stack && found.stack == stack) {
             left.insert(describe(view, name));
-        } else if is_new_stack && new.iter().any(|new| is_namesake(name, new)) {
+        } else if of_twins.contains(name) || (is_new_stack && new.iter().any(|new| is_namesake(name, new))) {
             namesakes.insert(describe(view, name));
         }
     }
@@ -118,6 +122,22 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
             .changes
             .push(format!("If this stack had another name, its data stays in {places}; `skep volume copy` copies it."));
     }
+}
+
+/// The volumes that the same services of another stack have where this one has `new` ones. A Compose file that moves
+/// to another folder gives its stack and its paths other names.
+fn volumes_of_twins(view: &View, stack: &str, content: &Content, new: &[&String]) -> BTreeSet<String> {
+    let mut volumes = BTreeSet::new();
+    for service in view.services() {
+        let Some(other) = service.spec.labels.get(STACK_LABEL) else { continue };
+        let twin = service.spec.name.strip_prefix(other).and_then(|key| content.services.get(&format!("{stack}{key}")));
+        let Some(twin) = twin.filter(|_| may_be_same_project(view, other, stack, content)) else { continue };
+        for mount in twin.spec.task.mounts().filter(|mount| volume_name(mount).is_some_and(|name| new.contains(&&name)))
+        {
+            volumes.extend(service.spec.task.mounts().filter(|old| old.target == mount.target).filter_map(volume_name));
+        }
+    }
+    volumes
 }
 
 /// The content with which a new volume begins.

@@ -10,6 +10,7 @@ use skep_model::task::{ContainerSpec, Mount, MountKind};
 use skep_model::volume::Volume;
 use skep_model::volume::claims::ORDINAL;
 use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
+use skep_model::volume::search::WrittenFolders;
 use skep_store::View;
 
 use super::files::{is_same_part, subpath};
@@ -140,7 +141,11 @@ fn backing<'a>(container: &'a ContainerSpec, path: &str) -> (Backing, Option<&'a
     (backing, Some(mount))
 }
 
-fn is_homed_folder(view: &View, path: &str) -> bool {
+/// Whether a folder of the host has a home, or the service's only task has run with it.
+fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool {
+    if view.get::<WrittenFolders>(service).is_some_and(|written| written.spec.nodes.contains_key(path)) {
+        return true;
+    }
     let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
     homed.filter_map(|volume| volume.spec.labels.get(FOLDER_LABEL)).any(|folder| is_within(path, folder))
 }
@@ -171,8 +176,16 @@ impl<'a> Check<'a> {
         let is_added = |name: &&String| old.mounts.iter().filter_map(volume_name).all(|earlier| earlier != **name);
         let empty_volume = volumes.iter().filter(is_added).find(|name| !exists(self.request.view, name));
         for path in BTreeSet::from_iter(targets(old).chain(targets(new))) {
-            let (before, Some(mount)) = backing(old, &path) else { continue };
-            let (after, new_mount) = backing(new, &path);
+            let ((before, mount), (after, new_mount)) = (backing(old, &path), backing(new, &path));
+            if let (Backing::Anonymous, Backing::Volume { name, .. }) = (&before, &after)
+                && !exists(self.request.view, name)
+            {
+                self.changes.push(format!(
+                    "{path} of {service} gets the new, empty volume {name}. Its present files are in an anonymous \
+                     volume that ends with its task: `docker cp` saves them."
+                ));
+            }
+            let Some(mount) = mount else { continue };
             let is_same = match (&before, &after) {
                 (Backing::Volume { name, part }, Backing::Volume { name: new_name, part: new_part }) => {
                     name == new_name && is_same_part(part, new_part)
@@ -190,7 +203,7 @@ impl<'a> Check<'a> {
             let view = self.request.view;
             let (name, place) = match &before {
                 Backing::Volume { name, part } if self.has_data(old, name, part)? => (name, describe(view, name)),
-                Backing::HostFolder(folder) if !is_inner && is_homed_folder(view, folder) => {
+                Backing::HostFolder(folder) if !is_inner && is_guarded_folder(view, service, folder) => {
                     (folder, format!("the host's folder {folder}"))
                 }
                 _ => continue,
