@@ -11,9 +11,9 @@ use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey};
 
 use super::accounts::has_operator;
+use super::changed_mounts;
 use super::quotas;
 use super::rollback_choice::rolling_back_config;
-use super::stacks::data;
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::operator::{Operator, labelled_objects};
@@ -37,7 +37,7 @@ pub(crate) fn on_request(request: &Request<'_>, reference: &str, version: u64) -
     };
     let change = Change::RollbackService { service_id: service.id.clone(), status, automatic: false };
     let admitted = request.admit_update(ObjectKey::Service(service.id.clone()), version, vec![change])?;
-    let left_data = data::check_rollback(request, &service.spec, previous)?;
+    let left_data = changed_mounts::check_rollback(request, &service.spec, previous)?;
     Ok(request.owning(labelled_objects(previous), admitted).warning(left_data))
 }
 

@@ -15,7 +15,7 @@ use skep_model::volume::mounts::{REPLICAS_LABEL, SCOPE_LABEL, written_by_several
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
-use super::stacks::data;
+use super::changed_mounts;
 use super::{automation, backup_target, followed_images, networks, pods, rollback_choice};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
@@ -91,7 +91,7 @@ pub(crate) fn update(
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
-    pitfalls.extend(data::check_update(request, present, &spec)?);
+    pitfalls.extend(changed_mounts::check_update(request, present, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     let is_overtaken = pods::is_overtaken_by_templates(service, version);
     if is_overtaken

@@ -7,7 +7,7 @@
 //! Read first: [`deploy`].
 
 mod clashes;
-pub(super) mod data;
+mod data;
 pub(crate) mod deploy;
 pub(crate) mod edits;
 pub(crate) mod image_update;

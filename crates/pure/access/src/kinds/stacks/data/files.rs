@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::path::clean;
-use skep_model::seed::{SINGLE_FILE, SurveyQuery};
+use skep_model::seed::SurveyQuery;
 use skep_model::shipped::{FileRules, Shipped, is_in, is_in_any};
 use skep_model::stack::Content;
 use skep_model::stack::plan::{DataPlan, PlannedImport};
@@ -11,12 +11,13 @@ use skep_model::stack::tree::{Tree, TreeWish};
 use skep_model::task::{ContainerSpec, Mount};
 use skep_store::Format;
 
-use super::swarm::{describe, epoch, exists, home, is_forgotten, list, survey};
 use super::verdict::{Judge, Verdict};
 use crate::denied::{Denied, Result};
 use crate::intent::{Consent, Deployment};
+use crate::kinds::changed_mounts::{is_same_part, subpath};
 use crate::kinds::stacks::present::Present;
 use crate::kinds::transfers::is_provisional;
+use crate::kinds::volume_facts::{describe, epoch, exists, home, is_forgotten, list, survey};
 use crate::request::Request;
 
 /// Limit of the files that one consent replaces. The specs of the tasks list them.
@@ -112,15 +113,6 @@ fn containers<'a>(
 
 fn mount_at<'a>(mounts: &'a [Mount], target: &str) -> Option<&'a Mount> {
     mounts.iter().find(|mount| clean(&mount.target) == clean(target))
-}
-
-pub(super) fn subpath(mount: &Mount) -> &str {
-    mount.volume.as_ref().map_or("", |volume| &volume.subpath)
-}
-
-/// The mount of a single file has its subpath only if it has no seed.
-pub(super) fn is_same_part(one: &str, other: &str) -> bool {
-    one == other || matches!((one, other), ("", SINGLE_FILE) | (SINGLE_FILE, ""))
 }
 
 /// Returns the live container's mount and seed at a target, if it has the same part of the same volume there.

@@ -12,11 +12,11 @@ use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::volume::{HostVolumes, Volume};
 use skep_store::View;
 
-use super::paths::{Check, Permit, volume_name};
-use super::swarm::{describe, exists, list};
 use crate::denied::Result;
 use crate::intent::Consent;
+use crate::kinds::changed_mounts::{Check, Permit, volume_name};
 use crate::kinds::stacks::present::Present;
+use crate::kinds::volume_facts::{describe, exists, list};
 use crate::request::Request;
 
 /// Adds to the plan what goes out of use and what starts empty, or refuses the revision.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skep_model::path::clean;
-use skep_model::seed::SurveyQuery;
+use skep_model::seed::{SINGLE_FILE, SurveyQuery};
 use skep_model::service::ServiceSpec;
 use skep_model::shipped::{is_in, is_in_any, join};
 use skep_model::task::{ContainerSpec, Mount, MountKind};
@@ -13,8 +13,7 @@ use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
 use skep_model::volume::search::WrittenFolders;
 use skep_store::View;
 
-use super::files::{is_same_part, subpath};
-use super::swarm::{describe, exists, home, survey};
+use super::volume_facts::{describe, exists, home, survey};
 use crate::denied::{Denied, Result};
 use crate::request::Request;
 
@@ -58,11 +57,7 @@ pub(super) struct Check<'a> {
 }
 
 /// Returns what an update through Docker's API takes out of use, or refuses it.
-pub(in crate::kinds) fn check_update(
-    request: &Request<'_>,
-    old: &ServiceSpec,
-    new: &ServiceSpec,
-) -> Result<Vec<String>> {
+pub(super) fn check_update(request: &Request<'_>, old: &ServiceSpec, new: &ServiceSpec) -> Result<Vec<String>> {
     let mut check = Check::new(request, Permit::Label(left_by_label(new)));
     check.service(old, new)?;
     check.verdict()?;
@@ -70,11 +65,7 @@ pub(in crate::kinds) fn check_update(
 }
 
 /// Returns what the rollback of one service takes out of use, or refuses it.
-pub(in crate::kinds) fn check_rollback(
-    request: &Request<'_>,
-    old: &ServiceSpec,
-    new: &ServiceSpec,
-) -> Result<Vec<String>> {
+pub(super) fn check_rollback(request: &Request<'_>, old: &ServiceSpec, new: &ServiceSpec) -> Result<Vec<String>> {
     let mut check = Check::new(request, Permit::Rollback(left_by_label(new)));
     check.earlier.extend(new.task.mounts().filter_map(volume_name));
     check.service(old, new)?;
@@ -104,6 +95,15 @@ impl Permit<'_> {
 
 pub(super) fn volume_name(mount: &Mount) -> Option<String> {
     (mount.kind == MountKind::Volume && host_path(mount).is_none()).then(|| mount.source.replace(ORDINAL, "1"))
+}
+
+pub(super) fn subpath(mount: &Mount) -> &str {
+    mount.volume.as_ref().map_or("", |volume| &volume.subpath)
+}
+
+/// The mount of a single file has its subpath only if it has no seed.
+pub(super) fn is_same_part(one: &str, other: &str) -> bool {
+    one == other || matches!((one, other), ("", SINGLE_FILE) | (SINGLE_FILE, ""))
 }
 
 fn paths_in_memory(container: &ContainerSpec) -> impl Iterator<Item = &String> {

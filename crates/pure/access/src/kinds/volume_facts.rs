@@ -1,4 +1,4 @@
-//! The facts about a volume that the checks of a revision need.
+//! The facts about a volume that the checks of a revision or of an update need.
 
 use skep_model::NodeId;
 use skep_model::seed::{Survey, SurveyQuery};
