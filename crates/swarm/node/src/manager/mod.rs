@@ -427,8 +427,10 @@ async fn publish(
                 let mut now = BTreeMap::new();
                 for (node, raft_id) in managers {
                     let state = (leader == Some(raft_id), roster.reachability(raft_id));
-                    if let Some(old) = before.get(&node.id).filter(|old| **old != state) {
-                        log.seen(moved(node, *old, state));
+                    // A manager that has joined since the last look did not lead then.
+                    let joined = (!before.is_empty()).then_some((false, state.1));
+                    if let Some(old) = before.get(&node.id).copied().or(joined).filter(|old| *old != state) {
+                        log.seen(moved(node, old, state));
                     }
                     now.insert(node.id.clone(), state);
                 }
