@@ -10,7 +10,7 @@ use super::uses::Group;
 
 /// The nodes that the folders of a group's tasks allow.
 pub(super) struct Folders {
-    /// One for each task about whose folders all nodes have answered.
+    /// The allowed nodes of each task for whose folders all nodes have answered.
     copies: Vec<Copies>,
     pub(super) is_answered: bool,
 }
