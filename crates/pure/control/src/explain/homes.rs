@@ -8,6 +8,7 @@ use skep_model::explain::{Finding, Topic};
 use skep_model::resource::Stored;
 use skep_model::task::Task;
 use skep_model::volume::mounts::{self, SCOPE_LABEL};
+use skep_model::volume::search::WrittenFolders;
 use skep_model::volume::{Home, Origin, Volume};
 
 use super::words::{count, hostname, names, span};
@@ -98,14 +99,31 @@ impl ServiceContext<'_> {
         }
     }
 
-    /// Names the home of each volume.
+    /// Names the home of each volume, and the node of each written folder.
     pub(super) fn homes(&self) -> Vec<String> {
         let volumes = self.volumes();
         let mut lines = Vec::from_iter(volumes.iter().take(MAX_LISTED).map(|volume| self.home(volume)));
         if volumes.len() > MAX_LISTED {
             lines.push(format!("`skep volume ls` lists the homes of {} more.", volumes.len() - MAX_LISTED));
         }
+        lines.extend(self.written_folders());
         lines
+    }
+
+    /// Names the node of each folder of the host that the service's only writer has had.
+    fn written_folders(&self) -> Vec<String> {
+        let Some(record) = self.view.get::<WrittenFolders>(self.name()) else { return Vec::new() };
+        let wanted = self.tasks.iter().filter(|task| task.is_wanted());
+        let folders = wanted.flat_map(|task| mounts::folders_of(self.service, task)).filter(|folder| folder.is_written);
+        let paths = BTreeSet::from_iter(folders.map(|folder| folder.path));
+        let lines = paths.iter().filter_map(|path| {
+            let host = self.host(record.spec.nodes.get(path)?);
+            Some(format!(
+                "The folder {path} was last written on {host}. While it has files there, the task runs on another node \
+                 only if both share the folder."
+            ))
+        });
+        lines.take(MAX_LISTED).collect()
     }
 
     fn home(&self, volume: &Stored<'_, Volume>) -> String {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_model::node::{Availability, Node};
 use skep_model::storage::data_folder;
 use skep_model::task::{Mount, Task};
-use skep_model::volume::mounts::{self, SCOPE_LABEL, has_several_slots, is_within};
+use skep_model::volume::mounts::{self, REPLICAS_LABEL, SCOPE_LABEL, has_several_slots, is_within};
 use skep_model::volume::search::{Sighting, is_folder};
 use skep_model::volume::{LocalVolume, Volume};
 use skep_model::{NodeId, ServiceId};
@@ -14,6 +14,7 @@ use skep_store::View;
 use super::last_writers::last_writer;
 use super::record::{is_ready, node_name, report, reports};
 use super::search::{Role, Sought, sought_by};
+use super::written_folder::{LastWrite, WrittenFolder};
 use crate::fit::fits_statically;
 
 /// Nodes that have files, each with a number that those have in common that share one folder.
@@ -28,6 +29,10 @@ pub(crate) struct Copies {
     pub(crate) preferred: BTreeSet<NodeId>,
     /// Says where the files are, for each subject that narrows `allowed`.
     reasons: Vec<String>,
+    /// The reason why the task waits for another replica, with its advice.
+    other_writer: Option<String>,
+    /// True if the task may have written to a folder that narrows `allowed`.
+    has_written_folder: bool,
 }
 
 impl Copies {
@@ -46,8 +51,10 @@ impl Copies {
 
     fn add(&mut self, view: &View, task: &Task, Sought { subject, role }: &Sought, failed: Option<&NodeId>) {
         let fits = fits_statically(&task.spec);
-        let of_predecessor = last_node(view, task, subject);
-        let last = of_predecessor.or_else(|| last_writer(view, task, subject));
+        let predecessor = last_use(view, task, subject);
+        let recorded = last_writer(view, task, subject);
+        let of_predecessor = predecessor.map(|last| last.node);
+        let last = predecessor.or(recorded).map(|last| last.node);
         let is_last_open = last != failed && last.is_some_and(|last| takes_tasks(view, last));
         let mut found = holders(view, subject);
         // The volume has a home, and other replicas have copies of their own.
@@ -55,11 +62,21 @@ impl Copies {
             found.entry(home.clone()).or_default();
         }
         // A node that cannot answer has the folder that the task had there.
-        if let Some(last) = last
-            && is_folder(subject)
-            && matches!(sighting(view, last, subject), None | Some(Sighting::Unreadable))
-        {
-            found.entry(last.clone()).or_default();
+        if let Some(last) = last.filter(|_| is_folder(subject)) {
+            let is_silent = matches!(sighting(view, last, subject), None | Some(Sighting::Unreadable));
+            if is_silent || (Some(last) == failed && found.contains_key(last)) {
+                found.insert(last.clone(), None);
+            }
+        }
+        let written = match role {
+            Role::OnlyWriter => predecessor.or(recorded),
+            // A replica that has had its own node's folder goes on with that.
+            Role::OneOfWriters => recorded.filter(|first| last == Some(first.node) && !is_apart(view, task)),
+            Role::Founder | Role::Reader => None,
+        };
+        if let Some(last) = written.filter(|last| is_folder(subject) && found.contains_key(last.node)) {
+            let folder = WrittenFolder::of(view, subject, last, &found);
+            return self.keep_to(view, task, folder, *role);
         }
         let mut found = candidates(view, subject, found, &fits, &[&task.service_id]);
         let is_everywhere = |found: &Holders| view.nodes().all(|node| !fits(node) || found.contains_key(&node.id));
@@ -79,15 +96,11 @@ impl Copies {
                 let reason = format!("{what} has different files on {}", names(view, found.keys()));
                 return self.narrow(BTreeSet::new(), reason);
             }
-            // Another copy is older, unless the task has to leave and its user has put one on every node.
-            Role::OnlyWriter => match last.and_then(|last| found.get(last)).copied() {
-                Some(Some(own)) if is_last_open || !is_everywhere(&found) => {
-                    found.retain(|_, identity| *identity == Some(own));
-                }
-                Some(None) if is_last_open => found.retain(|node, _| Some(node) == last),
-                Some(_) | None => {}
-            },
-            Role::Founder | Role::Reader => {}
+            // Another node's volume is an older copy.
+            Role::OnlyWriter if last.is_some_and(|last| found.contains_key(last)) => {
+                found.retain(|node, _| Some(node) == last);
+            }
+            Role::Founder | Role::Reader | Role::OnlyWriter => {}
         }
         // A task may always return to what it had, even if that is nothing.
         let mut allowed = BTreeSet::from_iter(of_predecessor.cloned());
@@ -99,6 +112,21 @@ impl Copies {
         } else if !is_everywhere(&found) {
             allowed.extend(found.keys().cloned());
             self.narrow(allowed, format!("{what} has its files on {}", names(view, found.keys())));
+        }
+    }
+
+    fn keep_to(&mut self, view: &View, task: &Task, folder: WrittenFolder<'_>, role: Role) {
+        if role == Role::OneOfWriters
+            && let Some(reason) = folder.other_writer(task)
+        {
+            self.other_writer = Some(reason);
+            return self.narrow(BTreeSet::new(), folder.reason());
+        }
+        let fits = fits_statically(&task.spec);
+        if view.nodes().any(|node| fits(node) && !folder.current.contains(&node.id)) {
+            self.has_written_folder = true;
+            let reason = folder.reason();
+            self.narrow(folder.current, reason);
         }
     }
 
@@ -118,22 +146,24 @@ impl Copies {
     /// The reason why the task waits, if no node with its files takes it. `home` is that of its other volumes.
     pub(super) fn obstacle(&self, view: &View, task: &Task, home: Option<&NodeId>) -> Option<String> {
         let allowed = self.allowed.as_ref()?;
+        if self.other_writer.is_some() {
+            return self.other_writer.clone();
+        }
+        // A copy of a written folder counts only when the original is out of the way.
+        let bring = if self.has_written_folder { "move the folder" } else { "copy the files" };
         let fits = fits_statically(&task.spec);
         let takes_it = |node: &NodeId| takes_tasks(view, node) && view.node(node).is_some_and(|node| fits(node));
         let advice = match home {
             Some(home) if allowed.contains(home) => return None,
             _ if allowed.is_empty() => "choose a node with a constraint".to_owned(),
-            Some(home) => format!("its volumes are on {}, so move them, copy the files there", node_name(view, home)),
+            Some(home) => format!("its volumes are on {}, so move them, {bring} there", node_name(view, home)),
             None if allowed.iter().any(takes_it) => return None,
-            None if allowed.iter().all(|node| view.node(node).is_none()) => {
-                "join that host again, copy the files to a node".to_owned()
-            }
-            None => {
-                "the task cannot run there, so check the node's state and the constraints, copy the files".to_owned()
-            }
+            None if allowed.iter().all(|node| view.node(node).is_none()) => "join that host again".to_owned(),
+            None => format!("the task cannot run there, so check the node's state and the constraints, {bring}"),
         };
         let reasons = self.reason()?;
-        Some(format!("{reasons}; {advice}, or take any node's copy with the label {SCOPE_LABEL}=node"))
+        let read_only = if self.has_written_folder { ", mount it read-only if the task only reads" } else { "" };
+        Some(format!("{reasons}; {advice}{read_only}, or take any node's copy with the label {SCOPE_LABEL}=node"))
     }
 }
 
@@ -144,7 +174,7 @@ pub(super) fn holders(view: &View, subject: &str) -> Holders {
     let is_filled =
         |copy: &LocalVolume| !copy.is_empty && copy.marker.as_ref().is_none_or(|marker| Some(&marker.id) != own_id);
     let holders = reports(view).filter_map(|(node, report)| match sighting(view, node, subject) {
-        Some(Sighting::Files(identity)) => Some((node.clone(), Some(identity))),
+        Some(Sighting::Files(identity) | Sighting::FilesOnServer(identity)) => Some((node.clone(), Some(identity))),
         Some(Sighting::LeftByCompose) => Some((node.clone(), None)),
         Some(Sighting::Nothing | Sighting::Unreadable) | None => {
             report.volumes.get(subject).is_some_and(is_filled).then(|| (node.clone(), None))
@@ -177,22 +207,27 @@ pub(super) fn candidates(
     others
 }
 
-fn sighting(view: &View, node: &NodeId, subject: &str) -> Option<Sighting> {
+pub(super) fn sighting(view: &View, node: &NodeId, subject: &str) -> Option<Sighting> {
     report(view, node)?.found.get(subject).map(|answer| answer.sighting)
 }
 
 /// Whether all holders have the very same files.
-fn are_one(holders: &Holders) -> bool {
+pub(super) fn are_one(holders: &Holders) -> bool {
     let mut identities = holders.values();
     let first = identities.next();
     identities.all(|identity| identity.is_some() && Some(identity) == first)
+}
+
+fn is_apart(view: &View, task: &Task) -> bool {
+    let label = view.service(&task.service_id).and_then(|service| service.spec.labels.get(REPLICAS_LABEL));
+    label.is_some_and(|value| value == "apart")
 }
 
 fn takes_tasks(view: &View, node: &NodeId) -> bool {
     is_ready(view, node) && view.node(node).is_some_and(|node| node.spec.availability == Availability::Active)
 }
 
-fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
+pub(super) fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
     let mut names = Vec::from_iter(nodes.map(|node| match view.node(node) {
         Some(_) => node_name(view, node),
         None => format!("the removed node {node}"),
@@ -203,7 +238,7 @@ fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
 
 /// The node on which the task's predecessor ran with the subject, also if it is removed. The only pod of a Kubernetes
 /// workload may change its slot.
-fn last_node<'a>(view: &'a View, task: &Task, subject: &str) -> Option<&'a NodeId> {
+fn last_use<'a>(view: &'a View, task: &Task, subject: &str) -> Option<LastWrite<'a>> {
     let service = view.service(&task.service_id)?;
     let is_predecessor = |other: &Task| other.slot == task.slot || !has_several_slots(service.spec.mode);
     let had_it = |other: &Task| {
@@ -212,5 +247,5 @@ fn last_node<'a>(view: &'a View, task: &Task, subject: &str) -> Option<&'a NodeI
     };
     let earlier = view.tasks_of_service(&service.id).filter(|other| is_predecessor(other) && other.has_run());
     let last = earlier.filter(|other| had_it(other)).max_by_key(|other| other.meta.created_at)?;
-    last.node_id.as_ref()
+    Some(LastWrite { node: last.node_id.as_ref()?, since: last.meta.created_at })
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use skep_model::NodeId;
 use skep_model::resource::Resource;
 use skep_model::service::Service;
 use skep_model::task::{Task, TaskState};
@@ -12,6 +11,7 @@ use skep_store::View;
 
 use super::search;
 use super::successors::has_data_folder;
+use super::written_folder::LastWrite;
 use crate::dirty::Dirty;
 use crate::plan::Plan;
 
@@ -73,7 +73,8 @@ fn forget_removed(plan: &mut Plan, view: &View) {
     }
 }
 
-pub(super) fn last_writer<'a>(view: &'a View, task: &Task, path: &str) -> Option<&'a NodeId> {
+pub(super) fn last_writer<'a>(view: &'a View, task: &Task, path: &str) -> Option<LastWrite<'a>> {
     let service = view.service(&task.service_id)?;
-    view.get::<WrittenFolders>(&service.spec.name)?.spec.nodes.get(path)
+    let record = view.get::<WrittenFolders>(&service.spec.name)?;
+    Some(LastWrite { node: record.spec.nodes.get(path)?, since: record.meta.updated_at })
 }

@@ -33,6 +33,7 @@ mod successors;
 #[cfg(test)]
 pub(crate) mod tests;
 mod uses;
+mod written_folder;
 
 use skep_model::NodeId;
 use skep_model::resource::{Owner, Resource, Stored};

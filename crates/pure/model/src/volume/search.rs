@@ -24,6 +24,8 @@ pub enum Sighting {
     Nothing,
     /// The path has files. Hosts that share the folder report the same number.
     Files(u64),
+    /// The same, on a network file system such as NFS.
+    FilesOnServer(u64),
     /// Compose left an anonymous volume with files, which the volume of this name succeeds.
     LeftByCompose,
     /// The look failed, or the file server did not answer.

@@ -2,12 +2,14 @@
 //! because a folder may be on a file server that hangs.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use nix::sys::statfs::statfs;
 use skep_engine::volume::VolumeStore;
 use skep_model::volume::search::{SearchAnswer, Searches, Sighting, is_folder};
 use skep_os::blocking;
@@ -25,6 +27,11 @@ const PERIOD: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A tree with more folders than this counts as filled, even without a file.
 const MAX_EMPTY_FOLDERS: usize = 1_000;
+/// The types that `statfs` reports for NFS, CIFS, SMB2, CephFS, GFS2, OCFS2 and Lustre.
+const NETWORK_FILE_SYSTEMS: [u32; 7] =
+    [0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x0116_1970, 0x7461_636f, 0x0bd0_0bd0];
+/// The same for ext4, XFS, Btrfs, ZFS, F2FS and overlayfs. Others, such as FUSE, may be either.
+const LOCAL_FILE_SYSTEMS: [u32; 6] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x794c_7630];
 
 /// Returns `None` if no leader asks anything.
 fn asked(assignments: Option<&Assignments>) -> Option<&Searches> {
@@ -114,7 +121,18 @@ fn look_at(path: &Path) -> io::Result<Sighting> {
         return Ok(Sighting::Nothing);
     }
     let time = metadata.created().or_else(|_| metadata.modified())?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(Sighting::Files(metadata.ino().rotate_left(32) ^ time.as_nanos() as u64))
+    let identity = metadata.ino().rotate_left(32) ^ time.as_nanos() as u64;
+    let file_system = statfs(path)?.filesystem_type().0 as u32;
+    Ok(if NETWORK_FILE_SYSTEMS.contains(&file_system) {
+        Sighting::FilesOnServer(identity)
+    } else if LOCAL_FILE_SYSTEMS.contains(&file_system) {
+        // A cloned disk has the same numbers and times, but another kernel or another device.
+        let mut hasher = DefaultHasher::new();
+        (skep_os::boot::of_kernel(), metadata.dev()).hash(&mut hasher);
+        Sighting::Files(identity ^ hasher.finish())
+    } else {
+        Sighting::Files(identity)
+    })
 }
 
 /// Empty folders do not count, since `mkdir -p`, mounts and `lost+found` leave them.

@@ -2,7 +2,7 @@
 
 use skep_model::node::Availability;
 use skep_model::task::MountKind;
-use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL};
+use skep_model::volume::mounts::{FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL};
 use skep_model::volume::search::Sighting;
 
 use super::*;
@@ -280,7 +280,7 @@ fn a_standby_goes_to_a_node_that_has_the_folders_of_its_tasks_or_says_that_none_
         label(spec, "skep.volume.standby", "5s");
     });
     assert_eq!(world.status("data").lacks_standby.unwrap(), "the folder /srv/db has its files on n1");
-    fill(&mut world, "n3", 1);
+    world.disk("n3").sightings.insert(FOLDER.into(), Sighting::FilesOnServer(1));
     world.pass(30 * SECOND);
     let status = world.status("data");
     assert_eq!((status.standby.unwrap().node, status.lacks_standby), (node_id("n3"), None));
@@ -311,4 +311,89 @@ fn replicas_that_begin_beside_another_writer_share_its_volume_and_a_database_sti
         change(&mut world, &web, |spec| replicas(spec, 4));
         assert_eq!(world.spread(&web), expected);
     }
+}
+
+/// `db` has written to its folder on n3. The other nodes got files at that path afterwards.
+fn with_copies(copies: [Sighting; 2]) -> (World, ServiceId) {
+    let mut world = swarm(3);
+    fill(&mut world, "n3", 3);
+    let db = start(&mut world, "db", bind);
+    for (node, copy) in ["n1", "n2"].into_iter().zip(copies) {
+        world.disk(node).sightings.insert(FOLDER.into(), copy);
+    }
+    (world, db)
+}
+
+const OLDER_COPIES: [Sighting; 2] = [Sighting::Files(1), Sighting::Files(2)];
+
+#[test]
+fn no_drain_outage_constraint_or_removal_starts_a_task_on_an_older_folder() {
+    let events: [fn(&mut World, &ServiceId); 4] = [
+        |world, _| world.availability("n3", Availability::Drain),
+        |world, _| world.kill("n3"),
+        |world, db| world.update(db, |spec| constrain(spec, "node.hostname==n1")),
+        |world, _| {
+            world.kill("n3");
+            world.apply(vec![Change::RemoveNode { node_id: node_id("n3") }]);
+        },
+    ];
+    for event in events {
+        let (mut world, db) = with_copies(OLDER_COPIES);
+        event(&mut world, &db);
+        world.pass(DAY);
+        assert_waits(&world, &db, "(those on n1 and n2 may be older)");
+        change(&mut world, &db, |spec| label(spec, SCOPE_LABEL, "node"));
+        assert!(matches!(world.spread(&db).as_str(), "n1:1" | "n2:1"), "{}", world.spread(&db));
+    }
+}
+
+#[test]
+fn a_task_leaves_a_dead_node_only_for_a_folder_that_is_known_to_be_shared() {
+    let cases = [
+        ([Sighting::Files(3), Sighting::Files(3)], "n1:1"),
+        ([Sighting::Files(1), Sighting::FilesOnServer(3)], "n2:1"),
+        ([Sighting::Nothing, Sighting::Files(2)], ""),
+    ];
+    for (copies, expected) in cases {
+        let (mut world, db) = with_copies(copies);
+        world.kill("n3");
+        world.pass(120 * SECOND);
+        assert_eq!(world.spread(&db), expected, "{copies:?}");
+    }
+}
+
+#[test]
+fn a_host_that_joins_again_gets_its_task_back_although_others_have_older_folders() {
+    let (mut world, db) = with_copies(OLDER_COPIES);
+    world.kill("n3");
+    world.join("n4");
+    fill(&mut world, "n4", 4);
+    world.pass(120 * SECOND);
+    assert_waits(&world, &db, "has its files on n3");
+    world.apply(vec![Change::RemoveNode { node_id: node_id("n3") }]);
+    world.pass(60 * SECOND);
+    assert_eq!(world.spread(&db), "n4:1");
+}
+
+#[test]
+fn a_second_writer_of_a_folder_waits_until_a_label_says_what_is_meant() {
+    for (value, expected) in [("together", "n3:2"), ("apart", "n1:1 n3:1")] {
+        let (mut world, db) = with_copies([Sighting::Nothing; 2]);
+        change(&mut world, &db, |spec| replicas(spec, 2));
+        assert_waits(&world, &db, "db.1 writes to the folder /srv/db on n3");
+        world.exit(&world.running(&db)[0].id, 1);
+        change(&mut world, &db, |spec| replicas(spec, 1));
+        change(&mut world, &db, |spec| replicas(spec, 0));
+        change(&mut world, &db, |spec| replicas(spec, 2));
+        assert_eq!(world.spread(&db), "n3:1");
+        change(&mut world, &db, |spec| label(spec, REPLICAS_LABEL, value));
+        assert_eq!(world.spread(&db), expected);
+    }
+}
+
+#[test]
+fn replicas_of_a_shared_folder_need_no_label() {
+    let (mut world, db) = with_copies([Sighting::Files(3); 2]);
+    change(&mut world, &db, |spec| replicas(spec, 3));
+    assert_eq!(world.spread(&db), "n1:1 n2:1 n3:1");
 }
