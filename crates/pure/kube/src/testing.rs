@@ -98,6 +98,10 @@ impl Cluster {
                         .meanings
                         .extend(queries.into_iter().map(|query| (query.image, skep_access::Meaning::Unknown)));
                 }
+                // No home answers, so every volume with a home may have data.
+                Err(Denied::Lacks(skep_access::Errand::SurveyVolume { name, query, .. })) => {
+                    facts.surveys.insert((name, query), None);
+                }
                 decided => break decided?.batch,
             }
         };

@@ -184,7 +184,7 @@ pub const ALL: &[Label] = &[
         "skep.volume.leave",
         Object::Service,
         "volumes and absolute paths, separated by commas",
-        "`docker service update` and `docker stack deploy` may put other storage in the place of this data",
+        "`docker service update`, `docker stack deploy` and `kubectl` may put other storage in the place of this data",
     ),
     by_user(
         "skep.volume.replicas",

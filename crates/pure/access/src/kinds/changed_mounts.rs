@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use skep_model::path::clean;
+use skep_model::pod_setup::Medium;
 use skep_model::seed::{SINGLE_FILE, SurveyQuery};
 use skep_model::service::ServiceSpec;
 use skep_model::shipped::{is_in, is_in_any, join};
-use skep_model::task::{ContainerSpec, Mount, MountKind};
+use skep_model::task::{ContainerSpec, Mount, MountKind, TaskSpec};
 use skep_model::volume::Volume;
-use skep_model::volume::claims::ORDINAL;
+use skep_model::volume::claims::{ORDINAL, VolumeClaim};
 use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
 use skep_model::volume::search::WrittenFolders;
 use skep_store::View;
@@ -41,6 +42,8 @@ enum Backing {
 pub(super) enum Permit<'a> {
     Flag(&'a [String]),
     Label(&'a str),
+    /// The label, as an annotation of a Kubernetes workload.
+    Annotation(&'a str),
     /// `docker service rollback` can carry no consent of its own, so the label of the earlier spec counts.
     Rollback(&'a str),
 }
@@ -56,9 +59,11 @@ pub(super) struct Check<'a> {
     pub(super) named: BTreeSet<String>,
 }
 
-/// Returns what an update through Docker's API takes out of use, or refuses it.
+/// Returns what an update through Docker's or Kubernetes' API takes out of use, or refuses it.
 pub(super) fn check_update(request: &Request<'_>, old: &ServiceSpec, new: &ServiceSpec) -> Result<Vec<String>> {
-    let mut check = Check::new(request, Permit::Label(left_by_label(new)));
+    let left = left_by_label(new);
+    let permit = if new.workload.is_some() { Permit::Annotation(left) } else { Permit::Label(left) };
+    let mut check = Check::new(request, permit);
     check.service(old, new)?;
     check.verdict()?;
     Ok(check.changes)
@@ -85,10 +90,13 @@ impl Permit<'_> {
             Self::Label(names) if !names.split(',').any(|left| left == name) => Some(format!(
                 "label the service (--label-add, or deploy.labels; commas separate names): {LEAVE_LABEL}={name}"
             )),
+            Self::Annotation(names) if !names.split(',').any(|left| left == name) => Some(format!(
+                "annotate the workload (metadata.annotations; commas separate names): {LEAVE_LABEL}={name}"
+            )),
             Self::Rollback(names) if !names.split(',').any(|left| left == name) => Some(format!(
                 "set the earlier mount with `docker service update --mount-add … --label-add {LEAVE_LABEL}={name}`"
             )),
-            Self::Flag(_) | Self::Label(_) | Self::Rollback(_) => None,
+            Self::Flag(_) | Self::Label(_) | Self::Annotation(_) | Self::Rollback(_) => None,
         }
     }
 }
@@ -104,6 +112,36 @@ pub(super) fn subpath(mount: &Mount) -> &str {
 /// The mount of a single file has its subpath only if it has no seed.
 pub(super) fn is_same_part(one: &str, other: &str) -> bool {
     one == other || matches!((one, other), ("", SINGLE_FILE) | (SINGLE_FILE, ""))
+}
+
+/// Gives a pod's containers the mounts that a Docker service would have for the same storage: claims are bound, a
+/// `subPath` is part of its mount, and an `emptyDir` is an anonymous volume.
+fn with_plain_mounts(view: &View, template: &TaskSpec) -> TaskSpec {
+    let mut plain = template.clone();
+    let Some(setup) = template.setup() else { return plain };
+    for ((_, container), own) in plain.containers_mut().zip(&setup.containers) {
+        for mount in &mut container.mounts {
+            if let Some(volume) = template.claimed_volume(mount, Some(1)) {
+                mount.source = volume;
+                if let Some(claim) = view.get::<VolumeClaim>(&mount.source) {
+                    claim.spec.bind(mount);
+                }
+            }
+            match (own.subpaths.get(&mount.target), &mut mount.volume) {
+                (Some(part), Some(volume)) => volume.subpath.clone_from(part),
+                (Some(part), None) => mount.source = join(&mount.source, part),
+                (None, _) => {}
+            }
+        }
+        container.mounts.extend(own.folder_mounts.iter().map(|mounted| {
+            let medium = setup.folders.get(mounted.folder).map(|folder| folder.medium);
+            let is_in_memory = matches!(medium, Some(Medium::Memory { .. }));
+            let kind = if is_in_memory { MountKind::Tmpfs } else { MountKind::Volume };
+            let read_only = mounted.is_read_only || medium == Some(Medium::Projected);
+            Mount { kind, target: mounted.target.clone(), read_only, ..Mount::default() }
+        }));
+    }
+    plain
 }
 
 fn paths_in_memory(container: &ContainerSpec) -> impl Iterator<Item = &String> {
@@ -156,8 +194,9 @@ impl<'a> Check<'a> {
     }
 
     pub(super) fn service(&mut self, old: &ServiceSpec, new: &ServiceSpec) -> Result<()> {
-        for (name, container) in new.task.clone().containers_mut() {
-            if let Some(old) = old.task.container_named(name) {
+        let old_task = with_plain_mounts(self.request.view, &old.task);
+        for (name, container) in with_plain_mounts(self.request.view, &new.task).containers_mut() {
+            if let Some(old) = old_task.container_named(name) {
                 self.container(&new.name, old, container)?;
             }
         }
@@ -268,6 +307,7 @@ impl<'a> Check<'a> {
         let outcome = match self.permit {
             Permit::Flag(_) => "nothing was deployed",
             Permit::Label(_) | Permit::Rollback(_) => "the service was not changed",
+            Permit::Annotation(_) => "the workload was not changed",
         };
         let mut text = format!("{outcome}, because {subject} would get {gets}. Its data is in {place}.");
         if let (Backing::Volume { part, .. }, Backing::Volume { name: new, part: new_part }) = (before, after)

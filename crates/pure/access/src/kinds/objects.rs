@@ -9,7 +9,7 @@ use skep_model::stack::Stack;
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, ObjectKey, Refused, View};
 
-use super::services;
+use super::{changed_mounts, services};
 use crate::admitted::Admitted;
 use crate::audit::AuditLine;
 use crate::caller::Caller;
@@ -151,6 +151,7 @@ fn put_service(
     match present {
         Some(present) if present.spec == spec => {}
         Some(present) => {
+            admitted.reply.warnings.extend(changed_mounts::check_update(request, &present.spec, &spec)?);
             batch.guard.versions.push((ObjectKey::Service(present.id.clone()), present.meta.version));
             batch.changes.push(Change::SetServiceSpec { service_id: present.id.clone(), spec: Box::new(spec) });
         }

@@ -284,3 +284,28 @@ fn pods_of_an_earlier_template_share_one_copy_too() {
     start(&mut cluster, &claim("data", ""));
     assert_eq!(places(&cluster, "web"), "-111");
 }
+
+#[test]
+fn other_storage_in_the_place_of_a_claim_with_data_needs_an_annotation() {
+    let mut cluster = Cluster::new();
+    start(&mut cluster, &claim("data", ""));
+    start(&mut cluster, &user("db", 1, "data"));
+    let mut in_subfolder = user("db", 1, "data");
+    in_subfolder["spec"]["template"]["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = "v2".into();
+    let with_source = |source: &str| workload("db", 1, &format!("{MOUNT}, volumes: [{{name: data, {source}}}]"));
+    let changes = [
+        (user("db", 1, "other"), "the new, empty volume default_pvc.other"),
+        (in_subfolder, "another folder of its volume"),
+        (with_source("emptyDir: {medium: Memory}"), "an empty folder in memory"),
+        (with_source("hostPath: {path: /srv/db}"), "the host's folder /srv/db"),
+        (with_source("emptyDir: {}"), "an empty volume that ends with its task"),
+    ];
+    for (changed, gets) in &changes {
+        let refusal = cluster.apply(&changed.to_string()).unwrap_err().message().to_owned();
+        assert!(refusal.contains(gets) && refusal.contains("skep.volume.leave=default_pvc.data"), "{refusal}");
+    }
+    let [.., (mut consenting, _)] = changes;
+    consenting["metadata"]["annotations"] = json!({"skep.volume.leave": "default_pvc.data"});
+    start(&mut cluster, &consenting);
+    assert_eq!(claim_names(&cluster), "data");
+}
