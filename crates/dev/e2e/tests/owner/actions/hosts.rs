@@ -4,7 +4,7 @@ use crate::judge::{Rule, Verdict};
 use crate::owner::Owner;
 use crate::project::{Face, Kind};
 use crate::witness::LAPTOP;
-use crate::world::MANAGER;
+use crate::world::{MANAGER, NODES};
 
 pub(super) fn drain(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     let home = owner.task(kind)?.host;
@@ -17,6 +17,17 @@ pub(super) fn drain(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
         owner.runs_or_explains(service.kind, |task| task.host != home)?;
     }
     owner.world.run(&format!("{activate} node{home}")).map(drop)
+}
+
+/// Copies the host's folder to the other nodes, where it soon is outdated. Then the task has to leave.
+pub(super) fn copy_folder(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict {
+    let home = owner.task(kind)?.host;
+    let source = &owner.project.service(kind).source;
+    for node in NODES.into_iter().filter(|node| *node != home) {
+        owner.world.run(&format!("cp -a $SRV/../node{home}/srv/{source} $SRV/../node{node}/srv"))?;
+    }
+    owner.audit()?;
+    [drain, super::services::constrain, super::services::scale, rejoin][choice % 4](owner, kind, choice)
 }
 
 fn lab(owner: &Owner, verb: &str, host: usize) -> Verdict {

@@ -46,6 +46,7 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("move-file", 2, is_stack, files::move_file),
     live("move-project", 1, is_stack, files::move_project),
     live("rename-source", 2, has_own_source, files::rename_source),
+    live("rename-volume", 2, |face, kind| face != Face::Stack && kind == Kind::Orders, services::rename_volume),
     live("rename-service", 2, is_stack, files::rename_service),
     live("rename-stack", 1, |face, kind| is_stack(face, kind) && is_prefixed(kind), files::rename_stack),
     live("add-reader", 3, |face, kind| is_stack(face, kind) && !kind.is_unnamed(), files::add_reader),
@@ -71,6 +72,7 @@ pub(crate) const ACTIONS: &[Action] = &[
     live("reboot", 1, always, hosts::reboot),
     live("rejoin", 1, always, hosts::rejoin),
     live("clone-host", 1, is_volume, hosts::clone),
+    live("copy-folder", 8, |_, kind| kind == Kind::Hostdir, hosts::copy_folder),
 ];
 
 const fn before(name: &'static str, weight: u32, fits: Fits, play: Play) -> Action {

@@ -1,5 +1,7 @@
 //! Restarting, scaling, constraining and removing services, through each face.
 
+use serde_json::json;
+
 use crate::judge::{Keeper, Rule, Verdict};
 use crate::owner::Owner;
 use crate::project::{Face, Kind};
@@ -85,6 +87,20 @@ pub(super) fn constrain(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
     }
     owner.project.service_mut(kind).avoids = None;
     owner.deploy()
+}
+
+/// Mistypes the name of a service's volume or of a workload's claim.
+pub(super) fn rename_volume(owner: &mut Owner, kind: Kind, _: usize) -> Verdict {
+    let mistyped = owner.fresh("typo");
+    let command = if owner.project.face == Face::Kubernetes {
+        let volume = json!({"name": kind.to_string(), "persistentVolumeClaim": {"claimName": mistyped}});
+        let patch = json!({"spec": {"template": {"spec": {"volumes": [volume]}}}});
+        format!("kubectl patch {} --patch '{patch}'", owner.project.service(kind).workload())
+    } else {
+        format!("docker service update -d --mount-add src={mistyped},dst=/data {}", owner.swarm_name(kind))
+    };
+    let is_refused = owner.risk(&[kind], &command)?.is_some();
+    Rule::Consent.demands(is_refused, format!("`{command}` takes the data out of use"))
 }
 
 pub(super) fn roll_back(owner: &mut Owner, kind: Kind, choice: usize) -> Verdict {
