@@ -1,5 +1,6 @@
 //! `skep adopt`, with a data root that dockerd wrote (`data/make-dockerd-root`).
 
+use skep_e2e::shell::Shell;
 use skep_e2e::{Lab, skep_binary};
 
 #[test]
@@ -76,6 +77,21 @@ fn adopt_takes_no_copy_that_may_be_outdated_and_skips_only_what_is_equal() {
     in_root("sed -i s/A=b/A=c/ containers/*/config.v2.json").ok();
     lab.docker(1, "tag base app:1").ok();
     assert!(adopt("").fails("(Env differs)").contains("skep has another image as app:1"));
+}
+
+#[test]
+fn adopt_names_the_import_for_a_volume_whose_home_is_another_node() {
+    let Some(shell) = Shell::of(Lab::swarm(1, 1)) else { return };
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/dockerd-root.tar.gz");
+    shell.sh(&format!("mkdir root newer; tar --xattrs --xattrs-include='trusted.*' -xf {archive} -C root")).ok();
+    shell.lab.give_busybox();
+    shell.sh("touch newer/orders; skep volume import data newer --node node2").ok();
+    shell.soon("docker run --rm -v data:/data busybox true 2>&1", "node2");
+    let refusal = shell.sh("skep lab exec --name $LAB node1 -- $SKEP adopt --from $PWD/root").fails("another node");
+    let mut quoted = refusal.split('`');
+    let advice = quoted.find(|text| text.starts_with("skep volume import")).expect("a command");
+    shell.sh(advice).ok();
+    shell.says("skep volume export data - | tar -xO", "written");
 }
 
 #[test]

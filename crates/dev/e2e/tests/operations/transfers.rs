@@ -100,7 +100,8 @@ fn a_volume_in_use_is_copied_at_one_moment_replaced_with_consent_and_never_renam
     let writes = "docker exec db.1 sh -c 'n=$(wc -l </data/z); until [ $(wc -l </data/z) -gt $n ]; do :; done'";
     let slowly = format!("{{ dd bs=512 count=1; timeout 20 {writes} </dev/null; cat; }}");
     shell.sh(&format!("mkdir slow; skep volume export rows | {slowly} | tar -C slow -x")).ok();
-    shell.sh("skep volume copy rows near; skep volume copy rows far --node node1").ok();
+    shell.says("skep volume copy rows near", "db goes on writing to rows, and this copy lacks those writes");
+    shell.sh("skep volume copy rows far --node node1").ok();
     shell.sh("get -f -X POST --unix-socket ${DOCKER_HOST#unix://} http://skep/skep/volumes/rows/keep-copy").ok();
     for folder in ["slow", &data(&shell, 2, "near"), &data(&shell, 1, "far"), &data(&shell, 2, ".aside/*")] {
         assert_of_one_moment(&shell, folder);

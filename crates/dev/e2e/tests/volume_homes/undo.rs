@@ -72,3 +72,16 @@ fn an_update_names_the_folder_or_the_anonymous_volume_that_an_empty_volume_would
     swarm.soon("docker service update --detach --mount-add src=cache,dst=/cache db", "in an anonymous volume");
     swarm.soon("docker service update --detach --mount-add src=fresh,dst=/data db 2>&1", "is in the host's folder");
 }
+
+#[test]
+fn after_a_move_undo_names_the_copy_of_an_earlier_mistake() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    swarm.sh("mkdir right wrong; touch right/orders wrong/junk; skep volume import rows right --node node2").ok();
+    swarm.sh("skep volume import rows wrong --replace; skep volume move rows node3").ok();
+    swarm.soon("skep volume inspect rows | grep -c 'to be removed in'", "2");
+    let refusal = swarm.sh("skep volume undo rows").fails("a move left");
+    let (before, _) = refusal.split_once("` goes further back").expect("the earlier copy");
+    let (_, flag) = before.rsplit_once('`').expect("its flag");
+    swarm.sh(&format!("skep volume undo rows {flag}")).ok();
+    swarm.soon("skep volume export rows - | tar -t", "orders");
+}

@@ -309,3 +309,13 @@ fn other_storage_in_the_place_of_a_claim_with_data_needs_an_annotation() {
     start(&mut cluster, &consenting);
     assert_eq!(claim_names(&cluster), "data");
 }
+
+#[test]
+fn deleting_the_node_of_a_claim_names_the_claim() {
+    let mut cluster = Cluster::new();
+    edit_node(&mut cluster, 1, "spec: {unschedulable: true}");
+    start(&mut cluster, &claim("data", ""));
+    start(&mut cluster, &user("db", 1, "data"));
+    let refusal = cluster.delete("nodes", "", &format!("node{}", places(&cluster, "db"))).unwrap_err();
+    assert!(refusal.message().contains("is the home of the volume default_pvc.data"), "{}", refusal.message());
+}
