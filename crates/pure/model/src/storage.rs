@@ -107,7 +107,7 @@ fn is_hosts_own_folder(options: &BTreeMap<String, String>, device: &str) -> bool
 }
 
 /// Whether a path belongs to the host itself, and holds no data of a service.
-fn is_system_path(path: &str) -> bool {
+pub fn is_system_path(path: &str) -> bool {
     let path = clean(path);
     let is_socket = path.ends_with(".sock") || path.ends_with(".socket");
     is_socket || SYSTEM_ROOTS.contains(&path.as_str()) || SYSTEM_FOLDERS.iter().any(|folder| is_within(&path, folder))

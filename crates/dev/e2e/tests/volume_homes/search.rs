@@ -45,3 +45,31 @@ fn tasks_find_the_data_that_nodes_had_before_and_none_starts_without_it() {
     swarm.soon("docker service ps --no-trunc bound", "disk/bound has its files on node3");
     swarm.sh("docker node rm node3").fails("disk/bound");
 }
+
+#[test]
+fn a_task_does_not_start_on_the_mount_point_of_a_missing_disk() {
+    let Some(swarm) = Swarm::start(&[]) else { return };
+    let on_home = |command: &str| swarm.sh(&format!("skep lab exec --name $LAB node2 -- {command}")).ok();
+    swarm.sh("mkdir -p mnt disk/db; echo kept >disk/db/rows").ok();
+    on_home("mount --bind $PWD/disk $PWD/mnt");
+    let task = "image: busybox, pull_policy: never, init: true, command: sleep 600";
+    let restart = "deploy: { restart_policy: { delay: 500ms } }";
+    swarm.write(
+        "compose.yaml",
+        &format!("services: {{ db: {{ {task}, {restart}, volumes: ['${{DISK}}/db:/data'] }} }}"),
+    );
+    swarm.sh("export DISK=$PWD/mnt; skep deploy -p shop --monitor 0s").ok();
+    let lose_disk = || {
+        on_home("umount --lazy $PWD/mnt");
+        swarm.sh("docker -H $HOST2 kill $(docker -H $HOST2 ps --quiet)").ok();
+    };
+    lose_disk();
+    swarm.soon("docker service ps --no-trunc shop_db", "its disk is not mounted at");
+    on_home("mount --bind $PWD/disk $PWD/mnt");
+    swarm.soon("docker exec shop_db.1 cat /data/rows", "kept");
+
+    lose_disk();
+    let errors = swarm.sh("docker service ps --no-trunc shop_db").ok();
+    on_home(errors.split('`').nth(1).expect("the way to start empty"));
+    swarm.soon("docker exec shop_db.1 test ! -e /data/rows && echo empty", "empty");
+}

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use skep_model::sandbox::{EndpointRequest, NetworkMode, PublishRequest, Sandbox, SandboxRequest};
 use skep_model::service::Protocol;
+use skep_model::storage::is_system_path;
 use skep_os::{locked, try_blocking};
 
 use super::links::Linked;
@@ -26,7 +27,7 @@ use crate::spec::user::ResolvedUser;
 use crate::spec::{self, Namespace, SpecInput, cdi, devices};
 use crate::supervisor::client::Launched;
 use crate::supervisor::protocol::{Launch, Security};
-use crate::volume::{Access, Populate};
+use crate::volume::{Access, MissingDisk, Populate};
 
 impl Engine {
     #[boxed]
@@ -197,6 +198,26 @@ impl Engine {
         }
     }
 
+    /// Keeps a task from starting on the empty mount point of the disk that has its folder.
+    async fn check_disk(&self, source: &str) -> Result<()> {
+        let folder = PathBuf::from(source);
+        if is_system_path(source) || folder.starts_with(&self.inner.config.data_root) {
+            return Ok(());
+        }
+        let volumes = self.inner.volumes.clone();
+        try_blocking(move || match volumes.missing_disk(&folder) {
+            None => Ok(volumes.note_disk(&folder)?),
+            Some(MissingDisk { mount_point, note }) => Err(EngineError::Invalid(format!(
+                "the folder {} is empty, because its disk is not mounted at {}: mount it. To start empty, run `rm {}` \
+                 on this host",
+                folder.display(),
+                mount_point.display(),
+                note.display()
+            ))),
+        })
+        .await
+    }
+
     async fn mount(&self, record: &ContainerRecord, mount: &MountRecord, merged: &Path) -> Result<SpecMount> {
         match mount.kind.as_str() {
             "tmpfs" => Ok(SpecMount::tmpfs(&mount.destination, &mount.mode)),
@@ -224,6 +245,9 @@ impl Engine {
                 Ok(SpecMount::bind(&mount.destination, source, &mount.propagation, !mount.rw))
             }
             _ => {
+                if record.task.is_some() {
+                    self.check_disk(&mount.source).await?;
+                }
                 if !Path::new(&mount.source).exists() {
                     return Err(EngineError::Invalid(format!(
                         "invalid mount config for type \"bind\": bind source path does not exist: {}",

@@ -25,7 +25,7 @@ pub use error::VolumeError;
 pub use files::{VolumeFile, VolumeFiles};
 pub(crate) use fill::fill;
 pub(crate) use local::propagation;
-pub use store::{ScratchFolder, StandbyFolder, VolumeStore};
+pub use store::{MissingDisk, ScratchFolder, StandbyFolder, VolumeStore, has_files};
 pub use types::{Access, Populate, Seals, Volume, VolumePruneReport, VolumeSpec, VolumeUsage};
 
 type Result<T, E = VolumeError> = std::result::Result<T, E>;

@@ -2,6 +2,7 @@
 
 mod copies;
 mod deletion;
+mod disks;
 mod homes;
 mod markers;
 mod plugins;
@@ -27,6 +28,7 @@ use skep_os::file::{Durability, sync_directory, write};
 use skep_os::{locked, try_blocking};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
+pub use self::disks::{MissingDisk, has_files};
 pub use self::scratch::ScratchFolder;
 pub use self::standbys::StandbyFolder;
 use super::gate::Gate;

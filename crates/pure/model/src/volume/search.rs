@@ -28,7 +28,7 @@ pub enum Sighting {
     FilesOnServer(u64),
     /// Compose left an anonymous volume with files, which the volume of this name succeeds.
     LeftByCompose,
-    /// The look failed, or the file server did not answer.
+    /// The look failed, the file server did not answer, or the folder's disk is not mounted.
     Unreadable,
 }
 

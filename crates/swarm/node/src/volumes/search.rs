@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use nix::sys::statfs::statfs;
-use skep_engine::volume::VolumeStore;
+use skep_engine::volume::{VolumeStore, has_files};
 use skep_model::volume::search::{SearchAnswer, Searches, Sighting, is_folder};
 use skep_os::blocking;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -25,8 +25,6 @@ use crate::member::Member;
 const PERIOD: Duration = Duration::from_secs(5);
 /// Time after which a folder counts as unreadable.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A tree with more folders than this counts as filled, even without a file.
-const MAX_EMPTY_FOLDERS: usize = 1_000;
 /// The types that `statfs` reports for NFS, CIFS, SMB2, CephFS, GFS2, OCFS2 and Lustre.
 const NETWORK_FILE_SYSTEMS: [u32; 7] =
     [0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x0116_1970, 0x7461_636f, 0x0bd0_0bd0];
@@ -48,7 +46,7 @@ pub(super) async fn relay(member: Arc<Member>, store: VolumeStore, surveys: mpsc
         let mut found = BTreeMap::new();
         for (subject, asked) in searches.clone().unwrap_or_default() {
             let sighting = if is_folder(&subject) {
-                folders.look(&subject).await
+                folders.look(&store, &subject).await
             } else {
                 left_by_compose(&store, &subject).await
             };
@@ -88,14 +86,17 @@ struct Folders {
 }
 
 impl Folders {
-    async fn look(&mut self, folder: &str) -> Sighting {
+    async fn look(&mut self, store: &VolumeStore, folder: &str) -> Sighting {
         self.hanging.retain(|_, result| result.try_recv() == Err(TryRecvError::Empty));
         if self.hanging.contains_key(folder) {
             return Sighting::Unreadable;
         }
         let (sender, mut result) = oneshot::channel();
-        let path = PathBuf::from(folder);
-        let look = move || _ = sender.send(look_at(&path).unwrap_or(Sighting::Unreadable));
+        let (store, path) = (store.clone(), PathBuf::from(folder));
+        let look = move || {
+            let sighting = if store.missing_disk(&path).is_none() { look_at(&path).ok() } else { None };
+            let _ = sender.send(sighting.unwrap_or(Sighting::Unreadable));
+        };
         if std::thread::Builder::new().name("look-at-folder".into()).spawn(look).is_err() {
             return Sighting::Unreadable;
         }
@@ -133,21 +134,4 @@ fn look_at(path: &Path) -> io::Result<Sighting> {
     } else {
         Sighting::Files(identity)
     })
-}
-
-/// Empty folders do not count, since `mkdir -p`, mounts and `lost+found` leave them.
-fn has_files(root: &Path) -> io::Result<bool> {
-    let mut unvisited = vec![root.to_owned()];
-    let mut seen = 0;
-    while let Some(folder) = unvisited.pop() {
-        for entry in folder.read_dir()? {
-            let entry = entry?;
-            seen += 1;
-            if !entry.file_type()?.is_dir() || seen > MAX_EMPTY_FOLDERS {
-                return Ok(true);
-            }
-            unvisited.push(entry.path());
-        }
-    }
-    Ok(false)
 }
