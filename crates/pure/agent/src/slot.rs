@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use skep_model::storage::written_by;
 use skep_model::task::Task;
+use skep_model::volume::twins::common_data;
 use skep_model::{TaskId, Timestamp};
 
 use crate::task::{RETRY_DELAY, TaskMachine};
@@ -22,14 +23,17 @@ pub struct Found {
 
 /// Whether `task` must wait for the container of `other`. Tasks that the leader wants side by side do not wait for each
 /// other. A service with storage also waits for a removed one with its name, which had the same volumes. That may have
-/// had another mode, so all its slots count.
+/// had another mode, so all its slots count. It may also have had another name.
 pub(crate) fn waits_for(task: &Task, other: &TaskMachine) -> bool {
+    if !other.is_on_its_way_out() {
+        return false;
+    }
     let earlier = other.task();
-    let is_predecessor = match earlier.service_id == task.service_id {
+    match earlier.service_id == task.service_id {
         true => earlier.id != task.id && earlier.slot == task.slot,
-        false => earlier.service_name == task.service_name && has_storage(task),
-    };
-    is_predecessor && other.is_on_its_way_out()
+        false if earlier.service_name == task.service_name => has_storage(task),
+        false => common_data(&task.spec, &earlier.spec).next().is_some(),
+    }
 }
 
 fn has_storage(task: &Task) -> bool {

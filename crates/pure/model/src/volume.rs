@@ -12,6 +12,7 @@ pub mod occupancy;
 mod order;
 pub mod search;
 mod standby;
+pub mod twins;
 pub mod writers;
 
 use std::time::Duration;

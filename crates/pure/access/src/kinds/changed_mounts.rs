@@ -180,7 +180,7 @@ fn backing<'a>(container: &'a ContainerSpec, path: &str) -> (Backing, Option<&'a
 }
 
 /// Whether a folder of the host has a home, or the service's only task has run with it.
-fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool {
+pub(super) fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool {
     if view.get::<WrittenFolders>(service).is_some_and(|written| written.spec.nodes.contains_key(path)) {
         return true;
     }

@@ -21,6 +21,7 @@ pub(crate) mod resources;
 pub(crate) mod restores;
 mod rollback_choice;
 pub(crate) mod rollbacks;
+mod second_writer;
 pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod settings;

@@ -15,8 +15,8 @@ use skep_model::volume::mounts::{REPLICAS_LABEL, SCOPE_LABEL, written_by_several
 use skep_model::{ErrorKind, ServiceId, validate};
 use skep_store::{Change, LookupError, ObjectKey, View};
 
-use super::changed_mounts;
 use super::{automation, backup_target, followed_images, networks, pods, rollback_choice};
+use super::{changed_mounts, second_writer};
 use crate::admitted::Admitted;
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, ImageLookup};
@@ -42,6 +42,7 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
 
     check(request.view, &spec)?;
     resolve(request.view, &mut spec)?;
+    second_writer::check_twin(request, &spec, |other| other.spec.name == spec.name)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
@@ -91,6 +92,7 @@ pub(crate) fn update(
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
+    second_writer::check_more_pods(request.view, present, &spec)?;
     pitfalls.extend(changed_mounts::check_update(request, present, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);
     let is_overtaken = pods::is_overtaken_by_templates(service, version);

@@ -302,3 +302,30 @@ fn undo_takes_no_older_copy_while_the_host_has_yet_to_set_the_data_aside() {
     swarm.refuses(&undo(None), "n1 is down");
     swarm.ask(ADMIN, &undo(Some("old"))).unwrap();
 }
+
+#[test]
+fn a_running_service_gets_no_twin_on_its_volume_under_another_name() {
+    let another = |name: &str, edit: fn(&mut ServiceSpec)| {
+        web("shop", |spec| {
+            spec.name = name.into();
+            add_mount(spec, DATA);
+            edit(spec);
+        })
+    };
+    let mut swarm = shop();
+    let at_once = swarm.deployment(another("shop_second", |_| ()));
+    swarm.admit(&caller(ADMIN), &at_once).expect("the services of one file begin together");
+    // The index is the clock.
+    swarm.index += 60;
+    let renamed = another("shop_site", |spec| spec.task.container.image = "registry.test/web:2".into());
+    swarm.refuses(&swarm.deployment(renamed), "the service shop_web runs the same program on the volume shop_data");
+    let harmless: [fn(&mut ServiceSpec); 4] = [
+        |spec| spec.task.container.args.push("work".into()),
+        |spec| spec.task.container.env.push("ROLE=worker".into()),
+        |spec| spec.task.container.mounts[0].read_only = true,
+        |spec| _ = spec.labels.insert("skep.volume.replicas".into(), "together".into()),
+    ];
+    for edit in harmless {
+        swarm.admit(&caller(ADMIN), &swarm.deployment(another("shop_second", edit))).unwrap();
+    }
+}

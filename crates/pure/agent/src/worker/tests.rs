@@ -227,11 +227,17 @@ fn tasks_that_an_older_leader_wants_side_by_side_do_not_wait() {
 }
 
 #[test]
-fn a_service_with_storage_waits_for_the_removed_service_of_its_name() {
+fn a_service_with_storage_waits_for_the_removed_service_of_its_name_or_its_program() {
     let recreated = |task: Task| Task { service_id: "svc2".parse().unwrap(), ..task };
     let stateless = Task { id: id("new"), ..crate::spec::tests::task() };
     let global = Task { slot: None, ..task("new") };
-    for (new, expected) in [(task("new"), vec!["old"]), (global, vec!["old"]), (stateless, vec!["new", "old"])] {
+    let renamed = Task { service_name: "renamed".into(), ..task("new") };
+    let mut worker = renamed.clone();
+    std::sync::Arc::make_mut(&mut worker.spec).container.args.push("work".into());
+    let (waits, starts) = (&["old"][..], &["new", "old"][..]);
+    for (new, expected) in
+        [(task("new"), waits), (global, waits), (renamed, waits), (stateless, starts), (worker, starts)]
+    {
         let mut host = Host::with(task("old"), None);
         host.set.tasks.clear();
         host.add(recreated(new));
@@ -348,14 +354,6 @@ fn a_writer_whose_replacement_runs_already_gets_no_grace_period() {
     host.pass(0.1);
     assert_eq!(host.runs(), [""; 0]);
     assert_eq!(host.worker.task(&id("db")).unwrap().status.error, REPLACED);
-}
-
-#[test]
-fn a_task_with_storage_does_not_wait_for_a_service_of_another_name() {
-    let mut host = Host::with(task("old"), None);
-    host.shut_down("old");
-    host.add(Task { service_id: "svc2".parse().unwrap(), service_name: "db".into(), ..task("new") });
-    assert_eq!(host.runs(), ["new", "old"]);
 }
 
 #[test]

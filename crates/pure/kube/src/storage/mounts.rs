@@ -4,12 +4,12 @@ use serde_json::Value;
 use skep_kubeapi::Status;
 use skep_model::names::is_volume_name;
 use skep_model::pod_identity::PodNaming;
-use skep_model::task::{Mount, VolumeOptions};
-use skep_model::volume::claims::{ORDINAL, volume_name};
+use skep_model::task::{Mount, TaskSpec, VolumeOptions};
+use skep_model::volume::claims::{ORDINAL, split_volume_name, volume_name};
 use skep_model::volume_owner::CONFINED_LABEL;
 use skep_model::{Labels, STACK_LABEL};
 
-use super::sources;
+use super::{CLAIMS, sources};
 use crate::json::Json;
 use crate::write::Write;
 
@@ -51,4 +51,15 @@ pub(crate) fn nfs_mount(write: &Write<'_>, nfs: &Value) -> Result<Mount, Status>
     let (source, options) = sources::nfs_volume(write, "nfs", nfs, &[])?;
     let volume = VolumeOptions { no_copy: true, driver: Some(("local".into(), options)), ..VolumeOptions::default() };
     Ok(Mount { source, read_only: nfs["readOnly"].is_true(), volume: Some(volume), ..Mount::default() })
+}
+
+/// Whether the pods write to claims that they have in common, and each of those is ReadWriteMany.
+pub(crate) fn are_for_many(write: &Write<'_>, template: &TaskSpec) -> bool {
+    let written = template.mounts().filter(|mount| !mount.read_only && !mount.source.contains(ORDINAL));
+    let volumes = Vec::from_iter(written.filter_map(|mount| template.claimed_volume(mount, None)));
+    let is_for_many = |volume: &String| {
+        let claim = split_volume_name(volume).and_then(|(namespace, name)| write.document(CLAIMS, namespace, name));
+        claim.is_some_and(|claim| claim["spec"]["accessModes"].items().iter().any(|mode| mode == "ReadWriteMany"))
+    };
+    !volumes.is_empty() && volumes.iter().all(is_for_many)
 }

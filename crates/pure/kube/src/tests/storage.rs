@@ -319,3 +319,21 @@ fn deleting_the_node_of_a_claim_names_the_claim() {
     let refusal = cluster.delete("nodes", "", &format!("node{}", places(&cluster, "db"))).unwrap_err();
     assert!(refusal.message().contains("is the home of the volume default_pvc.data"), "{}", refusal.message());
 }
+
+#[test]
+fn a_second_writer_of_a_claim_needs_its_access_mode_or_an_annotation() {
+    for (mode, is_refused) in [("ReadWriteOnce", true), ("ReadWriteMany", false)] {
+        let mut cluster = Cluster::new();
+        let mut data = claim("data", "");
+        data["spec"]["accessModes"] = json!([mode]);
+        start(&mut cluster, &data);
+        start(&mut cluster, &user("db", 1, "data"));
+        cluster.now = cluster.now.plus(std::time::Duration::from_secs(60));
+        for mut second in [user("renamed", 1, "data"), user("db", 2, "data")] {
+            let refusal = cluster.apply(&second.to_string()).err();
+            assert_eq!(refusal.is_some_and(|status| status.message().contains("second writer")), is_refused);
+            second["metadata"]["annotations"] = json!({"skep.volume.replicas": "together"});
+            cluster.apply(&second.to_string()).unwrap();
+        }
+    }
+}

@@ -7,6 +7,7 @@ use skep_kubeapi::Status;
 use skep_model::kubernetes::ObjectName;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::volume::mounts::REPLICAS_LABEL;
 use skep_model::workload::{PodCount, RolloutStrategy, Workload, WorkloadRules};
 use skep_model::{STACK_LABEL, labels};
 use skep_store::View;
@@ -15,7 +16,7 @@ use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect};
 use crate::json::Json;
 use crate::write::Write;
-use crate::{meta, names, pod};
+use crate::{meta, names, pod, storage};
 
 /// Limit of a workload's replicas, and of a job's completions.
 const MAX_PODS: u64 = 10_000;
@@ -58,6 +59,9 @@ pub(super) fn compile(write: &mut Write<'_>, object: &Value, shape: Shape) -> Re
     let pod_labels = (write.name.resource == "pods").then(|| object["metadata"]["labels"].text_map());
     spec.workload = Some(Box::new(Workload { object: write.name.clone(), rules: shape.rules, pod_labels }));
     spec.labels.insert(STACK_LABEL.to_owned(), write.name.namespace.clone());
+    if storage::are_for_many(write, &spec.task) {
+        spec.labels.insert(REPLICAS_LABEL.to_owned(), "together".to_owned());
+    }
 
     for (key, value) in object["metadata"]["annotations"].text_map() {
         let Some(rest) = key.strip_prefix(labels::PREFIX).filter(|rest| !rest.contains('/')) else { continue };

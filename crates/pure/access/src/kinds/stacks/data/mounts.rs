@@ -15,6 +15,7 @@ use skep_store::View;
 use crate::denied::Result;
 use crate::intent::Consent;
 use crate::kinds::changed_mounts::{Check, Permit, volume_name};
+use crate::kinds::second_writer::check_twin;
 use crate::kinds::stacks::present::Present;
 use crate::kinds::volume_facts::{describe, exists, list};
 use crate::request::Request;
@@ -32,6 +33,8 @@ pub(in crate::kinds::stacks) fn check_mounts(
     for entry in content.services.values() {
         if let Some(old) = predecessor(present, content, &entry.spec) {
             check.service(old, &entry.spec)?;
+        } else {
+            check_twin(request, &entry.spec, |other| present.live.values().any(|own| own.id == other.id))?;
         }
     }
     check.verdict()?;
