@@ -19,7 +19,7 @@ pub fn tick(view: &View, dirty: &Dirty, ctx: &mut Ctx<'_>) -> Decision {
     allocate::networks_and_nodes(&mut plan, dirty);
     allocate::services(&mut plan, dirty);
     allocate::published_pods(&mut plan);
-    volumes::remember_folders(&mut plan, dirty);
+    volumes::remember_data(&mut plan, dirty);
     let planned = plan.len();
     volumes::reconcile(&mut plan, dirty, ctx.ids);
     // A task that is stopped for its volume gets its successor in the same decision, so its slot is never empty.

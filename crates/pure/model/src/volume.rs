@@ -5,7 +5,9 @@
 //! service they apply to.
 
 pub mod claims;
+pub mod database;
 pub mod departure;
+pub mod history;
 mod host;
 pub mod mounts;
 pub mod occupancy;

@@ -10,6 +10,7 @@ use skep_model::path::clean;
 use skep_model::service::{Mode, ServiceSpec};
 use skep_model::storage::data_folder;
 use skep_model::task::{Mount, MountKind};
+use skep_model::volume::database;
 use skep_model::volume::mounts::{
     FOLDERS_LABEL, REPLICAS_LABEL, SCOPE_LABEL, follows_homes, host_path, is_homeless, is_node_scoped,
 };
@@ -71,7 +72,7 @@ fn keep_replicas_together(input: &Input<'_>, services: &mut [Service<'_>]) {
             let remedy = format!("The label {SCOPE_LABEL}=node says that this is meant");
             input
                 .warn(place, format!("{key} runs on several nodes, and each has its own volume at {target}. {remedy}"));
-        } else if replicas(spec) > 1 {
+        } else if replicas(spec) > 1 && database::mounts(&spec.task.container).next().is_none() {
             let remedy = format!("With the label {REPLICAS_LABEL}=apart each node has its own");
             input.warn(
                 place,

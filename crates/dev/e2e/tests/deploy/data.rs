@@ -216,3 +216,31 @@ fn neither_a_volume_at_another_path_nor_a_tmpfs_hides_data_without_consent() {
         has(&project.deploy(1), &[gets, "--leave-data shop_db_data.1"]);
     }
 }
+
+#[test]
+fn data_beside_other_files_comes_in_with_the_first_deploy_and_later_data_by_the_way_that_is_named() {
+    let Some(shell) = swarm(1, 0) else { return };
+    let web = ("web", "./site:/site, ./one.db:/one.db");
+    let project = Project::new(&shell, "shop", &compose(&[web]));
+    for (file, text) in [("site/app.db", "\0rows"), ("site/notes.txt", "notes"), ("one.db", "\0one")] {
+        project.write(file, text);
+    }
+    project.deploy(0);
+    assert_eq!(project.inside("web", "touch /site/of-task; cat /site/notes.txt"), "notes");
+
+    project.write("site/pg/PG_VERSION", "17");
+    project.write("compose.yaml", &compose(&[web, ("db", "./site/pg:/data")]));
+    let refusal = project.deploy(1);
+    has(&refusal, &["./site/pg would start empty", "--leave-data ./site/pg"]);
+    let (_, way) = refusal.lines().find_map(|line| line.split_once("and run: ")).expect("the way");
+    project.exits(0, &way.replace("FOLDER", "../exported"));
+    project.deploy(0);
+    assert_eq!(project.inside("db", "cat /data/PG_VERSION"), "17");
+    project.inside("web", "test -e /site/of-task");
+
+    project.exits(0, "printf two >one.db; skep volume import shop_files.one.db one.db --replace");
+    shell.soon("docker exec shop_web.1 cat /one.db", "two");
+    project.exits(0, "skep stack rm shop");
+    shell.soon("docker volume rm shop_files.site && echo gone", "gone");
+    shell.soon("cd shop; skep stack plan || true", "`skep volume undo shop_files.site`");
+}

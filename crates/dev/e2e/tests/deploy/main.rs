@@ -2,6 +2,7 @@
 
 mod clients;
 mod data;
+mod databases;
 mod failures;
 mod files;
 mod git;

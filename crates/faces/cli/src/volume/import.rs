@@ -69,7 +69,7 @@ enum Input {
 }
 
 pub(super) async fn run(api: &Api, ImportArgs { volume, source, flags }: ImportArgs) -> anyhow::Result<()> {
-    let input = Input::open(&source)?;
+    let input = Input::open(&source, &volume)?;
     let mut api = api.clone();
     let _connection = api.share_ssh_connection()?;
     consent::explain(&send(&api, &flags.target(&volume), input, flags.quiet).await?.consequences);
@@ -124,13 +124,18 @@ async fn send(api: &Api, target: &TransferTarget, input: Input, is_quiet: bool) 
 }
 
 impl Input {
-    fn open(source: &Path) -> anyhow::Result<Self> {
+    fn open(source: &Path, volume: &str) -> anyhow::Result<Self> {
         if source == Path::new("-") {
             ensure!(
                 !io::stdin().is_terminal(),
                 "standard input is a terminal: pipe a tar in, or name a folder or file"
             );
             return Ok(Self::Tar { content: Box::new(io::stdin()), bytes: 0 });
+        }
+        // A deploy names the volume of a mounted file after that file.
+        let file_name = source.file_name().and_then(|name| name.to_str());
+        if source.is_file() && file_name.is_some_and(|name| volume.contains("_files.") && volume.ends_with(name)) {
+            return Ok(Self::Files(Tree::file(source, SINGLE_FILE).map_err(|error| advised(error, volume))?));
         }
         if source.is_dir() {
             return Ok(Self::Files(Tree::folder(source)?));

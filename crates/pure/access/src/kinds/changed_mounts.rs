@@ -8,10 +8,10 @@ use skep_model::seed::{SINGLE_FILE, SurveyQuery};
 use skep_model::service::ServiceSpec;
 use skep_model::shipped::{is_in, is_in_any, join};
 use skep_model::task::{ContainerSpec, Mount, MountKind, TaskSpec};
-use skep_model::volume::Volume;
 use skep_model::volume::claims::{ORDINAL, VolumeClaim};
+use skep_model::volume::history::DataHistory;
 use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
-use skep_model::volume::search::WrittenFolders;
+use skep_model::volume::{Volume, database};
 use skep_store::View;
 
 use super::volume_facts::{describe, exists, home, survey};
@@ -53,6 +53,8 @@ pub(super) struct Check<'a> {
     permit: Permit<'a>,
     /// The volumes of earlier revisions, whose data is older.
     pub(super) earlier: BTreeSet<String>,
+    /// True if only a volume in `earlier` needs consent.
+    starts_anew: bool,
     pub(super) changes: Vec<String>,
     refusals: Vec<String>,
     /// The volumes and folders that a sentence names already.
@@ -61,10 +63,18 @@ pub(super) struct Check<'a> {
 
 /// Returns what an update through Docker's or Kubernetes' API takes out of use, or refuses it.
 pub(super) fn check_update(request: &Request<'_>, old: &ServiceSpec, new: &ServiceSpec) -> Result<Vec<String>> {
-    let left = left_by_label(new);
-    let permit = if new.workload.is_some() { Permit::Annotation(left) } else { Permit::Label(left) };
-    let mut check = Check::new(request, permit);
+    let mut check = Check::new(request, Permit::of(new));
     check.service(old, new)?;
+    check.verdict()?;
+    Ok(check.changes)
+}
+
+/// Returns what a new service leaves of the data of a removed one with its name. Removing a service is Docker's way to
+/// start anew, so only the return to outdated data is refused.
+pub(super) fn check_creation(request: &Request<'_>, new: &ServiceSpec) -> Result<Vec<String>> {
+    let mut check = Check::new(request, Permit::of(new));
+    check.starts_anew = true;
+    check.successor_of_removed(new)?;
     check.verdict()?;
     Ok(check.changes)
 }
@@ -82,7 +92,21 @@ fn left_by_label(spec: &ServiceSpec) -> &str {
     spec.labels.get(LEAVE_LABEL).map_or("", String::as_str)
 }
 
-impl Permit<'_> {
+impl<'a> Permit<'a> {
+    fn of(spec: &'a ServiceSpec) -> Self {
+        let names = left_by_label(spec);
+        if spec.workload.is_some() { Self::Annotation(names) } else { Self::Label(names) }
+    }
+
+    /// Says what a refusal has prevented.
+    fn outcome(&self) -> &'static str {
+        match self {
+            Self::Flag(_) => "nothing was deployed",
+            Self::Label(_) | Self::Rollback(_) => "the service was not changed",
+            Self::Annotation(_) => "the workload was not changed",
+        }
+    }
+
     /// Returns what the user must add to leave this data, or `None` if that is permitted.
     fn missing(&self, name: &str) -> Option<String> {
         match self {
@@ -181,7 +205,7 @@ fn backing<'a>(container: &'a ContainerSpec, path: &str) -> (Backing, Option<&'a
 
 /// Whether a folder of the host has a home, or the service's only task has run with it.
 pub(super) fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool {
-    if view.get::<WrittenFolders>(service).is_some_and(|written| written.spec.nodes.contains_key(path)) {
+    if view.get::<DataHistory>(service).is_some_and(|written| written.spec.nodes.contains_key(path)) {
         return true;
     }
     let homed = view.all::<Volume>().filter(|volume| volume.status.home.node().is_some());
@@ -190,10 +214,22 @@ pub(super) fn is_guarded_folder(view: &View, service: &str, path: &str) -> bool 
 
 impl<'a> Check<'a> {
     pub(super) fn new(request: &'a Request<'a>, permit: Permit<'a>) -> Self {
-        Self { request, permit, earlier: [].into(), changes: Vec::new(), refusals: Vec::new(), named: [].into() }
+        Self {
+            request,
+            permit,
+            earlier: [].into(),
+            starts_anew: false,
+            changes: Vec::new(),
+            refusals: Vec::new(),
+            named: [].into(),
+        }
     }
 
     pub(super) fn service(&mut self, old: &ServiceSpec, new: &ServiceSpec) -> Result<()> {
+        if let Some(history) = self.request.view.get::<DataHistory>(&new.name) {
+            self.earlier.extend(history.spec.former_volumes.iter().map(|name| name.replace(ORDINAL, "1")));
+        }
+        self.unkept_database(old, new);
         let old_task = with_plain_mounts(self.request.view, &old.task);
         for (name, container) in with_plain_mounts(self.request.view, &new.task).containers_mut() {
             if let Some(old) = old_task.container_named(name) {
@@ -201,6 +237,45 @@ impl<'a> Check<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Compares a new service with the mounts that a removed one with its name had.
+    pub(super) fn successor_of_removed(&mut self, new: &ServiceSpec) -> Result<()> {
+        let Some(history) = self.request.view.get::<DataHistory>(&new.name) else { return Ok(()) };
+        let mut old = new.clone();
+        let container = &mut old.task.container;
+        let is_recorded = |mount: &Mount| history.spec.mounts.iter().any(|earlier| earlier.target == mount.target);
+        container.mounts.retain(|mount| !is_recorded(mount));
+        container.mounts.extend(history.spec.mounts.iter().cloned());
+        self.service(&old, new)
+    }
+
+    /// Refuses to replace the task of a database server that has its data in an anonymous volume. A pod without a volume
+    /// is meant to start empty.
+    fn unkept_database(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
+        let view = self.request.view;
+        let Some(folder) = database::unkept_folder(&old.task.container) else { return };
+        if old.workload.is_some() || old.mode.is_job() || old.task == new.task {
+            return;
+        }
+        let mut tasks =
+            view.service_named(&old.name).into_iter().flat_map(|service| view.tasks_of_service(&service.id));
+        let Some(task) = tasks.find(|task| task.is_live() && task.has_run()) else { return };
+        let volume = database::mounts(&new.task.container).find_map(volume_name);
+        let is_in_memory = backing(&old.task.container, folder).0 == Backing::Memory;
+        if is_in_memory || volume.as_ref().is_some_and(|volume| exists(view, volume)) {
+            return;
+        }
+        self.named.insert(folder.to_owned());
+        let Some(consent) = self.permit.missing(folder) else { return };
+        let (container, name) = (task.slot_name(), volume.as_deref().unwrap_or("VOLUME"));
+        let mount = if volume.is_some() { String::new() } else { format!(", and mount VOLUME at {folder}") };
+        self.refusals.push(format!(
+            "{}, because {container} has no named volume at {folder}, and its database would end with it.\nTo take the \
+             data along, stop its clients, run `docker cp -a {container}:{folder}/. - | skep volume import {name} -`\
+             {mount}\nTo give it up, {consent}",
+            self.permit.outcome()
+        ));
     }
 
     pub(super) fn verdict(&self) -> Result<()> {
@@ -249,7 +324,16 @@ impl<'a> Check<'a> {
             };
             // An image that moves its `VOLUME` would start on the new one.
             let successor = empty_volume.filter(|_| !volumes.contains(name)).map(String::as_str);
-            self.part(&format!("{path} of {service}"), name, &place, [&before, &after], successor);
+            // Only a deploy knows the image's `VOLUME`, which would be empty in the mount's place.
+            let may_be_image_volume = !matches!(self.permit, Permit::Flag(_))
+                && matches!(before, Backing::Volume { .. })
+                && !volumes.contains(name);
+            let is_needed = may_be_image_volume || database::mounts(old).any(|of_database| of_database == mount);
+            let unmounted = match successor {
+                Some(new) => (format!("no volume, and another path the new, empty volume {new}"), true),
+                None => ("no volume".to_owned(), is_needed),
+            };
+            self.part(&format!("{path} of {service}"), name, &place, [&before, &after], unmounted);
         }
         Ok(())
     }
@@ -268,15 +352,15 @@ impl<'a> Check<'a> {
         Ok(survey.written().chain(seeded_data).any(|path| is_in(path, part)))
     }
 
-    /// Notes that `subject` loses the data `name`, which is in `place`. `successor` is a new, empty volume that the
-    /// container has at another path.
+    /// Notes that `subject` loses the data `name`, which is in `place`. `unmounted` says what it gets if
+    /// nothing is mounted there afterwards, and whether that needs consent.
     fn part(
         &mut self,
         subject: &str,
         name: &str,
         place: &str,
         [before, after]: [&Backing; 2],
-        successor: Option<&str>,
+        unmounted: (String, bool),
     ) {
         let view = self.request.view;
         let (gets, needs_consent) = match after {
@@ -291,11 +375,11 @@ impl<'a> Check<'a> {
             Backing::ShippedFiles => ("a read-only copy of the project's files".to_owned(), true),
             Backing::Anonymous => ("an empty volume that ends with its task".to_owned(), true),
             Backing::Memory => ("an empty folder in memory".to_owned(), true),
-            Backing::Nothing => match successor {
-                Some(new) => (format!("no volume, and another path the new, empty volume {new}"), true),
-                None => ("no volume".to_owned(), false),
-            },
+            Backing::Nothing => unmounted,
         };
+        let is_outdated =
+            matches!(after, Backing::Volume { name, .. } if self.earlier.contains(name) && exists(view, name));
+        let needs_consent = if self.starts_anew { is_outdated } else { needs_consent };
         self.named.insert(name.to_owned());
         if let Backing::Volume { name: new, .. } = after {
             self.named.insert(new.clone());
@@ -304,11 +388,7 @@ impl<'a> Check<'a> {
             self.changes.push(format!("{subject} gets {gets}. Its data stays in {place}."));
             return;
         };
-        let outcome = match self.permit {
-            Permit::Flag(_) => "nothing was deployed",
-            Permit::Label(_) | Permit::Rollback(_) => "the service was not changed",
-            Permit::Annotation(_) => "the workload was not changed",
-        };
+        let outcome = if self.starts_anew { "nothing was created" } else { self.permit.outcome() };
         let mut text = format!("{outcome}, because {subject} would get {gets}. Its data is in {place}.");
         if let (Backing::Volume { part, .. }, Backing::Volume { name: new, part: new_part }) = (before, after)
             && is_same_part(part, new_part)

@@ -6,7 +6,7 @@ use skep_model::cluster::GossipKey;
 use skep_model::node::{Node, NodeSpec, NodeState, Role};
 use skep_model::secret::SecretBytes;
 use skep_model::validate;
-use skep_model::volume::search::WrittenFolders;
+use skep_model::volume::history::DataHistory;
 use skep_model::volume::{HostVolumes, Volume, departure};
 use skep_store::{Change, ObjectKey, View};
 
@@ -69,7 +69,7 @@ fn objection_of_data(view: &View, node: &Node) -> Option<String> {
 
 /// The folders to which services have last written on the node.
 fn written_folders(view: &View, node: &Node) -> BTreeSet<String> {
-    let records = view.all::<WrittenFolders>().filter(|record| view.service_named(record.name).is_some());
+    let records = view.all::<DataHistory>().filter(|record| view.service_named(record.name).is_some());
     let here = records.flat_map(|record| &record.spec.nodes).filter(|(_, writer)| **writer == node.id);
     here.map(|(path, _)| path.clone()).collect()
 }

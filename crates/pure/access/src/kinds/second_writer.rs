@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use skep_model::service::{Mode, Service, ServiceSpec};
+use skep_model::service::{Mode, Service, ServiceSpec, UpdateOrder};
 use skep_model::storage::data_folder;
 use skep_model::task::Mount;
 use skep_model::volume::claims::ORDINAL;
+use skep_model::volume::database;
 use skep_model::volume::mounts::{REPLICAS_LABEL, follows_homes, has_several_slots};
 use skep_model::volume::twins::{common_data, has_same_settings};
+use skep_model::volume::writers::described;
 use skep_store::View;
 
 use super::changed_mounts::{is_guarded_folder, volume_name};
@@ -31,17 +33,20 @@ pub(super) fn check_twin(
     if !has_data || !keeps_running(spec) || spec.labels.contains_key(REPLICAS_LABEL) {
         return Ok(());
     }
+    // Whatever their settings are, two database servers cannot share files.
+    let is_database = database_mount(spec).is_some();
     for other in request.view.services() {
         let is_established = request.facts.now.since(other.meta.created_at) >= ONE_DEPLOY;
         // Several replicas show that the program can share its files.
-        if !is_established || other.spec.mode != (Mode::Replicated { replicas: 1 }) || is_replaced(other) {
+        let is_only_writer = other.spec.mode == (Mode::Replicated { replicas: 1 });
+        if !(is_established || is_database) || !is_only_writer || is_replaced(other) {
             continue;
         }
         let mut common = common_data(&spec.task, &other.spec.task);
         let Some(data) = common.find_map(|mount| guarded_data(request.view, spec, &other.spec, mount)) else {
             continue;
         };
-        if has_same_settings(&spec.task, &other.spec.task) {
+        if is_database || has_same_settings(&spec.task, &other.spec.task) {
             let (name, other) = (&spec.name, &other.spec.name);
             return Err(Denied::BadRequest(format!(
                 "{name} was not created, because it would be a second writer: the service {other} runs the same \
@@ -52,6 +57,48 @@ pub(super) fn check_twin(
         }
     }
     Ok(())
+}
+
+/// Refuses the order `start-first` for a database, unless the change replaces no task.
+pub(super) fn check_order(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<()> {
+    let starts_first = new.update.iter().chain(&new.rollback).any(|config| config.order == UpdateOrder::StartFirst);
+    let is_as_before =
+        old.is_some_and(|old| (&old.task, old.update, old.rollback) == (&new.task, new.update, new.rollback));
+    let is_open = starts_first && !is_as_before && !new.labels.contains_key(REPLICAS_LABEL);
+    match database_mount(new) {
+        Some(mount) if is_open => Err(Denied::BadRequest(format!(
+            "with the order start-first, two database servers of {} would write to {} at once. Use stop-first for its \
+             updates and rollbacks. {}",
+            new.name,
+            described(&mount.source),
+            consent(new)
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Refuses more replicas of a database with one volume or folder, for a stack or a workload. Those run on one node.
+pub(super) fn check_replicas(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<()> {
+    let is_spread = new.task.placement.as_ref().is_some_and(|placement| placement.max_replicas == 1);
+    let is_open = matches!(new.mode, Mode::Replicated { replicas: 2.. })
+        && old.is_none_or(|old| old.mode != new.mode)
+        && follows_homes(new)
+        && !is_spread
+        && !new.labels.contains_key(REPLICAS_LABEL);
+    match database_mount(new) {
+        Some(mount) if is_open && !mount.source.contains("{{") => Err(Denied::BadRequest(format!(
+            "the replicas of {} would be several database servers on {}. Keep one replica, or give each a volume of \
+             its own. {}",
+            new.name,
+            described(&mount.source),
+            consent(new)
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn database_mount(spec: &ServiceSpec) -> Option<&Mount> {
+    spec.task.containers().flat_map(database::mounts).next()
 }
 
 /// Refuses further pods for a claim that one pod has had to itself. They would all run on its home. Docker's replicas

@@ -42,11 +42,13 @@ pub(crate) fn create(request: &Request<'_>, spec: &ServiceSpec, pin_image: bool)
 
     check(request.view, &spec)?;
     resolve(request.view, &mut spec)?;
+    second_writer::check_order(None, &spec)?;
     second_writer::check_twin(request, &spec, |other| other.spec.name == spec.name)?;
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, None);
     let id = ServiceId::from_bits(request.facts.id);
     let mut pitfalls = pitfalls(request, &spec);
+    pitfalls.extend(changed_mounts::check_creation(request, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, None, false)?);
     let used = labelled_objects(&spec);
     let admitted = request.admit(vec![Change::CreateService(Box::new(Service::new(id.clone(), spec)))]);
@@ -92,6 +94,7 @@ pub(crate) fn update(
     let warning = if pin_image { pin(request, &mut spec)? } else { None };
     rollback_choice::record_chooser(request, &mut spec, Some(present));
     let mut pitfalls = pitfalls(request, &spec);
+    second_writer::check_order(Some(present), &spec)?;
     second_writer::check_more_pods(request.view, present, &spec)?;
     pitfalls.extend(changed_mounts::check_update(request, present, &spec)?);
     pitfalls.extend(followed_images::pin(request, &mut spec, Some(present), is_forced)?);

@@ -6,6 +6,7 @@ use skep_model::resource::{Resource, Stored};
 use skep_model::size::format_bytes;
 use skep_model::task::TaskState;
 use skep_model::time::in_words;
+use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::volume::{Home, HostVolumes, LocalVolume, Origin, SetAsideCopy, Volume, VolumeStatus};
 use skep_model::{NodeId, Timestamp};
 use skep_store::{Format, LookupError, ObjectKey, View};
@@ -171,6 +172,12 @@ pub(crate) fn forget(request: &Request<'_>, name: &str) -> Result<Admitted> {
     let mut status = volume.status.clone();
     status.forget();
     let admitted = without_move(request, "volume.forget", name.to_owned(), &volume, status);
+    if let Some(folder) = volume.spec.labels.get(FOLDER_LABEL) {
+        return Ok(admitted.warning([format!(
+            "The folder {folder} is not touched. The next task takes it from a node that meets its constraints, also if \
+             that node's files are older."
+        )]));
+    }
     Ok(admitted.warning([
         format!("The next task that uses {name} starts with an empty volume."),
         kept,

@@ -7,8 +7,8 @@ use skep_model::NodeId;
 use skep_model::explain::{Finding, Topic};
 use skep_model::resource::Stored;
 use skep_model::task::Task;
+use skep_model::volume::history::DataHistory;
 use skep_model::volume::mounts::{self, SCOPE_LABEL};
-use skep_model::volume::search::WrittenFolders;
 use skep_model::volume::{Home, Origin, Volume};
 
 use super::words::{count, hostname, names, span};
@@ -112,7 +112,7 @@ impl ServiceContext<'_> {
 
     /// Names the node of each folder of the host that the service's only writer has had.
     fn written_folders(&self) -> Vec<String> {
-        let Some(record) = self.view.get::<WrittenFolders>(self.name()) else { return Vec::new() };
+        let Some(record) = self.view.get::<DataHistory>(self.name()) else { return Vec::new() };
         let wanted = self.tasks.iter().filter(|task| task.is_wanted());
         let folders = wanted.flat_map(|task| mounts::folders_of(self.service, task)).filter(|folder| folder.is_written);
         let paths = BTreeSet::from_iter(folders.map(|folder| folder.path));

@@ -11,7 +11,7 @@ use skep_model::volume::{LocalVolume, Volume};
 use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 
-use super::last_writers::last_writer;
+use super::history::last_writer;
 use super::record::{is_ready, node_name, report, reports};
 use super::search::{Role, Sought, sought_by};
 use super::written_folder::{LastWrite, WrittenFolder};

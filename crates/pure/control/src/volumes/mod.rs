@@ -5,7 +5,7 @@
 //! `place` tells the scheduler where a task's data is, and `orders` tells the hosts what to do. The hosts' half is
 //! `agent::volumes`. `backups` and `standby` make further copies, as the labels that `policies` reads say.
 //!
-//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `last_writers` has
+//! For data without a home, `search` asks the nodes who has it, and `copies` reads their answers. `history` has
 //! the node on which a folder of the host was written, and `folders` keeps volumes from leaving such a folder behind.
 //! `replicas` has the rules for a volume that several replicas name.
 
@@ -15,9 +15,9 @@ mod claims;
 mod copies;
 mod drain;
 mod folders;
+mod history;
 mod homes;
 mod job_orders;
-mod last_writers;
 mod markers;
 mod moves;
 mod notes;
@@ -47,7 +47,7 @@ pub(crate) use self::adopt::register;
 pub(crate) use self::claims::unusable_claim;
 pub(crate) use self::copies::Copies;
 pub use self::drain::{Drained, preview_drain};
-pub(crate) use self::last_writers::remember_folders;
+pub(crate) use self::history::remember_data;
 pub(crate) use self::notes::home_notes;
 pub use self::orders::awaits_image;
 pub(crate) use self::orders::{Orders, nodes_concerned};

@@ -12,7 +12,7 @@ use skep_store::{SlotKey, View};
 use super::policies;
 use super::uses::{Group, Uses, can_keep};
 
-pub(super) fn has_data_folder(service: &Service) -> bool {
+fn has_data_folder(service: &Service) -> bool {
     service.spec.task.mounts().any(|mount| data_folder(mount).is_some())
 }
 

@@ -24,7 +24,7 @@ use crate::settings::Settings;
 use crate::stack::git::{GitSource, GitStatus};
 use crate::stack::{Revision, Stack, StackStatus};
 use crate::volume::claims::VolumeClaim;
-use crate::volume::search::WrittenFolders;
+use crate::volume::history::DataHistory;
 use crate::volume::{HostVolumes, Volume, VolumeStatus};
 use crate::workload::{PodEdit, TemplateHistory, WorkloadProgress};
 
@@ -118,5 +118,5 @@ kinds! {
     "network-policy": spec NetworkPolicy, status (), format 2;
     "route-set": spec RouteSet, status (), format 2;
     "call-rule": spec CallRule, status (), format 2;
-    "written-folders": spec WrittenFolders, status (), format 3;
+    "data-histories": spec DataHistory, status (), format 3;
 }

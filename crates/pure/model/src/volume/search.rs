@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeId, Timestamp};
+use crate::Timestamp;
 
 /// The subjects to look for, each with the creation time of the newest task that waits for it. A *subject* is the
 /// name of a volume, or an absolute path of the host.
@@ -30,14 +30,6 @@ pub enum Sighting {
     LeftByCompose,
     /// The look failed, the file server did not answer, or the folder's disk is not mounted.
     Unreadable,
-}
-
-/// The node on which a service last wrote to each folder of a host. The resource has the service's name, and outlives
-/// its tasks and the service itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrittenFolders {
-    /// By path. Folders that several replicas write to are left out.
-    pub nodes: BTreeMap<String, NodeId>,
 }
 
 pub fn is_folder(subject: &str) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Different programs may share data, such as an application and its worker. Two of the same are replicas in effect.
 
+use super::database;
 use super::writers::Program;
 use crate::storage::holds_data;
 use crate::task::{ContainerSpec, Mount, MountKind, TaskSpec};
@@ -32,7 +33,9 @@ pub fn has_same_settings(one: &TaskSpec, other: &TaskSpec) -> bool {
 
 fn has_same_program(one: &ContainerSpec, other: &ContainerSpec) -> bool {
     let image = |container: &ContainerSpec| Program::new(&container.image, &[], &[]).image;
-    one.command == other.command && one.args == other.args && image(one) == image(other)
+    let is_database = |container| database::mounts(container).next().is_some();
+    let has_same_command = one.command == other.command && one.args == other.args;
+    image(one) == image(other) && (has_same_command || (is_database(one) && is_database(other)))
 }
 
 fn is_same_data(one: &Mount, other: &Mount) -> bool {

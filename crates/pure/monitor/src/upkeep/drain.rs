@@ -8,6 +8,8 @@ use skep_control::volumes::preview_drain;
 use skep_model::node::Node;
 use skep_model::overview::VolumeRow;
 use skep_model::task::{Task, TaskState};
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::FOLDER_LABEL;
 use skep_model::{NodeId, ServiceId, Timestamp};
 use skep_store::View;
 
@@ -102,10 +104,14 @@ fn remaining_volumes(view: &View, node: &Node, now: Timestamp) -> Vec<Remainder>
 
 fn of_volume(view: &View, node: &Node, row: &VolumeRow, target: Option<&Result<NodeId, String>>) -> Remainder {
     let name = &row.name;
+    let is_folder = view.get::<Volume>(name).is_some_and(|volume| volume.spec.labels.contains_key(FOLDER_LABEL));
     let failure = row.failure.as_ref().filter(|failure| !failure.retry_at.is_empty());
     let (state, is_stuck) = match (&row.moving, failure, target) {
         _ if is_down(node) => (format!("stays. {}", row.summary), true),
         (Some(moving), ..) => (format!("moves to {}: {}", moving.to, moving.progress), false),
+        _ if row.users.is_empty() && is_folder => {
+            (format!("stands for a folder that no service uses: see `skep volume forget {name}`"), true)
+        }
         _ if row.users.is_empty() => {
             (format!("stays, because no service uses it: see `skep volume move {name} NODE`"), true)
         }

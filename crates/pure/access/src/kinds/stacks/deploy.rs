@@ -100,6 +100,11 @@ pub(crate) fn deploy(request: &Request<'_>, deployment: &Deployment) -> Result<A
     for (name, entry) in written {
         warnings.extend(pitfalls(request, &entry.spec).iter().map(|warning| format!("{name}: {warning}")));
     }
+    for (name, entry) in &content.services {
+        if let (Some(0), Some(declared @ 1..)) = (super::present::replicas(&entry.spec), entry.declared_replicas) {
+            warnings.push(format!("{name} stays at 0 replicas: `docker service scale {name}={declared}` starts it"));
+        }
+    }
     let draft = Draft {
         origin: deployment.origin.clone(),
         author: &deployment.author,

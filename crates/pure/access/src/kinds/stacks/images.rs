@@ -9,6 +9,7 @@ use skep_model::secret::SecretBytes;
 use skep_model::stack::StackService;
 use skep_model::stack::wish::{Built, Pull, ServiceWish};
 use skep_model::task::ContainerSpec;
+use skep_model::volume::database;
 
 use crate::denied::{Denied, Result};
 use crate::facts::{Errand, Facts, ImageQuery};
@@ -85,7 +86,7 @@ impl<'a> Pins<'a> {
         };
         let last = earlier.iter().find(is_same).map(|entry| Pin { declared: declared.clone(), ..kept(entry) });
         let last = match last {
-            Some(last) if !self.may_have_moved(wish, &image) => return Ok(last),
+            Some(last) if !self.may_have_moved(wish, &image) => return Ok(self.with_volumes(wish, last)),
             last => last,
         };
         let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never || wish.built.is_some() };
@@ -93,6 +94,16 @@ impl<'a> Pins<'a> {
             Some((image, volumes)) => Pin { declared, image, volumes, credentials },
             None => last.unwrap_or_else(|| unpinned(declared)),
         })
+    }
+
+    /// A pin that comes from `docker stack deploy` lacks the image's `VOLUME`s. A database must not do without them.
+    fn with_volumes(&mut self, wish: &ServiceWish, pin: Pin) -> Pin {
+        let is_needed = pin.volumes.is_empty() && database::unkept_folder(&wish.spec.task.container).is_some();
+        let Some(image) = pin.image.parse().ok().filter(|_| is_needed) else { return pin };
+        let query = ImageQuery { image, is_on_nodes: wish.pull == Pull::Never || wish.built.is_some() };
+        // The task runs already, so a registry that does not answer is no reason to refuse the deploy.
+        let found = self.look_up(query, pin.credentials.as_ref()).ok().flatten();
+        Pin { volumes: found.map(|(_, volumes)| volumes).unwrap_or_default(), ..pin }
     }
 
     /// Pins the images that a container mounts, by the same rules. Call it once the container has its own pin.

@@ -39,6 +39,7 @@ pub(in crate::kinds::stacks) fn check_files(
     for wish in &deployment.wish.trees {
         let volume = &wish.tree.volume;
         plan_import(request, wish, &mut plan)?;
+        refusals.extend(check_added_data(request, present, content, wish, &deployment.consent)?);
         let has_consent = !deployment.consent.replace_files.is_empty();
         if !(changed.contains(volume) || has_consent) {
             continue;
@@ -216,6 +217,43 @@ fn plan_import(request: &Request<'_>, wish: &TreeWish, plan: &mut DataPlan) -> R
     Ok(())
 }
 
+/// Returns the refusal if a new mount shows data of the project that its volume, which is older, does not have.
+fn check_added_data(
+    request: &Request<'_>,
+    present: &Present<'_>,
+    content: &Content,
+    wish: &TreeWish,
+    consent: &Consent,
+) -> Result<Option<String>> {
+    let TreeWish { tree, importable, .. } = wish;
+    let volume = &tree.volume;
+    if present.live.is_empty() || is_provisional(request.view, volume) {
+        return Ok(None);
+    }
+    let live = present.live.values().flat_map(|service| service.spec.task.mounts());
+    let known = BTreeSet::from_iter(live.filter(|mount| mount.source == *volume).map(subpath));
+    let mounts = content.services.values().flat_map(|entry| entry.spec.task.mounts());
+    let mut added = BTreeSet::from_iter(mounts.filter(|mount| mount.source == *volume).map(subpath));
+    added.retain(|part| {
+        let has_data = importable.iter().any(|data| is_in(data, part) || is_in(part, data));
+        has_data && !part.is_empty() && !known.contains(part) && !consent.leave_data.contains(&tree.shown(part))
+    });
+    for part in added {
+        let query = SurveyQuery { paths: [part.to_owned()].into() };
+        let Some(survey) = survey(request, volume, query, false)? else { continue };
+        if !survey.found.iter().any(|(path, found)| is_in(path, part) && (path != part || !found.is_folder())) {
+            let (data, place) = (tree.shown(part), describe(request.view, volume));
+            return Ok(Some(format!(
+                "nothing was deployed, because {data} would start empty: it is a part of {place}, which was filled \
+                 earlier.\nTo bring it, stop that volume's writers and run: skep volume export {volume} FOLDER; cp -aT \
+                 {data} FOLDER/{part}; skep volume import {volume} FOLDER --replace\nTo start empty, add: --leave-data \
+                 {data}"
+            )));
+        }
+    }
+    Ok(None)
+}
+
 /// Returns the rules that the comparison with the volume adds to those of the tree.
 fn compare(
     request: &Request<'_>,
@@ -226,6 +264,10 @@ fn compare(
 ) -> Result<FileRules> {
     let TreeWish { tree, seed, .. } = wish;
     let mut rules = FileRules { consent_epoch: epoch(request.view, &tree.volume), ..FileRules::default() };
+    // It has only what this deploy has imported.
+    if is_provisional(request.view, &tree.volume) {
+        return Ok(rules);
+    }
     let Some(survey) = survey(request, &tree.volume, seed.query(), true)? else { return Ok(rules) };
     let plain = |path: &str| Vec::from_iter(path.split('/').filter(|name| !matches!(*name, "" | "."))).join("/");
     let consented = BTreeSet::from_iter(consent.replace_files.iter().map(|path| plain(path)));

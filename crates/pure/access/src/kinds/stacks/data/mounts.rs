@@ -15,7 +15,7 @@ use skep_store::View;
 use crate::denied::Result;
 use crate::intent::Consent;
 use crate::kinds::changed_mounts::{Check, Permit, volume_name};
-use crate::kinds::second_writer::check_twin;
+use crate::kinds::second_writer::{check_order, check_replicas, check_twin};
 use crate::kinds::stacks::present::Present;
 use crate::kinds::volume_facts::{describe, exists, list};
 use crate::request::Request;
@@ -31,14 +31,19 @@ pub(in crate::kinds::stacks) fn check_mounts(
     let mut check = Check::new(request, Permit::Flag(&consent.leave_data));
     check.earlier.extend(request.view.good_revisions(present.name).iter().flat_map(|old| volumes_of(&old.content)));
     for entry in content.services.values() {
-        if let Some(old) = predecessor(present, content, &entry.spec) {
+        let old = predecessor(present, content, &entry.spec);
+        check_order(old, &entry.spec)?;
+        check_replicas(old, &entry.spec)?;
+        if let Some(old) = old {
             check.service(old, &entry.spec)?;
         } else {
             check_twin(request, &entry.spec, |other| present.live.values().any(|own| own.id == other.id))?;
+            check.successor_of_removed(&entry.spec)?;
         }
     }
     check.verdict()?;
-    for name in consent.leave_data.iter().filter(|name| !check.named.contains(*name)) {
+    // The check of the files has the paths of the project.
+    for name in consent.leave_data.iter().filter(|name| !check.named.contains(*name) && !name.starts_with('.')) {
         check.changes.push(format!("--leave-data {name} has no effect: no path loses that data."));
     }
     name_new_volumes(request.view, present, content, plan, &mut check);
@@ -71,6 +76,11 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
     );
     if new.is_empty() {
         return;
+    }
+    for name in new.iter().filter(|name| has_copy_set_aside(view, name)) {
+        check
+            .changes
+            .push(format!("The earlier data of {name} is set aside: `skep volume undo {name}` brings it back."));
     }
     let live = present.live.values().flat_map(|service| service.spec.task.mounts());
     let live = BTreeSet::from_iter(live.filter_map(volume_name));
@@ -125,6 +135,10 @@ fn name_new_volumes(view: &View, present: &Present<'_>, content: &Content, plan:
             .changes
             .push(format!("If this stack had another name, its data stays in {places}; `skep volume copy` copies it."));
     }
+}
+
+fn has_copy_set_aside(view: &View, volume: &str) -> bool {
+    view.all::<HostVolumes>().any(|report| report.spec.set_aside_of(volume).next().is_some())
 }
 
 /// The volumes that the same services of another stack have where this one has `new` ones. A Compose file that moves
