@@ -1,52 +1,28 @@
 //! Finds the paths in a service's containers that a new spec would part from their data.
 
+mod backing;
+mod permit;
+
 use std::collections::BTreeSet;
 
 use skep_model::path::clean;
-use skep_model::pod_setup::Medium;
-use skep_model::seed::{SINGLE_FILE, SurveyQuery};
+use skep_model::seed::SurveyQuery;
 use skep_model::service::ServiceSpec;
-use skep_model::shipped::{is_in, is_in_any, join};
-use skep_model::task::{ContainerSpec, Mount, MountKind, TaskSpec};
-use skep_model::volume::claims::{ORDINAL, VolumeClaim};
+use skep_model::shipped::{is_in, is_in_any};
+use skep_model::task::{ContainerSpec, Mount};
+use skep_model::volume::claims::ORDINAL;
 use skep_model::volume::history::DataHistory;
-use skep_model::volume::mounts::{FOLDER_LABEL, host_path, is_within};
+use skep_model::volume::mounts::{FOLDER_LABEL, is_within};
 use skep_model::volume::{Volume, database};
 use skep_store::View;
 
+use self::backing::{Backing, backing, paths_in_memory, targets, with_plain_mounts};
+pub(super) use self::backing::{is_same_part, subpath, volume_name};
+pub(super) use self::permit::Permit;
+use self::permit::left_by_label;
 use super::volume_facts::{describe, exists, home, survey};
 use crate::denied::{Denied, Result};
 use crate::request::Request;
-
-/// Label of a service: `--leave-data` for Docker's clients, which have no such flag.
-const LEAVE_LABEL: &str = "skep.volume.leave";
-
-/// The storage behind a path in a container.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Backing {
-    /// A volume with a name for each slot stands here with that of the first.
-    Volume {
-        name: String,
-        part: String,
-    },
-    HostFolder(String),
-    ShippedFiles,
-    /// A volume that ends with its task.
-    Anonymous,
-    Memory,
-    /// The image.
-    Nothing,
-}
-
-/// The volumes and folders whose data a user lets go out of use, by the way in which that is said.
-pub(super) enum Permit<'a> {
-    Flag(&'a [String]),
-    Label(&'a str),
-    /// The label, as an annotation of a Kubernetes workload.
-    Annotation(&'a str),
-    /// `docker service rollback` can carry no consent of its own, so the label of the earlier spec counts.
-    Rollback(&'a str),
-}
 
 pub(super) struct Check<'a> {
     request: &'a Request<'a>,
@@ -86,121 +62,6 @@ pub(super) fn check_rollback(request: &Request<'_>, old: &ServiceSpec, new: &Ser
     check.service(old, new)?;
     check.verdict()?;
     Ok(check.changes)
-}
-
-fn left_by_label(spec: &ServiceSpec) -> &str {
-    spec.labels.get(LEAVE_LABEL).map_or("", String::as_str)
-}
-
-impl<'a> Permit<'a> {
-    fn of(spec: &'a ServiceSpec) -> Self {
-        let names = left_by_label(spec);
-        if spec.workload.is_some() { Self::Annotation(names) } else { Self::Label(names) }
-    }
-
-    /// Says what a refusal has prevented.
-    fn outcome(&self) -> &'static str {
-        match self {
-            Self::Flag(_) => "nothing was deployed",
-            Self::Label(_) | Self::Rollback(_) => "the service was not changed",
-            Self::Annotation(_) => "the workload was not changed",
-        }
-    }
-
-    /// Returns what the user must add to leave this data, or `None` if that is permitted.
-    fn missing(&self, name: &str) -> Option<String> {
-        match self {
-            Self::Flag(names) if !names.iter().any(|left| left == name) => Some(format!("add: --leave-data {name}")),
-            Self::Label(names) if !names.split(',').any(|left| left == name) => Some(format!(
-                "label the service (--label-add, or deploy.labels; commas separate names): {LEAVE_LABEL}={name}"
-            )),
-            Self::Annotation(names) if !names.split(',').any(|left| left == name) => Some(format!(
-                "annotate the workload (metadata.annotations; commas separate names): {LEAVE_LABEL}={name}"
-            )),
-            Self::Rollback(names) if !names.split(',').any(|left| left == name) => Some(format!(
-                "set the earlier mount with `docker service update --mount-add … --label-add {LEAVE_LABEL}={name}`"
-            )),
-            Self::Flag(_) | Self::Label(_) | Self::Annotation(_) | Self::Rollback(_) => None,
-        }
-    }
-}
-
-pub(super) fn volume_name(mount: &Mount) -> Option<String> {
-    (mount.kind == MountKind::Volume && host_path(mount).is_none()).then(|| mount.source.replace(ORDINAL, "1"))
-}
-
-pub(super) fn subpath(mount: &Mount) -> &str {
-    mount.volume.as_ref().map_or("", |volume| &volume.subpath)
-}
-
-/// The mount of a single file has its subpath only if it has no seed.
-pub(super) fn is_same_part(one: &str, other: &str) -> bool {
-    one == other || matches!((one, other), ("", SINGLE_FILE) | (SINGLE_FILE, ""))
-}
-
-/// Gives a pod's containers the mounts that a Docker service would have for the same storage: claims are bound, a
-/// `subPath` is part of its mount, and an `emptyDir` is an anonymous volume.
-fn with_plain_mounts(view: &View, template: &TaskSpec) -> TaskSpec {
-    let mut plain = template.clone();
-    let Some(setup) = template.setup() else { return plain };
-    for ((_, container), own) in plain.containers_mut().zip(&setup.containers) {
-        for mount in &mut container.mounts {
-            if let Some(volume) = template.claimed_volume(mount, Some(1)) {
-                mount.source = volume;
-                if let Some(claim) = view.get::<VolumeClaim>(&mount.source) {
-                    claim.spec.bind(mount);
-                }
-            }
-            match (own.subpaths.get(&mount.target), &mut mount.volume) {
-                (Some(part), Some(volume)) => volume.subpath.clone_from(part),
-                (Some(part), None) => mount.source = join(&mount.source, part),
-                (None, _) => {}
-            }
-        }
-        container.mounts.extend(own.folder_mounts.iter().map(|mounted| {
-            let medium = setup.folders.get(mounted.folder).map(|folder| folder.medium);
-            let is_in_memory = matches!(medium, Some(Medium::Memory { .. }));
-            let kind = if is_in_memory { MountKind::Tmpfs } else { MountKind::Volume };
-            let read_only = mounted.is_read_only || medium == Some(Medium::Projected);
-            Mount { kind, target: mounted.target.clone(), read_only, ..Mount::default() }
-        }));
-    }
-    plain
-}
-
-fn paths_in_memory(container: &ContainerSpec) -> impl Iterator<Item = &String> {
-    let mounts = container.mounts.iter().filter(|mount| mount.kind == MountKind::Tmpfs);
-    mounts.map(|mount| &mount.target).chain(container.extras.iter().flat_map(|extras| extras.tmpfs.keys()))
-}
-
-fn targets(container: &ContainerSpec) -> impl Iterator<Item = String> {
-    let shipped = container.shipped.iter().map(|files| &files.target);
-    let mounted = container.mounts.iter().map(|mount| &mount.target);
-    mounted.chain(shipped).chain(paths_in_memory(container)).map(|target| clean(target))
-}
-
-/// Returns the storage behind a path, and the innermost mount that has the path.
-fn backing<'a>(container: &'a ContainerSpec, path: &str) -> (Backing, Option<&'a Mount>) {
-    let Some(target) = targets(container).filter(|target| is_within(path, target)).max_by_key(String::len) else {
-        let mut of_image = container.extras.iter().flat_map(|extras| &extras.image_volumes);
-        return (if of_image.any(|volume| volume == path) { Backing::Anonymous } else { Backing::Nothing }, None);
-    };
-    if paths_in_memory(container).any(|path| clean(path) == target) {
-        return (Backing::Memory, None);
-    }
-    let Some(mount) = container.mounts.iter().find(|mount| clean(&mount.target) == target) else {
-        return (Backing::ShippedFiles, None);
-    };
-    let rest = path[target.len()..].trim_start_matches('/');
-    let backing = match (volume_name(mount), host_path(mount)) {
-        (Some(name), _) if name.is_empty() => Backing::Anonymous,
-        (Some(name), _) => {
-            Backing::Volume { name, part: clean(&format!("/{}/{rest}", subpath(mount)))[1..].to_owned() }
-        }
-        (None, Some(folder)) => Backing::HostFolder(clean(&join(folder, rest))),
-        (None, None) => Backing::Nothing,
-    };
-    (backing, Some(mount))
 }
 
 /// Whether a folder of the host has a home, or the service's only task has run with it.
@@ -250,8 +111,8 @@ impl<'a> Check<'a> {
         self.service(&old, new)
     }
 
-    /// Refuses to replace the task of a database server that has its data in an anonymous volume. A pod without a volume
-    /// is meant to start empty.
+    /// Refuses to replace the task of a database server that has its data in an anonymous volume. A pod without a
+    /// volume is meant to start empty.
     fn unkept_database(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
         let view = self.request.view;
         let Some(folder) = database::unkept_folder(&old.task.container) else { return };

@@ -9,7 +9,7 @@ use skep_model::volume::{Home, Origin, Volume, VolumeStatus};
 use skep_model::{NodeId, VolumeId};
 use skep_store::{SlotKey, View};
 
-use super::copies::{candidates, holders};
+use super::holders::{candidates, holders};
 use super::record::{Record, is_homeless_somewhere, is_lost, report};
 use super::uses::{Use, Uses};
 use super::{claims, search};

@@ -1,24 +1,21 @@
-//! Finds the nodes that have files in a volume or a folder without a home, and keeps a task to them.
+//! Keeps a task to the nodes that have files in its volumes and folders without a home.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use skep_model::node::{Availability, Node};
-use skep_model::storage::data_folder;
-use skep_model::task::{Mount, Task};
-use skep_model::volume::mounts::{self, REPLICAS_LABEL, SCOPE_LABEL, has_several_slots, is_within};
+use skep_model::NodeId;
+use skep_model::node::Availability;
+use skep_model::task::Task;
+use skep_model::volume::Volume;
+use skep_model::volume::mounts::{self, REPLICAS_LABEL, SCOPE_LABEL, has_several_slots};
 use skep_model::volume::search::{Sighting, is_folder};
-use skep_model::volume::{LocalVolume, Volume};
-use skep_model::{NodeId, ServiceId};
 use skep_store::View;
 
 use super::history::last_writer;
-use super::record::{is_ready, node_name, report, reports};
+use super::holders::{Holders, are_one, candidates, holders, names, sighting};
+use super::record::{is_ready, node_name};
 use super::search::{Role, Sought, sought_by};
 use super::written_folder::{LastWrite, WrittenFolder};
 use crate::fit::fits_statically;
-
-/// Nodes that have files, each with a number that those have in common that share one folder.
-pub(super) type Holders = BTreeMap<NodeId, Option<u64>>;
 
 /// The nodes that a task's data without a home allows.
 #[derive(Default)]
@@ -167,57 +164,6 @@ impl Copies {
     }
 }
 
-/// The nodes that have files at the subject. Copies from an earlier epoch of a recorded volume are outdated, and do not
-/// count.
-pub(super) fn holders(view: &View, subject: &str) -> Holders {
-    let own_id = view.get::<Volume>(subject).map(|volume| &volume.spec.id);
-    let is_filled =
-        |copy: &LocalVolume| !copy.is_empty && copy.marker.as_ref().is_none_or(|marker| Some(&marker.id) != own_id);
-    let holders = reports(view).filter_map(|(node, report)| match sighting(view, node, subject) {
-        Some(Sighting::Files(identity) | Sighting::FilesOnServer(identity)) => Some((node.clone(), Some(identity))),
-        Some(Sighting::LeftByCompose) => Some((node.clone(), None)),
-        Some(Sighting::Nothing | Sighting::Unreadable) | None => {
-            report.volumes.get(subject).is_some_and(is_filled).then(|| (node.clone(), None))
-        }
-    });
-    holders.collect()
-}
-
-/// The holders whose files may be the data of the services `users`. Constraints choose among several. If they exclude
-/// all, each copy counts that is not another service's own.
-pub(super) fn candidates(
-    view: &View,
-    subject: &str,
-    holders: Holders,
-    fits: &impl Fn(&Node) -> bool,
-    users: &[&ServiceId],
-) -> Holders {
-    let (fitting, mut others): (Holders, Holders) =
-        holders.into_iter().partition(|(node, _)| view.node(node).is_some_and(|node| fits(node)));
-    if !fitting.is_empty() {
-        return fitting;
-    }
-    let shows_it =
-        |mount: &Mount| mount.source == subject || data_folder(mount).is_some_and(|path| is_within(&path, subject));
-    others.retain(|node, _| {
-        let had_it = view.tasks_of_node(node).filter(|task| task.spec.mounts().any(shows_it));
-        let (own, foreign): (Vec<_>, Vec<_>) = had_it.partition(|task| users.contains(&&task.service_id));
-        !own.is_empty() || !foreign.iter().any(|task| task.is_wanted())
-    });
-    others
-}
-
-pub(super) fn sighting(view: &View, node: &NodeId, subject: &str) -> Option<Sighting> {
-    report(view, node)?.found.get(subject).map(|answer| answer.sighting)
-}
-
-/// Whether all holders have the very same files.
-pub(super) fn are_one(holders: &Holders) -> bool {
-    let mut identities = holders.values();
-    let first = identities.next();
-    identities.all(|identity| identity.is_some() && Some(identity) == first)
-}
-
 fn is_apart(view: &View, task: &Task) -> bool {
     let label = view.service(&task.service_id).and_then(|service| service.spec.labels.get(REPLICAS_LABEL));
     label.is_some_and(|value| value == "apart")
@@ -225,15 +171,6 @@ fn is_apart(view: &View, task: &Task) -> bool {
 
 fn takes_tasks(view: &View, node: &NodeId) -> bool {
     is_ready(view, node) && view.node(node).is_some_and(|node| node.spec.availability == Availability::Active)
-}
-
-pub(super) fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
-    let mut names = Vec::from_iter(nodes.map(|node| match view.node(node) {
-        Some(_) => node_name(view, node),
-        None => format!("the removed node {node}"),
-    }));
-    names.sort();
-    names.join(" and ")
 }
 
 /// The node on which the task's predecessor ran with the subject, also if it is removed. The only pod of a Kubernetes

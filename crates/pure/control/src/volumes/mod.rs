@@ -16,6 +16,7 @@ mod copies;
 mod drain;
 mod folders;
 mod history;
+mod holders;
 mod homes;
 mod job_orders;
 mod markers;

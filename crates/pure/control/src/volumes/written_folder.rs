@@ -9,7 +9,7 @@ use skep_model::volume::search::Sighting;
 use skep_model::{NodeId, Timestamp};
 use skep_store::View;
 
-use super::copies::{Holders, are_one, names, sighting};
+use super::holders::{Holders, are_one, names, sighting};
 
 /// The node on which a service last wrote to a folder.
 #[derive(Clone, Copy)]

@@ -1,0 +1,77 @@
+//! Reads from the hosts' reports which nodes have files in a volume or a folder.
+
+use std::collections::BTreeMap;
+
+use skep_model::node::Node;
+use skep_model::storage::data_folder;
+use skep_model::task::Mount;
+use skep_model::volume::mounts::is_within;
+use skep_model::volume::search::Sighting;
+use skep_model::volume::{LocalVolume, Volume};
+use skep_model::{NodeId, ServiceId};
+use skep_store::View;
+
+use super::record::{node_name, report, reports};
+
+/// Nodes that have files, each with a number that those have in common that share one folder.
+pub(super) type Holders = BTreeMap<NodeId, Option<u64>>;
+
+/// The nodes that have files at the subject. Copies from an earlier epoch of a recorded volume are outdated, and do not
+/// count.
+pub(super) fn holders(view: &View, subject: &str) -> Holders {
+    let own_id = view.get::<Volume>(subject).map(|volume| &volume.spec.id);
+    let is_filled =
+        |copy: &LocalVolume| !copy.is_empty && copy.marker.as_ref().is_none_or(|marker| Some(&marker.id) != own_id);
+    let holders = reports(view).filter_map(|(node, report)| match sighting(view, node, subject) {
+        Some(Sighting::Files(identity) | Sighting::FilesOnServer(identity)) => Some((node.clone(), Some(identity))),
+        Some(Sighting::LeftByCompose) => Some((node.clone(), None)),
+        Some(Sighting::Nothing | Sighting::Unreadable) | None => {
+            report.volumes.get(subject).is_some_and(is_filled).then(|| (node.clone(), None))
+        }
+    });
+    holders.collect()
+}
+
+/// The holders whose files may be the data of the services `users`. Constraints choose among several. If they exclude
+/// all, each copy counts that is not another service's own.
+pub(super) fn candidates(
+    view: &View,
+    subject: &str,
+    holders: Holders,
+    fits: &impl Fn(&Node) -> bool,
+    users: &[&ServiceId],
+) -> Holders {
+    let (fitting, mut others): (Holders, Holders) =
+        holders.into_iter().partition(|(node, _)| view.node(node).is_some_and(|node| fits(node)));
+    if !fitting.is_empty() {
+        return fitting;
+    }
+    let shows_it =
+        |mount: &Mount| mount.source == subject || data_folder(mount).is_some_and(|path| is_within(&path, subject));
+    others.retain(|node, _| {
+        let had_it = view.tasks_of_node(node).filter(|task| task.spec.mounts().any(shows_it));
+        let (own, foreign): (Vec<_>, Vec<_>) = had_it.partition(|task| users.contains(&&task.service_id));
+        !own.is_empty() || !foreign.iter().any(|task| task.is_wanted())
+    });
+    others
+}
+
+pub(super) fn sighting(view: &View, node: &NodeId, subject: &str) -> Option<Sighting> {
+    report(view, node)?.found.get(subject).map(|answer| answer.sighting)
+}
+
+/// Whether all holders have the very same files.
+pub(super) fn are_one(holders: &Holders) -> bool {
+    let mut identities = holders.values();
+    let first = identities.next();
+    identities.all(|identity| identity.is_some() && Some(identity) == first)
+}
+
+pub(super) fn names<'a>(view: &View, nodes: impl Iterator<Item = &'a NodeId>) -> String {
+    let mut names = Vec::from_iter(nodes.map(|node| match view.node(node) {
+        Some(_) => node_name(view, node),
+        None => format!("the removed node {node}"),
+    }));
+    names.sort();
+    names.join(" and ")
+}
