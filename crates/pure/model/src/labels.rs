@@ -191,7 +191,7 @@ pub const ALL: &[Label] = &[
         Object::Service,
         "`apart`, `together`",
         "With `together`, a volume that all replicas use has a home, so they run on one node and share its files. \
-         Either value allows [a second writer](../howto/volumes.md#several-replicas-with-one-volume)",
+         It also allows [a second writer](../howto/volumes.md#several-replicas-with-one-volume)",
     ),
     by_user(
         "skep.volume.folders",

@@ -30,7 +30,7 @@ pub(super) fn check_twin(
 ) -> Result<()> {
     let keeps_running = |spec: &ServiceSpec| matches!(spec.mode, Mode::Replicated { replicas: 1.. });
     let has_data = spec.task.mounts().next().is_some() && follows_homes(spec);
-    if !has_data || !keeps_running(spec) || spec.labels.contains_key(REPLICAS_LABEL) {
+    if !has_data || !keeps_running(spec) || may_share(spec) {
         return Ok(());
     }
     // Whatever their settings are, two database servers cannot share files.
@@ -64,7 +64,7 @@ pub(super) fn check_order(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Resul
     let starts_first = new.update.iter().chain(&new.rollback).any(|config| config.order == UpdateOrder::StartFirst);
     let is_as_before =
         old.is_some_and(|old| (&old.task, old.update, old.rollback) == (&new.task, new.update, new.rollback));
-    let is_open = starts_first && !is_as_before && !new.labels.contains_key(REPLICAS_LABEL);
+    let is_open = starts_first && !is_as_before && !may_share(new);
     match database_mount(new) {
         Some(mount) if is_open => Err(Denied::BadRequest(format!(
             "with the order start-first, two database servers of {} would write to {} at once. Use stop-first for its \
@@ -80,11 +80,14 @@ pub(super) fn check_order(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Resul
 /// Refuses more replicas of a database with one volume or folder, for a stack or a workload. Those run on one node.
 pub(super) fn check_replicas(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<()> {
     let is_spread = new.task.placement.as_ref().is_some_and(|placement| placement.max_replicas == 1);
+    // A claim has one copy, whatever the label says.
+    let is_apart = new.workload.is_none() && new.labels.get(REPLICAS_LABEL).is_some_and(|value| value == "apart");
     let is_open = matches!(new.mode, Mode::Replicated { replicas: 2.. })
         && old.is_none_or(|old| old.mode != new.mode)
         && follows_homes(new)
         && !is_spread
-        && !new.labels.contains_key(REPLICAS_LABEL);
+        && !is_apart
+        && !may_share(new);
     match database_mount(new) {
         Some(mount) if is_open && !mount.source.contains("{{") => Err(Denied::BadRequest(format!(
             "the replicas of {} would be several database servers on {}. Keep one replica, or give each a volume of \
@@ -97,6 +100,11 @@ pub(super) fn check_replicas(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Re
     }
 }
 
+/// Whether the user says that two tasks can write to the same files. The label's other value, `apart`, does not.
+fn may_share(spec: &ServiceSpec) -> bool {
+    spec.labels.get(REPLICAS_LABEL).is_some_and(|value| value == "together")
+}
+
 fn database_mount(spec: &ServiceSpec) -> Option<&Mount> {
     spec.task.containers().flat_map(database::mounts).next()
 }
@@ -105,7 +113,7 @@ fn database_mount(spec: &ServiceSpec) -> Option<&Mount> {
 /// wait instead, which the leader decides.
 pub(super) fn check_more_pods(view: &View, old: &ServiceSpec, new: &ServiceSpec) -> Result<()> {
     let is_scaled_up = old.mode == (Mode::Replicated { replicas: 1 }) && has_several_slots(new.mode);
-    if !is_scaled_up || new.labels.contains_key(REPLICAS_LABEL) {
+    if !is_scaled_up || may_share(new) {
         return Ok(());
     }
     let written = new.task.mounts().filter(|mount| !mount.read_only && !mount.source.contains(ORDINAL));

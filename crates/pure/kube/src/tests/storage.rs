@@ -332,6 +332,10 @@ fn a_second_writer_of_a_claim_needs_its_access_mode_or_an_annotation() {
         for mut second in [user("renamed", 1, "data"), user("db", 2, "data")] {
             let refusal = cluster.apply(&second.to_string()).err();
             assert_eq!(refusal.is_some_and(|status| status.message().contains("second writer")), is_refused);
+            if is_refused {
+                second["metadata"]["annotations"] = json!({"skep.volume.replicas": "apart"});
+                assert!(cluster.apply(&second.to_string()).unwrap_err().message().contains("second writer"));
+            }
             second["metadata"]["annotations"] = json!({"skep.volume.replicas": "together"});
             cluster.apply(&second.to_string()).unwrap();
         }
