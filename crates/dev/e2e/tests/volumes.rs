@@ -41,7 +41,7 @@ fn volumes_of_services_have_the_requested_options() {
     assert_eq!(mounts[3]["VolumeOptions"]["NoCopy"], true);
     let size = json!({"SizeBytes": 1 << 20, "Mode": 0o1770});
     assert_eq!(mounts[6], json!({"Type": "tmpfs", "Target": "/scratch", "TmpfsOptions": size}));
-    // conformance: works | docker service update --mount-add, --mount-rm | a volume outlives the task
+    // conformance: works | docker service update --mount-add, --mount-rm | a volume outlives the task; leaving data needs a label
     service.says("echo kept >/vol/file");
     service.update("--mount-rm /ram --mount-rm /{{.Service.Name}} --mount-add type=volume,source=data-1,target=/again");
     assert_eq!(service.says("cat /again/file; test -e /vol/file || echo gone"), "kept\ngone");

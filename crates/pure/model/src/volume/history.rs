@@ -1,4 +1,4 @@
-//! What the swarm remembers of a service's data beyond its tasks (ADR 0027).
+//! The record of a service's volumes and folders, which the swarm keeps after its tasks are gone (ADR 0027).
 
 use std::collections::BTreeMap;
 
