@@ -115,19 +115,20 @@ pub(super) fn questions(view: &View) -> Searches {
     open.into_iter().take(MAX_REPORTED).collect()
 }
 
-/// The nodes whose answers are awaited, with their reports.
-fn asked_nodes(view: &View) -> impl Iterator<Item = (&Node, &HostVolumes)> {
+/// The nodes whose answers are awaited, with their reports. A node that has just joined has no report yet, nor has any
+/// right after an upgrade from state format 1.
+fn asked_nodes(view: &View) -> impl Iterator<Item = (&Node, Option<&HostVolumes>)> {
     let can_answer = |node: &Node| {
         let version = node.description.engine_version.split('.').map_while(|part| part.parse::<u32>().ok());
         node.status.state != NodeState::Down && version.ge(FIRST_TO_ANSWER)
     };
-    view.nodes().filter(move |node| can_answer(node)).filter_map(|node| Some((&**node, report(view, &node.id)?)))
+    view.nodes().filter(move |node| can_answer(node)).map(|node| (&**node, report(view, &node.id)))
 }
 
 fn silent_about<'a>(view: &'a View, subject: &str) -> Vec<&'a str> {
     let Some(asked) = Open::of(view).0.get(subject).copied() else { return Vec::new() };
     let is_silent = |report: &HostVolumes| report.found.get(subject).is_none_or(|answer| answer.asked < asked);
-    let silent = asked_nodes(view).filter(|(_, report)| is_silent(report));
+    let silent = asked_nodes(view).filter(|(_, report)| report.is_none_or(is_silent));
     silent.map(|(node, _)| node.description.hostname.as_str()).collect()
 }
 
@@ -160,7 +161,8 @@ pub(crate) fn awaits_answers(task: &Task) -> bool {
 pub(crate) fn assumed_answers(view: &View) -> Vec<Change> {
     let found =
         answer(&questions(view), |subject| if is_folder(subject) { Sighting::Files(0) } else { Sighting::Nothing });
-    let behind = asked_nodes(view).filter(|(_, report)| report.found != found);
-    let answered = behind.map(|(node, report)| (node, HostVolumes { found: found.clone(), ..report.clone() }));
+    let behind = asked_nodes(view).filter(|(_, report)| report.map_or(!found.is_empty(), |it| it.found != found));
+    let answered = behind
+        .map(|(node, report)| (node, HostVolumes { found: found.clone(), ..report.cloned().unwrap_or_default() }));
     answered.filter_map(|(node, report)| super::record_report(view, &node.id, report)).collect()
 }

@@ -60,6 +60,17 @@ fn a_volume_that_was_filled_since_the_last_report_is_found() {
 }
 
 #[test]
+fn a_task_waits_for_a_node_that_has_not_reported_its_volumes_yet() {
+    let mut world = swarm(2);
+    world.join("n3");
+    let db = start(&mut world, "db", |spec| mount(spec, "data"));
+    assert_waits(&world, &db, "no answer has come from n3");
+    world.disk("n3").write("data");
+    world.settle();
+    assert_eq!(world.spread(&db), "n3:1");
+}
+
+#[test]
 fn data_on_a_node_that_misses_a_constraint_moves() {
     let mut world = swarm(2);
     world.disk("n1").write("data");
