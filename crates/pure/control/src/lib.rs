@@ -13,6 +13,7 @@
 //!
 //! Start with [`tick()`], then read `orchestrate` (which tasks), `allocate` (addresses), `fit` and `schedule` (nodes),
 //! [`volumes`] (data), [`stacks`] (deploys), [`automation`] (load and images).
+//! [`census`] has the facts that they share.
 #![forbid(unsafe_code)]
 
 mod claim;
@@ -32,6 +33,7 @@ mod resources;
 mod schedule;
 
 pub mod automation;
+pub mod census;
 pub mod certificates;
 pub mod dispatch;
 pub mod doctor;

@@ -21,7 +21,7 @@ const BUDGETS: &str = "poddisruptionbudgets";
 pub(crate) struct Budgets;
 
 /// The pods of a budget.
-struct Census<'a> {
+struct PodCounts<'a> {
     selected: Vec<&'a Task>,
     expected: usize,
     healthy: usize,
@@ -36,7 +36,7 @@ pub(crate) fn check_eviction(view: &View, task: &Task) -> Result<(), Status> {
     let Some(identity) = task.identity().filter(|_| task.is_live() && has_started) else { return Ok(()) };
     let stopped = storage::stopped_by_eviction(view, task);
     for budget in documents::list(view, BUDGETS, Some(&identity.namespace)) {
-        let Census { mut selected, healthy, needed, .. } = Census::of(view, &budget);
+        let PodCounts { mut selected, healthy, needed, .. } = PodCounts::of(view, &budget);
         selected.retain(|pod| stopped.iter().any(|other| other.id == pod.id));
         let lost = selected.iter().filter(|pod| is_healthy(view, pod)).count();
         let is_exempt = lost == 0 && budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
@@ -56,7 +56,7 @@ pub(crate) fn check_eviction(view: &View, task: &Task) -> Result<(), Status> {
 }
 
 fn is_healthy(view: &View, task: &Task) -> bool {
-    view.is_pod_ready(task) && !storage::is_leaving(view, task)
+    view.is_up(task) && !storage::is_leaving(view, task)
 }
 
 fn pod_count(value: &Value) -> Option<PodCount> {
@@ -66,7 +66,7 @@ fn pod_count(value: &Value) -> Option<PodCount> {
     }
 }
 
-impl<'a> Census<'a> {
+impl<'a> PodCounts<'a> {
     fn of(view: &'a View, budget: &Value) -> Self {
         let (spec, namespace) = (&budget["spec"], budget.namespace());
         let selector = spec.get("selector").map(selectors::from_json);
@@ -123,7 +123,7 @@ impl Kind for Budgets {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        let Census { expected, healthy, needed, index, .. } = Census::of(view, object);
+        let PodCounts { expected, healthy, needed, index, .. } = PodCounts::of(view, object);
         let allowed = healthy.saturating_sub(needed);
         let (status, reason) = if allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
         let metadata = &object["metadata"];

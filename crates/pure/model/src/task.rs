@@ -56,6 +56,16 @@ impl TaskState {
         self > Self::Running
     }
 
+    /// Whether the task has ended neither on request nor with its node.
+    pub fn ended_by_itself(self) -> bool {
+        self == Self::Complete || self.is_failure()
+    }
+
+    /// Whether the task could not be started, or has exited with an error.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Failed | Self::Rejected)
+    }
+
     /// The lower-case word of Docker's API.
     pub fn as_str(self) -> &'static str {
         match self {

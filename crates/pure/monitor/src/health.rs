@@ -122,7 +122,7 @@ fn fate(stack: &Stored<'_, Stack>, number: u64) -> (&'static str, Tone, &'static
 pub(crate) fn is_outdated(service: &Service, task: &Task) -> bool {
     let state = service.update_status.as_ref().map(|update| update.state);
     let is_over = matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted));
-    !is_over && *task.spec != service.spec.task
+    !is_over && !service.is_current(task)
 }
 
 /// Whether it is a paused Deployment or a suspended Job. Neither is a fault.

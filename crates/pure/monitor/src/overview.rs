@@ -10,8 +10,10 @@ use skep_store::View;
 
 use crate::health;
 use crate::metrics::Metrics;
-pub use crate::services::{TaskCounts, mode_word, shown_status, task_counts, task_name};
+pub use skep_control::census::Census;
+
 use crate::services::{image, is_down, node_of, service_rows, word};
+pub use crate::services::{mode_word, shown_status, task_name};
 
 /// Most tasks in an overview with a focus.
 const MAX_FOCUSED_TASKS: usize = 5000;

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skep_control::census::Census;
 use skep_control::pod_network::Services;
 use skep_model::explain::{Finding, Topic};
 use skep_model::node::{Node, NodeState};
@@ -87,7 +88,7 @@ fn ports_of_pods(view: &View, service: &Service) -> Vec<String> {
 }
 
 pub(crate) fn service_row(view: &View, service: &Service, deploy: Option<&Deploy>, now: Timestamp) -> ServiceRow {
-    let (spec, counts) = (&service.spec, task_counts(view, service));
+    let (spec, counts) = (&service.spec, Census::of(view, service));
     let is_absorbed = deploy.is_some_and(|deploy| deploy.has_absorbed(service));
     let is_scheduled = view.is_scheduled(spec);
     // A failed run is a problem of the schedule, and has an alert of its own.
@@ -132,8 +133,7 @@ fn current_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item
 
 /// Failures of an earlier spec do not count.
 fn failed_tasks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Task> {
-    let has_failed = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-    current_tasks(view, service).filter(move |task| has_failed(task) && *task.spec == service.spec.task)
+    current_tasks(view, service).filter(|task| task.status.state.is_failure() && service.is_current(task))
 }
 
 /// Returns the slots whose tasks the rows of the volumes list as waiting.
@@ -148,7 +148,7 @@ fn job_record<'a>(view: &'a View, service: &Service) -> Option<&'a JobRecord> {
 }
 
 /// The slots in `excused` count as running.
-fn is_failing(view: &View, service: &Service, counts: &TaskCounts, excused: &BTreeSet<u64>, now: Timestamp) -> bool {
+fn is_failing(view: &View, service: &Service, counts: &Census, excused: &BTreeSet<u64>, now: Timestamp) -> bool {
     if let Some(outcome) = job_record(view, service).and_then(|job| job.outcome) {
         return outcome != JobOutcome::Complete;
     }
@@ -225,40 +225,5 @@ pub fn mode_word(mode: Mode) -> &'static str {
         Mode::Global => "global",
         Mode::ReplicatedJob { .. } => "replicated-job",
         Mode::GlobalJob => "global-job",
-    }
-}
-
-pub struct TaskCounts {
-    pub running: u64,
-    pub desired: u64,
-    pub completed: u64,
-}
-
-/// swarmkit `ListServiceStatuses`: the spec says how many replicas are wanted. A global service wants as many tasks as
-/// have the desired state running, on nodes that are not down.
-pub fn task_counts(view: &View, service: &Service) -> TaskCounts {
-    let present = || view.tasks_of_service(&service.id).filter(|task| !is_away(view, task));
-    let count = |wanted: &dyn Fn(&Task) -> bool| present().filter(|task| wanted(task)).count() as u64;
-    let timetable = view.timetable(&service.id);
-    let iteration = timetable.map_or(service.job_iteration(), |timetable| timetable.last_started()?.iteration);
-    let is_job = service.spec.mode.is_job();
-    // Ignore tasks of a job's earlier iterations.
-    let current = |t: &Task| !is_job || t.job_iteration == iteration;
-    TaskCounts {
-        // Tasks that must stop, or whose host is gone, do not count (moby 31999).
-        running: count(&|t| t.is_ready() && t.is_wanted() && current(t)),
-        desired: match service.spec.mode {
-            _ if timetable.is_some() => count(&Task::is_live),
-            Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),
-            Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
-            Mode::Global => count(&|t| t.desired_state == TaskState::Running),
-            Mode::GlobalJob => count(&|t| {
-                t.desired_state == TaskState::Complete && t.status.state != TaskState::Complete && current(t)
-            }),
-        },
-        completed: job_record(view, service).map_or_else(
-            || count(&|t| is_job && t.status.state == TaskState::Complete && current(t)),
-            |job| job.succeeded,
-        ),
     }
 }

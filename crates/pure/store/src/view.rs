@@ -193,6 +193,21 @@ impl View {
         self.down_nodes.contains(id)
     }
 
+    /// Whether a node is down or removed. After a change of leader a node is neither ready nor lost for a moment.
+    pub fn is_node_lost(&self, id: &NodeId) -> bool {
+        self.is_down(id) || !self.nodes.contains_key(id)
+    }
+
+    /// Whether the task's node is down or removed, so that its last report says nothing about the present.
+    pub fn is_lost(&self, task: &Task) -> bool {
+        task.node_id.as_ref().is_some_and(|id| self.is_node_lost(id))
+    }
+
+    /// Whether the task counts as one of its service's running replicas: it is wanted, ready and not lost.
+    pub fn is_up(&self, task: &Task) -> bool {
+        task.is_wanted() && task.is_ready() && !self.is_lost(task)
+    }
+
     pub fn service(&self, id: &ServiceId) -> Option<&Arc<Service>> {
         self.services.get(id)
     }

@@ -1,6 +1,5 @@
 //! Reads the state of Kubernetes workloads and their pods.
 
-use skep_model::node::NodeState;
 use skep_model::resource::{Owner, Resource};
 use skep_model::service::{Service, ServiceSpec};
 use skep_model::task::Task;
@@ -17,12 +16,6 @@ impl View {
             self.service(&task.service_id).and_then(|service| service.spec.workload.as_ref()?.pod_labels.as_ref());
         let edited = || self.get::<PodEdit>(task.id.as_str()).map(|edit| &edit.spec.labels);
         of_own_pod.or_else(edited).cloned().unwrap_or_else(|| task.first_pod_labels())
-    }
-
-    /// Whether the task is wanted and ready, on a node that is not known to be down.
-    pub fn is_pod_ready(&self, task: &Task) -> bool {
-        let node = task.node_id.as_ref().and_then(|id| self.node(id));
-        task.is_wanted() && task.is_ready() && node.is_some_and(|node| node.status.state != NodeState::Down)
     }
 
     pub fn workload_progress(&self, service: &ServiceId) -> Option<&WorkloadProgress> {

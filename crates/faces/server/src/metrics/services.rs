@@ -2,7 +2,7 @@
 
 use skep_model::STACK_LABEL;
 use skep_model::service::{Service, UpdateState};
-use skep_monitor::overview::task_counts;
+use skep_monitor::overview::Census;
 use skep_store::View;
 
 use super::Page;
@@ -38,7 +38,7 @@ impl Page {
     pub(super) fn services(&mut self, view: &View) {
         let lasting =
             view.services().filter(|service| !service.spec.mode.is_job() && !view.is_scheduled(&service.spec));
-        let counted = Vec::from_iter(lasting.map(|service| (service, task_counts(view, service))));
+        let counted = Vec::from_iter(lasting.map(|service| (service, Census::of(view, service))));
         self.declare("skep_service_desired_tasks", "gauge");
         for (service, counts) in &counted {
             self.sample("skep_service_desired_tasks", &labels(service), counts.desired);

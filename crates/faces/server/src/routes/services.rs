@@ -14,7 +14,7 @@ use skep_model::reference::Reference;
 use skep_model::secret::SecretBytes;
 use skep_model::service as model;
 use skep_model::service::ResolutionMode;
-use skep_monitor::overview::{TaskCounts, mode_word, task_counts};
+use skep_monitor::overview::{Census, mode_word};
 use skep_store::View;
 
 use super::swarm::object_version;
@@ -92,7 +92,7 @@ fn to_docker(view: &View, service: &model::Service) -> Service {
 }
 
 fn status(view: &View, service: &model::Service) -> ServiceStatus {
-    let TaskCounts { running, desired, completed } = task_counts(view, service);
+    let Census { running, desired, completed } = Census::of(view, service);
     ServiceStatus { running_tasks: running, desired_tasks: desired, completed_tasks: completed }
 }
 

@@ -31,14 +31,14 @@ use std::sync::Arc;
 
 use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::labels::{self, Object};
-use skep_model::node::{Node, NodeState};
+use skep_model::node::Node;
 use skep_model::service::{Mode, Service, UpdateState};
 use skep_model::task::{RestartCondition, Task, TaskState};
 use skep_model::task_error::SUBNET_OVERLAPS;
-use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_model::{TaskId, Timestamp};
 use skep_store::{SlotKey, View};
 
+use crate::census::{Census, has_ended_well, patience};
 use crate::claim::predecessors;
 use crate::volumes::obstacle;
 use words::{count, hosts, names, span};
@@ -154,12 +154,13 @@ impl<'a> ServiceContext<'a> {
 
     /// The summary, and whether all wanted tasks run.
     fn summary(&self) -> (String, bool) {
-        let running = self.with(|t| t.is_live() && t.is_ready() && !self.is_lost(t));
-        let complete = self.with(|t| t.status.state == TaskState::Complete).len();
+        let running = self.with(|task| self.view.is_up(task));
+        let census = Census::of(self.view, self.service);
+        let [busy, wanted, complete] = [census.running, census.desired, census.completed]
+            .map(|count| usize::try_from(count).unwrap_or(usize::MAX));
         let name = self.name();
         let on = hosts(self.view, &running);
         let on = if on.is_empty() { String::new() } else { format!(", on {on}") };
-        let busy = running.len();
         match self.service.spec.mode {
             _ if self.view.timetable(&self.service.id).is_some() => {
                 (format!("{name}: scheduled, {} running{on}.", count(busy, "task")), true)
@@ -168,13 +169,14 @@ impl<'a> ServiceContext<'a> {
                 (format!("{name}: asleep until the next request."), true)
             }
             Mode::Replicated { replicas: 0 } => (format!("{name}: no replicas wanted."), busy == 0),
-            Mode::Replicated { replicas } => {
-                let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
+            Mode::Replicated { .. } => {
                 (format!("{name}: {busy} of {} running{on}.", count(wanted, "replica")), busy == wanted)
             }
             Mode::Global => {
-                let wanted = self.with(|t| t.is_live() || t.desired_state == TaskState::Ready).len();
                 let text = match wanted {
+                    0 if self.tasks.iter().any(|task| has_ended_well(self.service, task)) => {
+                        format!("{name}: running on no node, because its tasks have ended.")
+                    }
                     0 => {
                         format!("{name}: running on no node, because none that takes tasks satisfies its constraints.")
                     }
@@ -183,15 +185,12 @@ impl<'a> ServiceContext<'a> {
                 (text, wanted > 0 && busy == wanted)
             }
             Mode::ReplicatedJob { total_completions, .. } => {
-                // The pods of a Kubernetes Job may have been deleted.
-                let record = self.view.workload_progress(&self.service.id).and_then(|progress| progress.jobs.first());
-                let complete = record.map_or(complete, |job| job.succeeded as usize);
                 let total = usize::try_from(total_completions).unwrap_or(usize::MAX);
                 (format!("{name}: {complete} of {} complete, {busy} running.", count(total, "task")), complete >= total)
             }
             Mode::GlobalJob => {
                 let left = self.with(Task::is_live).len();
-                (format!("{name}: complete on {}, in progress on {left}.", count(complete, "node")), left == 0)
+                (format!("{name}: complete on {}, in progress on {left}.", count(complete, "node")), wanted == 0)
             }
         }
     }
@@ -200,14 +199,10 @@ impl<'a> ServiceContext<'a> {
         self.view.node(task.node_id.as_ref()?)
     }
 
-    fn is_lost(&self, task: &Task) -> bool {
-        task.node_id.is_some() && self.node(task).is_none_or(|n| n.status.state == NodeState::Down)
-    }
-
     fn update(&self, out: &mut Vec<Finding>) {
         let Some(update) = &self.service.update_status else { return };
         let (name, message) = (self.name(), &update.message);
-        let current = |t: &Task| t.spec_version == self.service.spec_version;
+        let current = |t: &Task| self.service.is_current(t);
         let old = self.with(|t| t.is_live() && !current(t)).len();
         let waiting = self.with(|t| t.is_live() && current(t) && t.status.state < TaskState::Running);
         match update.state {
@@ -232,12 +227,14 @@ impl<'a> ServiceContext<'a> {
                 } else {
                     "the last tasks are being monitored".into()
                 };
-                let patience =
-                    update_deadline(&self.service.spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE);
                 let waits = if waiting.is_empty() {
                     String::new()
                 } else {
-                    format!("; it waits for {} to run, for at most {}", names(&waiting), span(patience))
+                    format!(
+                        "; it waits for {} to run, for at most {}",
+                        names(&waiting),
+                        span(patience(&self.service.spec))
+                    )
                 };
                 out.push(finding(
                     Topic::Update,
@@ -251,10 +248,7 @@ impl<'a> ServiceContext<'a> {
 
     /// Reports slots whose last task ended, together where the error is the same.
     fn ended(&self, out: &mut Vec<Finding>) {
-        let ended = |t: &Task| {
-            matches!(t.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Complete)
-                && t.spec_version == self.service.spec_version
-        };
+        let ended = |t: &Task| t.status.state.ended_by_itself() && self.service.is_current(t);
         let mut slots: BTreeMap<String, Vec<Arc<Task>>> = BTreeMap::new();
         for task in &self.tasks {
             slots.entry(task.slot_name()).or_default().push(task.clone());
@@ -372,7 +366,7 @@ impl<'a> ServiceContext<'a> {
 
     fn starting(&self, out: &mut Vec<Finding>) {
         let begun = |t: &Task| {
-            t.is_live() && (TaskState::Assigned..TaskState::Running).contains(&t.status.state) && !self.is_lost(t)
+            t.is_live() && (TaskState::Assigned..TaskState::Running).contains(&t.status.state) && !self.view.is_lost(t)
         };
         for task in self.with(|task| begun(task) && !self.waits_for_data(task) && !pods::has_own_finding(task)) {
             let on = hosts(self.view, std::slice::from_ref(&task));

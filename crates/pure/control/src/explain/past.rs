@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skep_model::explain::{Explanation, Finding, Topic};
 use skep_model::service::UpdateState;
-use skep_model::task::{MountKind, Task, TaskState};
+use skep_model::task::{MountKind, Task};
 use skep_model::task_error::OOM_KILLED;
 use skep_model::volume::mounts::is_node_scoped;
 
@@ -19,10 +19,6 @@ use crate::claim::own_storage;
 pub(super) const RECENT: Duration = Duration::from_mins(5);
 /// Time for which a failure is still mentioned.
 pub(super) const REMEMBERED: Duration = Duration::from_hours(24);
-
-fn has_failed(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-}
 
 impl ServiceContext<'_> {
     pub(super) fn past(&self, explanation: &mut Explanation) {
@@ -40,7 +36,7 @@ impl ServiceContext<'_> {
         let ago = span(self.now.since(update.completed_at.unwrap_or(update.started_at)));
         let undone = self.tasks.iter().filter(|task| *task.spec != self.service.spec.task);
         let newest_version = undone.clone().map(|task| task.spec_version).max();
-        let failed = undone.filter(|task| has_failed(task) && Some(task.spec_version) == newest_version);
+        let failed = undone.filter(|task| task.status.state.is_failure() && Some(task.spec_version) == newest_version);
         let cause = failed.max_by_key(|task| task.status.at);
         let cause = cause.map(|task| format!(", after {} had failed: {}", task.slot_name(), task.status.error));
         Some(finding(
@@ -56,7 +52,7 @@ impl ServiceContext<'_> {
         let slots = BTreeSet::from_iter(running.iter().map(|task| task.slot_name()));
         let failed = self.with(|task| {
             let is_current = *task.spec == self.service.spec.task && slots.contains(&task.slot_name());
-            is_current && has_failed(task) && self.now.since(task.status.at) < REMEMBERED
+            is_current && task.status.state.is_failure() && self.now.since(task.status.at) < REMEMBERED
         });
         let Some(last) = failed.iter().max_by_key(|task| task.status.at) else { return };
         let error = &last.status.error;

@@ -24,7 +24,7 @@ impl ServiceContext<'_> {
                 "Create that service with 0 replicas in the same stack, or correct skep.sidecars or skep.init.";
             out.push(finding(Topic::Starting, says, advice));
         }
-        for task in self.with(|task| task.is_live() && task.status.pod.is_some() && !self.is_lost(task)) {
+        for task in self.with(|task| task.is_live() && task.status.pod.is_some() && !self.view.is_lost(task)) {
             let place = format!("{} on {}", task.slot_name(), hosts(self.view, std::slice::from_ref(&task)));
             let error = &task.status.error;
             if task.container_reports().next().is_none() && !error.is_empty() {

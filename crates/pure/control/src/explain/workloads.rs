@@ -42,11 +42,11 @@ impl ServiceContext<'_> {
             out.push(finding(Topic::Failing, format!("The pod {} ended: {}.", pod_name(task), task.status.error), ""));
         }
         let is_replaced = |task: &Task| {
-            self.tasks
-                .iter()
-                .any(|next| next.slot == task.slot && next.desired_state == TaskState::Running && !self.is_lost(next))
+            self.tasks.iter().any(|next| {
+                next.slot == task.slot && next.desired_state == TaskState::Running && !self.view.is_lost(next)
+            })
         };
-        let is_stuck = |task: &Task| self.is_lost(task) && task.may_be_running() && task.stop_after().is_none();
+        let is_stuck = |task: &Task| self.view.is_lost(task) && task.may_be_running() && task.stop_after().is_none();
         for task in self
             .with(|task| task.ordinal().is_some() && is_stuck(task) && !self.waits_for_data(task) && !is_replaced(task))
         {
@@ -59,7 +59,7 @@ impl ServiceContext<'_> {
 
     fn rollout(&self, rules: &RolloutRules, phase: RolloutPhase, object: &str) -> Option<Finding> {
         let old = count(self.with(|task| task.is_live() && !self.service.is_current(task)).len(), "old pod");
-        let unready = self.with(|task| task.desired_state == TaskState::Running && !self.view.is_pod_ready(task));
+        let unready = self.with(|task| task.desired_state == TaskState::Running && !self.view.is_up(task));
         let stopping = self.with(|task| !task.is_wanted() && task.may_be_running());
         let waits = match (unready.iter().min_by_key(|task| task.slot), stopping.first()) {
             (Some(task), _) => format!("the pod {} to become ready", pod_name(task)),

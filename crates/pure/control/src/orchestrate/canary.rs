@@ -15,9 +15,10 @@ use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::{SlotKey, View};
 
-use super::slot::{ended_by_itself, slots};
+use super::slot::slots;
 use super::update::{due, status};
-use super::{ServiceReconciler, TaskStart, may_keep, reap};
+use super::{ServiceReconciler, TaskStart, reap};
+use crate::census::{Attempt, may_keep};
 use crate::stacks::{is_going_back, is_rolling_out};
 
 /// A new leader watches a canary for this long before it lets it pass, because the stored start is by another clock.
@@ -94,14 +95,13 @@ impl ServiceReconciler<'_> {
         for task in canaries(self.plan.view(), service).iter().filter(|task| task.is_wanted()) {
             let (name, error) = (task.slot_name(), &task.status.error);
             let cause = if error.is_empty() { String::new() } else { format!(": {error:.300}") };
-            if ended_by_itself(task.status.state) {
-                return Some(format!("its task {name} ended{cause}"));
-            }
-            if let Some(failures) = task.failures_in_place() {
-                return Some(format!("in its task {name}, {:.300}", failures.last));
-            }
-            if !task.is_ready() && self.plan.has_come(due(service, task)) {
-                return Some(format!("its task {name} did not run in time{cause}"));
+            match Attempt::of(task) {
+                Attempt::Ended => return Some(format!("its task {name} ended{cause}")),
+                Attempt::Restarted(failures) => return Some(format!("in its task {name}, {:.300}", failures.last)),
+                Attempt::Starting | Attempt::Stopped if self.plan.has_come(due(service, task)) => {
+                    return Some(format!("its task {name} did not run in time{cause}"));
+                }
+                Attempt::Starting | Attempt::Stopped | Attempt::Ready => {}
             }
         }
         (trial.counts.score() >= Comparison::FAILING_SCORE).then(|| format!("it had {}", trial.counts))

@@ -17,7 +17,7 @@ use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
 use skep_store::{Change, SlotKey, View};
 
-use super::{ServiceReconciler, is_over, on_lost_node, reap};
+use super::{ServiceReconciler, is_over, reap};
 
 /// Time in which hosts find a new leader, and report the runs that have ended while there was none.
 const REPORTS_AWAITED: Duration = Duration::from_secs(15);
@@ -168,7 +168,7 @@ impl ServiceReconciler<'_> {
         } else {
             // A global task would wait for its node, and all later runs with it.
             for task in tasks_of(self.plan.view(), service, &run) {
-                if task.slot.is_none() && task.is_live() && on_lost_node(self.plan.view(), &task) {
+                if task.slot.is_none() && task.is_live() && self.plan.view().is_lost(&task) {
                     self.desire(&task.id, TaskState::Shutdown);
                 }
             }

@@ -9,10 +9,9 @@ use skep_model::service::Service;
 use skep_model::task::TaskState;
 use skep_store::{Change, SlotKey};
 
-use super::global::takes_new;
 use super::slot::{Slot, slots};
 use super::{ServiceReconciler, TaskStart};
-use crate::fit::fits_service;
+use crate::census::NodeSlot;
 use crate::stacks::{is_barred_migration, is_migration};
 
 impl ServiceReconciler<'_> {
@@ -29,11 +28,13 @@ impl ServiceReconciler<'_> {
     /// Removes the tasks without a node of a migration that must not begin. Returns whether the service is one.
     pub(super) fn holds_back(&mut self, service: &Service) -> bool {
         let view = self.plan.view().clone();
-        let is_barred = is_barred_migration(&view, service);
-        for task in view.tasks_of_service(&service.id).filter(|task| is_barred && task.node_id.is_none()) {
+        if !is_barred_migration(&view, service) {
+            return false;
+        }
+        for task in view.tasks_of_service(&service.id).filter(|task| task.node_id.is_none()) {
             self.plan.push(Change::RemoveTask { task_id: task.id.clone() });
         }
-        is_barred
+        true
     }
 
     /// A replicated job: completes every slot from 0 once, at most `max_concurrent` at a time.
@@ -54,14 +55,12 @@ impl ServiceReconciler<'_> {
 
     /// A global job: runs once on every node that fits and existed when the run began.
     pub(super) fn global_job(&mut self, service: &Service) {
-        let Some(job) = service.job_status else { return };
+        if service.job_status.is_none() {
+            return;
+        }
         let slots = self.slots_of_run(service);
-        let fits_on = fits_service(&service.spec);
-        let nodes: Vec<_> = self.plan.view().nodes().cloned().collect();
-        for node in nodes.iter().filter(|n| n.meta.created_at < job.last_execution && takes_new(n)) {
-            let key = SlotKey::Node(node.id.clone());
-            let taken = slots.get(&key).is_some_and(|slot| self.is_taken(service, slot));
-            if !taken && fits_on(node) {
+        for (key, node_slot) in self.node_slots(service) {
+            if node_slot == NodeSlot::Open && !slots.get(&key).is_some_and(|slot| self.is_taken(service, slot)) {
                 self.create(service, &key, TaskStart::at_once());
             }
         }

@@ -222,22 +222,7 @@ impl TaskStart {
     }
 }
 
-/// Whether a node is removed or down. Its tasks must be assumed not to run.
-fn is_lost(node: Option<&std::sync::Arc<Node>>) -> bool {
-    node.is_none_or(|n| n.status.state == NodeState::Down)
-}
-
-/// Whether a node may keep its tasks (the opposite of swarmkit's `InvalidNode`).
-fn may_keep(node: Option<&std::sync::Arc<Node>>) -> bool {
-    !is_lost(node) && node.is_some_and(|n| n.spec.availability != Availability::Drain)
-}
-
-/// Whether a task's node is lost. False for a task without a node.
-fn on_lost_node(view: &View, task: &Task) -> bool {
-    task.node_id.as_ref().is_some_and(|id: &NodeId| is_lost(view.node(id)))
-}
-
 /// Whether a task no longer runs, or will never be heard of again.
 fn is_over(view: &View, task: &Task) -> bool {
-    task.status.state.is_terminal() || on_lost_node(view, task) || task.node_id.is_none()
+    task.status.state.is_terminal() || view.is_lost(task) || task.node_id.is_none()
 }

@@ -9,7 +9,7 @@ use skep_model::{ServiceId, Timestamp};
 use skep_store::{Change, SlotKey, View};
 
 use super::slot::slots;
-use super::{fence, is_over, on_lost_node};
+use super::{fence, is_over};
 use crate::plan::Plan;
 use crate::volumes::bars_promotion;
 
@@ -89,7 +89,7 @@ fn is_past(task: &Task) -> bool {
 
 /// Gives up a task whose node was removed or has been down for too long: nobody will report about it.
 fn orphan(plan: &mut Plan, task: &Task, needed_until: Option<Timestamp>) {
-    if !on_lost_node(plan.view(), task) {
+    if !plan.view().is_lost(task) {
         return;
     }
     let due = given_up_at(plan.view(), task, needed_until);

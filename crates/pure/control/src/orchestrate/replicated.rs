@@ -9,7 +9,7 @@ use skep_model::task::TaskState;
 use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots};
-use super::{ServiceReconciler, TaskStart, on_lost_node};
+use super::{ServiceReconciler, TaskStart};
 
 impl ServiceReconciler<'_> {
     pub(super) fn replicated(&mut self, service: &Service, replicas: u64) {
@@ -47,7 +47,7 @@ fn removal_order<'a>(view: &View, service: &Service, mut slots: Vec<&'a Slot>) -
     let mut per_node: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut ranked: Vec<(bool, usize, &Slot)> = Vec::new();
     for slot in slots {
-        let runs = slot.live().any(|t| t.is_ready() && !on_lost_node(view, t));
+        let runs = slot.live().any(|t| t.is_ready() && !view.is_lost(t));
         let node = slot.live().find(|t| !runs || t.is_ready()).and_then(|t| t.node_id.clone());
         let nth = match node.filter(|_| runs) {
             Some(node) => {

@@ -10,7 +10,8 @@ use skep_model::task::{DEFAULT_RESTART_DELAY, RestartCondition, RestartPolicy, T
 use skep_store::{SlotKey, View};
 
 use super::slot::{Slot, slots, version_on_trial};
-use super::{ServiceReconciler, TaskStart, fence, goal, is_over, may_keep, on_lost_node};
+use super::{ServiceReconciler, TaskStart, fence, goal, is_over};
+use crate::census::may_keep;
 use crate::plan::Plan;
 use crate::stacks::is_migration;
 use crate::volumes::stays_for_its_move;
@@ -42,7 +43,7 @@ impl ServiceReconciler<'_> {
                 }
                 if is_migration(self.plan.view(), service) {
                     // It may finish on a draining node. It gets no successor, because it may have run.
-                    if task.status.state.is_terminal() || on_lost_node(self.plan.view(), &task) {
+                    if task.status.state.is_terminal() || self.plan.view().is_lost(&task) {
                         self.desire(&task.id, TaskState::Shutdown);
                     }
                     continue;
@@ -99,7 +100,7 @@ impl ServiceReconciler<'_> {
                 let start_after = self.plan.now().plus(delay);
                 TaskStart { restart, start_after: Some(start_after), ..TaskStart::after(&old.id) }
             }
-        } else if starts_first || on_lost_node(self.plan.view(), old) {
+        } else if starts_first || self.plan.view().is_lost(old) {
             TaskStart::at_once()
         } else {
             TaskStart::after(&old.id)
@@ -113,7 +114,7 @@ impl ServiceReconciler<'_> {
         service.spec.update.is_some_and(|u| u.order == UpdateOrder::StartFirst)
             && matches!(slot.key, SlotKey::Slot(_))
             && old.status.state == TaskState::Running
-            && !on_lost_node(self.plan.view(), old)
+            && !self.plan.view().is_lost(old)
             && !self.fenced
     }
 

@@ -33,14 +33,9 @@ impl Slot {
         let last = self.newest().filter(|_| self.live().next().is_none())?;
         let ended = last.spec_version == spec_version
             && last.desired_state == TaskState::Shutdown
-            && ended_by_itself(last.status.state);
+            && last.status.state.ended_by_itself();
         ended.then_some(last)
     }
-}
-
-/// Whether a task ended neither on request nor with its node.
-pub(super) fn ended_by_itself(state: TaskState) -> bool {
-    matches!(state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
 /// All slots that have or had a task, in order, without tasks that are being removed, and without canaries.

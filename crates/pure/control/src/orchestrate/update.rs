@@ -13,14 +13,13 @@ use skep_model::service::{
 };
 use skep_model::storage::written_by;
 use skep_model::task::{Task, TaskState};
-use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::{Change, SlotKey, View};
 
-use super::global::takes_new;
 use super::restart::extra_grace;
-use super::slot::{Slot, ended_by_itself, slots};
-use super::{ServiceReconciler, TaskStart, may_keep, on_lost_node};
-use crate::stacks::{has_ended_well, is_rolling_out};
+use super::slot::{Slot, slots};
+use super::{ServiceReconciler, TaskStart};
+use crate::census::{has_ended_early, has_ended_well, may_keep, patience, takes_new_tasks};
+use crate::stacks::is_rolling_out;
 use crate::volumes::{holds_update, stays_for_its_move};
 
 /// Progress of one slot.
@@ -101,7 +100,7 @@ impl ServiceReconciler<'_> {
     fn is_paused(&self, slot: &Slot) -> bool {
         match &slot.key {
             SlotKey::Slot(_) => false,
-            SlotKey::Node(id) => !self.plan.view().node(id).is_some_and(takes_new),
+            SlotKey::Node(id) => !self.plan.view().node(id).is_some_and(takes_new_tasks),
         }
     }
 
@@ -122,7 +121,7 @@ impl ServiceReconciler<'_> {
             let stays = |t: &Task| (is_kept(t) && moved.as_ref() != Some(&t.id)) || stays_for_its_move(view, t);
             let live: Vec<&Arc<Task>> = slot.live().collect();
             let runs = |t: &Task| t.is_ready() && stays(t);
-            let is_new = |t: &Task| t.spec_version == service.spec_version;
+            let is_new = |t: &Task| service.is_current(t);
             // A chore may end before anybody has seen it run.
             let is_done = |t: &Arc<Task>| is_new(t) && has_ended_well(service, t) && is_rolling_out(view, service);
             if slot.tasks.iter().any(is_done) {
@@ -133,7 +132,7 @@ impl ServiceReconciler<'_> {
             let new = live.iter().rposition(|t| is_new(t) && runs(t));
             let Some(kept) = new.or_else(|| live.iter().rposition(|t| runs(t))) else {
                 // The slot keeps only its newest running task until a replacement runs.
-                let leaving = Vec::from_iter(live.iter().filter(|t| t.is_ready() && !on_lost_node(view, t)));
+                let leaving = Vec::from_iter(live.iter().filter(|t| t.is_ready() && !view.is_lost(t)));
                 leaving.iter().rev().skip(1).for_each(|task| self.desire(&task.id, TaskState::Shutdown));
                 continue;
             };
@@ -273,7 +272,7 @@ fn config(service: &Service, state: UpdateState) -> UpdateConfig {
 }
 
 fn progress(view: &View, service: &Service, slot: &Slot, now: Timestamp) -> Progress {
-    let current = slot.live().filter(|t| t.spec_version == service.spec_version).max_by_key(|t| t.status.state);
+    let current = slot.live().filter(|t| service.is_current(t)).max_by_key(|t| t.status.state);
     if let Some(task) = current.filter(|t| t.is_ready()) {
         return Progress::Done(task.status.at);
     }
@@ -281,7 +280,7 @@ fn progress(view: &View, service: &Service, slot: &Slot, now: Timestamp) -> Prog
         return Progress::Done(failures.first_at);
     }
     // Each slot has one attempt. If it ended, the restart policy decides what follows.
-    if let Some(ended) = attempts(service, slot).find(|t| ended_by_itself(t.status.state)) {
+    if let Some(ended) = attempts(service, slot).find(|t| t.status.state.ended_by_itself()) {
         return Progress::Done(first_restart(view, service, slot).unwrap_or(Timestamp(i64::MAX)).min(ended.status.at));
     }
     match current.map(|t| due(service, t)) {
@@ -301,14 +300,13 @@ fn first_restart(view: &View, service: &Service, slot: &Slot) -> Option<Timestam
 /// The slot's tasks of the new template that this update created, oldest first.
 fn attempts<'a>(service: &'a Service, slot: &'a Slot) -> impl Iterator<Item = &'a Arc<Task>> {
     let started_at = service.update_status.as_ref().map_or(Timestamp(i64::MAX), |s| s.started_at);
-    slot.tasks.iter().filter(move |t| t.spec_version == service.spec_version && t.meta.created_at >= started_at)
+    slot.tasks.iter().filter(move |t| service.is_current(t) && t.meta.created_at >= started_at)
 }
 
 /// When a task that does not run yet is given up. An update must not wait forever for a node or an image.
 pub(super) fn due(service: &Service, task: &Task) -> Timestamp {
-    let patience = update_deadline(&service.spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE);
     let old_task_stops = if task.replaces.is_some() { extra_grace(task) } else { Duration::ZERO };
-    task.start_after.unwrap_or(task.meta.created_at).plus(old_task_stops).plus(patience)
+    task.start_after.unwrap_or(task.meta.created_at).plus(old_task_stops).plus(patience(&service.spec))
 }
 
 /// The slot's first task that ended by itself within the monitored time, or did not run in time, with the message.
@@ -319,14 +317,12 @@ fn failure<'a>(
     monitor: Duration,
     now: Timestamp,
 ) -> Option<(&'a Arc<Task>, String)> {
-    let early = |t: &Task| t.ran_since.is_none_or(|since| t.status.at.since(since) <= monitor);
     // An update of a global service goes on without the nodes that are down.
-    let is_awaited = |t: &Task| t.is_live() && (t.slot.is_some() || !on_lost_node(view, t));
+    let is_awaited = |t: &Task| t.is_live() && (t.slot.is_some() || !view.is_lost(t));
     // Compose takes an exit with 0 for the end of the work, Swarm for a failure.
     let is_excused = |t: &Task| has_ended_well(service, t) && is_rolling_out(view, service);
     attempts(service, slot).find_map(|task| {
-        let has_ended_early = ended_by_itself(task.status.state) && early(task) && !is_excused(task);
-        if has_ended_early || task.early_failures(monitor).is_some() {
+        if (has_ended_early(task, monitor) && !is_excused(task)) || task.early_failures(monitor).is_some() {
             Some((task, format!("failure or early termination of task {}", task.id)))
         } else if is_awaited(task) && !task.is_ready() && due(service, task) <= now {
             Some((task, format!("task {} not running in time", task.id)))

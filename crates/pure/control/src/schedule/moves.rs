@@ -17,11 +17,12 @@ use skep_model::{ServiceId, TaskId};
 use skep_store::{Change, NewTask, View};
 
 use super::spread::value;
+use crate::census::{Attempt, monitor, patience};
 use crate::ctx::IdSource;
 use crate::dirty::Dirty;
 use crate::fit::{NodeLoads, Relations, Requirements, ServicePlacement};
 use crate::plan::Plan;
-use crate::stacks::{is_rolling_out, monitor, patience};
+use crate::stacks::is_rolling_out;
 use crate::volumes::has_home_on_its_node;
 
 /// Limit of the moves under way in a swarm. A service has at most one.
@@ -67,11 +68,10 @@ pub(crate) fn move_tasks(plan: &mut Plan, dirty: &Dirty, ids: &mut dyn IdSource)
 fn goes_on(plan: &mut Plan, service: &Service, spec_version: u64, current: &TaskMove) -> bool {
     let view = plan.view().clone();
     let successor = view.task(&current.successor).filter(|_| spec_version == service.spec_version);
-    let failure = match successor.map(|task| (task, task.status.state)) {
-        Some((task, TaskState::Complete | TaskState::Failed | TaskState::Rejected)) => {
-            Some(format!("its new task ended ({:.200})", task.status.error))
-        }
-        Some((task, TaskState::Running)) if task.is_wanted() && task.is_ready() => {
+    let failure = match successor.map(|task| (task, Attempt::of(task))) {
+        Some((task, Attempt::Ended)) => Some(format!("its new task ended ({:.200})", task.status.error)),
+        Some((_, Attempt::Restarted(failures))) => Some(format!("in its new task, {:.200}", failures.last)),
+        Some((task, Attempt::Ready)) => {
             let monitored_until = plan.at_the_latest(task.meta.updated_at).plus(monitor(&service.spec));
             if !plan.has_come(monitored_until) {
                 return true;
@@ -79,19 +79,19 @@ fn goes_on(plan: &mut Plan, service: &Service, spec_version: u64, current: &Task
             None
         }
         // Another task has taken the room, or the scheduler keeps it for one.
-        Some((task, TaskState::Pending)) if task.is_wanted() => {
+        Some((task, Attempt::Starting)) if task.status.state == TaskState::Pending => {
             if !plan.has_come(plan.at_the_latest(current.since).plus(ROOM_AWAITED)) {
                 return true;
             }
             None
         }
-        Some((task, _)) if task.is_live() => {
+        Some((_, Attempt::Starting)) => {
             if !plan.has_come(plan.at_the_latest(current.since).plus(patience(&service.spec))) {
                 return true;
             }
             Some("its new task did not run in time".to_owned())
         }
-        Some(_) | None => None,
+        Some((_, Attempt::Stopped)) | None => None,
     };
     if view.task(&current.successor).is_some_and(|task| task.status.state < TaskState::Running) {
         plan.push(Change::SetTaskDesired { task_id: current.successor.clone(), desired_state: TaskState::Shutdown });

@@ -1,21 +1,20 @@
 //! Judges the tasks of a service's present spec: how many run, since when, and whether they have failed.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_model::Timestamp;
 use skep_model::automation::canary::Canary;
-use skep_model::node::{Availability, Node, NodeState};
-use skep_model::proxy::HTTP_LABEL;
-use skep_model::service::{DEFAULT_UPDATE_MONITOR, FailureAction, Mode, Service, ServiceSpec, UpdateState};
+use skep_model::node::{Node, NodeState};
+use skep_model::service::{FailureAction, Mode, Service, UpdateState};
 use skep_model::stack::{Condition, Failure};
-use skep_model::task::{RestartCondition, Task, TaskState};
+use skep_model::task::{Task, TaskState};
 use skep_model::time::in_words;
-use skep_model::validate::{DEFAULT_UPDATE_DEADLINE, update_deadline};
 use skep_store::{SlotKey, View};
 
-use super::lookup::is_lost;
-use crate::fit::fits_statically;
+use crate::census::{NodeSlot, NodeSlots, has_ended_early, has_ended_well, has_failed, monitor, patience};
 use crate::plan::Plan;
 
 /// Attempts for each slot of a service that has no old version to lose. Many programs exit until their database
@@ -58,38 +57,11 @@ pub fn is_healthy(view: &View, service: &Service) -> bool {
     Health::of(view, service).meets(Condition::Healthy)
 }
 
-/// Time that one task gets to run.
-pub(crate) fn patience(spec: &ServiceSpec) -> Duration {
-    update_deadline(&spec.labels).ok().flatten().unwrap_or(DEFAULT_UPDATE_DEADLINE)
-}
-
-pub(crate) fn monitor(spec: &ServiceSpec) -> Duration {
-    spec.update.and_then(|update| update.monitor).unwrap_or(DEFAULT_UPDATE_MONITOR)
-}
-
-/// Whether the task has exited with 0, and its service is not meant to run for ever.
-pub(crate) fn has_ended_well(service: &Service, task: &Task) -> bool {
-    task.status.state == TaskState::Complete && (service.spec.mode.is_job() || !is_server(&service.spec))
-}
-
-/// Most Compose files have no `restart`, so a port, a route or a health check marks a server, too.
-fn is_server(spec: &ServiceSpec) -> bool {
-    let has_port = spec.endpoint.iter().any(|endpoint| !endpoint.ports.is_empty());
-    let check = spec.task.container.healthcheck.as_ref().and_then(|check| check.test.first());
-    let always_restarts = spec.task.restart.unwrap_or_default().condition == RestartCondition::Any;
-    let has_probes = spec.task.pod.as_ref().is_some_and(|pod| pod.main.has_probes());
-    always_restarts
-        || has_port
-        || has_probes
-        || spec.labels.contains_key(HTTP_LABEL)
-        || check.is_some_and(|kind| kind != "NONE")
-}
-
 /// Returns the tasks of the present spec by slot.
 fn slots<'a>(view: &'a View, service: &Service) -> BTreeMap<SlotKey, Vec<&'a Task>> {
     let mut slots: BTreeMap<SlotKey, Vec<&Task>> = BTreeMap::new();
     let kept = view.tasks_of_service(&service.id).filter(|task| task.desired_state < TaskState::Remove);
-    for task in kept.filter(|task| task.spec_version == service.spec_version) {
+    for task in kept.filter(|task| service.is_current(task)) {
         if let Some(key) = SlotKey::of(task) {
             slots.entry(key).or_default().push(task);
         }
@@ -103,22 +75,19 @@ impl Health {
         if view.is_scheduled(&service.spec) {
             return Self::default();
         }
-        let fits = fits_statically(&service.spec.task);
-        let takes_task = |node: &Node| {
-            let is_too_young = service.job_status.is_some_and(|job| node.meta.created_at >= job.last_execution);
-            let is_active = node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
-            is_active && !is_too_young && fits(node)
-        };
+        // A deploy waits only for the nodes that get the new template.
+        let node_slots = LazyCell::new(|| NodeSlots::of(view, service));
+        let takes_task = |node: &Arc<Node>| node_slots.on(node) == NodeSlot::Open;
         let counts = |key: &SlotKey| match key {
             SlotKey::Slot(_) => true,
-            SlotKey::Node(id) => view.node(id).is_some_and(|node| takes_task(node)),
+            SlotKey::Node(id) => view.node(id).is_some_and(takes_task),
         };
         let wanted = match service.spec.mode {
             Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),
             Mode::ReplicatedJob { total_completions, .. } => total_completions,
             Mode::Global | Mode::GlobalJob => view.nodes().map(|node| u64::from(takes_task(node))).sum(),
         };
-        let is_old = |task: &Task| task.is_live() && task.spec_version != service.spec_version;
+        let is_old = |task: &Task| task.is_live() && !service.is_current(task);
         let mut tasks = view.tasks_of_service(&service.id);
         let has_old_tasks = tasks.any(|task| is_old(task) && SlotKey::of(task).is_some_and(|key| counts(&key)));
         let trial = view.policy::<Canary>(&service.spec).map_or(Duration::ZERO, |canary| canary.duration);
@@ -130,7 +99,7 @@ impl Health {
     }
 
     fn add_slot(&mut self, view: &View, service: &Service, tasks: &[&Task]) {
-        let live = || tasks.iter().filter(|task| task.is_live() && !is_lost(view, task));
+        let live = || tasks.iter().filter(|task| task.is_live() && !view.is_lost(task));
         let running = live().find(|task| task.is_ready());
         let is_complete = live().next().is_none() && tasks.iter().any(|task| has_ended_well(service, task));
         self.started += u64::from(is_complete || live().any(|task| task.status.state >= TaskState::Starting));
@@ -149,7 +118,7 @@ impl Health {
         let monitored_until = plan.at_the_latest(self.all_run_since).plus(monitor(&service.spec));
         let view = plan.view();
         let replaced = view.tasks_of_service(&service.id).filter(|task| !task.is_wanted() && task.node_id.is_some());
-        let stopping = replaced.filter(|task| !task.status.state.is_terminal() && !is_lost(view, task));
+        let stopping = replaced.filter(|task| !task.status.state.is_terminal() && !view.is_lost(task));
         let given_up_at =
             stopping.map(|task| task.meta.updated_at.plus(task.stop_grace_period()).plus(KILL_TIMEOUT)).max();
         let awaited = monitored_until.max(given_up_at.unwrap_or(Timestamp::ZERO));
@@ -193,7 +162,7 @@ impl Watch {
         };
         if self.is_migration {
             let is_open = |task: &&Task| task.status.state != TaskState::Complete && task.node_id.is_some();
-            if let Some(task) = tasks().filter(is_open).find(|task| !task.is_live() || is_lost(view, task)) {
+            if let Some(task) = tasks().filter(is_open).find(|task| !task.is_live() || view.is_lost(task)) {
                 return fail(Some(task), how_it_ended(task));
             }
         } else if let Some(task) = self.failed_attempt(service, health, &slots) {
@@ -207,12 +176,12 @@ impl Watch {
                 .max_by_key(|task| task.meta.updated_at);
             return match (ended, unready()) {
                 (Some(task), _) => fail(Some(task), how_it_ended(task)),
-                (None, Some(task)) => fail(Some(task), why_it_is_late(service, Some(task))),
+                (None, Some(task)) => fail(Some(task), why_it_is_late(patience(&service.spec), Some(task))),
                 (None, None) => fail(None, format!("stopped its update: {}", paused.message)),
             };
         }
-        let is_late = health.deadline(service, self.since).is_some_and(|deadline| deadline <= now);
-        if is_late { fail(unready(), why_it_is_late(service, unready())) } else { None }
+        let missed = health.deadline(service, self.since).filter(|deadline| *deadline <= now)?;
+        fail(unready(), why_it_is_late(missed.since(self.since), unready()))
     }
 
     /// Returns the newest failed task, if more slots have failed than the spec allows.
@@ -223,7 +192,7 @@ impl Watch {
         slots: &BTreeMap<SlotKey, Vec<&'a Task>>,
     ) -> Option<&'a Task> {
         let config = service.spec.update.unwrap_or_default();
-        let is_early = |task: &Task| task.ran_since.is_none_or(|at| task.status.at.since(at) <= monitor(&service.spec));
+        let is_early = |task: &Task| has_ended_early(task, monitor(&service.spec));
         let counts = |task: &&&Task| has_failed(service, task) && task.meta.updated_at >= self.since;
         let failed_in = |tasks: &Vec<&'a Task>| {
             let failed = Vec::from_iter(tasks.iter().filter(counts).copied());
@@ -252,11 +221,6 @@ fn is_paused(state: UpdateState) -> bool {
     matches!(state, UpdateState::Paused | UpdateState::RollbackPaused)
 }
 
-fn has_failed(service: &Service, task: &Task) -> bool {
-    let ended_by_itself = matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
-    ended_by_itself && !has_ended_well(service, task)
-}
-
 fn how_it_ended(task: &Task) -> String {
     if let Some(failures) = task.failures_in_place().filter(|_| task.is_live()) {
         return format!("failed: {:.QUOTED_ERROR$}", failures.last);
@@ -270,8 +234,8 @@ fn how_it_ended(task: &Task) -> String {
     }
 }
 
-fn why_it_is_late(service: &Service, task: Option<&Task>) -> String {
-    let late = format!("was not healthy within {}", in_words(patience(&service.spec)));
+fn why_it_is_late(waited: Duration, task: Option<&Task>) -> String {
+    let late = format!("was not healthy within {}", in_words(waited));
     match task.map(|task| &task.status) {
         Some(status) if status.error.is_empty() => format!("{late}: a task is still {}", status.state.as_str()),
         Some(status) => format!("{late}: {:.QUOTED_ERROR$}", status.error),

@@ -6,7 +6,6 @@ use skep_model::stack::{KEPT_REVISIONS, Outcome, Revision, Stack};
 use skep_model::{Labels, STACK_LABEL};
 use skep_store::{Change, View};
 
-use super::lookup::is_lost;
 use crate::plan::Plan;
 
 pub(super) fn remove(plan: &mut Plan, view: &View, stack: &Stored<'_, Stack>) {
@@ -37,7 +36,7 @@ fn remove_stack(plan: &mut Plan, view: &View, stack: &str) {
     }
     let removed = view.services_with_tasks().filter(|id| view.service(id).is_none());
     let mut ending = removed.flat_map(|id| view.tasks_of_service(id));
-    if plan.len() > planned || ending.any(|task| is_own(&task.service_labels) && !is_lost(view, task)) {
+    if plan.len() > planned || ending.any(|task| is_own(&task.service_labels) && !view.is_lost(task)) {
         return;
     }
     // The store refuses to remove what another service uses. A secret with a label of skep's is the proxy's.

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_model::STACK_LABEL;
-use skep_model::node::NodeState;
 use skep_model::service::Service;
 use skep_model::stack::{Content, Origin, Phase, Stack};
 use skep_model::task::Task;
@@ -53,13 +52,8 @@ pub(super) fn has_running_migration(view: &View, stack: &str) -> bool {
 }
 
 pub(super) fn is_migrating(view: &View, service: &Service) -> bool {
-    let may_run = |task: &Arc<Task>| task.is_live() && task.node_id.is_some() && !is_lost(view, task);
+    let may_run = |task: &Arc<Task>| task.is_live() && task.node_id.is_some() && !view.is_lost(task);
     is_migration(view, service) && view.tasks_of_service(&service.id).any(may_run)
-}
-
-/// Whether the task's node is down or removed.
-pub(super) fn is_lost(view: &View, task: &Task) -> bool {
-    task.node_id.as_ref().is_some_and(|id| view.node(id).is_none_or(|node| node.status.state == NodeState::Down))
 }
 
 /// Returns the names of the services, each after those that it waits for.

@@ -29,7 +29,6 @@ use skep_model::validate::DEFAULT_UPDATE_DEADLINE;
 use skep_store::View;
 
 pub use self::health::is_healthy;
-pub(crate) use self::health::{has_ended_well, monitor, patience};
 use self::images::Readiness;
 pub use self::images::{ImageOrders, kept_images};
 pub(crate) use self::lookup::{in_order, is_barred_migration, is_going_back, is_migration, is_rolling_out, service_of};
@@ -146,7 +145,7 @@ fn fetch(plan: &mut Plan, view: &View, wanted: &Revision, since: Timestamp) -> O
         Readiness::Failed { service, reason } => Some(fail(service, reason)),
         Readiness::Waiting => {
             let services = wanted.content.services.values();
-            let longest = services.map(|service| health::patience(&service.spec)).max();
+            let longest = services.map(|service| crate::census::patience(&service.spec)).max();
             let patience = longest.unwrap_or(DEFAULT_UPDATE_DEADLINE);
             if !plan.has_come(since.plus(patience)) {
                 return Some(Next::Wait);

@@ -6,8 +6,9 @@ use skep_model::stack::{Condition, Outcome, Phase, Revision, Stack, StackService
 use skep_store::View;
 
 use super::apply::{Written, closed_gates};
-use super::health::{Health, monitor};
+use super::health::Health;
 use super::lookup::{in_order, service_of};
+use crate::census::monitor;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceProgress {

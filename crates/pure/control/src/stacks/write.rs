@@ -9,7 +9,7 @@ use skep_model::task::{ContainerSpec, TaskSpec};
 use skep_model::{STACK_LABEL, ServiceId};
 use skep_store::{Change, Refused, View};
 
-use super::lookup::{is_lost, is_migrating, service_of};
+use super::lookup::{is_migrating, service_of};
 use crate::ctx::IdSource;
 use crate::plan::Plan;
 
@@ -76,7 +76,7 @@ fn clear_the_way(
     is_clear
         && !ending.any(|task| {
             let is_of_stack = task.service_labels.get(STACK_LABEL).is_some_and(|name| name == stack);
-            let may_write = task.may_be_running() && !is_lost(view, task);
+            let may_write = task.may_be_running() && !view.is_lost(task);
             is_of_stack && may_write && !written(&task.spec).is_disjoint(&data)
         })
 }

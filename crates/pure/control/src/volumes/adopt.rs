@@ -10,7 +10,7 @@ use skep_model::{NodeId, VolumeId};
 use skep_store::{SlotKey, View};
 
 use super::holders::{candidates, holders};
-use super::record::{Record, is_homeless_somewhere, is_lost, report};
+use super::record::{Record, is_homeless_somewhere, report};
 use super::uses::{Use, Uses};
 use super::{claims, search};
 use crate::ctx::IdSource;
@@ -63,7 +63,7 @@ fn existing_data(view: &View, uses: &Uses, name: &str) -> Option<(NodeId, Origin
         return Some((node, Origin::Existing));
     }
     // The host makes the volume of the one that Compose left, and its task is held back until then.
-    (!is_lost(view, &node)).then_some((node, Origin::FirstUse))
+    (!view.is_node_lost(&node)).then_some((node, Origin::FirstUse))
 }
 
 /// The mounts of the volume in slots that have a task.

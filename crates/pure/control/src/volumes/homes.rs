@@ -8,7 +8,7 @@ use skep_store::View;
 
 use super::backups::is_being_restored;
 use super::markers::follow_marker;
-use super::record::{Record, is_homeless_somewhere, is_lost, is_ready, report, reports};
+use super::record::{Record, is_homeless_somewhere, is_ready, report, reports};
 use super::uses::Uses;
 use crate::plan::Plan;
 
@@ -53,7 +53,7 @@ fn follow_home(view: &View, record: &mut Record) {
         *origin = None;
     } else if report.is_some_and(is_given_up) {
         record.status.home = Home::Unused;
-    } else if is_lost(view, node) {
+    } else if view.is_node_lost(node) {
         // A host gets no task before it has reported a new volume. So nothing was written, and another node will do.
         match origin {
             Some(Origin::FirstUse) => record.status.home = Home::Unused,

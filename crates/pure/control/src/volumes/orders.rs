@@ -14,7 +14,7 @@ use skep_model::volume::{
 use skep_store::View;
 
 use super::markers::is_superseded;
-use super::record::{Record, is_lost, report};
+use super::record::{Record, report};
 use super::search;
 use super::uses::{Uses, tasks_on, volumes_of};
 use super::{claims, job_orders};
@@ -161,7 +161,7 @@ fn last_outdated_epoch(view: &View, node: &NodeId, record: &Record) -> u64 {
     let has_no_marker = report(view, node).is_none_or(|report| report.marker(&record.name).is_none());
     match record.home() {
         Some((_, marker)) if has(&marker) && !record.is_at_hand(view) => marker.epoch.saturating_sub(1),
-        Some((home, marker)) if has_no_marker && is_lost(view, home) => marker.epoch.saturating_sub(1),
+        Some((home, marker)) if has_no_marker && view.is_node_lost(home) => marker.epoch.saturating_sub(1),
         Some((_, marker)) if is_superseded(view, record) => marker.epoch,
         Some(_) | None => record.status.last_epoch,
     }

@@ -16,7 +16,7 @@ use super::backups::is_being_restored;
 use super::claims::unusable_claim;
 use super::copies::Copies;
 use super::markers::twins;
-use super::record::{Record, is_lost, node_name, report, reports};
+use super::record::{Record, node_name, report, reports};
 use super::replicas::writing_replica;
 use super::search::silent_nodes;
 use super::uses::{Group, Uses, is_closed_to_pod, volumes_of};
@@ -99,11 +99,11 @@ pub(crate) fn place(view: &View, task: &Task, chosen: &BTreeMap<String, NodeId>)
 /// The reason why no task can start on a volume now, wherever it is.
 fn out_of_reach(view: &View, volume: &Stored<'_, Volume>) -> Option<String> {
     let (name, home) = (volume.name, volume.status.home.node());
-    if home.is_none_or(|home| is_lost(view, home)) && is_being_restored(view, name) {
+    if home.is_none_or(|home| view.is_node_lost(home)) && is_being_restored(view, name) {
         return Some(format!("the volume {name} is being restored from a backup"));
     }
     let home = home?;
-    if is_lost(view, home) {
+    if view.is_node_lost(home) {
         let (home, state) = (node_name(view, home), if view.node(home).is_some() { "is down" } else { "was removed" });
         let other_way = match (twins(view, &Record::of(volume)).first(), &volume.status.standby) {
             (Some(twin), _) => format!(
@@ -128,7 +128,7 @@ fn ambiguity(view: &View, uses: &Uses, volume: &Stored<'_, Volume>) -> Option<St
     }
     let name = volume.name;
     let nodes = match &filled_copies(view, uses, name)[..] {
-        [node] if is_lost(view, node) => {
+        [node] if view.is_node_lost(node) => {
             return Some(format!(
                 "the data of the volume {name} is on {}, which is down; bring it back",
                 node_name(view, node)

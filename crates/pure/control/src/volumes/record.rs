@@ -53,7 +53,7 @@ impl Record {
     pub(super) fn out_of_hand(&self, view: &View) -> Option<String> {
         let home = self.status.home.node().filter(|_| !self.is_at_hand(view))?;
         let (name, host) = (&self.name, node_name(view, home));
-        Some(if is_lost(view, home) {
+        Some(if view.is_node_lost(home) {
             format!("{host}, which has the volume {name}, is down")
         } else if report(view, home).is_none() {
             too_old(&host)
@@ -65,7 +65,7 @@ impl Record {
     /// Whether the home is about to show the data: the leader is new, or the home is.
     pub(super) fn awaits_report(&self, view: &View) -> bool {
         let Home::Node { node, origin, .. } = &self.status.home else { return false };
-        !is_lost(view, node) && (!is_ready(view, node) || origin.is_some())
+        !view.is_node_lost(node) && (!is_ready(view, node) || origin.is_some())
     }
 
     /// The standby's node, and the marker that its copy has.
@@ -148,11 +148,6 @@ pub(super) fn reports(view: &View) -> impl Iterator<Item = (&NodeId, &HostVolume
 
 pub(super) fn is_ready(view: &View, node: &NodeId) -> bool {
     view.node(node).is_some_and(|node| node.status.state == NodeState::Ready)
-}
-
-/// Whether a node is down or removed. After a change of leader a node is neither ready nor lost for a moment.
-pub(super) fn is_lost(view: &View, node: &NodeId) -> bool {
-    view.node(node).is_none_or(|node| node.status.state == NodeState::Down)
 }
 
 /// A node's hostname, or its id once it is removed.

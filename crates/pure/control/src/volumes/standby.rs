@@ -13,7 +13,7 @@ use skep_store::View;
 use super::folders::Folders;
 use super::markers::twins;
 use super::policies::{self, StandbyWish};
-use super::record::{Record, Records, is_lost, is_ready, report};
+use super::record::{Record, Records, is_ready, report};
 use super::uses::{Group, Uses, can_keep, volumes_of};
 use crate::claim::killed_within;
 use crate::fit::Destinations;
@@ -152,7 +152,8 @@ fn fail_over(plan: &mut Plan, group: &Group<'_>, wish: &StandbyWish, volumes: &m
     let (view, now) = (plan.view().clone(), plan.now());
     let is_wanted = group.uses.iter().any(|used| used.slot.is_some());
     let Some(greatest_loss) = wish.promote_within.filter(|_| is_wanted) else { return };
-    let Some(home) = resting_home(volumes).filter(|home| is_lost(&view, home)).and_then(|home| view.node(home)) else {
+    let Some(home) = resting_home(volumes).filter(|home| view.is_node_lost(home)).and_then(|home| view.node(home))
+    else {
         return;
     };
     let Some((node, moment)) = whole_copy(&view, volumes).filter(|(node, _)| can_take_over(&view, group, node)) else {

@@ -108,7 +108,7 @@ fn conditions(view: &View, task: &Task, containers: &[Container<'_>]) -> Vec<Val
     vec![
         condition("PodReadyToStartContainers", created, (!has_sandbox).then_some(("", ""))),
         condition("Initialized", created, incomplete.as_deref().map(|message| ("ContainersNotInitialized", message))),
-        condition("Ready", changed, of_containers.or((!view.is_pod_ready(task)).then_some(("", "")))),
+        condition("Ready", changed, of_containers.or((!view.is_up(task)).then_some(("", "")))),
         condition("ContainersReady", changed, of_containers),
         condition("PodScheduled", created, None),
     ]

@@ -11,8 +11,8 @@ use skep_model::task::TaskSpec;
 use skep_store::View;
 
 use super::cells::{column, number};
-use super::census::{Census, condition};
 use super::docker;
+use super::pod_counts::{PodCounts, condition};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, NoEffect, Only, Refused};
 use crate::json::Json;
@@ -96,9 +96,9 @@ impl Kind for Autoscalers {
             object["status"] = json!({"desiredReplicas": 0, "conditions": [missing]});
             return 0;
         };
-        let census = Census::of(view, service);
-        object["status"] = status(&census, object);
-        census.index()
+        let tally = PodCounts::of(view, service);
+        object["status"] = status(&tally, object);
+        tally.index()
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -159,10 +159,10 @@ fn target_millis(autoscaler: &Value, template: &TaskSpec) -> Option<i64> {
     Some(millis.min()?.max(1))
 }
 
-fn status(census: &Census<'_>, object: &Value) -> Value {
-    let service = census.service;
-    let count = census.view.scaled_count(service);
-    let obstacle = census.view.automation(&service.id).and_then(|record| record.scaling?.obstacle);
+fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
+    let service = tally.service;
+    let count = tally.view.scaled_count(service);
+    let obstacle = tally.view.automation(&service.id).and_then(|record| record.scaling?.obstacle);
     let (is_active, reason, message) = match (target_millis(object, &service.spec.task), count, obstacle) {
         (None, ..) => ("False", "FailedGetResourceMetric", "The pods request no cpu."),
         (_, None, _) => ("False", "ScalingDisabled", "The target has 0 replicas."),
@@ -177,5 +177,5 @@ fn status(census: &Census<'_>, object: &Value) -> Value {
     if obstacle == Some(Obstacle::AtMaximum) {
         conditions.push(condition("ScalingLimited", "True", "TooManyReplicas", "The load needs more pods.", since));
     }
-    json!({"currentReplicas": census.pods.len(), "desiredReplicas": count.unwrap_or(0), "conditions": conditions})
+    json!({"currentReplicas": tally.pods.len(), "desiredReplicas": count.unwrap_or(0), "conditions": conditions})
 }

@@ -10,9 +10,9 @@ use skep_model::workload::{JobRules, WorkloadRules};
 use skep_store::View;
 
 use super::cells::column;
-use super::census::Census;
+use super::pod_counts::PodCounts;
 use super::service::Shape;
-use super::{cells, census, docker, jobs, runs, service};
+use super::{cells, docker, jobs, pod_counts, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect, Only};
 use crate::json::Json;
@@ -85,7 +85,7 @@ impl Kind for CronJobs {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        census::add_status(view, self.resource(), object, status)
+        pod_counts::add_status(view, self.resource(), object, status)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -128,19 +128,19 @@ fn schedule_labels(write: &Write<'_>, spec: &Value) -> Result<Labels, Status> {
     ]))
 }
 
-fn status(census: &Census<'_>, _object: &Value) -> Value {
+fn status(tally: &PodCounts<'_>, _object: &Value) -> Value {
     let mut status = json!({});
-    let Some(timetable) = census.view.timetable(&census.service.id) else { return status };
+    let Some(timetable) = tally.view.timetable(&tally.service.id) else { return status };
     let last_due = timetable.runs.iter().rev().find_map(|run| run.iteration.and(run.due));
     for (key, time) in [("lastScheduleTime", last_due), ("lastSuccessfulTime", timetable.last_success)] {
         if let Some(time) = time {
             status[key] = meta::time(time).into();
         }
     }
-    let cron_job = names::workload_of(census.service);
+    let cron_job = names::workload_of(tally.service);
     let running = timetable.runs.iter().filter(|run| run.state == RunState::Running);
     let active = Vec::from_iter(running.filter_map(|run| {
-        let job = runs::job(&cron_job, &census.service.id, run.iteration?, run.started_at, 0);
+        let job = runs::job(&cron_job, &tally.service.id, run.iteration?, run.started_at, 0);
         let uid = &job["metadata"]["uid"];
         Some(json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": job.namespace(), "name": job.name(), "uid": uid}))
     }));

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use skep_control::census::desired_nodes;
 use skep_kubeapi::Status;
-use skep_model::node::NodeState;
 use skep_model::pod_identity::PodNaming;
 use skep_model::service::{Mode, UpdateConfig, UpdateOrder};
 use skep_model::task::Task;
@@ -12,9 +12,9 @@ use skep_model::workload::{RolloutRules, RolloutStrategy, WorkloadRules};
 use skep_store::View;
 
 use super::cells::{column, number};
-use super::census::Census;
+use super::pod_counts::PodCounts;
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{cells, census, docker, history, service};
+use super::{cells, docker, history, pod_counts, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like};
 use crate::json::Json;
@@ -72,7 +72,7 @@ impl Kind for DaemonSets {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        census::add_status(view, self.resource(), object, status)
+        pod_counts::add_status(view, self.resource(), object, status)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -92,26 +92,26 @@ impl Kind for DaemonSets {
     }
 }
 
-/// Counts nodes, without those that are down.
-fn status(census: &Census<'_>, object: &Value) -> Value {
-    let view = census.view;
+/// Counts among the nodes that should have a pod.
+fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
+    let view = tally.view;
+    let nodes = desired_nodes(view, tally.service);
     let nodes_with = |counts: &dyn Fn(&Task) -> bool| {
-        let tasks = view.tasks_of_service(&census.service.id).filter(|task| task.is_wanted() && counts(task));
-        let nodes = tasks.filter_map(|task| view.node(task.node_id.as_ref()?));
-        BTreeSet::from_iter(nodes.filter(|node| node.status.state != NodeState::Down).map(|node| &node.id)).len()
+        let tasks = view.tasks_of_service(&tally.service.id).filter(|task| task.is_wanted() && counts(task));
+        BTreeSet::from_iter(tasks.filter_map(|task| task.node_id.as_ref()).filter(|id| nodes.contains(id))).len()
     };
-    let desired = nodes_with(&|_| true);
-    let available = nodes_with(&|task| census.is_available(task));
-    let updated = desired - nodes_with(&|task| !census.service.is_current(task));
+    let (desired, scheduled) = (nodes.len(), nodes_with(&|_| true));
+    let available = nodes_with(&|task| tally.is_available(task));
+    let updated = scheduled - nodes_with(&|task| !tally.service.is_current(task));
     let counts = [
         ("updatedNumberScheduled", updated),
         ("numberAvailable", available),
         ("numberUnavailable", desired - available),
     ];
-    let mut status = census.status(object, &counts);
+    let mut status = tally.status(object, &counts);
     status["desiredNumberScheduled"] = desired.into();
-    status["currentNumberScheduled"] = desired.into();
-    status["numberReady"] = nodes_with(&|task| view.is_pod_ready(task)).into();
+    status["currentNumberScheduled"] = scheduled.into();
+    status["numberReady"] = nodes_with(&|task| view.is_up(task)).into();
     status["numberMisscheduled"] = 0.into();
     status
 }

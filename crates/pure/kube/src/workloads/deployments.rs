@@ -8,9 +8,9 @@ use skep_model::workload::{RolloutPhase, RolloutRules, RolloutStrategy, Workload
 use skep_store::View;
 
 use super::cells::{column, number};
-use super::census::{Census, add_counts, condition};
+use super::pod_counts::{PodCounts, add_counts, condition};
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{autoscalers, cells, census, docker, history, service};
+use super::{autoscalers, cells, docker, history, pod_counts, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like};
 use crate::json::Json;
@@ -76,7 +76,7 @@ impl Kind for Deployments {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        census::add_status(view, self.resource(), object, status)
+        pod_counts::add_status(view, self.resource(), object, status)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -96,24 +96,24 @@ impl Kind for Deployments {
     }
 }
 
-fn status(census: &Census<'_>, object: &Value) -> Value {
+fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
     let replicas = object["spec"]["replicas"].as_u64().unwrap_or(0) as usize;
-    let available = census.count(|task| census.is_available(task));
-    let unavailable = replicas.max(census.pods.len()) - available;
-    let mut status = census.replicas(object);
-    add_counts(&mut status, &[("updatedReplicas", census.updated()), ("unavailableReplicas", unavailable)]);
+    let available = tally.count(|task| tally.is_available(task));
+    let unavailable = replicas.max(tally.pods.len()) - available;
+    let mut status = tally.replicas(object);
+    add_counts(&mut status, &[("updatedReplicas", tally.updated()), ("unavailableReplicas", unavailable)]);
 
     let may_be_missing = match service::strategy(&object["spec"]["strategy"]) {
         rolling @ RolloutStrategy::Rolling { .. } => rolling.limits(replicas).1,
         RolloutStrategy::Recreate | RolloutStrategy::OnDelete => 0,
     };
-    let since = census.progress.map_or(census.service.meta.updated_at, |progress| progress.phase_since);
+    let since = tally.progress.map_or(tally.service.meta.updated_at, |progress| progress.phase_since);
     let availability = if available + may_be_missing >= replicas {
         condition("Available", "True", "MinimumReplicasAvailable", "Enough pods are available.", since)
     } else {
         condition("Available", "False", "MinimumReplicasUnavailable", "Too few pods are available.", since)
     };
-    let (is_progressing, reason, message) = match phase(census) {
+    let (is_progressing, reason, message) = match phase(tally) {
         RolloutPhase::Progressing => ("True", "ReplicaSetUpdated", "The rollout is under way."),
         RolloutPhase::Complete => ("True", "NewReplicaSetAvailable", "The rollout is complete."),
         RolloutPhase::Paused => ("Unknown", "DeploymentPaused", "The rollout is paused."),
@@ -123,9 +123,9 @@ fn status(census: &Census<'_>, object: &Value) -> Value {
     status
 }
 
-fn phase(census: &Census<'_>) -> RolloutPhase {
-    match (census.progress, census.service.update_status.as_ref().map(|update| update.state)) {
-        _ if !census.is_seen() => RolloutPhase::Progressing,
+fn phase(tally: &PodCounts<'_>) -> RolloutPhase {
+    match (tally.progress, tally.service.update_status.as_ref().map(|update| update.state)) {
+        _ if !tally.is_seen() => RolloutPhase::Progressing,
         (Some(progress), _) => progress.phase,
         (None, Some(UpdateState::Paused | UpdateState::RollbackPaused)) => RolloutPhase::Stalled,
         (None, Some(UpdateState::Updating | UpdateState::RollbackStarted)) => RolloutPhase::Progressing,

@@ -14,7 +14,7 @@ use skep_model::service::{Mode, Service, UpdateOrder};
 use skep_model::task::{Task, TaskSpec};
 use skep_store::View;
 
-use super::census::{Census, StatusOf};
+use super::pod_counts::{PodCounts, StatusOf};
 use super::service;
 use crate::kind::Scope;
 use crate::write::Write;
@@ -52,13 +52,13 @@ pub(super) fn list(view: &View, plural: &str, scope: Scope<'_>, status_of: Statu
     let wanted = shown.0.iter().filter(|(_, name)| name.resource == plural && scope.has(&name.namespace, &name.name));
     let objects = wanted.filter_map(|(id, name)| {
         let service = view.service(id)?;
-        let census = Census::of(view, service);
-        let mut object = begin(name, service, census.index());
+        let tally = PodCounts::of(view, service);
+        let mut object = begin(name, service, tally.index());
         object["metadata"]["generation"] = service.spec_version.into();
         object["metadata"]["labels"] = json!({SERVICE_LABEL: service.spec.name});
         object["spec"] = spec(view, service, plural);
         defaults::apply(catalog::by_plural(plural)?, &mut object);
-        object["status"] = status_of(&census, &object);
+        object["status"] = status_of(&tally, &object);
         Some(object)
     });
     objects.collect()

@@ -12,9 +12,9 @@ use skep_model::workload::{JobOutcome, JobRecord, JobRules, WorkloadProgress, Wo
 use skep_store::View;
 
 use super::cells::{column, number};
-use super::census::Census;
+use super::pod_counts::PodCounts;
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{cells, census, docker, runs, service};
+use super::{cells, docker, pod_counts, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect, Only, Refused};
 use crate::json::Json;
@@ -86,7 +86,7 @@ impl Kind for Jobs {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        census::add_status(view, self.resource(), object, status)
+        pod_counts::add_status(view, self.resource(), object, status)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -136,18 +136,15 @@ pub(super) fn rules(spec: &Value) -> JobRules {
     }
 }
 
-fn status(census: &Census<'_>, _object: &Value) -> Value {
-    census
-        .progress
-        .and_then(|progress| progress.jobs.first())
-        .map_or_else(|| json!({}), |job| runs::status(census, job))
+fn status(tally: &PodCounts<'_>, _object: &Value) -> Value {
+    tally.progress.and_then(|progress| progress.jobs.first()).map_or_else(|| json!({}), |job| runs::status(tally, job))
 }
 
 /// A Docker job has no record, so its tasks show how it has ended.
-fn status_of_dockers(census: &Census<'_>, object: &Value) -> Value {
-    let Some(run) = census.service.job_status else { return json!({}) };
+fn status_of_dockers(tally: &PodCounts<'_>, object: &Value) -> Value {
+    let Some(run) = tally.service.job_status else { return json!({}) };
     let tasks =
-        || census.view.tasks_of_service(&census.service.id).filter(|task| task.job_iteration == Some(run.iteration));
+        || tally.view.tasks_of_service(&tally.service.id).filter(|task| task.job_iteration == Some(run.iteration));
     let count = |state: TaskState| tasks().filter(|task| task.status.state == state).count() as u64;
     let (succeeded, failed) = (count(TaskState::Complete), count(TaskState::Failed) + count(TaskState::Rejected));
     let is_open = tasks().any(|task| task.is_wanted() && task.status.state != TaskState::Complete);
@@ -158,7 +155,7 @@ fn status_of_dockers(census: &Census<'_>, object: &Value) -> Value {
     };
     let ended_at = tasks().map(|task| task.status.at).max();
     let started_at = Some(run.last_execution);
-    runs::status(census, &JobRecord { iteration: run.iteration, started_at, succeeded, failed, outcome, ended_at })
+    runs::status(tally, &JobRecord { iteration: run.iteration, started_at, succeeded, failed, outcome, ended_at })
 }
 
 /// The finished Jobs that have a time to live, each with the time of its deletion.

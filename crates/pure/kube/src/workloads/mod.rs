@@ -1,10 +1,9 @@
 //! Workloads and their pods. Each stored workload is compiled to one service ([`service`]), whose rules the leader
-//! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`census`]). Docker's services show as
+//! carries out. Pods, ReplicaSets and all status are computed from its tasks ([`pod_counts`]). Docker's services show as
 //! workloads, too ([`docker`]).
 
 pub(crate) mod autoscalers;
 mod cells;
-mod census;
 pub(crate) mod cron_jobs;
 pub(crate) mod daemon_sets;
 pub(crate) mod deployments;
@@ -12,6 +11,7 @@ mod docker;
 pub(crate) mod history;
 pub(crate) mod jobs;
 mod own_pods;
+mod pod_counts;
 pub(crate) mod pods;
 pub(crate) mod replica_sets;
 mod runs;

@@ -14,8 +14,8 @@ use skep_model::task::{Task, TaskState};
 use skep_model::workload::PodEdit;
 use skep_store::{Change, View};
 
-use super::census::Census;
-use super::{census, docker, own_pods, runs, service};
+use super::pod_counts::PodCounts;
+use super::{docker, own_pods, pod_counts, runs, service};
 use crate::fields::Fields;
 use crate::fields::Use::Like;
 use crate::json::Json;
@@ -61,7 +61,7 @@ impl Kind for Pods {
         if let Some(task) = view.tasks_of_service(&service.id).find(|task| names::is_shown(view, task)) {
             add_node_and_status(view, task, object);
         }
-        Census::of(view, service).index()
+        PodCounts::of(view, service).index()
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -166,7 +166,7 @@ fn template_of(view: &View, task: &Task) -> Option<Value> {
 
 fn of_task(view: &View, task: &Task, namespace: &str, name: &str, template: &Value) -> Value {
     let edit = view.get::<PodEdit>(task.id.as_str());
-    let index = census::index_of(view, task).max(edit.as_ref().map_or(0, |edit| edit.meta.version));
+    let index = pod_counts::index_of(view, task).max(edit.as_ref().map_or(0, |edit| edit.meta.version));
     let mut object = meta::derived("pods", namespace, name, task.id.as_str(), task.meta.created_at, index);
     let metadata = &mut object["metadata"];
     for key in ["labels", "annotations", "ownerReferences"] {

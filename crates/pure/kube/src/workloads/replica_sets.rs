@@ -7,9 +7,9 @@ use skep_model::workload::{KeptTemplate, RolloutRules, WorkloadRules};
 use skep_store::View;
 
 use super::cells::{column, number};
-use super::census::{Census, add_counts};
+use super::pod_counts::{PodCounts, add_counts};
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{autoscalers, cells, census, history, service};
+use super::{autoscalers, cells, history, pod_counts, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like};
 use crate::json::Json;
@@ -64,7 +64,7 @@ impl Kind for ReplicaSets {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        census::add_status(view, self.resource(), object, status)
+        pod_counts::add_status(view, self.resource(), object, status)
     }
 
     fn derived(&self, view: &View, scope: Scope<'_>) -> Vec<Value> {
@@ -79,25 +79,25 @@ impl Kind for ReplicaSets {
     }
 }
 
-fn status(census: &Census<'_>, object: &Value) -> Value {
-    let mut status = census.replicas(object);
-    add_counts(&mut status, &[("fullyLabeledReplicas", census.pods.len())]);
+fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
+    let mut status = tally.replicas(object);
+    add_counts(&mut status, &[("fullyLabeledReplicas", tally.pods.len())]);
     status
 }
 
 fn of_revision(view: &View, deployment: &Value, kept: &KeptTemplate, index: u64) -> Option<Value> {
-    let mut census = Census::of(view, service::of(view, "deployments", deployment)?);
-    census.pods.retain(|task| history::hash_of(&task.spec) == kept.hash);
+    let mut tally = PodCounts::of(view, service::of(view, "deployments", deployment)?);
+    tally.pods.retain(|task| history::hash_of(&task.spec) == kept.hash);
     let mut template = history::template(kept);
     template["metadata"]["labels"][history::TEMPLATE_HASH] = kept.hash.as_str().into();
     let mut selector = deployment["spec"]["selector"].clone();
     selector["matchLabels"][history::TEMPLATE_HASH] = kept.hash.as_str().into();
 
-    let mut object = history::revision("replicasets", deployment, kept, index.max(census.index()));
+    let mut object = history::revision("replicasets", deployment, kept, index.max(tally.index()));
     object["metadata"]["generation"] = 1.into();
     object["metadata"]["labels"] = template["metadata"]["labels"].clone();
     object["metadata"]["annotations"][history::REVISION] = kept.revision.to_string().into();
-    object["spec"] = json!({"replicas": census.pods.len(), "selector": selector, "template": template});
-    object["status"] = status(&census, &object);
+    object["spec"] = json!({"replicas": tally.pods.len(), "selector": selector, "template": template});
+    object["status"] = status(&tally, &object);
     Some(object)
 }

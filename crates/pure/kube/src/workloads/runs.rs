@@ -9,25 +9,25 @@ use skep_model::workload::{JobOutcome, JobRecord};
 use skep_model::{ServiceId, Timestamp};
 use skep_store::View;
 
-use super::census::{Census, add_counts, condition};
+use super::pod_counts::{PodCounts, add_counts, condition};
 use super::service;
 use crate::json::Json;
 use crate::kind::Scope;
 use crate::write::Write;
 use crate::{documents, meta, names};
 
-pub(super) fn status(census: &Census<'_>, job: &JobRecord) -> Value {
+pub(super) fn status(tally: &PodCounts<'_>, job: &JobRecord) -> Value {
     let is_own = |task: &Task| task.job_iteration == Some(job.iteration);
-    let mut status = json!({"ready": census.count(|task| is_own(task) && census.view.is_pod_ready(task))});
+    let mut status = json!({"ready": tally.count(|task| is_own(task) && tally.view.is_up(task))});
     let counts =
-        [("active", census.count(is_own)), ("succeeded", job.succeeded as usize), ("failed", job.failed as usize)];
+        [("active", tally.count(is_own)), ("succeeded", job.succeeded as usize), ("failed", job.failed as usize)];
     add_counts(&mut status, &counts);
     if let Some(start) = job.started_at {
         status["startTime"] = meta::time(start).into();
     }
     let Some((outcome, end)) = job.outcome.zip(job.ended_at) else {
         if job.started_at.is_none() {
-            let since = census.service.meta.updated_at;
+            let since = tally.service.meta.updated_at;
             status["conditions"] =
                 json!([condition("Suspended", "True", "JobSuspended", "The job is suspended.", since)]);
         }
@@ -56,18 +56,18 @@ pub(super) fn list(view: &View, scope: Scope<'_>) -> Vec<Value> {
     let mut objects = Vec::new();
     for cron_job in documents::list(view, "cronjobs", scope.namespace) {
         let Some(service) = service::of(view, "cronjobs", &cron_job) else { continue };
-        let census = Census::of(view, service);
-        let records = census.progress.into_iter().flat_map(|progress| &progress.jobs);
+        let tally = PodCounts::of(view, service);
+        let records = tally.progress.into_iter().flat_map(|progress| &progress.jobs);
         let shown = records.filter(|record| record.outcome != Some(JobOutcome::Deleted));
-        objects.extend(shown.map(|record| of_run(&census, &cron_job, record)));
+        objects.extend(shown.map(|record| of_run(&tally, &cron_job, record)));
     }
     objects
 }
 
-fn of_run(census: &Census<'_>, cron_job: &Value, record: &JobRecord) -> Value {
-    let service = census.service;
+fn of_run(tally: &PodCounts<'_>, cron_job: &Value, record: &JobRecord) -> Value {
+    let service = tally.service;
     let start = record.started_at.unwrap_or(service.meta.updated_at);
-    let mut object = job(&names::workload_of(service), &service.id, record.iteration, start, census.index());
+    let mut object = job(&names::workload_of(service), &service.id, record.iteration, start, tally.index());
     let template = &cron_job["spec"]["jobTemplate"];
     for key in ["labels", "annotations"].into_iter().filter(|key| template["metadata"][*key].is_object()) {
         object["metadata"][key] = template["metadata"][key].clone();
@@ -81,7 +81,7 @@ fn of_run(census: &Census<'_>, cron_job: &Value, record: &JobRecord) -> Value {
     if let Some(resource) = catalog::by_plural("jobs") {
         defaults::apply(resource, &mut object);
     }
-    object["status"] = status(census, record);
+    object["status"] = status(tally, record);
     object
 }
 

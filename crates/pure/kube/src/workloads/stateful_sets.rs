@@ -10,9 +10,9 @@ use skep_model::workload::{OrdinalRules, RolloutRules, WorkloadRules};
 use skep_store::View;
 
 use super::cells::number;
-use super::census::{Census, add_counts};
+use super::pod_counts::{PodCounts, add_counts};
 use super::service::{Shape, TEMPLATE_FIELDS};
-use super::{autoscalers, cells, census, history, own_pods, service};
+use super::{autoscalers, cells, history, own_pods, pod_counts, service};
 use crate::fields::Fields;
 use crate::fields::Use::{Done, Like, NoEffect};
 use crate::json::Json;
@@ -79,7 +79,7 @@ impl Kind for StatefulSets {
     }
 
     fn add_status(&self, view: &View, object: &mut Value) -> u64 {
-        census::add_status(view, self.resource(), object, status)
+        pod_counts::add_status(view, self.resource(), object, status)
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -117,15 +117,15 @@ fn check_names(write: &Write<'_>, object: &Value, old: Option<&Value>) -> Result
     }
 }
 
-fn status(census: &Census<'_>, object: &Value) -> Value {
-    let before = census.view.before_rollout(census.service);
-    let settled = before.as_ref().unwrap_or(census.service);
+fn status(tally: &PodCounts<'_>, object: &Value) -> Value {
+    let before = tally.view.before_rollout(tally.service);
+    let settled = before.as_ref().unwrap_or(tally.service);
     let revision = |service: &Service| format!("{}-{}", object.name(), history::hash_of(&service.spec.task));
-    let mut status = census.replicas(object);
-    let current = census.count(|task| settled.is_current(task));
-    add_counts(&mut status, &[("currentReplicas", current), ("updatedReplicas", census.updated())]);
+    let mut status = tally.replicas(object);
+    let current = tally.count(|task| settled.is_current(task));
+    add_counts(&mut status, &[("currentReplicas", current), ("updatedReplicas", tally.updated())]);
     status["availableReplicas"] = number(&status["availableReplicas"]);
     status["currentRevision"] = revision(settled).into();
-    status["updateRevision"] = revision(census.service).into();
+    status["updateRevision"] = revision(tally.service).into();
     status
 }

@@ -17,7 +17,7 @@ use skep_store::View;
 use super::{depths, revision, service_named};
 use crate::health::{failure_of, health, of_watched_revision, stopped};
 use crate::rows::hostname;
-use crate::services::{task_counts, task_name};
+use crate::services::task_name;
 
 /// A service's row says why its tasks do not run yet only after this time. The first steps of every start are no news.
 const SLOW_START: Duration = Duration::from_secs(5);
@@ -173,7 +173,7 @@ fn final_rows(view: &View, content: &Content, outcome: &Outcome) -> Vec<Progress
 }
 
 fn ready_and_wanted(view: &View, service: &Service) -> (u64, u64) {
-    let counts = task_counts(view, service);
+    let counts = skep_control::census::Census::of(view, service);
     match service.spec.mode.is_job() {
         _ if view.is_scheduled(&service.spec) => (0, 0),
         true => (counts.completed, counts.completed.max(counts.desired)),

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_model::automation::cron::is_one_off;
-use skep_model::node::NodeState;
 use skep_model::service::{Service, ServiceSpec, UpdateState};
 use skep_model::stack::{Condition, Content};
 use skep_model::task::{Task, TaskState};
@@ -100,22 +99,18 @@ fn is_due(present: &Present<'_>, spec: &ServiceSpec) -> bool {
 /// Whether a slot's last task has failed, and nothing has replaced it.
 fn has_failed_for_good(view: &View, service: &Service) -> bool {
     let mut slots: BTreeMap<Option<SlotKey>, Vec<&Task>> = BTreeMap::new();
-    let tasks = view.tasks_of_service(&service.id).filter(|task| task.spec_version == service.spec_version);
+    let tasks = view.tasks_of_service(&service.id).filter(|task| service.is_current(task));
     for task in tasks.filter(|task| task.desired_state < TaskState::Remove) {
         slots.entry(SlotKey::of(task)).or_default().push(task);
     }
-    let is_lost = |task: &Task| {
-        let node = task.node_id.as_ref().map(|id| view.node(id));
-        node.is_some_and(|node| node.is_none_or(|node| node.status.state == NodeState::Down))
-    };
     slots.values().any(|tasks| {
         if is_one_off(&service.spec) {
             return !tasks
                 .iter()
-                .any(|task| task.status.state == TaskState::Complete || (task.is_live() && !is_lost(task)));
+                .any(|task| task.status.state == TaskState::Complete || (task.is_live() && !view.is_lost(task)));
         }
         let last = tasks.iter().max_by_key(|task| task.meta.created_at);
-        let has_failed = last.is_some_and(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
+        let has_failed = last.is_some_and(|task| task.status.state.is_failure());
         has_failed && !tasks.iter().any(|task| task.is_wanted())
     })
 }

@@ -8,8 +8,8 @@ use skep_model::workload::{RolloutRules, RolloutStrategy};
 use skep_store::SlotKey;
 
 use super::Pod;
-use crate::orchestrate::global::takes_new;
-use crate::orchestrate::{ServiceReconciler, TaskStart, on_lost_node};
+use crate::census::takes_new_tasks;
+use crate::orchestrate::{ServiceReconciler, TaskStart};
 
 /// The pods of one node.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl ServiceReconciler<'_> {
                 if new.is_available {
                     self.stop(&old.task);
                 }
-            } else if self.plan.view().node(&node).is_some_and(takes_new) && (room > 0 || !is_serving) {
+            } else if self.plan.view().node(&node).is_some_and(takes_new_tasks) && (room > 0 || !is_serving) {
                 room -= usize::from(is_serving);
                 let start = if surge > 0 && is_serving {
                     TaskStart::at_once()
@@ -58,7 +58,7 @@ impl ServiceReconciler<'_> {
     /// Leaves out the nodes that are down. An update during a surge leaves two old pods on a node: the worse one stops.
     fn pairs(&mut self, service: &Service, rules: &RolloutRules) -> BTreeMap<NodeId, Pair> {
         let mut pods = self.pods(service, rules);
-        pods.retain(|pod| !on_lost_node(self.plan.view(), &pod.task));
+        pods.retain(|pod| !self.plan.view().is_lost(&pod.task));
         pods.sort_by_key(|pod| (pod.is_available, pod.task.is_ready()));
         let mut pairs: BTreeMap<NodeId, Pair> = BTreeMap::new();
         for pod in pods {

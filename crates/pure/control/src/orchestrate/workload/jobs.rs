@@ -13,7 +13,6 @@ use skep_model::task::{Task, TaskState};
 use skep_model::workload::{JobOutcome, JobRecord, JobRules};
 use skep_store::{SlotKey, View};
 
-use crate::orchestrate::slot::ended_by_itself;
 use crate::orchestrate::{ServiceReconciler, TaskStart, is_over, reap};
 
 /// Delay after a failure. It doubles with each further one in a row.
@@ -37,8 +36,9 @@ impl ServiceReconciler<'_> {
             self.desire(&task.id, TaskState::Remove);
         }
         let mut tasks = self.tasks(service);
-        tasks
-            .retain(|task| !ended_by_itself(task.status.state) || job_of(task).is_none_or(|job| job.outcome.is_some()));
+        tasks.retain(|task| {
+            !task.status.state.ended_by_itself() || job_of(task).is_none_or(|job| job.outcome.is_some())
+        });
         reap::stopped(self.plan, service, &tasks);
     }
 
@@ -204,7 +204,7 @@ fn is_complete(task: &Task) -> bool {
 fn has_failed(view: &View, task: &Task) -> bool {
     let was_interrupted = task.desired_state == TaskState::Shutdown && task.node_id.is_some() && is_over(view, task);
     let has_ended = task.status.state.is_terminal() && task.is_wanted();
-    !is_complete(task) && (was_interrupted || has_ended || ended_by_itself(task.status.state))
+    !is_complete(task) && (was_interrupted || has_ended || task.status.state.ended_by_itself())
 }
 
 /// The failed runs of a pod's containers that were, or will be, repeated in place. Sidecars do not count.

@@ -17,7 +17,8 @@ use skep_model::service::{Mode, Service};
 use skep_model::task::{DEFAULT_RESTART_DELAY, Task, TaskState};
 use skep_model::workload::{PodEdit, RolloutRules, RolloutStrategy, WorkloadProgress, WorkloadRules};
 
-use super::{ServiceReconciler, fence, may_keep, on_lost_node, reap};
+use super::{ServiceReconciler, fence, reap};
+use crate::census::may_keep;
 use crate::volumes::{holds_update, stays_for_its_move};
 
 /// A wanted task, as a rollout sees it.
@@ -84,7 +85,7 @@ impl ServiceReconciler<'_> {
             let view = self.plan.view();
             let stays = task.node_id.as_ref().is_none_or(|id| may_keep(view.node(id)))
                 || stays_for_its_move(view, task)
-                || (on_lost_node(view, task) && fence::holds_its_name(view, task));
+                || (view.is_lost(task) && fence::holds_its_name(view, task));
             if !stays && !self.waits_for_its_node(service, task) {
                 self.stop(task);
             }
@@ -116,7 +117,7 @@ impl ServiceReconciler<'_> {
     }
 
     fn is_available(&mut self, task: &Task, min_ready: Duration) -> bool {
-        self.plan.view().is_pod_ready(task)
+        self.plan.view().is_up(task)
             && (min_ready.is_zero()
                 || task.ready_since().is_some_and(|since| self.plan.has_come(since.plus(min_ready))))
     }

@@ -4,12 +4,12 @@ use skep_model::service::{Mode, Service, UpdateState, UpdateStatus};
 use skep_model::workload::{RolloutPhase, RolloutRules, WorkloadProgress};
 
 use super::Pod;
-use crate::orchestrate::{ServiceReconciler, on_lost_node};
+use crate::orchestrate::ServiceReconciler;
 
 impl ServiceReconciler<'_> {
     pub(super) fn record_rollout(&mut self, service: &Service, rules: &RolloutRules) {
         let mut pods = self.pods(service, rules);
-        pods.retain(|pod| pod.task.slot.is_some() || !on_lost_node(self.plan.view(), &pod.task));
+        pods.retain(|pod| pod.task.slot.is_some() || !self.plan.view().is_lost(&pod.task));
         let has_all = !matches!(service.spec.mode, Mode::Replicated { replicas } if pods.len() as u64 != replicas);
         let is_done = has_all && pods.iter().all(|pod| pod.is_available && !pod.is_outdated);
 

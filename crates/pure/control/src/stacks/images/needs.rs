@@ -18,7 +18,7 @@ use skep_model::volume::mounts::may_have_homes;
 use skep_store::View;
 
 use super::holdings::{Holdings, is_up};
-use crate::fit::fits_statically;
+use crate::fit::fits_service;
 use crate::stacks::lookup::service_of;
 
 /// An image of a changed service.
@@ -81,7 +81,7 @@ impl<'a> Guess<'a> {
 
     /// Returns the likely nodes of a spec. `tasks` are the live tasks that its service has now.
     fn nodes(&mut self, spec: &ServiceSpec, tasks: &[&Task]) -> Vec<&'a Node> {
-        let fits = fits_statically(&spec.task);
+        let fits = fits_service(spec);
         let fitting = self.open.iter().copied().filter(|node| fits(node));
         let homes = self.homes(spec);
         if !homes.is_empty() {

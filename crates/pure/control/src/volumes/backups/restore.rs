@@ -12,7 +12,7 @@ use skep_store::View;
 use super::run::{HOST_AWAITED, Run, Scene};
 use crate::fit::Destinations;
 use crate::volumes::moves;
-use crate::volumes::record::{Record, is_homeless_somewhere, is_lost, is_ready, node_name, report};
+use crate::volumes::record::{Record, is_homeless_somewhere, is_ready, node_name, report};
 use crate::volumes::uses::tasks_on;
 
 /// Time after a task's end in which its host may still report that the task has the volume.
@@ -152,7 +152,7 @@ fn swap_failure(scene: &mut Scene<'_>, name: &str) -> Option<String> {
         return Some(format!("the volume {name} was given up meanwhile, or its node was removed"));
     };
     let host = &node.description.hostname;
-    if is_lost(view, &node.id) {
+    if view.is_node_lost(&node.id) {
         let awaited_until = scene.plan.at_the_latest(node.status.since).plus(HOST_AWAITED);
         let reason = format!("{host} went down; it puts the restored copy in place when it returns");
         return scene.plan.has_come(awaited_until).then_some(reason);

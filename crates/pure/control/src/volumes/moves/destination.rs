@@ -7,7 +7,7 @@ use skep_store::View;
 
 use crate::fit::Destinations;
 use crate::volumes::folders::Folders;
-use crate::volumes::record::{Record, is_lost, is_ready, node_name, report, too_old};
+use crate::volumes::record::{Record, is_ready, node_name, report, too_old};
 use crate::volumes::uses::{Group, can_keep};
 
 pub(in crate::volumes) enum Verdict {
@@ -61,7 +61,7 @@ pub(in crate::volumes) fn choose(
     let refusal = if is_home_already { None } else { destinations.refusal(&group.slots(), to) };
     let target = node_name(view, to);
     match refusal {
-        _ if is_lost(view, to) => Verdict::Impossible(format!("{target} is down")),
+        _ if view.is_node_lost(to) => Verdict::Impossible(format!("{target} is down")),
         _ if !is_ready(view, to) => Verdict::Wait,
         _ if report(view, to).is_none() => Verdict::Impossible(too_old(&target)),
         Some(refusal) => Verdict::Impossible(format!("{target} cannot run {refusal}")),
@@ -99,7 +99,7 @@ pub(super) fn would_strand(view: &View, group: &Group<'_>, volumes: &[Record], t
 /// Returns `None` if the volume's home can send it.
 fn source_problem(view: &View, volume: &Record) -> Option<Verdict> {
     let reason = volume.out_of_hand(view)?;
-    let is_silent = volume.status.home.node().is_some_and(|home| !is_lost(view, home) && !is_ready(view, home));
+    let is_silent = volume.status.home.node().is_some_and(|home| !view.is_node_lost(home) && !is_ready(view, home));
     Some(if is_silent { Verdict::Wait } else { Verdict::Impossible(reason) })
 }
 

@@ -12,7 +12,7 @@ use super::{cancel, fail};
 use crate::plan::Plan;
 use crate::volumes::folders::Folders;
 use crate::volumes::orders::stop_within;
-use crate::volumes::record::{Record, Records, is_lost, is_ready, node_name, report};
+use crate::volumes::record::{Record, Records, is_ready, node_name, report};
 use crate::volumes::uses::{Group, Use, Uses, can_keep};
 
 /// The hosts report a last round that fails. This limit is for one that hangs: so long, and as much longer as reading
@@ -75,7 +75,7 @@ fn has_caught_up(view: &View, volume: &Record, moving: &Move) -> bool {
 fn failure(plan: &mut Plan, volume: &Record, moving: &Move) -> Option<String> {
     let view = plan.view().clone();
     let (home, target) = (volume.status.home.node()?, node_name(&view, &moving.to));
-    if let Some(lost) = [home, &moving.to].into_iter().find(|node| is_lost(&view, node)) {
+    if let Some(lost) = [home, &moving.to].into_iter().find(|node| view.is_node_lost(node)) {
         return Some(format!("{} went down during the move to {target}", node_name(&view, lost)));
     }
     if let Some(ArrivalState::Failed(reason)) = arrival(&view, volume, moving) {

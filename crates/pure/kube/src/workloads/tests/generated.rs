@@ -79,7 +79,7 @@ fn may_run(task: &Task) -> bool {
 }
 
 fn available(view: &View) -> usize {
-    view.tasks().filter(|task| view.is_pod_ready(task)).count()
+    view.tasks().filter(|task| view.is_up(task)).count()
 }
 
 /// `check` gets the views before and after a decision, and the replicas. In the end all must heal.
@@ -142,7 +142,7 @@ fn no_ordinal_runs_twice() {
             assert_eq!(forgotten.filter(|task| may_run(task)).count(), 0);
             assert!(after.tasks().filter(|task| may_run(task)).all(|task| slots.insert(task.slot)));
             let kept = |view: &View| {
-                view.tasks().filter(|task| task.slot <= Some(replicas as u64) && view.is_pod_ready(task)).count()
+                view.tasks().filter(|task| task.slot <= Some(replicas as u64) && view.is_up(task)).count()
             };
             assert!(kept(after) >= kept(before).min(replicas.saturating_sub(1)));
         });

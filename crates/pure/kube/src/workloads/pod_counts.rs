@@ -12,9 +12,9 @@ use super::service;
 use crate::meta;
 
 /// Computes the status of an object.
-pub(super) type StatusOf = fn(&Census<'_>, &Value) -> Value;
+pub(super) type StatusOf = fn(&PodCounts<'_>, &Value) -> Value;
 
-pub(super) struct Census<'a> {
+pub(super) struct PodCounts<'a> {
     pub(super) view: &'a View,
     pub(super) service: &'a Service,
     /// `None` for a Docker service, and until the leader's first decision.
@@ -23,7 +23,7 @@ pub(super) struct Census<'a> {
     pub(super) pods: Vec<&'a Task>,
 }
 
-impl<'a> Census<'a> {
+impl<'a> PodCounts<'a> {
     pub(super) fn of(view: &'a View, service: &'a Service) -> Self {
         let tasks = view.tasks_of_service(&service.id).map(|task| &**task);
         let pods = tasks.filter(|task| task.is_live() && task.desired_state > TaskState::Ready).collect();
@@ -38,7 +38,7 @@ impl<'a> Census<'a> {
         let rules = self.service.spec.workload.as_ref().map(|workload| workload.rules);
         let must_last = matches!(rules, Some(WorkloadRules::Lasting(rules)) if !rules.min_ready.is_zero());
         let has_lasted = || task.ready_since() <= self.progress.map(|progress| progress.available_if_ready_by);
-        self.view.is_pod_ready(task) && (!must_last || has_lasted())
+        self.view.is_up(task) && (!must_last || has_lasted())
     }
 
     pub(super) fn updated(&self) -> usize {
@@ -61,7 +61,7 @@ impl<'a> Census<'a> {
 
     /// The status that all kinds with replicas share.
     pub(super) fn replicas(&self, object: &Value) -> Value {
-        let ready = self.count(|task| self.view.is_pod_ready(task));
+        let ready = self.count(|task| self.view.is_up(task));
         let available = self.count(|task| self.is_available(task));
         let mut status = self.status(object, &[("readyReplicas", ready), ("availableReplicas", available)]);
         status["replicas"] = self.pods.len().into();
@@ -86,9 +86,9 @@ pub(super) fn index_of(view: &View, task: &Task) -> u64 {
 
 /// Does the work of `Kind::add_status`.
 pub(super) fn add_status(view: &View, plural: &str, object: &mut Value, status_of: StatusOf) -> u64 {
-    let census = service::of(view, plural, object).map(|service| Census::of(view, service));
-    object["status"] = match (&census, plural) {
-        (Some(census), _) => status_of(census, object),
+    let tally = service::of(view, plural, object).map(|service| PodCounts::of(view, service));
+    object["status"] = match (&tally, plural) {
+        (Some(tally), _) => status_of(tally, object),
         // The answer to a creation. Generated clients insist on the members that the schema requires.
         (None, "statefulsets" | "replicasets" | "replicationcontrollers") => json!({"replicas": 0}),
         (None, "daemonsets") => {
@@ -96,7 +96,7 @@ pub(super) fn add_status(view: &View, plural: &str, object: &mut Value, status_o
         }
         (None, _) => json!({}),
     };
-    census.map_or(0, |census| census.index())
+    tally.map_or(0, |tally| tally.index())
 }
 
 pub(super) fn add_counts(status: &mut Value, counts: &[(&str, usize)]) {

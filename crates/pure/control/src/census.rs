@@ -1,0 +1,81 @@
+//! The facts about a service's tasks that every feature needs: which slots the service should have, how many of them
+//! run, and how a new task has fared.
+//!
+//! Updates, deploys, canaries, moves, `explain`, the lists and the Kubernetes API keep their own policies, but take
+//! the facts from here. Three facts stand in lower crates, because `access` needs them, too: [`Service::is_current`],
+//! [`View::is_lost`] and [`View::is_up`].
+
+mod attempt;
+mod slots;
+
+use std::collections::BTreeSet;
+
+use skep_model::NodeId;
+use skep_model::service::{Mode, Service};
+use skep_model::task::{Task, TaskState};
+use skep_store::View;
+
+pub(crate) use self::attempt::{Attempt, has_ended_early, has_ended_well, has_failed, monitor, patience};
+pub(crate) use self::slots::{NodeSlot, NodeSlots, may_keep, takes_new_tasks};
+
+/// The numbers of `docker service ls`, as in swarmkit's `ListServiceStatuses`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Census {
+    /// Tasks that are up. A task that must stop, or whose node is lost, does not count (moby 31999).
+    pub running: u64,
+    /// Tasks that should run now. A slot counts although its task has failed for good.
+    pub desired: u64,
+    /// Completed tasks of a job's present run.
+    pub completed: u64,
+}
+
+impl Census {
+    pub fn of(view: &View, service: &Service) -> Self {
+        let timetable = view.timetable(&service.id);
+        let iteration = timetable.map_or(service.job_iteration(), |timetable| timetable.last_started()?.iteration);
+        let is_job = service.spec.mode.is_job();
+        let count = |counts: &dyn Fn(&Task) -> bool| {
+            let tasks = view.tasks_of_service(&service.id);
+            tasks.filter(|task| (!is_job || task.job_iteration == iteration) && counts(task)).count() as u64
+        };
+        let desired = match service.spec.mode {
+            _ if timetable.is_some() => {
+                view.tasks_of_service(&service.id).filter(|task| task.is_live() && !view.is_lost(task)).count() as u64
+            }
+            Mode::Replicated { replicas } => view.scaled_count(service).unwrap_or(replicas),
+            Mode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+            Mode::Global | Mode::GlobalJob => desired_nodes(view, service).len() as u64,
+        };
+        // The record of a Kubernetes Job outlasts its pods.
+        let has_record = service.spec.workload.is_some() && !view.is_scheduled(&service.spec);
+        let completed = match view.workload_progress(&service.id).and_then(|progress| progress.jobs.first()) {
+            Some(job) if has_record => job.succeeded,
+            Some(_) | None => count(&|task| is_job && task.status.state == TaskState::Complete),
+        };
+        Self { running: count(&|task| view.is_up(task)), desired, completed }
+    }
+}
+
+/// The nodes on which a task of a global service or job should run now. Those where it has done its work are left out.
+pub fn desired_nodes<'a>(view: &'a View, service: &Service) -> BTreeSet<&'a NodeId> {
+    if view.is_scheduled(&service.spec) {
+        return BTreeSet::new();
+    }
+    let (mut live, mut done) = (BTreeSet::new(), BTreeSet::new());
+    let tasks = view.tasks_of_service(&service.id).filter(|task| task.job_iteration == service.job_iteration());
+    for task in tasks {
+        let Some(node) = &task.node_id else { continue };
+        if task.is_live() {
+            live.insert(node);
+        } else if service.is_current(task) && has_ended_well(service, task) {
+            done.insert(node);
+        }
+    }
+    let slots = NodeSlots::of(view, service);
+    let desired = view.nodes().filter(|node| match slots.on(node) {
+        NodeSlot::Open => live.contains(&node.id) || !done.contains(&node.id),
+        NodeSlot::Frozen => live.contains(&node.id),
+        NodeSlot::Closed | NodeSlot::Unfit => false,
+    });
+    desired.map(|node| &node.id).collect()
+}
